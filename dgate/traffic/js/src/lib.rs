@@ -41,14 +41,14 @@
 //! engine can run code for several requests (`engine/vm/owners.rs`). Code that belongs to no active
 //! request runs in a call owned by the engine.
 //!
-//! In a module with sockets, that call also owns the sockets and timers (`engine/vm/outliving.rs`), and a task polls them
-//! until the engine closes (`invocation/resident.rs`, `engine/lasting.rs`).
+//! In a module with sockets, that call also owns the sockets and timers (`engine/vm/long_lived.rs`), and a task polls them
+//! until the engine closes (`invocation/io_task.rs`, `engine/lasting.rs`).
 //!
 //! # Threads and limits
 //!
 //! Modules run on the worker threads, using separate stacks. A long computation yields to the
 //! worker's other tasks (`engine/pausable.rs`), or moves to a blocking thread if it is expected to
-//! be long. In both cases, other requests for that engine wait in a queue (`engine/turns.rs`). One
+//! be long. In both cases, other requests for that engine wait in a queue (`engine/queue.rs`). One
 //! thread enforces the `cpu` limits, and another frees idle engines. A long native call that cannot
 //! yield runs on a blocking thread while its engine pauses (`engine/long_calls.rs`).
 //!
@@ -106,13 +106,13 @@ pub use engine::metrics::ModuleMetrics;
 #[doc(hidden)]
 pub use engine::metrics::module_conditions;
 pub use engine::metrics::publish_metrics;
+pub use engine::queue::enter_worker;
 pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;
 pub use engine::store::{
     Document, DocumentPath, DocumentStore, MemorySecrets, Page, Precondition, Query, RecordPage,
     SecretStore, StateFailure, StateRecord, StateStore, StoreError,
 };
-pub use engine::turns::enter_worker;
 pub use hooks::JsModule;
 
 /// The contents of `dgate.d.ts`, the TypeScript declarations for the module API.

@@ -2,12 +2,12 @@
 //!
 //! A native body is not copied into the JavaScript engine unless the module reads it. When a hook reads the body of a proxied request or response, the data is buffered and still forwarded, as in Envoy's Lua filter and OpenResty.
 
-use super::budget::Budget;
+use super::budget::BufferBudget;
 use super::coding::Coding;
 use super::json::{self, from_json};
-use super::streams::{self, Sink, StreamSource, reading};
-use super::tape::{BODY_GONE_MESSAGE, BodySource, BodyStart, Cursor, UnreadBody};
-use super::whole::{ReadAs, collect, failed, outcome};
+use super::read_to_end::{ReadAs, collect, outcome, read_error};
+use super::streams::{self, Sink, StreamSource, start_read};
+use super::tape::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, UnreadBody};
 use crate::engine::channel::Channel;
 use crate::engine::glue::Glue;
 use crate::engine::operation::{OperationError, Outcome};
@@ -31,7 +31,7 @@ use std::task::{self, Poll, Waker};
 const MIN_COUNTED_SIZE: usize = 1024;
 
 /// The `Symbol.for` key of the method that returns `[bytes, content type]`. See `blob.ts`.
-const EXTRACT: &str = "dgate.body";
+const EXTRACT_SYMBOL: &str = "dgate.body";
 
 /// Body bytes that count towards the memory limit while a JavaScript object holds them.
 #[derive(Clone)]
@@ -50,10 +50,10 @@ impl CountedBytes {
     }
 
     /// Converts the bytes into a native body, which stays charged to the memory limit until it is read.
-    fn into_cursor(self) -> Cursor {
+    fn into_cursor(self) -> BodyCursor {
         match self.charge {
-            Some(_) => Cursor::from_module_bytes(Bytes::from_owner(self)),
-            None => Cursor::from_module_bytes(self.bytes),
+            Some(_) => BodyCursor::from_module_bytes(Bytes::from_owner(self)),
+            None => BodyCursor::from_module_bytes(self.bytes),
         }
     }
 }
@@ -93,19 +93,19 @@ enum Content {
 }
 
 /// A body that JavaScript hands to Rust for sending.
-pub(crate) enum OutBody<'js> {
+pub(crate) enum OutgoingBody<'js> {
     Empty,
     Bytes(Bytes),
     /// A native body in its original content coding.
-    Native(Cursor),
+    Native(BodyCursor),
     /// A native body that must be decompressed for its receiver.
-    Decoded(Cursor),
+    Decoded(BodyCursor),
     Stream(Object<'js>),
 }
 
 impl<'js> BodyCell<'js> {
     /// A body from the gateway or from `fetch`.
-    pub(super) fn arrived(cursor: Option<Cursor>, coding: Option<Coding>) -> Self {
+    pub(super) fn from_received(cursor: Option<BodyCursor>, coding: Option<Coding>) -> Self {
         let Some(cursor) = cursor else {
             return Self::default();
         };
@@ -124,7 +124,7 @@ impl<'js> BodyCell<'js> {
         }
     }
 
-    fn native(cursor: Cursor, signal: Option<Value<'js>>) -> Self {
+    fn native(cursor: BodyCursor, signal: Option<Value<'js>>) -> Self {
         Self {
             origin: cursor.origin(),
             source: Content::Native(UnreadBody::Own(Some(cursor))),
@@ -156,7 +156,7 @@ impl<'js> BodyCell<'js> {
             return Ok(Self::streamed(stream.clone()));
         };
         let source = source.try_borrow()?;
-        if taken || source.whole.lock().is_none() {
+        if taken || source.unread.lock().is_none() {
             let cursor = source
                 .origin
                 .rewind()
@@ -164,7 +164,7 @@ impl<'js> BodyCell<'js> {
             return Ok(Self::native(cursor, None));
         }
         Ok(Self {
-            source: Content::Native(UnreadBody::Shared(source.whole.clone())),
+            source: Content::Native(UnreadBody::Shared(source.unread.clone())),
             origin: source.origin.clone(),
             signal: source.signal.clone(),
             ..Self::streamed(stream.clone())
@@ -226,7 +226,7 @@ impl<'js> BodyCell<'js> {
             if let Some(bytes) = raw::copy_bytes(init) {
                 return Ok((Self::bytes(ctx, bytes.into())?, None));
             }
-            if let Some(extracted) = Self::extracted(ctx, object)? {
+            if let Some(extracted) = Self::extract_blob_or_form(ctx, object)? {
                 return Ok(extracted);
             }
         }
@@ -234,11 +234,11 @@ impl<'js> BodyCell<'js> {
     }
 
     /// Extracts the bytes and content type of a `Blob` or `FormData`. These classes load lazily, so they are detected by a symbol-keyed method.
-    fn extracted(
+    fn extract_blob_or_form(
         ctx: &Ctx<'js>,
         object: &Object<'js>,
     ) -> Result<Option<(Self, Option<HeaderValue>)>> {
-        let method: Value = object.get(Symbol::new_global(ctx.clone(), EXTRACT)?)?;
+        let method: Value = object.get(Symbol::new_global(ctx.clone(), EXTRACT_SYMBOL)?)?;
         let Some(method) = method.as_function() else {
             return Ok(None);
         };
@@ -301,8 +301,8 @@ impl<'js> BodyCell<'js> {
             && let Content::Native(unread) = &mut self.source
         {
             // Rewind now, because the stream may be read after the hook, when the gateway no longer buffers the body.
-            let again = self.origin.rewind();
-            unread.with(|cursor| *cursor = again);
+            let rewound = self.origin.rewind();
+            unread.with(|cursor| *cursor = rewound);
         }
         if let Some(stream) = &self.stream {
             return Ok(stream.clone().into_value());
@@ -315,7 +315,7 @@ impl<'js> BodyCell<'js> {
         let source = Class::instance(
             ctx.clone(),
             StreamSource {
-                whole: shared.clone(),
+                unread: shared.clone(),
                 rest: Arc::default(),
                 origin: self.origin.clone(),
                 signal: self.signal.clone(),
@@ -372,11 +372,11 @@ impl<'js> BodyCell<'js> {
         &self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
-        cursor: Cursor,
+        cursor: BodyCursor,
         read_as: ReadAs,
     ) -> Result<Promise<'js>> {
         let call = vm.call(ctx, "reading a body")?;
-        let budget = Budget::current(ctx, vm);
+        let budget = BufferBudget::current(ctx, vm);
         let is_upload = matches!(cursor.source(), BodySource::Request | BodySource::Handled);
         let limit = if is_upload {
             call.exchange().max_buffered_body()
@@ -388,7 +388,7 @@ impl<'js> BodyCell<'js> {
             match collect(&owner, cursor, budget, limit).await {
                 Ok(bytes) => outcome(read_as, bytes),
                 Err(error) => {
-                    let fail = failed(&error);
+                    let fail = read_error(&error);
                     // An oversized response is the module's error, not the client's.
                     if is_upload || error.kind() != dgate_core::ErrorKind::BodyTooLarge {
                         owner.errors.lock().push(error);
@@ -398,18 +398,18 @@ impl<'js> BodyCell<'js> {
             }
         });
         // Poll once, because a small body often arrives with the headers. Otherwise the invocation continues polling.
-        let mut now = task::Context::from_waker(Waker::noop());
+        let mut noop_cx = task::Context::from_waker(Waker::noop());
         if !self.is_aborted()?
-            && let Poll::Ready(outcome) = work.as_mut().poll(&mut now)
+            && let Poll::Ready(outcome) = work.as_mut().poll(&mut noop_cx)
         {
             return if outcome.is_large() {
                 // Settle asynchronously, so that the invocation can process the data off the worker thread.
-                reading(ctx, vm, &call, None, std::future::ready(outcome))
+                start_read(ctx, vm, &call, None, std::future::ready(outcome))
             } else {
                 outcome.settled(ctx, &vm.parser)
             };
         }
-        reading(ctx, vm, &call, self.signal.as_ref(), work)
+        start_read(ctx, vm, &call, self.signal.as_ref(), work)
     }
 
     fn is_aborted(&self) -> Result<bool> {
@@ -435,7 +435,7 @@ impl<'js> BodyCell<'js> {
                     .with(|cursor| cursor.clone())
                     .or_else(|| self.origin.rewind());
                 let cursor = cursor.ok_or_else(|| Exception::throw_type(ctx, BODY_GONE_MESSAGE))?;
-                cursor.count(&Budget::current(ctx, &*vm(ctx)?));
+                cursor.enable_buffering(&BufferBudget::current(ctx, &*vm(ctx)?));
                 return Ok(Self::native(cursor, self.signal.clone()));
             }
             _ => {}
@@ -454,9 +454,9 @@ impl<'js> BodyCell<'js> {
     }
 
     /// Moves the body to Rust. A proxied body is rewound, so it is complete even if the hook has read from it.
-    pub(crate) fn take(&mut self, ctx: &Ctx<'js>) -> Result<OutBody<'js>> {
+    pub(crate) fn take(&mut self, ctx: &Ctx<'js>) -> Result<OutgoingBody<'js>> {
         if self.is_null() {
-            return Ok(OutBody::Empty);
+            return Ok(OutgoingBody::Empty);
         }
         let taken = self.is_taken(ctx)?;
         let consumed_error = || Exception::throw_type(ctx, BODY_GONE_MESSAGE);
@@ -467,42 +467,44 @@ impl<'js> BodyCell<'js> {
                 let cursor = unread
                     .or_else(|| self.origin.rewind())
                     .ok_or_else(consumed_error)?;
-                if cursor.source() == BodySource::Made
+                if cursor.source() == BodySource::Constructed
                     && let Some(bytes) = cursor.bytes()
                 {
-                    return Ok(OutBody::Bytes(bytes));
+                    return Ok(OutgoingBody::Bytes(bytes));
                 }
-                Ok(OutBody::Native(cursor))
+                Ok(OutgoingBody::Native(cursor))
             }
             Content::Stream if taken => Err(consumed_error()),
             Content::Stream => self
                 .stream
                 .clone()
-                .map(OutBody::Stream)
+                .map(OutgoingBody::Stream)
                 .ok_or_else(consumed_error),
             _ => Ok(match std::mem::replace(self, Self::sent()).source {
-                Content::Bytes(counted) => OutBody::Bytes(counted.bytes),
-                _ => OutBody::Empty,
+                Content::Bytes(counted) => OutgoingBody::Bytes(counted.bytes),
+                _ => OutgoingBody::Empty,
             }),
         }
     }
 
     /// Moves the body into another request. In-memory bytes are also retained, so a second `fetch` can send them again.
-    pub(super) fn hand_over(&mut self, ctx: &Ctx<'js>) -> Result<Self> {
+    pub(super) fn transfer(&mut self, ctx: &Ctx<'js>) -> Result<Self> {
         if let Content::Bytes(counted) = &self.source {
             self.used = true;
             return Ok(Self::from_counted(counted.clone()));
         }
         Ok(match self.take(ctx)? {
-            OutBody::Empty => Self::default(),
-            OutBody::Bytes(bytes) => Self::bytes(ctx, bytes)?,
-            OutBody::Native(cursor) | OutBody::Decoded(cursor) => Self::native(cursor, None),
-            OutBody::Stream(stream) => Self::streamed(stream),
+            OutgoingBody::Empty => Self::default(),
+            OutgoingBody::Bytes(bytes) => Self::bytes(ctx, bytes)?,
+            OutgoingBody::Native(cursor) | OutgoingBody::Decoded(cursor) => {
+                Self::native(cursor, None)
+            }
+            OutgoingBody::Stream(stream) => Self::streamed(stream),
         })
     }
 }
 
-impl<'js> OutBody<'js> {
+impl<'js> OutgoingBody<'js> {
     /// Converts the body for `fetch`, and also returns its bytes if it can be replayed.
     pub(crate) fn replayable(self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<(Body, Option<Bytes>)> {
         let bytes = match &self {
@@ -511,7 +513,7 @@ impl<'js> OutBody<'js> {
             Self::Native(cursor) | Self::Decoded(cursor) => {
                 // Enable buffering, because the message that the hook is modifying still needs this body.
                 if matches!(cursor.source(), BodySource::Request | BodySource::Response) {
-                    cursor.count(&Budget::current(ctx, vm));
+                    cursor.enable_buffering(&BufferBudget::current(ctx, vm));
                 }
                 if matches!(self, Self::Native(_)) {
                     cursor.bytes()
@@ -526,19 +528,19 @@ impl<'js> OutBody<'js> {
 
     /// Converts to a Rust body. The invocation pumps a JavaScript stream into it in the background.
     pub(crate) fn into_body(self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<Body> {
-        let limited = |side, body| match side {
-            BodySource::Fetched => super::idle::limited(vm, body),
+        let with_idle_timeout = |source, body| match source {
+            BodySource::Fetched => super::idle::with_idle_timeout(vm, body),
             _ => body,
         };
         match self {
             Self::Empty => Ok(Body::empty()),
             Self::Bytes(bytes) => Ok(Body::from(bytes)),
-            Self::Native(cursor) => Ok(limited(cursor.source(), cursor.into_body())),
-            Self::Decoded(cursor) => Ok(limited(cursor.source(), cursor.into_decoded())),
+            Self::Native(cursor) => Ok(with_idle_timeout(cursor.source(), cursor.into_body())),
+            Self::Decoded(cursor) => Ok(with_idle_timeout(cursor.source(), cursor.into_decoded())),
             Self::Stream(stream) => {
                 let call = vm.call(ctx, "sending a stream")?;
                 let (channel, received) = Channel::new();
-                let body = super::sized::body_of(&stream, received)?;
+                let body = super::sized::stream_body(&stream, received)?;
                 call.add_stream(channel.clone());
                 let sink = Class::instance(
                     ctx.clone(),
@@ -549,7 +551,7 @@ impl<'js> OutBody<'js> {
                 )?;
                 let glue = vm.glue()?;
                 let pumped: Value = glue.pump.call((stream, sink))?;
-                vm.background_begins(&call);
+                vm.begin_background_work(&call);
                 glue.until.call::<_, ()>((pumped, call.id as f64, true))?;
                 Ok(body)
             }

@@ -2,25 +2,25 @@
 //!
 //! Bodies are accounted separately from the JavaScript heap. Exhausting the heap fails every request in the engine, and clients must not be able to cause that with slow uploads.
 
-use crate::engine::vm::{Buffered, Vm};
+use crate::engine::vm::{BufferUsage, Vm};
 use dgate_core::{Error, ErrorKind};
 use rquickjs::Ctx;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Bodies up to this size may exceed the limit by a quarter, so that large uploads do not starve them.
-const SMALL: usize = 64 * 1024;
+const SMALL_BODY_BYTES: usize = 64 * 1024;
 
 /// An engine's count of buffered bytes, and the limit for it.
 #[derive(Clone)]
-pub(super) struct Budget {
-    buffered: Arc<Buffered>,
+pub(super) struct BufferBudget {
+    buffered: Arc<BufferUsage>,
     /// Whether this budget tracks decompression windows instead of bodies.
-    of_windows: bool,
+    tracks_windows: bool,
     limit: usize,
 }
 
-impl Budget {
+impl BufferBudget {
     /// Returns the current invocation's budget.
     pub(super) fn current<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) -> Self {
         let limit = vm
@@ -29,23 +29,23 @@ impl Budget {
             .as_ref()
             .map_or(usize::MAX, |call| call.module.limits.memory);
         // Trigger garbage collection manually, because unreachable clones and streams hold frames that QuickJS does not account for.
-        let all = || vm.buffered.bodies.load(Relaxed) + vm.buffered.windows.load(Relaxed);
-        let used = all();
-        let least = vm.collected.get().min(used);
-        vm.collected.set(least);
-        if used - least > limit / 8 || vm.buffered.bodies.load(Relaxed) > limit {
+        let total = || vm.buffered.bodies.load(Relaxed) + vm.buffered.windows.load(Relaxed);
+        let used = total();
+        let low_water = vm.buffered_low_water.get().min(used);
+        vm.buffered_low_water.set(low_water);
+        if used - low_water > limit / 8 || vm.buffered.bodies.load(Relaxed) > limit {
             ctx.run_gc();
-            vm.collected.set(all());
+            vm.buffered_low_water.set(total());
         }
         Self {
             buffered: vm.buffered.clone(),
-            of_windows: false,
+            tracks_windows: false,
             limit,
         }
     }
 
     fn used(&self) -> &AtomicUsize {
-        if self.of_windows {
+        if self.tracks_windows {
             &self.buffered.windows
         } else {
             &self.buffered.bodies
@@ -53,8 +53,8 @@ impl Budget {
     }
 
     /// Creates an empty reservation for one body.
-    pub(super) fn share(&self) -> BudgetShare {
-        BudgetShare {
+    pub(super) fn share(&self) -> BufferReservation {
+        BufferReservation {
             budget: self.clone(),
             size: 0,
         }
@@ -62,12 +62,12 @@ impl Budget {
 }
 
 /// The part of a budget that one body has reserved. It is released on drop.
-pub(super) struct BudgetShare {
-    budget: Budget,
+pub(super) struct BufferReservation {
+    budget: BufferBudget,
     size: usize,
 }
 
-impl BudgetShare {
+impl BufferReservation {
     pub(super) fn add(&mut self, size: usize) {
         self.size += size;
         self.budget.used().fetch_add(size, Relaxed);
@@ -83,9 +83,9 @@ impl BudgetShare {
     }
 
     /// Returns the budget for decompression windows, which is separate so that windows do not reduce the maximum body size.
-    pub(super) fn windows(&self) -> Budget {
-        Budget {
-            of_windows: true,
+    pub(super) fn windows(&self) -> BufferBudget {
+        BufferBudget {
+            tracks_windows: true,
             ..self.budget.clone()
         }
     }
@@ -95,31 +95,35 @@ impl BudgetShare {
     /// # Errors
     /// The engine's windows together exceed the limit.
     pub(super) fn grow_window(&mut self, size: usize) -> Result<(), Error> {
-        let more = size.min(self.budget.limit / 4).saturating_sub(self.size);
-        if more == 0 {
+        let additional = size.min(self.budget.limit / 4).saturating_sub(self.size);
+        if additional == 0 {
             return Ok(());
         }
-        self.add(more);
+        self.add(additional);
         self.check(0)
     }
 
     /// Whether memory is scarce enough that optional data should be dropped.
-    pub(super) fn is_tight(&self) -> bool {
-        self.size > SMALL && self.budget.used().load(Relaxed) > self.budget.limit / 2
+    pub(super) fn is_under_pressure(&self) -> bool {
+        self.size > SMALL_BODY_BYTES && self.budget.used().load(Relaxed) > self.budget.limit / 2
     }
 
-    /// Checks the limit. `more` is the number of bytes that the same body holds in another reservation.
+    /// Checks the limit. `additional` is the number of bytes that the same body holds in another reservation.
     ///
     /// # Errors
     /// This body exceeds the limit, alone or together with others.
-    pub(super) fn check(&self, more: usize) -> Result<(), Error> {
+    pub(super) fn check(&self, additional: usize) -> Result<(), Error> {
         let limit = self.budget.limit;
-        if self.size + more > limit {
+        if self.size + additional > limit {
             return Err(Error::new(ErrorKind::BodyTooLarge).with_detail(
                 "the body is larger than the memory limit of the module that reads it",
             ));
         }
-        let extra = if self.size <= SMALL { limit / 4 } else { 0 };
+        let extra = if self.size <= SMALL_BODY_BYTES {
+            limit / 4
+        } else {
+            0
+        };
         if self.budget.used().load(Relaxed) > limit.saturating_add(extra) {
             return Err(Error::new(ErrorKind::Overloaded).with_cause(
                 "the bodies that a module reads at the same time exceed its `limits.memory`",
@@ -129,7 +133,7 @@ impl BudgetShare {
     }
 }
 
-impl Drop for BudgetShare {
+impl Drop for BufferReservation {
     fn drop(&mut self) {
         if self.size > 0 {
             self.subtract(self.size);

@@ -45,7 +45,7 @@ pub(super) fn object<'js>(ctx: &Ctx<'js>, exchange: &Exchange) -> Result<Object<
 }
 
 /// Like `ip.to_string()`, but several times faster for IPv4.
-pub(crate) fn ip_text(ip: IpAddr) -> String {
+pub(crate) fn format_ip(ip: IpAddr) -> String {
     let IpAddr::V4(ip) = ip else {
         return ip.to_string();
     };

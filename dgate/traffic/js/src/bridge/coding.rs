@@ -2,7 +2,7 @@
 //!
 //! Modules often copy headers to a new message with a different body. A copied `Content-Encoding` is then wrong, whereas one that the module sets for its own bytes is correct. To distinguish them, the original header value is *marked* with a flag that survives copying. Iterating over `Headers` omits a marked value, because a JavaScript string cannot carry the flag.
 
-use super::budget::Budget;
+use super::budget::BufferBudget;
 use super::framing::set_header;
 use async_compression::tokio::bufread::{
     BrotliDecoder, DeflateDecoder, GzipDecoder, ZlibDecoder, ZstdDecoder,
@@ -19,10 +19,10 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 /// Maximum number of codings of one body. Each needs a decoder with its own window.
-const LAYERS: usize = 3;
+const MAX_CODINGS: usize = 3;
 
 /// The largest decoded chunk, in bytes.
-const CHUNK: usize = 32 * 1024;
+const CHUNK_BYTES: usize = 32 * 1024;
 
 /// HTTP limits the zstd window to 8 MiB (RFC 9659).
 pub(crate) const ZSTD_WINDOW_LOG: u32 = 23;
@@ -59,7 +59,9 @@ impl Format {
     pub(crate) fn window(self, first: u8, output: usize) -> usize {
         match self {
             // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1 defines the size.
-            Self::Brotli if output >= CHUNK && first & 1 == 1 => 1 << (17 + ((first >> 1) & 7)),
+            Self::Brotli if output >= CHUNK_BYTES && first & 1 == 1 => {
+                1 << (17 + ((first >> 1) & 7))
+            }
             Self::Zstd => output.min(1 << ZSTD_WINDOW_LOG),
             _ => 0,
         }
@@ -71,7 +73,7 @@ impl Format {
             ($decoder:expr) => {{
                 let mut decoder = $decoder;
                 decoder.multiple_members(true);
-                Box::pin(BufReader::with_capacity(CHUNK, decoder)) as BoxBufRead
+                Box::pin(BufReader::with_capacity(CHUNK_BYTES, decoder)) as BoxBufRead
             }};
         }
         Ok(match self {
@@ -101,7 +103,7 @@ pub(crate) fn has_large_brotli_window(first: u8) -> bool {
 fn brotli(input: BoxBufRead) -> BoxBufRead {
     type Decoder = BrotliDecoder<BoxBufRead>;
     async fn next(mut decoder: Decoder) -> io::Result<Option<(BytesMut, Decoder)>> {
-        let mut chunk = BytesMut::with_capacity(CHUNK);
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
         if decoder.read_buf(&mut chunk).await? > 0 {
             return Ok(Some((chunk, decoder)));
         }
@@ -117,12 +119,12 @@ fn brotli(input: BoxBufRead) -> BoxBufRead {
 
 /// The codings of a body, in the order in which they were applied.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Coding(SmallVec<[Format; LAYERS]>);
+pub(super) struct Coding(SmallVec<[Format; MAX_CODINGS]>);
 
 impl Coding {
     /// Parses `Content-Encoding`. Returns `None` if it is missing or unsupported.
     pub(super) fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        let mut formats = SmallVec::<[Format; LAYERS]>::new();
+        let mut formats = SmallVec::<[Format; MAX_CODINGS]>::new();
         for value in headers.get_all(CONTENT_ENCODING) {
             for name in value.to_str().ok()?.split(',').map(str::trim) {
                 if !name.is_empty() && !name.eq_ignore_ascii_case("identity") {
@@ -130,7 +132,7 @@ impl Coding {
                 }
             }
         }
-        (1..=LAYERS)
+        (1..=MAX_CODINGS)
             .contains(&formats.len())
             .then_some(Self(formats))
     }
@@ -158,7 +160,12 @@ impl Coding {
     }
 
     /// Decompresses a streaming body. Corrupt data causes an error of kind `invalid`, and decoder memory is charged to `windows`.
-    pub(super) fn decode(self, body: Body, invalid: ErrorKind, windows: Option<Budget>) -> Body {
+    pub(super) fn decode(
+        self,
+        body: Body,
+        invalid: ErrorKind,
+        windows: Option<BufferBudget>,
+    ) -> Body {
         let chunks = stream::once(async move {
             let input = body.into_data_stream().map_err(io::Error::other);
             let mut reader: BoxBufRead = Box::pin(StreamReader::new(input));
@@ -167,17 +174,18 @@ impl Coding {
                     reader = Box::pin(tokio::io::empty());
                     break;
                 };
-                let chunks = ReaderStream::with_capacity(format.decoder(first, reader)?, CHUNK);
-                let mut share = windows.as_ref().map(Budget::share);
+                let chunks =
+                    ReaderStream::with_capacity(format.decoder(first, reader)?, CHUNK_BYTES);
+                let mut share = windows.as_ref().map(BufferBudget::share);
                 let mut output = 0_usize;
                 reader = Box::pin(StreamReader::new(chunks.and_then(move |chunk| {
                     output = output.saturating_add(chunk.len());
-                    let fits = match &mut share {
+                    let reserved = match &mut share {
                         Some(share) => share.grow_window(format.window(first, output)),
                         None => Ok(()),
                     };
                     async move {
-                        if let Err(error) = fits {
+                        if let Err(error) = reserved {
                             return Err(io::Error::other(axum_core::Error::new(error)));
                         }
                         // A few bytes can expand to gigabytes, so yield to other requests after each chunk.
@@ -186,11 +194,11 @@ impl Coding {
                     }
                 })));
             }
-            io::Result::Ok(ReaderStream::with_capacity(reader, CHUNK))
+            io::Result::Ok(ReaderStream::with_capacity(reader, CHUNK_BYTES))
         });
         Body::from_stream(chunks.try_flatten().map_err(move |error: io::Error| {
             match error.downcast::<axum_core::Error>() {
-                Ok(of_body) => Error::classify(of_body.into()),
+                Ok(body_error) => Error::classify(body_error.into()),
                 Err(error) => Error::new(invalid)
                     .with_detail("the body does not match its Content-Encoding")
                     .with_cause(error),
@@ -230,10 +238,10 @@ fn allowed_names(accepted: &HeaderValue) -> impl Iterator<Item = &str> {
         .split(',')
         .filter_map(|entry| {
             let (name, weight) = entry.split_once(';').unwrap_or((entry, ""));
-            let refused = weight
+            let is_rejected = weight
                 .split_once('=')
                 .is_some_and(|(_, q)| q.trim().parse() == Ok(0.0_f32));
-            if refused {
+            if is_rejected {
                 return None;
             }
             Some(name.trim())

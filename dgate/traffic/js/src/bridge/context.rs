@@ -31,17 +31,17 @@ pub struct Context<'js> {
     #[qjs(skip_trace)]
     incoming: Option<Incoming>,
     /// The JavaScript object for the incoming request, created on first access.
-    given: Option<Class<'js, Request<'js>>>,
+    original_request: Option<Class<'js, Request<'js>>>,
     /// The replacement that the hook assigned to `ctx.request`.
     request: Option<Class<'js, Request<'js>>>,
     response: Option<Class<'js, Response<'js>>>,
     /// The original response, if the hook assigned a replacement to `ctx.response`.
-    replaced: Option<Class<'js, Response<'js>>>,
+    original_response: Option<Class<'js, Response<'js>>>,
     /// Boxed, because every hook call creates, moves and drops a context, and many use none of these properties.
-    accessed: Option<Box<AccessedParts<'js>>>,
+    cached: Option<Box<CachedProperties<'js>>>,
     /// Whether the hook has forwarded a request to the rest of the route.
     #[qjs(skip_trace)]
-    pub(crate) has_passed_on: bool,
+    pub(crate) has_forwarded: bool,
     /// Whether the hook has returned or thrown. Its module may still use the context.
     #[qjs(skip_trace)]
     has_ended: bool,
@@ -49,7 +49,7 @@ pub struct Context<'js> {
 
 /// The `ctx` properties that are created on first access and then cached.
 #[derive(Default, Trace, JsLifetime)]
-struct AccessedParts<'js> {
+struct CachedProperties<'js> {
     url: Option<Value<'js>>,
     query: Option<Value<'js>>,
     params: Option<Value<'js>>,
@@ -67,12 +67,12 @@ impl<'js> Context<'js> {
         Self {
             call,
             incoming,
-            given: None,
+            original_request: None,
             request: None,
             response,
-            replaced: None,
-            accessed: None,
-            has_passed_on: false,
+            original_response: None,
+            cached: None,
+            has_forwarded: false,
             has_ended: false,
         }
     }
@@ -106,8 +106,8 @@ impl<'js> Context<'js> {
         hide.call((this.clone(), names.join(",")))
     }
 
-    fn accessed(&mut self) -> &mut AccessedParts<'js> {
-        self.accessed.get_or_insert_default()
+    fn cached(&mut self) -> &mut CachedProperties<'js> {
+        self.cached.get_or_insert_default()
     }
 
     pub(crate) fn call(&self) -> &Arc<Call> {
@@ -119,36 +119,42 @@ impl<'js> Context<'js> {
     pub(crate) fn create_request(&mut self, vm: &Vm<'js>) -> Result<()> {
         if let Some(incoming) = self.incoming.take() {
             let request = Request::from_incoming(incoming, self.call().exchange().downgrade());
-            self.given = Some(instance(vm, |known| &known.request, request)?);
+            self.original_request = Some(instance(vm, |glue| &glue.request, request)?);
         }
         Ok(())
     }
 
     /// Returns the incoming request. Call [`Self::create_request`] first.
-    pub(crate) fn given_object(&self) -> Option<&Class<'js, Request<'js>>> {
-        self.given.as_ref()
+    pub(crate) fn original_request_object(&self) -> Option<&Class<'js, Request<'js>>> {
+        self.original_request.as_ref()
     }
 
-    /// Returns the replacement request if there is one, and otherwise [`Self::given_object`].
+    /// Returns the replacement request if there is one, and otherwise [`Self::original_request_object`].
     pub(crate) fn request_object(&self) -> Option<&Class<'js, Request<'js>>> {
-        self.request.as_ref().or(self.given.as_ref())
+        self.request.as_ref().or(self.original_request.as_ref())
     }
 
     /// Returns the incoming request, creating its object if necessary.
-    pub(crate) fn given(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
+    pub(crate) fn original_request(
+        &mut self,
+        vm: &Vm<'js>,
+    ) -> Result<Option<Class<'js, Request<'js>>>> {
         self.create_request(vm)?;
-        Ok(self.given.clone())
+        Ok(self.original_request.clone())
     }
 
     /// Returns the current value of `ctx.request`, creating its object if necessary.
-    fn request_in_place(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
+    fn current_request(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
         self.create_request(vm)?;
         Ok(self.request_object().cloned())
     }
 
     /// Returns the `request` argument for a `fetch` handler.
-    pub(crate) fn handled(&mut self, vm: &Vm<'js>) -> Result<Class<'js, Request<'js>>> {
-        let request = self.request_in_place(vm)?.ok_or(rquickjs::Error::Unknown)?;
+    pub(crate) fn fetch_handler_request(
+        &mut self,
+        vm: &Vm<'js>,
+    ) -> Result<Class<'js, Request<'js>>> {
+        let request = self.current_request(vm)?.ok_or(rquickjs::Error::Unknown)?;
         request.try_borrow_mut()?.set_handler(self.call().id);
         Ok(request)
     }
@@ -161,12 +167,12 @@ impl<'js> Context<'js> {
         request: Request<'js>,
         service: Option<dgate_core::internal::pipeline::FoundService>,
     ) -> Result<Promise<'js>> {
-        let (call, given) = {
+        let (call, original_request) = {
             let mut this = this.try_borrow_mut()?;
-            this.has_passed_on = true;
-            (this.call().clone(), this.given(vm)?)
+            this.has_forwarded = true;
+            (this.call().clone(), this.original_request(vm)?)
         };
-        next::begin(ctx, vm, call, given, request, service)
+        next::begin(ctx, vm, call, original_request, request, service)
     }
 
     /// The request, if JavaScript has neither accessed nor replaced it.
@@ -187,7 +193,7 @@ impl<'js> Context<'js> {
     }
 
     /// Returns the current value of `ctx.response`.
-    pub(crate) fn response_in_place(&self) -> Option<Class<'js, Response<'js>>> {
+    pub(crate) fn current_response(&self) -> Option<Class<'js, Response<'js>>> {
         self.response.clone()
     }
 
@@ -196,8 +202,8 @@ impl<'js> Context<'js> {
         if !negotiation.is_head {
             return false;
         }
-        let given = self.replaced.as_ref().or(self.response.as_ref());
-        given.is_some_and(|given| given.borrow().has_read_head_body(negotiation))
+        let response = self.original_response.as_ref().or(self.response.as_ref());
+        response.is_some_and(|response| response.borrow().has_read_head_body(negotiation))
     }
 
     /// Returns the request headers if JavaScript has accessed or replaced the request.
@@ -211,16 +217,16 @@ impl<'js> Context<'js> {
         let vm = vm(ctx)?;
         let mut context = this.try_borrow_mut()?;
         context.has_ended = true;
-        let accessed = context.accessed.as_ref();
-        let state = match accessed.and_then(|parts| parts.state.clone()) {
+        let cached = context.cached.as_ref();
+        let state = match cached.and_then(|parts| parts.state.clone()) {
             Some(state) => state,
             None => {
                 // A callback may have changed the retained state since the previous hook.
-                let Some(kept) = HookState::kept(&vm, context.call()) else {
+                let Some(retained) = HookState::retained(&vm, context.call()) else {
                     return Ok(());
                 };
-                kept.resume(ctx, &vm, context.call())?;
-                context.accessed().state.insert(kept).clone()
+                retained.resume(ctx, &vm, context.call())?;
+                context.cached().state.insert(retained).clone()
             }
         };
         let call = context.call().clone();
@@ -285,30 +291,30 @@ impl<'js> Context<'js> {
 
     /// `url`
     fn url(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(url) = &self.accessed().url {
+        if let Some(url) = &self.cached().url {
             return Ok(url.clone());
         }
         self.call().note_path_read();
         let href = self.href()?.into_js(ctx)?;
-        let query = self.accessed().query.clone().into_js(ctx)?;
+        let query = self.cached().query.clone().into_js(ctx)?;
         let url = native::call(&vm(ctx)?.glue()?.url, [&href, &query])?;
-        Ok(self.accessed().url.insert(url).clone())
+        Ok(self.cached().url.insert(url).clone())
     }
 
     /// `query`: the same object as `url.searchParams`. It does not create `url`, because most hooks
     /// need only one of the two.
     fn query(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(query) = &self.accessed().query {
+        if let Some(query) = &self.cached().query {
             return Ok(query.clone());
         }
-        let query = match self.accessed().url.as_ref().and_then(Value::as_object) {
+        let query = match self.cached().url.as_ref().and_then(Value::as_object) {
             Some(url) => url.get("searchParams")?,
             None => {
                 let text = self.query_string(ctx)?;
                 native::call(&vm(ctx)?.glue()?.params, [&text])?
             }
         };
-        Ok(self.accessed().query.insert(query).clone())
+        Ok(self.cached().query.insert(query).clone())
     }
 
     /// The query of the current request, without the question mark.
@@ -322,30 +328,30 @@ impl<'js> Context<'js> {
 
     /// `params`
     fn params(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(params) = &self.accessed().params {
+        if let Some(params) = &self.cached().params {
             return Ok(params.clone());
         }
         let params = context_info::params(ctx, self.call())?;
-        Ok(self.accessed().params.insert(params).clone())
+        Ok(self.cached().params.insert(params).clone())
     }
 
     /// `client`
     fn client(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(client) = &self.accessed().client {
+        if let Some(client) = &self.cached().client {
             return Ok(client.clone());
         }
         let client = context_info::client(ctx, self.call())?;
-        Ok(self.accessed().client.insert(client).clone())
+        Ok(self.cached().client.insert(client).clone())
     }
 
     /// `state`
     fn state(&mut self, ctx: &Ctx<'js>) -> Result<Object<'js>> {
         let vm = vm(ctx)?;
-        let state = match self.accessed().state.clone() {
+        let state = match self.cached().state.clone() {
             Some(state) => state,
             None => {
                 let opened = HookState::open(ctx, &vm, self.call())?;
-                self.accessed().state.insert(opened).clone()
+                self.cached().state.insert(opened).clone()
             }
         };
         if self.has_ended {
@@ -374,12 +380,12 @@ impl<'js> Context<'js> {
     fn set_request(this: This<Class<'js, Self>>, request: Class<'js, Request<'js>>) -> Result<()> {
         let mut this = this.0.try_borrow_mut()?;
         let parsed = this
-            .accessed
+            .cached
             .as_ref()
             .is_some_and(|parts| parts.url.is_some() || parts.query.is_some());
         if parsed && this.href()? != request.try_borrow()?.href() {
-            this.accessed().url = None;
-            this.accessed().query = None;
+            this.cached().url = None;
+            this.cached().query = None;
         }
         this.request = Some(request);
         Ok(())
@@ -408,7 +414,7 @@ impl<'js> Context<'js> {
             ));
         }
         let before = this.response.replace(response);
-        this.replaced = this.replaced.take().or(before);
+        this.original_response = this.original_response.take().or(before);
         Ok(())
     }
 }
@@ -447,11 +453,11 @@ impl<'js> Context<'js> {
     /// `log`: not enumerable, so that a copy of `ctx` does not create it.
     #[qjs(get, rename = "log")]
     pub fn log(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
-        if let Some(log) = &self.accessed().log {
+        if let Some(log) = &self.cached().log {
             return Ok(log.clone());
         }
         let log = log_fields::object(&ctx, self.call())?;
-        self.accessed().log = Some(log.clone());
+        self.cached().log = Some(log.clone());
         Ok(log)
     }
 
@@ -498,7 +504,7 @@ impl<'js> Context<'js> {
                 None => this
                     .0
                     .try_borrow_mut()?
-                    .request_in_place(&vm)?
+                    .current_request(&vm)?
                     .into_js(&ctx)?,
             };
             let request = Request::construct(&ctx, input, init.0)?;
@@ -510,8 +516,8 @@ impl<'js> Context<'js> {
     /// `passThroughOnException()`
     #[qjs(rename = "passThroughOnException")]
     pub fn pass_through_on_exception(&mut self, ctx: Ctx<'js>) -> Result<()> {
-        let given = self.given(&*vm(&ctx)?)?;
-        next::pass_through(&ctx, self.call(), given)
+        let original_request = self.original_request(&*vm(&ctx)?)?;
+        next::pass_through(&ctx, self.call(), original_request)
     }
 
     /// `setPersonal()`
@@ -537,7 +543,7 @@ impl<'js> Context<'js> {
         if call.closed.load(Relaxed) {
             return Err(throw_dom(&ctx, "AbortError", &call.describe_end("")));
         }
-        vm.background_begins(call);
+        vm.begin_background_work(call);
         glue.until.call((work, call.id as f64))
     }
 }

@@ -1,6 +1,6 @@
 //! The objects in `ctx` that describe the client, the route and the consumer.
 
-use super::cf::{self, ip_text};
+use super::cf::{self, format_ip};
 use super::json::from_json;
 use super::object_builder::ObjectBuilder;
 use crate::engine::call::Call;
@@ -32,7 +32,7 @@ pub(super) fn client<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {
     let client = exchange.client();
     let mut object = ObjectBuilder::new(ctx)?;
     match client.ip {
-        Some(ip) => object.set("ip", ip_text(ip))?,
+        Some(ip) => object.set("ip", format_ip(ip))?,
         None => object.set("ip", Null)?,
     }
     object.set("port", client.peer.map_or(0, |peer| peer.port()))?;

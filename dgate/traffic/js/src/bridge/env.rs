@@ -6,14 +6,14 @@ use rquickjs::object::Property;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result, Value};
 
 /// Maximum number of `env` objects cached per engine. Every change to a route that sets `env` creates a new one.
-const KEPT: usize = 256;
+const MAX_CACHED_OBJECTS: usize = 256;
 
 const BINDINGS: &str = "dgate:workers/bindings";
 
 /// Returns the object for `env`. Its identity is stable within an engine, so modules can use it as a cache key.
 pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Object<'js>> {
-    if let Some(known) = vm.envs.borrow().get(&env.id) {
-        return Ok(known.clone());
+    if let Some(cached) = vm.envs.borrow().get(&env.id) {
+        return Ok(cached.clone());
     }
     let object = Object::new(ctx.clone())?;
     for (name, binding) in &env.values {
@@ -46,11 +46,11 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
             Property::from(value).writable().enumerable().configurable(),
         )?;
     }
-    let mut known = vm.envs.borrow_mut();
-    if known.len() >= KEPT {
-        known.pop_first();
+    let mut cached = vm.envs.borrow_mut();
+    if cached.len() >= MAX_CACHED_OBJECTS {
+        cached.pop_first();
     }
-    known.insert(env.id, object.clone());
+    cached.insert(env.id, object.clone());
     Ok(object)
 }
 

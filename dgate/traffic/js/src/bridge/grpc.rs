@@ -26,7 +26,7 @@ pub(super) fn record_trailers(call: &Call, source: BodySource, trailers: &Header
     let slot = match source {
         BodySource::Response | BodySource::Service(_) => &received.from_service,
         BodySource::Fetched => &received.from_fetch,
-        BodySource::Request | BodySource::Handled | BodySource::Made => return,
+        BodySource::Request | BodySource::Handled | BodySource::Constructed => return,
     };
     *slot.lock() = Some(trailers.clone());
 }

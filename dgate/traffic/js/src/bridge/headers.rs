@@ -4,8 +4,8 @@ use super::class::{FastThis, RequireNew, downcast, instance};
 use super::coding::is_marked;
 use super::dropped_headers::is_watched;
 use super::framing::is_framing;
-use super::lending::{Framing, LendableMap, LentHeaders};
 use super::prototype::Prototype;
+use super::shared_headers::{CowHeaderMap, Framing, SharedHeaders};
 use crate::engine::raw::light::{FirstItems, LightValue};
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::raw::{self, with_bytes};
@@ -26,7 +26,7 @@ use std::sync::Arc;
 #[rquickjs::class]
 pub struct Headers {
     #[qjs(skip_trace)]
-    map: LendableMap,
+    map: CowHeaderMap,
     /// A snapshot of the framing headers, taken before JavaScript first changes one.
     #[qjs(skip_trace)]
     framing: Option<Framing>,
@@ -40,20 +40,20 @@ pub struct Headers {
 
 impl Headers {
     /// Records that the header `name` is about to change, and returns the mutable map.
-    fn changing(&mut self, name: &HeaderName) -> &mut HeaderMap {
+    fn prepare_change(&mut self, name: &HeaderName) -> &mut HeaderMap {
         self.version = self.version.wrapping_add(1);
         if self.framing.is_none() && is_framing(name) {
             self.framing = Some(framing(&self.map));
         }
-        self.map.for_change()
+        self.map.make_mut()
     }
 
-    /// Like `changing`, but first takes a snapshot if the gateway may drop the new value.
-    fn assigning(&mut self, ctx: &Ctx<'_>, name: &HeaderName) -> Result<&mut HeaderMap> {
+    /// Like `prepare_change`, but first takes a snapshot if the gateway may drop the new value.
+    fn prepare_assignment(&mut self, ctx: &Ctx<'_>, name: &HeaderName) -> Result<&mut HeaderMap> {
         if self.original.is_none() && is_watched(&*vm(ctx)?, name) {
             self.original = Some(Box::new(HeaderMap::clone(&self.map)));
         }
-        Ok(self.changing(name))
+        Ok(self.prepare_change(name))
     }
 
     /// Adds the methods below to the prototype.
@@ -75,7 +75,12 @@ impl Headers {
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
-        append(call.ctx(), this.assigning(call.ctx(), &name)?, name, value)?;
+        append(
+            call.ctx(),
+            this.prepare_assignment(call.ctx(), &name)?,
+            name,
+            value,
+        )?;
         Ok(Returned::UNDEFINED)
     }
 
@@ -86,7 +91,10 @@ impl Headers {
         let name = header_name(call.ctx(), &name)?;
         let value = header_value(call.ctx(), &value)?;
         let mut this = this.try_borrow_mut()?;
-        match this.assigning(call.ctx(), &name)?.try_insert(name, value) {
+        match this
+            .prepare_assignment(call.ctx(), &name)?
+            .try_insert(name, value)
+        {
             Ok(_) => Ok(Returned::UNDEFINED),
             Err(_) => Err(Exception::throw_range(call.ctx(), "too many headers")),
         }
@@ -97,7 +105,7 @@ impl Headers {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
-        this.try_borrow_mut()?.changing(&name).remove(name);
+        this.try_borrow_mut()?.prepare_change(&name).remove(name);
         Ok(Returned::UNDEFINED)
     }
 
@@ -130,11 +138,11 @@ pub(crate) fn headers_object<'js>(ctx: &Ctx<'js>, map: HeaderMap) -> Result<Clas
 
 /// Overwrites a map that is usually empty after `mem::take`. Such a map owns no memory, so this skips its destructor, which would dominate the cost.
 #[inline]
-pub(crate) fn replace_map(place: &mut HeaderMap, map: HeaderMap) {
-    if place.capacity() == 0 {
-        std::mem::forget(std::mem::replace(place, map));
+pub(crate) fn replace_map(target: &mut HeaderMap, map: HeaderMap) {
+    if target.capacity() == 0 {
+        std::mem::forget(std::mem::replace(target, map));
     } else {
-        *place = map;
+        *target = map;
     }
 }
 
@@ -146,7 +154,7 @@ impl Headers {
         let init = init.0.filter(|init| !init.is_undefined());
         let map = init.map(|init| to_header_map(&ctx, &init)).transpose()?;
         Ok(Self {
-            map: LendableMap::Own(map.unwrap_or_default()),
+            map: CowHeaderMap::Own(map.unwrap_or_default()),
             framing: None,
             original: None,
             version: 0,
@@ -319,7 +327,7 @@ fn append(ctx: &Ctx<'_>, map: &mut HeaderMap, name: HeaderName, value: HeaderVal
 #[inline]
 fn header_name<'js>(ctx: &Ctx<'js>, name: &Value<'js>) -> Result<HeaderName> {
     match vm(ctx)?.header_strings.name(name) {
-        Some(known) => Ok(known),
+        Some(cached) => Ok(cached),
         None => convert_name(ctx, name),
     }
 }
@@ -343,19 +351,19 @@ fn convert_name<'js>(ctx: &Ctx<'js>, name: &Value<'js>) -> Result<HeaderName> {
 #[inline]
 fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
     match vm(ctx)?.header_strings.value(value) {
-        Some(known) => Ok(known),
+        Some(cached) => Ok(cached),
         None => convert_value(ctx, value),
     }
 }
 
 /// Converts a value to a header value, trimming whitespace and rejecting control characters such as CR, LF and NUL.
 fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
-    let usual = |bytes: &[u8]| {
+    let fast_path = |bytes: &[u8]| {
         let bare = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
         bare.then(|| HeaderValue::from_bytes(bytes).ok())?
     };
     if let Some(string) = value.as_string()
-        && let Some(value) = with_bytes(string, usual)?
+        && let Some(value) = with_bytes(string, fast_path)?
     {
         vm(ctx)?.header_strings.offer_value(string, &value);
         return Ok(value);
@@ -426,21 +434,21 @@ fn framing(map: &HeaderMap) -> Framing {
 /// Request or response headers, which stay a plain map until JavaScript accesses them.
 #[derive(Trace, JsLifetime)]
 pub(super) enum HeadersCell<'js> {
-    Map(#[qjs(skip_trace)] LendableMap),
+    Map(#[qjs(skip_trace)] CowHeaderMap),
     Object(Class<'js, Headers>),
 }
 
 impl<'js> HeadersCell<'js> {
     #[inline]
     pub(super) fn new(map: HeaderMap) -> Self {
-        Self::Map(LendableMap::Own(map))
+        Self::Map(CowHeaderMap::Own(map))
     }
 
     /// Returns the `Headers` object, creating it on first access.
     #[inline]
     pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<&Class<'js, Headers>> {
         if let Self::Map(map) = self {
-            let object = instance(&*vm(ctx)?, |known| &known.headers, Headers::default())?;
+            let object = instance(&*vm(ctx)?, |glue| &glue.headers, Headers::default())?;
             std::mem::swap(map, &mut object.borrow_mut().map);
             *self = Self::Object(object);
         }
@@ -452,26 +460,26 @@ impl<'js> HeadersCell<'js> {
 
     /// Takes the map of a message that JavaScript cannot access.
     pub(super) fn take(&mut self) -> HeaderMap {
-        self.with_mut(|map| std::mem::take(map.for_change()))
+        self.with_mut(|map| std::mem::take(map.make_mut()))
     }
 
     /// Shares the map with the gateway, which is about to send the message.
     #[inline]
-    pub(super) fn lend(&mut self) -> Arc<HeaderMap> {
-        self.with_mut(LendableMap::lend)
+    pub(super) fn share(&mut self) -> Arc<HeaderMap> {
+        self.with_mut(CowHeaderMap::share)
     }
 
-    /// Like [`Self::lend`], for a message whose body is unchanged.
+    /// Like [`Self::share`], for a message whose body is unchanged.
     #[inline]
-    pub(super) fn lend_framed(&mut self, is_marked: bool) -> LentHeaders {
+    pub(super) fn share_with_framing(&mut self, is_marked: bool) -> SharedHeaders {
         let (map, framing) = match self {
-            Self::Map(map) => (map.lend(), None),
+            Self::Map(map) => (map.share(), None),
             Self::Object(object) => {
                 let mut object = object.borrow_mut();
-                (object.map.lend(), object.framing.take())
+                (object.map.share(), object.framing.take())
             }
         };
-        LentHeaders {
+        SharedHeaders {
             map,
             framing,
             is_marked,
@@ -508,7 +516,7 @@ impl<'js> HeadersCell<'js> {
     }
 
     #[inline]
-    fn with_mut<R>(&mut self, change: impl FnOnce(&mut LendableMap) -> R) -> R {
+    fn with_mut<R>(&mut self, change: impl FnOnce(&mut CowHeaderMap) -> R) -> R {
         match self {
             Self::Map(map) => change(map),
             Self::Object(object) => change(&mut object.borrow_mut().map),
@@ -518,7 +526,7 @@ impl<'js> HeadersCell<'js> {
     /// Sets a header unless it exists.
     pub(super) fn set_if_absent(&mut self, name: HeaderName, value: HeaderValue) {
         self.with_mut(|map| {
-            map.for_change().entry(name).or_insert(value);
+            map.make_mut().entry(name).or_insert(value);
         });
     }
 }

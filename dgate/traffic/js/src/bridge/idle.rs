@@ -8,26 +8,26 @@ use dgate_core::{Body, Error, ErrorKind};
 use std::time::Duration;
 
 /// The idle timeout when there is no route.
-const DEFAULT: Duration = Duration::from_secs(60);
+const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Applies the current route's idle timeout to a forwarded body.
-pub(super) fn limited(vm: &Vm<'_>, body: Body) -> Body {
+pub(super) fn with_idle_timeout(vm: &Vm<'_>, body: Body) -> Body {
     let current = vm.current.borrow();
-    let of_route = current
+    let route_timeout = current
         .as_ref()
         .and_then(|call| call.exchange().idle_timeout());
-    limited_to(body, of_route.unwrap_or(Some(DEFAULT)))
+    with_timeout(body, route_timeout.unwrap_or(Some(DEFAULT_IDLE_TIMEOUT)))
 }
 
 /// Applies the idle timeout to a body that the module reads. The timeout is at least `limits.wall`.
-pub(super) fn limited_for_reading(call: &Call, body: Body) -> Body {
+pub(super) fn with_read_timeout(call: &Call, body: Body) -> Body {
     let exchange = call.exchange();
-    let of_route = exchange.idle_timeout();
-    let idle = of_route.unwrap_or(Some(DEFAULT));
-    limited_to(body, idle.map(|idle| idle.max(call.module.limits.wall)))
+    let route_timeout = exchange.idle_timeout();
+    let idle = route_timeout.unwrap_or(Some(DEFAULT_IDLE_TIMEOUT));
+    with_timeout(body, idle.map(|idle| idle.max(call.module.limits.wall)))
 }
 
-fn limited_to(body: Body, limit: Option<Duration>) -> Body {
+fn with_timeout(body: Body, limit: Option<Duration>) -> Body {
     limit_pauses(body, limit, |limit| {
         let cause = format!("a fetched body was idle for {limit:?} (timeouts.idle)");
         Error::new(ErrorKind::UpstreamTimeout).with_cause(cause)

@@ -1,6 +1,6 @@
 //! The client's request in its native form, before `request.rs` converts it to a JavaScript object on first access.
 
-use super::tape::Cursor;
+use super::tape::BodyCursor;
 use dgate_core::Body;
 use http::header::{HOST, HeaderMap, HeaderName};
 use http::{Method, Uri};
@@ -23,7 +23,7 @@ pub(crate) struct Incoming {
     /// Shared between hooks, and copied only when a hook accesses it.
     pub(crate) head: Arc<RequestHead>,
     /// `None` if the body is empty or was already sent.
-    pub(crate) body: Option<Cursor>,
+    pub(crate) body: Option<BodyCursor>,
     /// Whether the request has a body that is unavailable to this hook.
     pub(crate) body_gone: bool,
     /// Whether the body was forwarded after the hook returned.
@@ -31,7 +31,7 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    pub(crate) fn new(head: RequestHead, body: Option<Cursor>) -> Self {
+    pub(crate) fn new(head: RequestHead, body: Option<BodyCursor>) -> Self {
         Self {
             head: Arc::new(head),
             body,
@@ -40,10 +40,10 @@ impl Incoming {
         }
     }
 
-    /// Returns the head and body to the gateway if JavaScript never accessed the request. The head stays [shared](super::lending), because the module may still hold `ctx`.
-    pub(crate) fn give_back(&mut self) -> (Arc<RequestHead>, Body) {
+    /// Returns the head and body to the gateway if JavaScript never accessed the request. The head stays [shared](super::shared_headers), because the module may still hold `ctx`.
+    pub(crate) fn return_to_gateway(&mut self) -> (Arc<RequestHead>, Body) {
         self.is_body_sent = self.body.is_some();
-        let body = self.body.take().map(Cursor::into_body);
+        let body = self.body.take().map(BodyCursor::into_body);
         (self.head.clone(), body.unwrap_or_default())
     }
 

@@ -1,16 +1,16 @@
 //! Serializes JavaScript values to JSON. For plain data this is faster than `JSON.stringify`, which allocates a key array and several strings per object.
 //!
-//! The output is identical to QuickJS's. Everything else falls back to QuickJS: objects with custom prototypes, and values nested deeper than [`DEPTH`], which includes cycles.
+//! The output is identical to QuickJS's. Everything else falls back to QuickJS: objects with custom prototypes, and values nested deeper than [`MAX_DEPTH`], which includes cycles.
 //!
 //! This module also replaces the global `JSON.parse` with the native parser. It does not replace `JSON.stringify`, because the fallback can invoke a getter twice.
 
 use crate::engine::call::Call;
 use crate::engine::failure::Limit;
 use crate::engine::json::{StepCounter, parse, parse_string, time_limit_error};
-use crate::engine::keys::Keys;
+use crate::engine::keys::KeyCache;
 use crate::engine::raw::light::{AtomRef, Kind, LightValue};
 use crate::engine::raw::native::{self, NativeCall, Returned};
-use crate::engine::shapes::{KeyList, Shapes};
+use crate::engine::shapes::{KeyList, ShapeCache};
 use crate::engine::text::{coerced, text};
 use crate::engine::vm::vm;
 use rquickjs::atom::PredefinedAtom;
@@ -18,10 +18,10 @@ use rquickjs::function::This;
 use rquickjs::{Ctx, Error, Exception, Function, Object, Result, Value};
 
 /// Maximum nesting depth before falling back to QuickJS.
-const DEPTH: usize = 64;
+const MAX_DEPTH: usize = 64;
 
 /// Maximum output size while a module is loading. Afterwards, the limit is `limits.memory`.
-const LOADING: usize = 1024 * 1024;
+const MAX_BYTES_WHILE_LOADING: usize = 1024 * 1024;
 
 /// Whether a byte is ASCII and needs no escape.
 static PLAIN: [bool; 256] = {
@@ -57,14 +57,14 @@ fn write<'js>(ctx: &Ctx<'js>, value: &Value<'js>, is_plain_only: bool) -> Result
         plain: &glue.object_prototype,
         is_plain_only,
         out: Vec::with_capacity(256),
-        limit: call.map_or(LOADING, |call| call.module.limits.memory),
+        limit: call.map_or(MAX_BYTES_WHILE_LOADING, |call| call.module.limits.memory),
         call: call.map(|call| &**call),
         keys: &vm.written_keys,
         shapes: &vm.parser.shapes,
         steps: StepCounter::new(&vm.clock),
     };
-    let has_form = writer.value(&LightValue::from_value(value), Member::Root, 0)?;
-    Ok(has_form.then_some(writer.out))
+    let is_serializable = writer.value(&LightValue::from_value(value), Member::Root, 0)?;
+    Ok(is_serializable.then_some(writer.out))
 }
 
 /// `JSON.parse(text)` for bytes.
@@ -116,8 +116,8 @@ struct Writer<'a, 'js> {
     out: Vec<u8>,
     /// Maximum output size in bytes. The buffer is outside the JavaScript heap, but the same limit applies.
     limit: usize,
-    keys: &'a Keys<'js>,
-    shapes: &'a Shapes<'js>,
+    keys: &'a KeyCache<'js>,
+    shapes: &'a ShapeCache<'js>,
     steps: StepCounter<'a>,
 }
 
@@ -138,20 +138,20 @@ impl<'js> Writer<'_, 'js> {
         if !value.is_object() {
             return self.primitive(value);
         }
-        if depth >= DEPTH || value.is_proxy() {
-            self.allow_other_value()?;
-            return self.engine(value);
+        if depth >= MAX_DEPTH || value.is_proxy() {
+            self.check_non_plain_allowed()?;
+            return self.write_with_quickjs(value);
         }
         let to_json = value.get(AtomRef::predefined(PredefinedAtom::ToJSON))?;
         if to_json.is_function() {
-            self.allow_other_value()?;
-            return self.converted(value, &to_json, key, depth);
+            self.check_non_plain_allowed()?;
+            return self.write_to_json_result(value, &to_json, key, depth);
         }
         self.members(value, depth)
     }
 
     /// Fails if the writer accepts only plain data.
-    fn allow_other_value(&self) -> Result<()> {
+    fn check_non_plain_allowed(&self) -> Result<()> {
         if self.is_plain_only {
             return Err(Error::new_from_js("value", "plain data"));
         }
@@ -160,7 +160,7 @@ impl<'js> Writer<'_, 'js> {
 
     /// Writes the result of an object's `toJSON`.
     #[inline(never)]
-    fn converted(
+    fn write_to_json_result(
         &mut self,
         object: &LightValue<'_, 'js>,
         to_json: &LightValue<'_, 'js>,
@@ -189,8 +189,8 @@ impl<'js> Writer<'_, 'js> {
             Kind::Null => self.out.extend_from_slice(b"null"),
             Kind::Other if value.to_value().is_undefined() => return Ok(false),
             Kind::Object | Kind::Other => {
-                self.allow_other_value()?;
-                return self.engine(value);
+                self.check_non_plain_allowed()?;
+                return self.write_with_quickjs(value);
             }
         }
         Ok(true)
@@ -201,24 +201,24 @@ impl<'js> Writer<'_, 'js> {
         if object.is_array() {
             self.array(object, depth)?;
         } else if object.is_function() {
-            self.allow_other_value()?;
+            self.check_non_plain_allowed()?;
             return Ok(false);
         } else if object.has_prototype(self.plain)? {
             self.object(object, depth)?;
         } else {
-            self.allow_other_value()?;
-            return self.engine(object);
+            self.check_non_plain_allowed()?;
+            return self.write_with_quickjs(object);
         }
         Ok(true)
     }
 
     fn array(&mut self, array: &LightValue<'_, 'js>, depth: usize) -> Result<()> {
         self.out.push(b'[');
-        for at in 0..array.length()? {
-            if at > 0 {
+        for index in 0..array.length()? {
+            if index > 0 {
                 self.out.push(b',');
             }
-            if !self.value(&array.item(at)?, Member::Index(at), depth + 1)? {
+            if !self.value(&array.item(index)?, Member::Index(index), depth + 1)? {
                 self.out.extend_from_slice(b"null");
             }
         }
@@ -276,7 +276,7 @@ impl<'js> Writer<'_, 'js> {
             Ok(true)
         } else {
             // Lone surrogates are not valid UTF-8, so the engine escapes them.
-            self.engine(string)
+            self.write_with_quickjs(string)
         }
     }
 
@@ -287,7 +287,7 @@ impl<'js> Writer<'_, 'js> {
 
     fn float(&mut self, float: f64) -> Result<()> {
         if !float.is_finite() {
-            self.allow_other_value()?;
+            self.check_non_plain_allowed()?;
             self.out.extend_from_slice(b"null");
         } else if float.trunc() == float && float.abs() < 1e15 {
             self.int(float as i64);
@@ -300,7 +300,7 @@ impl<'js> Writer<'_, 'js> {
     }
 
     #[inline(never)]
-    fn engine(&mut self, value: &LightValue<'_, 'js>) -> Result<bool> {
+    fn write_with_quickjs(&mut self, value: &LightValue<'_, 'js>) -> Result<bool> {
         let Some(json) = self.ctx.json_stringify(value.to_value())? else {
             return Ok(false);
         };
@@ -311,7 +311,7 @@ impl<'js> Writer<'_, 'js> {
     fn name(&self, key: Member<'_, 'js>) -> Result<Value<'js>> {
         let name = match key {
             Member::Root => LightValue::string(self.ctx, ""),
-            Member::Index(at) => LightValue::string(self.ctx, itoa::Buffer::new().format(at)),
+            Member::Index(index) => LightValue::string(self.ctx, itoa::Buffer::new().format(index)),
             Member::Name(key) => key.to_string(self.ctx),
         };
         name.map(LightValue::into_value)

@@ -2,7 +2,7 @@
 //!
 //! Modules copy headers between messages, so these headers often describe a different body.
 
-use super::body::OutBody;
+use super::body::OutgoingBody;
 use super::coding::{Coding, is_marked, set_mark};
 use super::framing::{is_framing, remove_framing, set_header, upgrade};
 use super::headers::replace_map;
@@ -143,7 +143,7 @@ struct EncodedResponse {
 
 impl Received {
     /// Records a response to `ctx.next`, whose request had this `Accept-Encoding`.
-    pub(super) fn passed_on(
+    pub(super) fn record_forwarded(
         call: &Call,
         accept_encoding: Option<HeaderValue>,
         response: &Response,
@@ -174,11 +174,11 @@ impl Received {
             let all = &received.encoded;
             if all
                 .iter()
-                .any(|one| one.accept_encoding != negotiation.accept_encoding)
+                .any(|response| response.accept_encoding != negotiation.accept_encoding)
             {
                 return None;
             }
-            Some(all.iter().find(|one| matches(one))?.lines.clone())
+            Some(all.iter().find(|response| matches(response))?.lines.clone())
         })
     }
 
@@ -201,16 +201,21 @@ impl Received {
 
     /// Requests the full response if the hook failed after receiving partial content, which may be truncated JSON, for example.
     pub(crate) fn after_failure(exchange: &Exchange, module: &ModuleInfo) {
-        let has_part = Self::read(exchange, module, |received| {
+        let received_partial = Self::read(exchange, module, |received| {
             Some(!received.ranges.is_empty())
         });
-        if has_part == Some(true) {
+        if received_partial == Some(true) {
             ask_for_whole_response(exchange);
         }
     }
 
     /// Whether a new response is derived from partial content, but claims to be the same range or the full representation.
-    fn is_changed_part(&self, status: StatusCode, headers: &HeaderMap, body: &OutBody<'_>) -> bool {
+    fn is_modified_range(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+        body: &OutgoingBody<'_>,
+    ) -> bool {
         if self.ranges.is_empty() {
             return false;
         }
@@ -218,7 +223,7 @@ impl Received {
             return status == StatusCode::OK;
         }
         // Media players need ranges, and modules pipe media without changing it. `dgate-core` still checks the length.
-        if matches!(body, OutBody::Native(_)) || is_audio_or_video(headers) {
+        if matches!(body, OutgoingBody::Native(_)) || is_audio_or_video(headers) {
             return false;
         }
         self.ranges.contains(&headers.get(CONTENT_RANGE).cloned())
@@ -301,20 +306,20 @@ pub(crate) fn reframe(headers: &mut HeaderMap, original: &HeaderMap) {
 }
 
 /// Reconciles a request's `Content-Encoding` with its body. By default, a client upload stays compressed and other bodies are decompressed.
-pub(super) fn request<'js>(headers: &mut HeaderMap, body: OutBody<'js>) -> OutBody<'js> {
-    settle_coding(headers, body, |_, side, _| {
-        matches!(side, BodySource::Request | BodySource::Handled)
+pub(super) fn request<'js>(headers: &mut HeaderMap, body: OutgoingBody<'js>) -> OutgoingBody<'js> {
+    reconcile_coding(headers, body, |_, source, _| {
+        matches!(source, BodySource::Request | BodySource::Handled)
     })
 }
 
 /// Reconciles `Content-Encoding` with the body. If the headers omit the body's coding, `keeps_coding` decides whether the body stays compressed.
-fn settle_coding<'js>(
+fn reconcile_coding<'js>(
     headers: &mut HeaderMap,
-    body: OutBody<'js>,
+    body: OutgoingBody<'js>,
     keeps_coding: impl FnOnce(&Coding, BodySource, &mut HeaderMap) -> bool,
-) -> OutBody<'js> {
+) -> OutgoingBody<'js> {
     let coding = match &body {
-        OutBody::Native(cursor) => cursor.coding(),
+        OutgoingBody::Native(cursor) => cursor.coding(),
         _ => None,
     };
     if coding.is_some() && coding == Coding::from_headers(headers) {
@@ -325,14 +330,14 @@ fn settle_coding<'js>(
         headers.remove(CONTENT_ENCODING);
     }
     match (body, coding) {
-        (OutBody::Native(cursor), Some(coding)) => {
+        (OutgoingBody::Native(cursor), Some(coding)) => {
             if headers.contains_key(CONTENT_ENCODING)
                 || !keeps_coding(&coding, cursor.source(), headers)
             {
-                return OutBody::Decoded(cursor);
+                return OutgoingBody::Decoded(cursor);
             }
             coding.declare(headers);
-            OutBody::Native(cursor)
+            OutgoingBody::Native(cursor)
         }
         (body, _) => body,
     }
@@ -344,21 +349,25 @@ fn restore_coding(
     negotiation: &Negotiation,
     status: StatusCode,
     headers: &mut HeaderMap,
-    body: &OutBody<'_>,
+    body: &OutgoingBody<'_>,
 ) {
     match body {
-        OutBody::Native(cursor) if matches!(cursor.source(), BodySource::Service(_)) => {
+        OutgoingBody::Native(cursor) if matches!(cursor.source(), BodySource::Service(_)) => {
             let coding = cursor.coding();
             if coding.is_none() || headers.contains_key(CONTENT_ENCODING) {
                 return;
             }
-            let lines = Received::negotiated_by_client(vm, negotiation, |one| one.coding == coding);
+            let lines = Received::negotiated_by_client(vm, negotiation, |response| {
+                response.coding == coding
+            });
             for line in lines.unwrap_or_default() {
                 drop(headers.try_append(CONTENT_ENCODING, line));
             }
         }
-        OutBody::Empty if is_marked(headers) => {
-            let lines = Received::negotiated_by_client(vm, negotiation, |one| one.status == status);
+        OutgoingBody::Empty if is_marked(headers) => {
+            let lines = Received::negotiated_by_client(vm, negotiation, |response| {
+                response.status == status
+            });
             set_mark(headers, lines.is_none());
         }
         _ => {}
@@ -366,8 +375,8 @@ fn restore_coding(
 }
 
 /// Removes the framing headers. A forwarded body keeps `Trailer`, because HTTP/1.1 sends only announced trailers.
-pub(super) fn remove_framing_for(headers: &mut HeaderMap, body: &OutBody<'_>) {
-    if !matches!(body, OutBody::Native(_)) || !headers.contains_key(TRAILER) {
+pub(super) fn remove_framing_for(headers: &mut HeaderMap, body: &OutgoingBody<'_>) {
+    if !matches!(body, OutgoingBody::Native(_)) || !headers.contains_key(TRAILER) {
         remove_framing(headers);
         return;
     }
@@ -387,16 +396,16 @@ fn vary_by_coding(headers: &mut HeaderMap) {
 }
 
 /// If this is the unchanged body of a `ctx.next` call, records that and returns the call's status.
-fn note_returned_body(vm: &Vm<'_>, body: &OutBody<'_>) -> Option<StatusCode> {
-    let OutBody::Native(cursor) = body else {
+fn note_returned_body(vm: &Vm<'_>, body: &OutgoingBody<'_>) -> Option<StatusCode> {
+    let OutgoingBody::Native(cursor) = body else {
         return None;
     };
     let BodySource::Service(number) = cursor.source() else {
         return None;
     };
     let current = vm.current.borrow();
-    let mut pass_on = current.as_ref()?.pass_on.lock();
-    let progress = pass_on.as_mut()?.progress.as_mut()?;
+    let mut forwarding = current.as_ref()?.forwarding.lock();
+    let progress = forwarding.as_mut()?.progress.as_mut()?;
     progress.returned_body = Some(number);
     let result = progress
         .results
@@ -412,20 +421,20 @@ pub(super) fn response<'js>(
     negotiation: &Negotiation,
     mut status: StatusCode,
     mut headers: HeaderMap,
-    mut body: OutBody<'js>,
+    mut body: OutgoingBody<'js>,
 ) -> Result<Response> {
     let source_status = note_returned_body(vm, &body);
     let client_has_body = match &body {
         _ if !status.is_success() => false,
-        OutBody::Bytes(bytes) => negotiation.revalidate(vm, &mut headers, Some(bytes)),
-        OutBody::Stream(_) => negotiation.revalidate(vm, &mut headers, None),
+        OutgoingBody::Bytes(bytes) => negotiation.revalidate(vm, &mut headers, Some(bytes)),
+        OutgoingBody::Stream(_) => negotiation.revalidate(vm, &mut headers, None),
         _ => false,
     };
     // The headers of a HEAD response describe the GET body, unless a response modifier replaced that body.
     let describes_get = negotiation.is_head
         && match &body {
-            OutBody::Empty => true,
-            OutBody::Bytes(bytes) => bytes.is_empty() && !negotiation.has_response,
+            OutgoingBody::Empty => true,
+            OutgoingBody::Bytes(bytes) => bytes.is_empty() && !negotiation.has_response,
             _ => false,
         };
     let mut length = None;
@@ -441,7 +450,7 @@ pub(super) fn response<'js>(
     }
     if client_has_body && status == StatusCode::OK {
         status = StatusCode::NOT_MODIFIED;
-        body = OutBody::Empty;
+        body = OutgoingBody::Empty;
     }
     if status == StatusCode::SWITCHING_PROTOCOLS {
         let protocol = Received::with(vm, |received| received.protocol.clone());
@@ -452,15 +461,15 @@ pub(super) fn response<'js>(
             })?,
         );
     }
-    let body = settle_coding(&mut headers, body, |coding, _, headers| {
+    let body = reconcile_coding(&mut headers, body, |coding, _, headers| {
         vary_by_coding(headers);
         coding.is_accepted(negotiation.accept_encoding.as_ref())
     });
-    let is_changed_part =
-        |received: &Received| Some(received.is_changed_part(status, &headers, &body));
+    let is_modified_range =
+        |received: &Received| Some(received.is_modified_range(status, &headers, &body));
     if !negotiation.is_head
         && source_status != Some(StatusCode::OK)
-        && Received::with(vm, is_changed_part) == Some(true)
+        && Received::with(vm, is_modified_range) == Some(true)
         && let Some(call) = &*vm.current.borrow()
     {
         ask_for_whole_response(&call.exchange());

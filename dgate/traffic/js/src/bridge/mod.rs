@@ -20,15 +20,16 @@ mod idle;
 pub(super) mod incoming;
 mod job_call;
 pub(crate) mod json;
-pub(super) mod lending;
 mod log_fields;
 pub(super) mod message;
 pub(super) mod next;
 mod object_builder;
 pub(super) mod operation;
 mod prototype;
+mod read_to_end;
 pub(super) mod request;
 pub(super) mod response;
+pub(super) mod shared_headers;
 mod signal;
 mod sized;
 mod state;
@@ -36,7 +37,6 @@ mod streams;
 pub(super) mod tape;
 pub(super) mod upload;
 pub(super) mod validators;
-mod whole;
 
 use rquickjs::{Class, Ctx, Object, Result};
 

@@ -5,16 +5,16 @@
 use super::cf::CONNECTING_IP;
 use super::coding::{narrow_accept_encoding, offers_unsupported};
 use super::message::Received;
-use super::operation::{self, Answer, ServiceAnswer};
+use super::operation::{self, Answer, ServiceResponse};
 use super::request::{ReplacementRequest, Request};
 use super::validators::restore_if_match;
 use crate::engine::call::{Call, Wait};
+use crate::engine::forwarding::{CallResult, Forwarding};
 use crate::engine::meta::ModuleInfo;
 use crate::engine::operation::{Outcome, throw_dom};
-use crate::engine::pass_on::{CallResult, PassOn};
 use crate::engine::text::Text;
 use crate::engine::vm::Vm;
-use crate::engine::waits::Awaited;
+use crate::engine::waits::WaitKind;
 use dgate_core::content::is_signed;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::pipeline::{ChoiceError, FoundService};
@@ -85,8 +85,12 @@ impl PassThrough {
     }
 }
 
-fn pass_on<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexGuard<'a, PassOn>> {
-    let found = parking_lot::MutexGuard::try_map(call.pass_on.lock(), Option::as_mut).ok();
+fn lock_forwarding<'a>(
+    ctx: &Ctx<'_>,
+    call: &'a Call,
+    what: &str,
+) -> Result<MappedMutexGuard<'a, Forwarding>> {
+    let found = parking_lot::MutexGuard::try_map(call.forwarding.lock(), Option::as_mut).ok();
     found.ok_or_else(|| {
         if call.closed.load(Relaxed) {
             throw_dom(ctx, "AbortError", &call.describe_end(""))
@@ -115,7 +119,7 @@ pub(super) fn chosen_service<'js>(
     let Some(name) = service_name(ctx, call, options)? else {
         return Ok(None);
     };
-    let next = pass_on(ctx, call, "ctx.next")?.next.clone();
+    let next = lock_forwarding(ctx, call, "ctx.next")?.next.clone();
     let reason = match next.find_service(&name) {
         Ok(service) => return Ok(Some(service)),
         Err(ChoiceError::Unknown) => {
@@ -179,7 +183,7 @@ pub(crate) fn handler_of<'js>(
     vm: &Vm<'js>,
     request: &Request<'js>,
 ) -> Result<Option<Object<'js>>> {
-    let Some(handled) = &request.handled else {
+    let Some(origin_handler) = &request.origin_handler else {
         return Ok(None);
     };
     let is_callee = vm
@@ -187,10 +191,10 @@ pub(crate) fn handler_of<'js>(
         .borrow()
         .as_ref()
         .is_some_and(|call| call.module.links.caller.is_some());
-    if is_callee || !handled.is_for_host_of(&request.href()) {
+    if is_callee || !origin_handler.has_same_host(&request.href()) {
         return Ok(None);
     }
-    let context = vm.contexts.borrow().get(handled.call).cloned();
+    let context = vm.contexts.borrow().get(origin_handler.call).cloned();
     let ended = || {
         throw_dom(
             ctx,
@@ -220,9 +224,9 @@ pub(super) fn begin<'js>(
             call.may_send(ctx, &request.method)?;
         }
         let watched_before = AssignedHeader::count(&current.exchange());
-        let sent = request.pass_on(ctx, vm, &*original.try_borrow()?)?;
-        let is_fetch = original.try_borrow()?.handled.is_some();
-        let mut request = build_request(&*pass_on(ctx, &call, "ctx.next")?, sent, is_fetch);
+        let sent = request.into_forwarded(ctx, vm, &*original.try_borrow()?)?;
+        let is_fetch = original.try_borrow()?.origin_handler.is_some();
+        let mut request = build_request(&*lock_forwarding(ctx, &call, "ctx.next")?, sent, is_fetch);
         AssignedHeader::move_to_request(&current.exchange(), watched_before, &mut request);
         restore_if_match(request.headers_mut());
         if let Some(service) = service {
@@ -236,7 +240,7 @@ pub(super) fn begin<'js>(
             let mut locals = exchange.request_locals();
             locals.get_or_insert_default::<SentWrites>().0 += 1;
         }
-        let wait = Wait::begin(&current, Awaited::Next);
+        let wait = Wait::begin(&current, WaitKind::Next);
         let work = run(call, next, number, request, url).inspect(move |_| drop(wait));
         Ok((current, work))
     })
@@ -245,11 +249,11 @@ pub(super) fn begin<'js>(
 /// Enforces the call limit. Returns the rest of the route and the new call's sequence number.
 fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
     let (next, calls) = {
-        let mut pass_on = pass_on(ctx, call, "ctx.next")?;
-        let progress = pass_on.progress.get_or_insert_default();
+        let mut forwarding = lock_forwarding(ctx, call, "ctx.next")?;
+        let progress = forwarding.progress.get_or_insert_default();
         progress.calls += 1;
         let calls = progress.calls;
-        (pass_on.next.clone(), calls)
+        (forwarding.next.clone(), calls)
     };
     let limit = call.module.limits.fetches.max(MAX_CALLS);
     if calls > limit {
@@ -263,25 +267,25 @@ fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
 
 /// Builds the Rust request, restoring the HTTP version, extensions and headers that are hidden from JavaScript.
 fn build_request(
-    pass_on: &PassOn,
+    forwarding: &Forwarding,
     sent: ReplacementRequest,
     is_fetch: bool,
 ) -> dgate_core::Request {
     let mut request = dgate_core::Request::new(sent.body);
     *request.method_mut() = sent.method;
     *request.uri_mut() = sent.uri;
-    *request.version_mut() = pass_on.version;
+    *request.version_mut() = forwarding.version;
     *request.headers_mut() = sent.headers;
-    request.extensions_mut().clone_from(&pass_on.extensions);
+    request.extensions_mut().clone_from(&forwarding.extensions);
     if is_fetch {
-        restore_connecting_ip(pass_on, request.headers_mut());
-        restore_traceparent(pass_on, request.headers_mut());
+        restore_connecting_ip(forwarding, request.headers_mut());
+        restore_traceparent(forwarding, request.headers_mut());
     }
     request
 }
 
-fn restore_traceparent(pass_on: &PassOn, headers: &mut HeaderMap) {
-    if let Some(progress) = &pass_on.progress
+fn restore_traceparent(forwarding: &Forwarding, headers: &mut HeaderMap) {
+    if let Some(progress) = &forwarding.progress
         && let Some(hidden) = &progress.hidden_traceparent
         && !headers.contains_key(TRACEPARENT)
     {
@@ -289,8 +293,8 @@ fn restore_traceparent(pass_on: &PassOn, headers: &mut HeaderMap) {
     }
 }
 
-fn restore_connecting_ip(pass_on: &PassOn, headers: &mut HeaderMap) {
-    let sent = pass_on
+fn restore_connecting_ip(forwarding: &Forwarding, headers: &mut HeaderMap) {
+    let sent = forwarding
         .progress
         .as_ref()
         .and_then(|progress| progress.connecting_ip.clone());
@@ -313,7 +317,7 @@ async fn run(
     if offers_unsupported(request.headers()) && !is_signed(&request) {
         narrow_accept_encoding(request.headers_mut());
     }
-    let (response, marks) = match next.run_module_call(request).await {
+    let (response, outcome) = match next.run_module_call(request).await {
         Ok(mut response) => {
             let extensions = std::mem::take(response.extensions_mut());
             (response, Ok(extensions))
@@ -330,34 +334,34 @@ async fn run(
             (problem(&error, exchange.id()), Err(error))
         }
     };
-    Received::passed_on(&call, accept_encoding, &response);
+    Received::record_forwarded(&call, accept_encoding, &response);
     let result = CallResult {
         number,
         status: response.status(),
         has_body: !response.body().is_end_stream(),
-        marks,
+        outcome,
     };
-    if let Some(pass_on) = &mut *call.pass_on.lock() {
-        let progress = pass_on.progress.get_or_insert_default();
+    if let Some(forwarding) = &mut *call.forwarding.lock() {
+        let progress = forwarding.progress.get_or_insert_default();
         if progress.has_responded || call.exchange().has_ended() {
             warn_if_failed(&call, &result);
         }
         progress.results.push(result);
     }
-    let answer = Answer {
+    let fetched = Answer {
         response,
         url,
         redirected: false,
     };
-    Outcome::Object(Box::new(ServiceAnswer {
-        answer,
+    Outcome::Object(Box::new(ServiceResponse {
+        fetched,
         call_number: number,
     }))
 }
 
 /// Logs a failed background call, which neither the client nor the access log sees.
 fn warn_if_failed(call: &Call, result: &CallResult) {
-    let reason = match &result.marks {
+    let reason = match &result.outcome {
         Err(error) => format!("{}: {error}", error.code()),
         Ok(_) if result.status.is_server_error() => format!("status {}", result.status),
         Ok(_) => return,
@@ -370,10 +374,10 @@ fn warn_if_failed(call: &Call, result: &CallResult) {
 ///
 /// Error extensions disable response modifiers, so they stay with the error's own body and are never copied to a response that may contain another call's data.
 pub(crate) fn restore(call: &Call, response: &mut Response) {
-    let Some((result, is_same_content)) = take_source_of(call, response) else {
+    let Some((result, is_same_content)) = take_originating_call(call, response) else {
         return;
     };
-    match result.marks {
+    match result.outcome {
         Ok(extensions) => {
             *response.extensions_mut() = extensions;
             if !is_same_content {
@@ -390,9 +394,9 @@ pub(crate) fn restore(call: &Call, response: &mut Response) {
 }
 
 /// Returns the `ctx.next` call that a response comes from, and whether the response contains only that call's content.
-fn take_source_of(call: &Call, response: &Response) -> Option<(CallResult, bool)> {
-    let mut pass_on = call.pass_on.lock();
-    let progress = pass_on.as_mut()?.progress.as_mut()?;
+fn take_originating_call(call: &Call, response: &Response) -> Option<(CallResult, bool)> {
+    let mut forwarding = call.forwarding.lock();
+    let progress = forwarding.as_mut()?.progress.as_mut()?;
     let mut results = std::mem::take(&mut progress.results);
     progress.has_responded = true;
     // A call that was passed to `waitUntil` may fail before the handler acknowledges the request.
@@ -425,7 +429,7 @@ pub(super) fn pass_through<'js>(
     call: &Call,
     original: Option<Class<'js, Request<'js>>>,
 ) -> Result<()> {
-    if call.pass_on.lock().is_none() {
+    if call.forwarding.lock().is_none() {
         return Ok(());
     }
     let Some(original) = original else {
@@ -435,14 +439,14 @@ pub(super) fn pass_through<'js>(
     let Some(sent) = original.head() else {
         return Ok(());
     };
-    let pass_on = pass_on(ctx, call, "ctx.passThroughOnException")?;
+    let forwarding = lock_forwarding(ctx, call, "ctx.passThroughOnException")?;
     if sent.method.is_idempotent()
-        || pass_on
+        || forwarding
             .progress
             .as_ref()
             .is_none_or(|progress| progress.calls == 0)
     {
-        let mut head = build_request(&pass_on, sent, original.handled.is_some())
+        let mut head = build_request(&forwarding, sent, original.origin_handler.is_some())
             .into_parts()
             .0;
         // The extensions may contain the exchange, which would then never be dropped.

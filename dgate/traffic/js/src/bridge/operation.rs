@@ -17,8 +17,8 @@ pub(crate) struct Answer {
 }
 
 /// The response to `ctx.next`. The service's timeouts already apply to its body.
-pub(super) struct ServiceAnswer {
-    pub(super) answer: Answer,
+pub(super) struct ServiceResponse {
+    pub(super) fetched: Answer,
     pub(super) call_number: u32,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct UndecodedResponse(pub(crate) dgate_core::Response);
 impl Answer {
     fn into_value<'js>(self, ctx: &Ctx<'js>, source: BodySource) -> Result<Value<'js>> {
         let response = Response::fetched(self.response, self.url, self.redirected, source);
-        instance(&*vm(ctx)?, |known| &known.response, response).map(Class::into_value)
+        instance(&*vm(ctx)?, |glue| &glue.response, response).map(Class::into_value)
     }
 }
 
@@ -38,9 +38,9 @@ impl IntoObject for Answer {
     }
 }
 
-impl IntoObject for ServiceAnswer {
+impl IntoObject for ServiceResponse {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        self.answer
+        self.fetched
             .into_value(ctx, BodySource::Service(self.call_number))
     }
 }
@@ -48,7 +48,7 @@ impl IntoObject for ServiceAnswer {
 impl IntoObject for UndecodedResponse {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         let response = Response::undecoded(self.0);
-        instance(&*vm(ctx)?, |known| &known.response, response).map(Class::into_value)
+        instance(&*vm(ctx)?, |glue| &glue.response, response).map(Class::into_value)
     }
 }
 
@@ -67,16 +67,16 @@ pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
     }
     let (call, work) = prepare()?;
     let Some(signal) = signal else {
-        let (operation, answer) = vm.start(ctx, &call, work)?;
+        let (operation, promise) = vm.start(ctx, &call, work)?;
         vm.keep_call_site(ctx, operation)?;
-        return Ok(answer);
+        return Ok(promise);
     };
-    let (operation, answer) = vm.start_cancellable(ctx, &call, work)?;
+    let (operation, promise) = vm.start_cancellable(ctx, &call, work)?;
     vm.keep_call_site(ctx, operation)?;
     let glue = vm.glue()?;
     glue.abortable
-        .call::<_, ()>((signal, operation as f64, answer.clone()))?;
-    Ok(answer)
+        .call::<_, ()>((signal, operation as f64, promise.clone()))?;
+    Ok(promise)
 }
 
 /// Like [`begin`], for work that reports its errors as a response. Without a signal, it needs no

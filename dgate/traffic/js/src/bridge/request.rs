@@ -1,15 +1,15 @@
 //! The `Request` class (WHATWG Fetch §5.4), and its conversion to and from Rust requests.
 
-use super::body::{BodyCell, OutBody};
-use super::budget::Budget;
+use super::body::{BodyCell, OutgoingBody};
+use super::budget::BufferBudget;
 use super::class::{FastThis, Init, RequireNew, downcast};
 use super::coding::{Coding, set_mark};
 use super::framing::{self, remove_framing};
 use super::headers::{HeadersCell, to_header_map};
 use super::incoming::{Incoming, RequestHead, absolute};
-use super::lending::LentHeaders;
 use super::prototype::Prototype;
-use super::whole::ReadAs;
+use super::read_to_end::ReadAs;
+use super::shared_headers::SharedHeaders;
 use super::{cf, dropped_headers, message, signal};
 use crate::engine::raw::native::{NativeCall, Returned};
 use crate::engine::text::coerced;
@@ -38,7 +38,7 @@ pub struct Request<'js> {
     #[qjs(skip_trace)]
     pub(crate) method: Method,
     #[qjs(skip_trace)]
-    url: Address,
+    url: RequestUrl,
     headers: HeadersCell<'js>,
     pub(super) body: BodyCell<'js>,
     signal: Option<Value<'js>>,
@@ -59,7 +59,7 @@ pub struct Request<'js> {
     is_marked: bool,
     /// Set for a `fetch` handler's request and requests derived from it.
     #[qjs(skip_trace)]
-    pub(super) handled: Option<Arc<OriginHandler>>,
+    pub(super) origin_handler: Option<Arc<OriginHandler>>,
 }
 
 /// Identifies the `fetch` handler that received a request, or the request it was derived from.
@@ -70,7 +70,7 @@ pub(super) struct OriginHandler {
 }
 
 impl OriginHandler {
-    pub(super) fn is_for_host_of(&self, url: &str) -> bool {
+    pub(super) fn has_same_host(&self, url: &str) -> bool {
         let host = |url| {
             Url::parse(url)
                 .ok()
@@ -90,7 +90,7 @@ pub(crate) enum Redirect {
 }
 
 /// An absolute URL. For the incoming request, it is assembled only when accessed.
-enum Address {
+enum RequestUrl {
     Text(String),
     /// Already parsed, for `fetch`.
     Url(Url),
@@ -107,7 +107,7 @@ pub(crate) struct Outgoing<'js> {
     pub(crate) headers: HeaderMap,
     /// The `Host` header, which is not among `headers`.
     pub(crate) host: Option<HeaderValue>,
-    pub(crate) body: OutBody<'js>,
+    pub(crate) body: OutgoingBody<'js>,
     pub(crate) redirect: Redirect,
     /// For an upgrade: the client's exchange, if this request derives from the incoming one, and the requested protocol.
     pub(crate) upgrade: Option<(Option<WeakExchange>, HeaderValue)>,
@@ -122,17 +122,17 @@ pub(crate) struct ReplacementRequest {
 }
 
 /// The parts taken from a JavaScript `Request` in order to send it.
-struct LeavingRequest<'js> {
+struct RequestParts<'js> {
     method: Method,
     url: String,
-    /// See [`super::lending`].
+    /// See [`super::shared_headers`].
     headers: Arc<HeaderMap>,
     inherits_identity: bool,
-    body: OutBody<'js>,
+    body: OutgoingBody<'js>,
 }
 
 impl<'js> Request<'js> {
-    fn without_body(method: Method, url: Address, headers: HeaderMap) -> Self {
+    fn without_body(method: Method, url: RequestUrl, headers: HeaderMap) -> Self {
         Self {
             method,
             url,
@@ -143,7 +143,7 @@ impl<'js> Request<'js> {
             client: None,
             body_gone: false,
             is_marked: false,
-            handled: None,
+            origin_handler: None,
             inherits_identity: false,
         }
     }
@@ -151,7 +151,7 @@ impl<'js> Request<'js> {
     /// Associates the request with the `fetch` handler that has this invocation ID.
     pub(super) fn set_handler(&mut self, call: u64) {
         let url = self.href();
-        self.handled = Some(Arc::new(OriginHandler { call, url }));
+        self.origin_handler = Some(Arc::new(OriginHandler { call, url }));
     }
 
     /// Copies the client's request without its body. Returns `None` for any other request.
@@ -168,21 +168,21 @@ impl<'js> Request<'js> {
     }
 
     /// Converts this request for `ctx.next`. The client's body is buffered for a repeated call if the memory budget allows.
-    pub(super) fn pass_on(
+    pub(super) fn into_forwarded(
         mut self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
         original: &Self,
     ) -> Result<ReplacementRequest> {
-        let leaving = self.leave(ctx)?;
+        let parts = self.take_parts(ctx)?;
         drop(self);
         // Reuse an unchanged target, because parsing would normalize it.
-        let unchanged = original.target().filter(|_| leaving.url == original.href());
-        original.replace_with(ctx, vm, leaving, unchanged, |body| {
-            if let OutBody::Native(cursor) = body
+        let unchanged = original.target().filter(|_| parts.url == original.href());
+        original.replace_with(ctx, vm, parts, unchanged, |body| {
+            if let OutgoingBody::Native(cursor) = body
                 && http_body::Body::size_hint(cursor).lower() <= MAX_REPLAYED_BODY
             {
-                cursor.count(&Budget::current(ctx, vm));
+                cursor.enable_buffering(&BufferBudget::current(ctx, vm));
             }
         })
     }
@@ -190,7 +190,7 @@ impl<'js> Request<'js> {
     /// The request target, if this is the client's request.
     fn target(&self) -> Option<&Uri> {
         match &self.url {
-            Address::Origin { uri, .. } => Some(uri),
+            RequestUrl::Origin { uri, .. } => Some(uri),
             _ => None,
         }
     }
@@ -198,9 +198,9 @@ impl<'js> Request<'js> {
     /// The query, without the question mark.
     pub(super) fn query(&self) -> &str {
         let query = match &self.url {
-            Address::Origin { uri, .. } => uri.query(),
-            Address::Url(url) => url.query(),
-            Address::Text(url) => {
+            RequestUrl::Origin { uri, .. } => uri.query(),
+            RequestUrl::Url(url) => url.query(),
+            RequestUrl::Text(url) => {
                 let url = url.split_once('#').map_or(url.as_str(), |(url, _)| url);
                 url.split_once('?').map(|(_, query)| query)
             }
@@ -222,11 +222,11 @@ impl<'js> Request<'js> {
         let body = if incoming.is_body_sent {
             BodyCell::sent()
         } else {
-            BodyCell::arrived(incoming.body, coding)
+            BodyCell::from_received(incoming.body, coding)
         };
         Self {
             method,
-            url: Address::Origin { https, uri },
+            url: RequestUrl::Origin { https, uri },
             headers: HeadersCell::new(headers),
             is_marked,
             body,
@@ -235,7 +235,7 @@ impl<'js> Request<'js> {
             redirect: Redirect::Manual,
             client: Some(client),
             body_gone: incoming.body_gone,
-            handled: None,
+            origin_handler: None,
             inherits_identity: false,
         }
     }
@@ -248,20 +248,20 @@ impl<'js> Request<'js> {
         headers: HeaderMap,
         body: BodyCell<'js>,
     ) -> Self {
-        let mut request = Self::without_body(method, Address::Text(url), headers);
+        let mut request = Self::without_body(method, RequestUrl::Text(url), headers);
         request.body = body;
         request
     }
 
     /// Copies the request with a different URL and no body.
-    fn copy(&self, url: Address) -> Self {
+    fn copy(&self, url: RequestUrl) -> Self {
         let mut copy = Self::without_body(self.method.clone(), url, self.header_map());
         copy.signal = self.signal.clone();
         copy.client = self.client.clone();
         copy.redirect = self.redirect;
         copy.body_gone = self.body_gone;
         copy.inherits_identity = self.inherits_identity;
-        copy.handled.clone_from(&self.handled);
+        copy.origin_handler.clone_from(&self.origin_handler);
         copy
     }
 
@@ -272,19 +272,19 @@ impl<'js> Request<'js> {
         init: Option<Value<'js>>,
     ) -> Result<Self> {
         let init = Init::new(ctx, "Request", init)?;
-        let other = input.as_object().and_then(request_in);
+        let other = input.as_object().and_then(as_request);
         let mut request = match &other {
             Some(other) => {
                 let other = other.try_borrow()?;
                 other.copy(match &other.url {
-                    Address::Url(url) => Address::Url(url.clone()),
-                    _ => Address::Text(other.href()),
+                    RequestUrl::Url(url) => RequestUrl::Url(url.clone()),
+                    _ => RequestUrl::Text(other.href()),
                 })
             }
             None => {
                 let url = parse(ctx, &coerced(ctx, &input)?)?;
                 let mut request =
-                    Self::without_body(Method::GET, Address::Url(url), HeaderMap::new());
+                    Self::without_body(Method::GET, RequestUrl::Url(url), HeaderMap::new());
                 request.inherits_identity = true;
                 request
             }
@@ -299,7 +299,7 @@ impl<'js> Request<'js> {
         if let Some(value) = init.get("redirect")? {
             request.redirect = redirect_mode(ctx, &value)?;
         }
-        let init_request = init.0.as_ref().and_then(request_in);
+        let init_request = init.0.as_ref().and_then(as_request);
         if let Some(init_request) = &init_request {
             // The getter would create a signal, which most modules never use.
             let init_request = init_request.try_borrow()?;
@@ -307,7 +307,9 @@ impl<'js> Request<'js> {
             request.client = init_request.client.clone();
             request.body_gone |= init_request.body_gone;
             request.inherits_identity = init_request.inherits_identity;
-            request.handled.clone_from(&init_request.handled);
+            request
+                .origin_handler
+                .clone_from(&init_request.origin_handler);
         } else if let Some(signal) = init.get("signal")? {
             request.signal = match signal.as_object() {
                 None if signal.is_null() => None,
@@ -339,7 +341,7 @@ impl<'js> Request<'js> {
                         if bodiless && init.get("method")?.is_some() {
                             return Err(no_body());
                         }
-                        request.body = other.body.hand_over(ctx)?;
+                        request.body = other.body.transfer(ctx)?;
                     }
                 }
             }
@@ -350,9 +352,9 @@ impl<'js> Request<'js> {
     /// The absolute URL.
     pub(crate) fn href(&self) -> String {
         match &self.url {
-            Address::Text(text) => text.clone(),
-            Address::Url(url) => url.as_str().to_owned(),
-            Address::Origin { https, uri } => {
+            RequestUrl::Text(text) => text.clone(),
+            RequestUrl::Url(url) => url.as_str().to_owned(),
+            RequestUrl::Origin { https, uri } => {
                 self.headers.with(|headers| absolute(*https, uri, headers))
             }
         }
@@ -364,15 +366,15 @@ impl<'js> Request<'js> {
     }
 
     /// Returns the client's request to Rust.
-    pub(crate) fn give_back(
+    pub(crate) fn return_to_gateway(
         &mut self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
-    ) -> Result<(LentHeaders, Body)> {
+    ) -> Result<(SharedHeaders, Body)> {
         let body = self.body.take(ctx)?.into_body(ctx, vm)?;
         self.headers
             .if_watched(|original, headers| dropped_headers::check_request(vm, original, headers));
-        Ok((self.headers.lend_framed(self.is_marked), body))
+        Ok((self.headers.share_with_framing(self.is_marked), body))
     }
 
     /// A copy of the headers.
@@ -387,17 +389,17 @@ impl<'js> Request<'js> {
         vm: &Vm<'js>,
         new: Class<'js, Self>,
     ) -> Result<ReplacementRequest> {
-        let leaving = new.try_borrow_mut()?.leave(ctx)?;
+        let parts = new.try_borrow_mut()?.take_parts(ctx)?;
         drop(new);
-        self.replace_with(ctx, vm, leaving, None, |_| {})
+        self.replace_with(ctx, vm, parts, None, |_| {})
     }
 
-    fn leave(&mut self, ctx: &Ctx<'js>) -> Result<LeavingRequest<'js>> {
-        Ok(LeavingRequest {
+    fn take_parts(&mut self, ctx: &Ctx<'js>) -> Result<RequestParts<'js>> {
+        Ok(RequestParts {
             method: self.method.clone(),
             url: self.href(),
             body: self.body.take(ctx)?,
-            headers: self.headers.lend(),
+            headers: self.headers.share(),
             inherits_identity: self.inherits_identity,
         })
     }
@@ -408,12 +410,13 @@ impl<'js> Request<'js> {
         &self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
-        new: LeavingRequest<'js>,
+        new: RequestParts<'js>,
         target: Option<&Uri>,
-        inspect: impl FnOnce(&OutBody<'js>),
+        inspect: impl FnOnce(&OutgoingBody<'js>),
     ) -> Result<ReplacementRequest> {
-        let parse_url =
-            || Url::parse(&new.url).map_err(|e| Exception::throw_type(ctx, &not_absolute(e)));
+        let parse_url = || {
+            Url::parse(&new.url).map_err(|e| Exception::throw_type(ctx, &invalid_url_message(e)))
+        };
         let uri = match target {
             Some(target) => target.clone(),
             None => parse_url()?[url::Position::BeforePath..url::Position::AfterQuery]
@@ -451,7 +454,7 @@ impl<'js> Request<'js> {
                 }
             }
         });
-        if self.body.is_null() && matches!(new.body, OutBody::Empty) {
+        if self.body.is_null() && matches!(new.body, OutgoingBody::Empty) {
             // The client's `Content-Encoding` still applies, and an object store saves it even for an empty object.
             set_mark(&mut headers, false);
         }
@@ -470,13 +473,13 @@ impl<'js> Request<'js> {
 
     /// Moves the request's data out for `fetch`. The request must not be visible to JavaScript.
     pub(crate) fn outgoing(&mut self, ctx: &Ctx<'js>) -> Result<Outgoing<'js>> {
-        let url = match std::mem::replace(&mut self.url, Address::Text(String::new())) {
-            Address::Url(url) => url,
+        let url = match std::mem::replace(&mut self.url, RequestUrl::Text(String::new())) {
+            RequestUrl::Url(url) => url,
             other => {
                 self.url = other;
                 let url = self.href();
                 Url::parse(&url).map_err(|e| {
-                    Exception::throw_type(ctx, &format!("fetch: {}", not_absolute(e)))
+                    Exception::throw_type(ctx, &format!("fetch: {}", invalid_url_message(e)))
                 })?
             }
         };
@@ -618,7 +621,7 @@ impl<'js> Request<'js> {
     /// `clone()`
     #[qjs(rename = "clone")]
     pub fn duplicate(&mut self, ctx: Ctx<'js>) -> Result<Self> {
-        let mut copy = self.copy(Address::Text(self.href()));
+        let mut copy = self.copy(RequestUrl::Text(self.href()));
         copy.body = self.body.tee(&ctx)?;
         Ok(copy)
     }
@@ -640,7 +643,7 @@ fn is_set_by_gateway(name: &HeaderName) -> bool {
 }
 
 /// Downcasts to a `Request`, unwrapping the `Proxy` that routers such as itty-router pass to their handlers.
-fn request_in<'js>(object: &Object<'js>) -> Option<Class<'js, Request<'js>>> {
+fn as_request<'js>(object: &Object<'js>) -> Option<Class<'js, Request<'js>>> {
     match object.as_value().as_proxy() {
         Some(proxy) => downcast(&proxy.target().ok()?).cloned(),
         None => downcast(object).cloned(),
@@ -684,7 +687,7 @@ fn method<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Method> {
 }
 
 /// Returns the error message for an invalid absolute URL. It omits the URL, because messages are logged and a webhook URL may be secret.
-pub(super) fn not_absolute(error: url::ParseError) -> String {
+pub(super) fn invalid_url_message(error: url::ParseError) -> String {
     format!("the URL is not an absolute one: {error}")
 }
 
@@ -692,7 +695,7 @@ pub(super) fn not_absolute(error: url::ParseError) -> String {
 fn parse(ctx: &Ctx<'_>, url: &str) -> Result<Url> {
     let parsed = vm(ctx)?
         .parse_url(url)
-        .map_err(|e| Exception::throw_type(ctx, &not_absolute(e)))?;
+        .map_err(|e| Exception::throw_type(ctx, &invalid_url_message(e)))?;
     if !parsed.username().is_empty() || parsed.password().is_some() {
         return Err(Exception::throw_type(
             ctx,

@@ -1,17 +1,17 @@
 //! The `Response` class (WHATWG Fetch §5.5), and its conversion to and from Rust responses.
 
-use super::body::{BodyCell, OutBody};
+use super::body::{BodyCell, OutgoingBody};
 use super::class::{Init, RequireNew, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
 use super::headers::{HeadersCell, to_header_map};
 use super::json::to_json;
-use super::lending::LentHeaders;
 use super::message::{self, Negotiation, Received, is_bodiless};
 use super::prototype::Prototype;
-use super::request::not_absolute;
-use super::tape::{BodySource, Cursor};
-use super::whole::ReadAs;
+use super::read_to_end::ReadAs;
+use super::request::invalid_url_message;
+use super::shared_headers::SharedHeaders;
+use super::tape::{BodyCursor, BodySource};
 use super::{dropped_headers, grpc};
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, Returned};
@@ -45,7 +45,7 @@ pub struct Response<'js> {
     /// The `webSocket` property. Boxed, because it is rarely set.
     pub(crate) socket: Option<Box<Value<'js>>>,
     #[qjs(skip_trace)]
-    kind: Kind,
+    kind: ResponseKind,
     /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     #[qjs(skip_trace)]
     is_marked: bool,
@@ -53,21 +53,25 @@ pub struct Response<'js> {
 
 /// The origin of a response.
 #[derive(Clone)]
-enum Kind {
+enum ResponseKind {
     /// Created with `new Response()` or a static method.
-    Made,
+    Constructed,
     /// `Response.error()`
     Error,
     /// `fetch`
     Fetched { url: String, redirected: bool },
     /// The gateway's response in `ctx.response`.
-    Given,
+    Original,
 }
 
 impl<'js> Response<'js> {
     /// Wraps the proxied response for `ctx.response`.
     #[inline]
-    pub(crate) fn given(status: StatusCode, mut headers: HeaderMap, body: Option<Cursor>) -> Self {
+    pub(crate) fn given(
+        status: StatusCode,
+        mut headers: HeaderMap,
+        body: Option<BodyCursor>,
+    ) -> Self {
         let body = if is_bodiless(status.as_u16()) {
             None
         } else {
@@ -75,15 +79,19 @@ impl<'js> Response<'js> {
         };
         let coding = Coding::mark(&mut headers);
         Self {
-            kind: Kind::Given,
+            kind: ResponseKind::Original,
             is_marked: coding.is_some(),
-            ..Self::from_parts(status.as_u16(), headers, BodyCell::arrived(body, coding))
+            ..Self::from_parts(
+                status.as_u16(),
+                headers,
+                BodyCell::from_received(body, coding),
+            )
         }
     }
 
     /// Whether this is the original `ctx.response`.
-    pub(crate) fn is_given(&self) -> bool {
-        matches!(self.kind, Kind::Given)
+    pub(crate) fn is_original(&self) -> bool {
+        matches!(self.kind, ResponseKind::Original)
     }
 
     /// Whether the module read the empty body of a HEAD response. A body derived from it would not match the GET body.
@@ -99,7 +107,7 @@ impl<'js> Response<'js> {
         source: BodySource,
     ) -> Self {
         let (mut parts, body) = response.into_parts();
-        let mut body = Cursor::fetched(body, source);
+        let mut body = BodyCursor::fetched(body, source);
         if is_bodiless(parts.status.as_u16()) {
             body = None;
         }
@@ -109,9 +117,9 @@ impl<'js> Response<'js> {
             parts.headers.remove(CONTENT_ENCODING);
             parts.headers.remove(CONTENT_LENGTH);
         }
-        let body = BodyCell::arrived(body, coding);
+        let body = BodyCell::from_received(body, coding);
         Self {
-            kind: Kind::Fetched { url, redirected },
+            kind: ResponseKind::Fetched { url, redirected },
             ..Self::from_parts(parts.status.as_u16(), parts.headers, body)
         }
     }
@@ -119,26 +127,26 @@ impl<'js> Response<'js> {
     /// Like [`Self::fetched`], but does not decompress the body.
     pub(super) fn undecoded(response: dgate_core::Response) -> Self {
         let (parts, body) = response.into_parts();
-        let body = BodyCell::arrived(Cursor::fetched(body, BodySource::Fetched), None);
+        let body = BodyCell::from_received(BodyCursor::fetched(body, BodySource::Fetched), None);
         Self::from_parts(parts.status.as_u16(), parts.headers, body)
     }
 
     /// Returns the gateway's response to Rust.
-    pub(crate) fn give_back(
+    pub(crate) fn return_to_gateway(
         &mut self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
         negotiation: &Negotiation,
-    ) -> Result<(StatusCode, LentHeaders, Body)> {
+    ) -> Result<(StatusCode, SharedHeaders, Body)> {
         let status = self.checked_status(ctx)?;
         self.headers
             .if_watched(|original, headers| dropped_headers::check_response(vm, original, headers));
-        let mut headers = self.headers.lend_framed(self.is_marked);
+        let mut headers = self.headers.share_with_framing(self.is_marked);
         // The hook may have changed the status to one without a body, or the reverse.
         let bodiless = is_bodiless(self.status);
         let absent = self.body.is_null();
-        let describes = absent && (self.status == 304 || negotiation.is_head && !bodiless);
-        headers.has_wrong_length = !describes
+        let keeps_length = absent && (self.status == 304 || negotiation.is_head && !bodiless);
+        headers.has_wrong_length = !keeps_length
             && (bodiless || absent && headers.content_length().is_some_and(|length| length != "0"));
         let body = if bodiless {
             Body::empty()
@@ -148,7 +156,7 @@ impl<'js> Response<'js> {
         Ok((status, headers, body))
     }
 
-    /// Converts a response for Rust. Its headers are [copied](super::lending) unless `this` is the last reference to it.
+    /// Converts a response for Rust. Its headers are [copied](super::shared_headers) unless `this` is the last reference to it.
     pub(crate) fn send(
         this: Class<'js, Self>,
         ctx: &Ctx<'js>,
@@ -156,7 +164,7 @@ impl<'js> Response<'js> {
         negotiation: &Negotiation,
     ) -> Result<dgate_core::Response> {
         let mut response = this.try_borrow_mut()?;
-        if matches!(response.kind, Kind::Error) {
+        if matches!(response.kind, ResponseKind::Error) {
             return Err(Exception::throw_type(
                 ctx,
                 "Response.error() cannot be sent",
@@ -167,12 +175,12 @@ impl<'js> Response<'js> {
             return Ok(response.switching_protocols());
         }
         let body = response.body.take(ctx)?;
-        let headers = response.headers.lend();
+        let headers = response.headers.share();
         drop(response);
         drop(this);
         let headers = Arc::unwrap_or_clone(headers);
         dropped_headers::check_new_response(vm, status, &headers);
-        let is_new_body = !matches!(body, OutBody::Native(_) | OutBody::Decoded(_));
+        let is_new_body = !matches!(body, OutgoingBody::Native(_) | OutgoingBody::Decoded(_));
         let mut sent = message::response(ctx, vm, negotiation, status, headers, body)?;
         if is_new_body && let Some(call) = &*vm.current.borrow() {
             grpc::add_trailers(call, &mut sent);
@@ -202,7 +210,7 @@ impl<'js> Response<'js> {
             headers: HeadersCell::new(headers),
             body,
             socket: None,
-            kind: Kind::Made,
+            kind: ResponseKind::Constructed,
             is_marked: false,
         }
     }
@@ -331,7 +339,7 @@ impl<'js> Response<'js> {
         let mut response = Self::init(ctx, Opt(init))?;
         let body = BodyCell::bytes(ctx, Bytes::from(json))?;
         response.set_body(ctx, body, Some(JSON))?;
-        let response = instance(&*vm(ctx)?, |known| &known.response, response)?;
+        let response = instance(&*vm(ctx)?, |glue| &glue.response, response)?;
         Ok(Returned::shared(&response))
     }
 
@@ -349,7 +357,7 @@ impl<'js> Response<'js> {
     /// `status = …`: only for `ctx.response`. `statusText` is read-only for all responses.
     fn set_status(this: This<Class<'js, Self>>, ctx: Ctx<'js>, value: Value<'js>) -> Result<()> {
         let mut this = this.0.try_borrow_mut()?;
-        if !this.is_given() {
+        if !this.is_original() {
             return Err(Exception::throw_type(
                 &ctx,
                 "the status of this response is read-only: make a new Response",
@@ -366,10 +374,12 @@ impl<'js> Response<'js> {
     fn status_text(&self) -> &str {
         match (&self.reason, &self.kind) {
             (Some(reason), _) => reason,
-            (None, Kind::Fetched { .. } | Kind::Given) => StatusCode::from_u16(self.status)
-                .ok()
-                .and_then(|status| status.canonical_reason())
-                .unwrap_or(""),
+            (None, ResponseKind::Fetched { .. } | ResponseKind::Original) => {
+                StatusCode::from_u16(self.status)
+                    .ok()
+                    .and_then(|status| status.canonical_reason())
+                    .unwrap_or("")
+            }
             _ => "",
         }
     }
@@ -415,7 +425,7 @@ impl<'js> Response<'js> {
     #[qjs(static, rename = "redirect")]
     pub fn from_redirect(ctx: Ctx<'js>, url: Value<'js>, status: Opt<Value<'js>>) -> Result<Self> {
         let location: String = Url::parse(&coerced(&ctx, &url)?)
-            .map_err(|e| Exception::throw_type(&ctx, &not_absolute(e)))?
+            .map_err(|e| Exception::throw_type(&ctx, &invalid_url_message(e)))?
             .into();
         let status = match status.0.filter(|s| !s.is_undefined()) {
             Some(status) => Coerced::<f64>::from_js(&ctx, status)?.0,
@@ -441,7 +451,7 @@ impl<'js> Response<'js> {
     #[qjs(static, rename = "error")]
     pub fn network_error() -> Self {
         Self {
-            kind: Kind::Error,
+            kind: ResponseKind::Error,
             ..Self::from_parts(0, HeaderMap::new(), BodyCell::default())
         }
     }
@@ -450,9 +460,9 @@ impl<'js> Response<'js> {
     #[qjs(get, rename = "type", enumerable, configurable)]
     pub fn kind(&self) -> &'static str {
         match self.kind {
-            Kind::Made | Kind::Given => "default",
-            Kind::Error => "error",
-            Kind::Fetched { .. } => "basic",
+            ResponseKind::Constructed | ResponseKind::Original => "default",
+            ResponseKind::Error => "error",
+            ResponseKind::Fetched { .. } => "basic",
         }
     }
 
@@ -460,7 +470,9 @@ impl<'js> Response<'js> {
     #[qjs(get, rename = "url", enumerable, configurable)]
     pub fn url(&self) -> String {
         match &self.kind {
-            Kind::Fetched { url, .. } => url.split('#').next().unwrap_or_default().to_owned(),
+            ResponseKind::Fetched { url, .. } => {
+                url.split('#').next().unwrap_or_default().to_owned()
+            }
             _ => String::new(),
         }
     }
@@ -470,7 +482,7 @@ impl<'js> Response<'js> {
     pub fn redirected(&self) -> bool {
         matches!(
             self.kind,
-            Kind::Fetched {
+            ResponseKind::Fetched {
                 redirected: true,
                 ..
             }
@@ -503,7 +515,10 @@ impl<'js> Response<'js> {
         }
         let (reason, kind) = match &self.kind {
             // A clone of `ctx.response` is a normal response.
-            Kind::Given => (Some(self.status_text().to_owned()), Kind::Made),
+            ResponseKind::Original => (
+                Some(self.status_text().to_owned()),
+                ResponseKind::Constructed,
+            ),
             kind => (self.reason.clone(), kind.clone()),
         };
         Ok(Self {

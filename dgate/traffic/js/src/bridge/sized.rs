@@ -9,11 +9,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 /// The `Symbol.for` key of the property that holds a stream's declared length.
-const LENGTH: &str = "dgate.length";
+const LENGTH_SYMBOL: &str = "dgate.length";
 
 /// Creates the body for a stream's chunks, with an exact size hint if the stream declares a length.
-pub(super) fn body_of(stream: &Object<'_>, received: ChannelBody) -> Result<Body> {
-    let key = Symbol::new_global(stream.ctx().clone(), LENGTH)?;
+pub(super) fn stream_body(stream: &Object<'_>, received: ChannelBody) -> Result<Body> {
+    let key = Symbol::new_global(stream.ctx().clone(), LENGTH_SYMBOL)?;
     Ok(match stream.get::<_, Option<u64>>(key)? {
         Some(remaining) => Body::new(ExactLengthBody {
             received,

@@ -6,7 +6,7 @@ use super::json::{from_json, to_json, to_plain_json};
 use crate::engine::call::Call;
 use crate::engine::code::Hook;
 use crate::engine::meta::ModuleInfo;
-use crate::engine::states::KeptState;
+use crate::engine::states::RetainedState;
 use crate::engine::text::{replace_lone_escapes, text};
 use crate::engine::vm::Vm;
 use dgate_core::Exchange;
@@ -31,63 +31,64 @@ pub(super) struct HookState<'js> {
     /// The key under which the engine retains the object. `None` if the module has no other hook that could reuse it.
     #[qjs(skip_trace)]
     id: Option<u64>,
-    /// See [`KeptState::users`].
+    /// See [`RetainedState::users`].
     #[qjs(skip_trace)]
     _user: Option<Arc<()>>,
 }
 
 /// The modules that have used `ctx.state` in this request, stored in the exchange's locals.
 #[derive(Clone, Default)]
-struct Holders(Vec<Holder>);
+struct StateUsers(Vec<StateUser>);
 
 #[derive(Clone)]
-struct Holder {
+struct StateUser {
     module: Arc<ModuleInfo>,
     /// The key of the module's retained state object.
     id: Option<u64>,
     /// The names of the properties that JSON cannot represent.
-    kept_names: Vec<String>,
+    non_json_names: Vec<String>,
 }
 
-impl Holder {
+impl StateUser {
     /// Calls `change` with the module's entry, creating the entry if necessary.
     fn update(exchange: &Exchange, module: &Arc<ModuleInfo>, change: impl FnOnce(&mut Self)) {
         let mut locals = exchange.request_locals();
-        if let Some(Holders(all)) = locals.get_mut()
-            && let Some(own) = all.iter_mut().find(|one| one.module.name == module.name)
+        if let Some(StateUsers(all)) = locals.get_mut()
+            && let Some(entry) = all.iter_mut().find(|user| user.module.name == module.name)
         {
-            return change(own);
+            return change(entry);
         }
         let mut new = Self {
             module: module.clone(),
             id: None,
-            kept_names: Vec::new(),
+            non_json_names: Vec::new(),
         };
         change(&mut new);
         match locals.get_mut() {
-            Some(Holders(all)) => all.push(new),
-            None => locals.insert(Holders(vec![new])),
+            Some(StateUsers(all)) => all.push(new),
+            None => locals.insert(StateUsers(vec![new])),
         }
     }
 
     fn state_id(exchange: &Exchange, module: &ModuleInfo) -> Option<u64> {
         let mut locals = exchange.request_locals();
-        let Holders(all) = locals.get_mut()?;
-        all.iter().find(|one| one.module.name == module.name)?.id
+        let StateUsers(all) = locals.get_mut()?;
+        all.iter().find(|user| user.module.name == module.name)?.id
     }
 
-    /// Warns about values that the reader receives only as a lossy JSON copy. `kept` identifies the state object that the reader accesses directly.
-    fn warn_about_copies(exchange: &Exchange, kept: Option<u64>) {
-        let losing: Vec<Self> = match exchange.request_locals().get_mut() {
-            Some(Holders(all)) => {
-                let is_lost =
-                    |one: &&Self| !one.kept_names.is_empty() && (kept.is_none() || one.id != kept);
+    /// Warns about values that the reader receives only as a lossy JSON copy. `retained` identifies the state object that the reader accesses directly.
+    fn warn_about_copies(exchange: &Exchange, retained: Option<u64>) {
+        let affected: Vec<Self> = match exchange.request_locals().get_mut() {
+            Some(StateUsers(all)) => {
+                let is_lost = |user: &&Self| {
+                    !user.non_json_names.is_empty() && (retained.is_none() || user.id != retained)
+                };
                 all.iter().filter(is_lost).cloned().collect()
             }
             None => return,
         };
-        for holder in losing {
-            warn_about_copy(exchange, &holder.module, &holder.kept_names);
+        for user in affected {
+            warn_about_copy(exchange, &user.module, &user.non_json_names);
         }
     }
 }
@@ -111,19 +112,19 @@ impl<'js> HookState<'js> {
             // An authentication plugin may have stored its user in the state.
             call.set_depends_on_client();
         }
-        if let Some(kept) = Self::kept(vm, call) {
-            Holder::warn_about_copies(&exchange, kept.id);
-            kept.refresh(ctx, vm, json)?;
-            if !kept.object.is_empty() {
+        if let Some(retained) = Self::retained(vm, call) {
+            StateUser::warn_about_copies(&exchange, retained.id);
+            retained.refresh(ctx, vm, json)?;
+            if !retained.object.is_empty() {
                 // A callback may have stored a user that is not yet saved to the exchange.
                 call.set_depends_on_client();
             }
-            return Ok(kept);
+            return Ok(retained);
         }
         let object = if json == EMPTY {
             Object::new(ctx.clone())?
         } else {
-            Holder::warn_about_copies(&exchange, None);
+            StateUser::warn_about_copies(&exchange, None);
             Object::from_value(from_json(ctx, &json)?)?
         };
         if only_hook(vm, &call.module).is_some() {
@@ -133,14 +134,14 @@ impl<'js> HookState<'js> {
                 _user: None,
             });
         }
-        let state = KeptState::new(object, json, &exchange);
-        let opened = Self::user_of(&state, call.id);
+        let state = RetainedState::new(object, json, &exchange);
+        let opened = Self::from_retained(&state, call.id);
         vm.states.borrow_mut().insert(call.id, state);
-        Holder::update(&exchange, &call.module, |own| own.id = Some(call.id));
+        StateUser::update(&exchange, &call.module, |entry| entry.id = Some(call.id));
         Ok(opened)
     }
 
-    fn user_of(state: &KeptState<'js>, id: u64) -> Self {
+    fn from_retained(state: &RetainedState<'js>, id: u64) -> Self {
         Self {
             object: state.object.clone(),
             id: Some(id),
@@ -150,26 +151,29 @@ impl<'js> HookState<'js> {
 
     /// Returns an earlier hook's state if this engine retained it.
     #[inline]
-    pub(super) fn kept(vm: &Vm<'js>, call: &Call) -> Option<Self> {
+    pub(super) fn retained(vm: &Vm<'js>, call: &Call) -> Option<Self> {
         let mut states = vm.states.borrow_mut();
         if states.is_empty() {
             return None;
         }
-        let id = Holder::state_id(&call.exchange(), &call.module)?;
-        Some(Self::user_of(states.get(id)?, id))
+        let id = StateUser::state_id(&call.exchange(), &call.module)?;
+        Some(Self::from_retained(states.get(id)?, id))
     }
 
-    fn with_kept<R>(
+    fn with_retained<R>(
         &self,
         vm: &Vm<'js>,
-        access: impl FnOnce(&mut KeptState<'js>) -> R,
+        access: impl FnOnce(&mut RetainedState<'js>) -> R,
     ) -> Option<R> {
         vm.states.borrow_mut().get(self.id?).map(access)
     }
 
     /// Refreshes the object for code that runs between hooks. That code's changes are saved to the exchange after the next hook.
     pub(super) fn resume(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<()> {
-        if self.with_kept(vm, |kept| kept.has_more = true).is_none() {
+        if self
+            .with_retained(vm, |retained| retained.has_unsaved_data = true)
+            .is_none()
+        {
             return Ok(());
         }
         self.refresh(ctx, vm, shared_json(&call.exchange()))
@@ -178,8 +182,8 @@ impl<'js> HookState<'js> {
     /// Applies changes made by other modules and plugins. `json` is the exchange's current state.
     fn refresh(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, json: Vec<u8>) -> Result<()> {
         let Some(before) = self
-            .with_kept(vm, |kept: &mut KeptState<'js>| {
-                std::mem::replace(&mut kept.json, json.clone())
+            .with_retained(vm, |retained: &mut RetainedState<'js>| {
+                std::mem::replace(&mut retained.json, json.clone())
             })
             .filter(|before| *before != json)
         else {
@@ -202,25 +206,28 @@ impl<'js> HookState<'js> {
 
     /// Writes the object to the exchange, at the end of a hook.
     pub(super) fn store(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<()> {
-        let (mut json, kept_names) = to_shared_json(ctx, vm, &self.object)?;
+        let (mut json, non_json_names) = to_shared_json(ctx, vm, &self.object)?;
         replace_lone_escapes(&mut json);
         let exchange = call.exchange();
         // A pending operation's callback may hold the object without holding `ctx`.
-        let has_more = !kept_names.is_empty() || !vm.outbox.borrow().is_empty();
-        let is_unchanged = self.with_kept(vm, |kept| {
-            kept.has_more |= has_more;
-            kept.json == json
+        let has_unsaved_data = !non_json_names.is_empty() || !vm.outbox.borrow().is_empty();
+        let is_unchanged = self.with_retained(vm, |retained| {
+            retained.has_unsaved_data |= has_unsaved_data;
+            retained.json == json
         });
-        if !kept_names.is_empty() && only_hook(vm, &call.module) == Some(Hook::RequestModifier) {
+        if !non_json_names.is_empty() && only_hook(vm, &call.module) == Some(Hook::RequestModifier)
+        {
             // Warn now, because only other modules and plugins can read these values, and a native plugin's read cannot be detected.
-            warn_about_copy(&exchange, &call.module, &kept_names);
+            warn_about_copy(&exchange, &call.module, &non_json_names);
         }
-        if self.id.is_some() || !kept_names.is_empty() {
-            Holder::update(&exchange, &call.module, |own| own.kept_names = kept_names);
+        if self.id.is_some() || !non_json_names.is_empty() {
+            StateUser::update(&exchange, &call.module, |entry| {
+                entry.non_json_names = non_json_names
+            });
         }
         if is_unchanged != Some(true) {
             *exchange.state() = parse(ctx, &json)?;
-            self.with_kept(vm, |kept| kept.json = json);
+            self.with_retained(vm, |retained| retained.json = json);
         }
         Ok(())
     }
@@ -262,16 +269,16 @@ fn to_shared_json<'js>(
     vm: &Vm<'js>,
     object: &Object<'js>,
 ) -> Result<(Vec<u8>, Vec<String>)> {
-    let mut kept_names = Vec::new();
+    let mut non_json_names = Vec::new();
     for description in object.own_keys::<JsString>(Filter::new().symbol()) {
-        kept_names.push(format!("Symbol({})", text(&description?)?));
+        non_json_names.push(format!("Symbol({})", text(&description?)?));
     }
-    if kept_names.is_empty()
+    if non_json_names.is_empty()
         && let Some(json) = to_plain_json(ctx, object.as_value())?
     {
-        return Ok((json, kept_names));
+        return Ok((json, non_json_names));
     }
-    let symbols = kept_names.iter().map(|name| (name.clone(), Json::Null));
+    let symbols = non_json_names.iter().map(|name| (name.clone(), Json::Null));
     let mut values: Map<_, _> = symbols.collect();
     for property in object.props::<JsString, Value>() {
         let (name, value) = property?;
@@ -282,18 +289,21 @@ fn to_shared_json<'js>(
         let mut json = match to_plain_json(ctx, &value)? {
             Some(plain) => plain,
             None => {
-                kept_names.push(name.clone());
-                json_form(ctx, vm, &value)?.unwrap_or_default()
+                non_json_names.push(name.clone());
+                to_lossy_json(ctx, vm, &value)?.unwrap_or_default()
             }
         };
         replace_lone_escapes(&mut json);
         values.insert(name, serde_json::from_slice(&json).unwrap_or(Json::Null));
     }
-    Ok((Json::Object(values).to_string().into_bytes(), kept_names))
+    Ok((
+        Json::Object(values).to_string().into_bytes(),
+        non_json_names,
+    ))
 }
 
 /// Serializes like `JSON.stringify`, but returns `None` instead of throwing, for example on a cycle or a `BigInt`.
-fn json_form<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
+fn to_lossy_json<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     let bytes = value.as_object().and_then(Object::as_typed_array::<u8>);
     if bytes.is_some_and(|bytes| bytes.len() > MAX_WRITTEN_BYTES) {
         return Ok(None);

@@ -1,16 +1,16 @@
 //! Connects bodies with `ReadableStream`: JavaScript reads a gateway body, or the gateway sends a JavaScript stream.
 
-use super::budget::Budget;
+use super::budget::BufferBudget;
 use super::grpc::record_trailers;
-use super::tape::{BODY_GONE_MESSAGE, BodySource, BodyStart, Cursor, SharedCursor};
-use super::whole::failed;
+use super::read_to_end::read_error;
+use super::tape::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, SharedCursor};
 use crate::engine::call::{Call, Wait};
 use crate::engine::channel::Channel;
 use crate::engine::operation::Outcome;
 use crate::engine::raw;
 use crate::engine::text::Text;
 use crate::engine::vm::{Vm, vm};
-use crate::engine::waits::Awaited;
+use crate::engine::waits::WaitKind;
 use bytes::Bytes;
 use dgate_core::layer::body_limit::apply_named;
 use dgate_core::{Body, Error, ErrorKind, Request};
@@ -29,7 +29,7 @@ use std::task::{Context, Poll, Waker};
 #[rquickjs::class]
 pub struct StreamSource<'js> {
     #[qjs(skip_trace)]
-    pub(super) whole: SharedCursor,
+    pub(super) unread: SharedCursor,
     #[qjs(skip_trace)]
     pub(super) rest: Arc<Remainder>,
     #[qjs(skip_trace)]
@@ -53,12 +53,12 @@ struct OpenBody {
     decoded: Body,
     source: BodySource,
     /// The kind of wait that a read causes, if a separate timeout covers it.
-    awaited: Option<Awaited>,
+    awaited: Option<WaitKind>,
 }
 
 /// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise with the signal's
 /// reason.
-pub(super) fn reading<'js>(
+pub(super) fn start_read<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
     call: &Call,
@@ -79,7 +79,7 @@ pub(super) fn reading<'js>(
 }
 
 /// Decompresses the body. The route's `max_body` is applied again, because the router counted only the compressed bytes.
-fn decoded(cursor: Cursor, call: &Call) -> std::result::Result<Body, Error> {
+fn decoded(cursor: BodyCursor, call: &Call) -> std::result::Result<Body, Error> {
     let is_upload = matches!(cursor.source(), BodySource::Request | BodySource::Handled);
     if !is_upload || cursor.coding().is_none() {
         return Ok(cursor.read());
@@ -93,14 +93,14 @@ fn decoded(cursor: Cursor, call: &Call) -> std::result::Result<Body, Error> {
     Ok(request.into_body())
 }
 
-fn open(cursor: Cursor, call: &Call) -> std::result::Result<OpenBody, Error> {
+fn open(cursor: BodyCursor, call: &Call) -> std::result::Result<OpenBody, Error> {
     let source = cursor.source();
     let body = decoded(cursor, call)?;
     let (decoded, awaited) = match source {
-        BodySource::Service(_) | BodySource::Response => (body, Some(Awaited::ServiceChunk)),
+        BodySource::Service(_) | BodySource::Response => (body, Some(WaitKind::ServiceChunk)),
         BodySource::Fetched if call.module.limits.is_default_wall => {
-            let body = super::idle::limited_for_reading(call, body);
-            (body, Some(Awaited::FetchedChunk))
+            let body = super::idle::with_read_timeout(call, body);
+            (body, Some(WaitKind::FetchedChunk))
         }
         _ => (body, None),
     };
@@ -123,10 +123,10 @@ impl<'js> StreamSource<'js> {
         let mut body = match body {
             Some(body) => body,
             None => {
-                let cursor = self.whole.lock().take().or_else(|| self.origin.rewind());
+                let cursor = self.unread.lock().take().or_else(|| self.origin.rewind());
                 let cursor =
                     cursor.ok_or_else(|| Exception::throw_type(&ctx, BODY_GONE_MESSAGE))?;
-                cursor.count(&Budget::current(&ctx, &vm));
+                cursor.enable_buffering(&BufferBudget::current(&ctx, &vm));
                 open(cursor, &call).map_err(|error| Exception::throw_type(&ctx, error.detail()))?
             }
         };
@@ -151,7 +151,7 @@ impl<'js> StreamSource<'js> {
                     Some(Ok(frame)) => frame,
                     Some(Err(error)) => {
                         let error = Error::classify(error.into());
-                        let fail = failed(&error);
+                        let fail = read_error(&error);
                         owner.errors.lock().push(error);
                         return Outcome::Fail(fail);
                     }
@@ -170,12 +170,12 @@ impl<'js> StreamSource<'js> {
                 }
             }
         };
-        reading(&ctx, &vm, &call, self.signal.as_ref(), work)
+        start_read(&ctx, &vm, &call, self.signal.as_ref(), work)
     }
 
     /// Discards the rest of the body.
     pub fn cancel(&self) {
-        self.whole.lock().take();
+        self.unread.lock().take();
         self.rest.is_cancelled.store(true, Relaxed);
         self.rest.body.lock().take();
         self.rest.reader.wake();
@@ -194,7 +194,7 @@ pub struct Sink {
 }
 
 /// Resets the time limits of the stream's owner. `current` is the ID of the invocation that pushed the chunk.
-fn renew(owner: &Weak<Call>, current: Option<u64>) {
+fn reset_owner_limits(owner: &Weak<Call>, current: Option<u64>) {
     if let Some(owner) = owner.upgrade() {
         owner.chunk_passed();
         if current != Some(owner.id) {
@@ -217,25 +217,25 @@ impl Sink {
         let has_data = !bytes.is_empty();
         let channel = self.channel.clone();
         let mut chunk = Some(Bytes::from(bytes));
-        let mut now = Context::from_waker(Waker::noop());
-        if let Poll::Ready(wanted) = channel.poll_send(&mut now, &mut chunk) {
-            if wanted && has_data {
-                renew(
+        let mut noop_cx = Context::from_waker(Waker::noop());
+        if let Poll::Ready(is_open) = channel.poll_send(&mut noop_cx, &mut chunk) {
+            if is_open && has_data {
+                reset_owner_limits(
                     &self.owner,
                     vm.current.borrow().as_ref().map(|call| call.id),
                 );
             }
-            return Ok(Value::new_bool(ctx.clone(), wanted));
+            return Ok(Value::new_bool(ctx.clone(), is_open));
         }
         let call = vm.call(&ctx, "sending a stream")?;
         let owner = self.owner.clone();
         let current = call.id;
         let work = async move {
-            let wanted = poll_fn(|cx| channel.poll_send(cx, &mut chunk)).await;
-            if wanted && has_data {
-                renew(&owner, Some(current));
+            let is_open = poll_fn(|cx| channel.poll_send(cx, &mut chunk)).await;
+            if is_open && has_data {
+                reset_owner_limits(&owner, Some(current));
             }
-            Outcome::Bool(wanted)
+            Outcome::Bool(is_open)
         };
         Ok(vm.start(&ctx, &call, work)?.1.into_value())
     }
@@ -245,7 +245,7 @@ impl Sink {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "sending a stream")?;
         let channel = self.channel.clone();
-        let work = async move { Outcome::Bool(poll_fn(|cx| channel.poll_left(cx)).await) };
+        let work = async move { Outcome::Bool(poll_fn(|cx| channel.poll_closed(cx)).await) };
         Ok(vm.start(&ctx, &call, work)?.1)
     }
 

@@ -5,7 +5,7 @@
 //! proceeds at its reader's pace. Streamed responses are never delayed, because the client may wait
 //! for them before it sends more.
 
-use super::budget::Budget;
+use super::budget::BufferBudget;
 use super::response::as_response;
 use super::tape::{ArrivingBody, BodyStart};
 use crate::engine::call::Call;
@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct PendingUpload {
     body: ArrivingBody,
     call: Arc<Call>,
-    budget: Budget,
+    budget: BufferBudget,
 }
 
 impl PendingUpload {
@@ -53,7 +53,7 @@ impl PendingUpload {
         Some(Self {
             body: body.arriving()?,
             call,
-            budget: Budget::current(ctx, vm),
+            budget: BufferBudget::current(ctx, vm),
         })
     }
 

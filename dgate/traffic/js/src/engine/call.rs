@@ -4,13 +4,13 @@
 
 use super::channel::Channel;
 use super::failure::{Failure, Limit};
+use super::forwarding::Forwarding;
 use super::grpc_trailers::GrpcTrailers;
 use super::hook::Hook;
 use super::meta::ModuleInfo;
 use super::metrics::CALLBACK;
 use super::operation::StartedOperation;
-use super::pass_on::PassOn;
-use super::waits::{Awaited, Waits};
+use super::waits::{WaitKind, Waits};
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::{Error, ErrorKind, Exchange};
@@ -30,8 +30,8 @@ pub(crate) struct Call {
     pub(crate) role: Role,
     exchange: ExchangeRef,
     /// Set while a request handler runs.
-    pub(crate) pass_on: Mutex<Option<PassOn>>,
-    /// Whether this is a request handler. Lets other hooks avoid locking `pass_on`.
+    pub(crate) forwarding: Mutex<Option<Forwarding>>,
+    /// Whether this is a request handler. Lets other hooks avoid locking `forwarding`.
     is_handler: bool,
     /// Whether the hook receives the response or the error, and so cannot stop the request.
     pub(crate) sees_outcome: AtomicBool,
@@ -42,7 +42,7 @@ pub(crate) struct Call {
     /// Whether a stream chunk was sent or received since the last entry began.
     streamed: AtomicBool,
     /// Nanoseconds excluded from `limits.wall`: the time before the limits were last reset, plus `waits`.
-    renewed: AtomicU64,
+    excluded_wall_nanos: AtomicU64,
     pub(crate) waits: Waits,
     fetches: AtomicU32,
     /// The first limit that was exceeded, which ends the invocation and all its operations.
@@ -60,7 +60,7 @@ pub(crate) struct Call {
     /// The streams that are being sent.
     streams: Mutex<Vec<Arc<Channel>>>,
     /// Number of pending operations that are never kept alive for other invocations, such as `AbortSignal` timeouts.
-    timeouts: AtomicU32,
+    unshared_operations: AtomicU32,
     /// Operations that were started for this call during another call's entry, and have not been polled yet.
     inherited: Mutex<Vec<StartedOperation>>,
     has_inherited: AtomicBool,
@@ -78,7 +78,7 @@ pub(crate) struct Call {
 pub(crate) enum Role {
     Hook,
     /// Continuations of top-level code or finished requests, resumed during one entry. Used in engines without persistent sockets.
-    Leftover,
+    Detached,
     /// The same continuations, plus all socket and timer callbacks, in an engine with persistent sockets. Limits reset on every entry.
     Engine,
 }
@@ -94,22 +94,22 @@ pub(crate) enum ExchangeRef {
 
 impl Call {
     pub(crate) fn new(module: Arc<ModuleInfo>, exchange: ExchangeRef) -> Arc<Self> {
-        Self::with_pass_on(module, exchange, None)
+        Self::with_forwarding(module, exchange, None)
     }
 
     /// Creates a call that can forward its request with `ctx.next`.
-    pub(crate) fn with_pass_on(
+    pub(crate) fn with_forwarding(
         module: Arc<ModuleInfo>,
         exchange: ExchangeRef,
-        pass_on: Option<PassOn>,
+        forwarding: Option<Forwarding>,
     ) -> Arc<Self> {
-        Self::with_role(module, Role::Hook, exchange, pass_on)
+        Self::with_role(module, Role::Hook, exchange, forwarding)
     }
 
-    /// Creates a call for code that belongs to no request. If `host` is a shadow request, the new call is one too.
-    pub(super) fn of_engine(module: Arc<ModuleInfo>, role: Role, host: &Self) -> Arc<Self> {
-        let exchange = if host.exchange().is_shadow() {
-            host.exchange.clone()
+    /// Creates a call for code that belongs to no request. If `initiator` is a shadow request, the new call is one too.
+    pub(super) fn engine_owned(module: Arc<ModuleInfo>, role: Role, initiator: &Self) -> Arc<Self> {
+        let exchange = if initiator.exchange().is_shadow() {
+            initiator.exchange.clone()
         } else {
             ExchangeRef::Strong(Exchange::new(Client::default()))
         };
@@ -121,7 +121,7 @@ impl Call {
         module: Arc<ModuleInfo>,
         role: Role,
         exchange: ExchangeRef,
-        pass_on: Option<PassOn>,
+        forwarding: Option<Forwarding>,
     ) -> Arc<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         Arc::new(Self {
@@ -129,13 +129,13 @@ impl Call {
             module,
             role,
             exchange,
-            is_handler: pass_on.is_some(),
+            is_handler: forwarding.is_some(),
             sees_outcome: AtomicBool::new(false),
-            pass_on: Mutex::new(pass_on),
+            forwarding: Mutex::new(forwarding),
             last_entry_nanos: AtomicU64::new(0),
             spent_nanos: AtomicU64::new(0),
             streamed: AtomicBool::new(false),
-            renewed: AtomicU64::new(0),
+            excluded_wall_nanos: AtomicU64::new(0),
             waits: Waits::default(),
             fetches: AtomicU32::new(0),
             exceeded: OnceLock::new(),
@@ -145,7 +145,7 @@ impl Call {
             background: AtomicU32::new(0),
             grpc_trailers: OnceLock::new(),
             streams: Mutex::default(),
-            timeouts: AtomicU32::new(0),
+            unshared_operations: AtomicU32::new(0),
             inherited: Mutex::default(),
             has_inherited: AtomicBool::new(false),
             reactions: AtomicU32::new(0),
@@ -165,9 +165,9 @@ impl Call {
     /// Tells a cache in front of a request handler that the response may be for this client only.
     pub(crate) fn set_depends_on_client(&self) {
         if self.is_handler
-            && let Some(pass_on) = &*self.pass_on.lock()
+            && let Some(forwarding) = &*self.forwarding.lock()
         {
-            pass_on.next.set_depends_on_client();
+            forwarding.next.set_depends_on_client();
         } else if let Some(caller) = self.module.links.calling_hook() {
             caller.callee_depends_on_client();
         }
@@ -176,9 +176,9 @@ impl Call {
     /// Tells a cache in front of a request handler that the response may depend on this header.
     pub(crate) fn add_read_header(&self, name: &http::HeaderName) {
         if self.is_handler
-            && let Some(pass_on) = &*self.pass_on.lock()
+            && let Some(forwarding) = &*self.forwarding.lock()
         {
-            pass_on.next.note_read_header(name);
+            forwarding.next.note_read_header(name);
         } else if let Some(caller) = self.module.links.calling_hook() {
             caller.callee_reads_header(name);
         }
@@ -188,8 +188,8 @@ impl Call {
     pub(crate) fn close(&self) {
         self.closed.store(true, Relaxed);
         if self.is_handler {
-            let pass_on = self.pass_on.lock().take();
-            drop(pass_on);
+            let forwarding = self.forwarding.lock().take();
+            drop(forwarding);
         }
     }
 
@@ -278,18 +278,20 @@ impl Call {
 
     /// Resets the `cpu` and `wall` limits, `age` after the invocation started. Returns the CPU time used until now.
     pub(crate) fn restart_limits(&self, age: Duration) -> Duration {
-        self.renewed.store(age.as_nanos() as u64, Relaxed);
+        self.excluded_wall_nanos
+            .store(age.as_nanos() as u64, Relaxed);
         Duration::from_nanos(self.spent_nanos.swap(0, Relaxed))
     }
 
     /// Extends the `wall` deadline by `time`.
     pub(crate) fn extend_wall(&self, time: Duration) {
-        self.renewed.fetch_add(time.as_nanos() as u64, Relaxed);
+        self.excluded_wall_nanos
+            .fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
     /// Returns the `wall` deadline, relative to the start of the invocation.
     pub(crate) fn wall_deadline(&self) -> Duration {
-        Duration::from_nanos(self.renewed.load(Relaxed)) + self.module.limits.wall
+        Duration::from_nanos(self.excluded_wall_nanos.load(Relaxed)) + self.module.limits.wall
     }
 
     /// Checks that side effects are allowed. A shadow request fails this check, and is discarded even if the module catches the error.
@@ -419,8 +421,8 @@ impl Call {
     }
 
     /// Returns the number of pending operations that are not kept alive for other invocations.
-    pub(crate) fn timeouts(&self) -> usize {
-        self.timeouts.load(Relaxed) as usize
+    pub(crate) fn unshared_operations(&self) -> usize {
+        self.unshared_operations.load(Relaxed) as usize
     }
 
     /// Adds an operation that was started during another call's entry.
@@ -455,26 +457,26 @@ pub(crate) struct Timeout(Arc<Call>);
 
 impl Timeout {
     pub(crate) fn start(call: &Arc<Call>) -> Self {
-        call.timeouts.fetch_add(1, Relaxed);
+        call.unshared_operations.fetch_add(1, Relaxed);
         Self(call.clone())
     }
 }
 
 impl Drop for Timeout {
     fn drop(&mut self) {
-        self.0.timeouts.fetch_sub(1, Relaxed);
+        self.0.unshared_operations.fetch_sub(1, Relaxed);
     }
 }
 
 /// A guard for a wait that `limits.wall` excludes. One of the call's operations must own it, so that the invocation wakes when the wait ends.
 pub(crate) struct Wait {
     call: Arc<Call>,
-    awaited: Awaited,
+    awaited: WaitKind,
 }
 
 impl Wait {
     /// Starts a wait. Returns `None` if the module sets `limits.wall` explicitly, because that includes all waits.
-    pub(crate) fn begin(call: &Arc<Call>, awaited: Awaited) -> Option<Self> {
+    pub(crate) fn begin(call: &Arc<Call>, awaited: WaitKind) -> Option<Self> {
         if !call.module.limits.is_default_wall {
             return None;
         }

@@ -41,7 +41,7 @@ pub(super) fn property<'js, T: FromJs<'js>>(object: &Object<'js>, name: &str) ->
 }
 
 /// Redacts and then truncates a string. The order matters, because a truncated secret would not be recognized.
-pub(super) fn shortened(vm: &Vm<'_>, text: &str, max_bytes: usize) -> String {
+pub(super) fn redact_and_truncate(vm: &Vm<'_>, text: &str, max_bytes: usize) -> String {
     let text = vm.without_secrets(text).into_owned();
     let (start, rest) = text.split_at(text.floor_char_boundary(max_bytes));
     if rest.is_empty() {
@@ -100,7 +100,7 @@ impl<'js> Causes<'_, 'js> {
             return;
         }
         let Some(error) = value.as_object().filter(|object| is_error(object)) else {
-            let text = shortened(self.vm, &self.inspected(&value), MAX_MESSAGE_BYTES);
+            let text = redact_and_truncate(self.vm, &self.inspected(&value), MAX_MESSAGE_BYTES);
             self.add_lines(&format!("{label}: {text}"));
             return;
         };
@@ -127,7 +127,7 @@ impl<'js> Causes<'_, 'js> {
             let hint = self.vm.missing_members.hint(&message, &self.vm.maps);
             _ = write!(head, ": {message}{hint}");
         }
-        let mut text = shortened(self.vm, &head, MAX_MESSAGE_BYTES);
+        let mut text = redact_and_truncate(self.vm, &head, MAX_MESSAGE_BYTES);
         let stack = self.vm.maps.stack(own_frames(&field("stack"), &message));
         for frame in stack.lines().take(MAX_FRAMES) {
             _ = write!(text, "\n{frame}");

@@ -62,7 +62,7 @@ impl Channel {
     }
 
     /// Waits for the channel to close. Returns true if the receiver was dropped before the body ended.
-    pub(crate) fn poll_left(&self, cx: &mut Context<'_>) -> Poll<bool> {
+    pub(crate) fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.0.lock();
         if state.receiver_dropped || state.end.is_some() {
             return Poll::Ready(state.end.is_none());

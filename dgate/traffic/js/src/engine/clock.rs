@@ -2,7 +2,7 @@
 //!
 //! Limits apply to CPU time, but reading the thread's CPU clock costs more than a small hook. It is therefore read only when the cached reading is stale, and after slow entries.
 
-use super::turns::Turns;
+use super::queue::EngineQueue;
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const MAX_READING_AGE: Duration = Duration::from_millis(1);
 
 /// Entries that take longer than this are measured with the CPU clock.
-pub(crate) const SLOW: Duration = Duration::from_micros(200);
+pub(crate) const SLOW_ENTRY: Duration = Duration::from_micros(200);
 
 /// Extra CPU time for reading the exception after an interrupt.
 const EXTRA_TIME: Duration = Duration::from_millis(5);
@@ -24,7 +24,7 @@ const FIRST_SLICE: Duration = Duration::from_millis(5);
 const SLICE: Duration = Duration::from_millis(1);
 
 /// The CPU budget for cleanup. An entry with at most this budget never yields, so it can run in a destructor.
-pub(crate) const GRACE: Duration = Duration::from_millis(10);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_millis(10);
 
 thread_local! {
     /// When the CPU time of this thread was last read, and its value, in nanoseconds.
@@ -34,13 +34,13 @@ thread_local! {
 /// An engine's time accounting, shared by its interrupt handler and the watchdog.
 pub(crate) struct Clock {
     /// The queue in which other entries wait while this one is suspended.
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) queue: Arc<EngineQueue>,
     /// The value of [`now`] when the entry started, or 0 while the engine is idle.
     entered_at: AtomicU64,
     /// The value of [`now`] when the engine last resumed, possibly in an earlier entry. `u64::MAX` while suspended.
     resumed_at: AtomicU64,
     /// The value of [`now`] when the running call took over.
-    armed_at: AtomicU64,
+    call_started_at: AtomicU64,
     /// The running module, by its index in the group.
     module_index: AtomicUsize,
     deadline: AtomicU64,
@@ -48,10 +48,10 @@ pub(crate) struct Clock {
     /// The thread's CPU time at the start, in nanoseconds.
     cpu_at_start: AtomicU64,
     /// The CPU time that other threads have spent for the entry, in nanoseconds.
-    cpu_elsewhere: AtomicU64,
-    tripped: AtomicBool,
+    offloaded_cpu: AtomicU64,
+    is_interrupted: AtomicBool,
     /// Whether the next interrupt is deferred by one interpreter step.
-    spares_step: AtomicBool,
+    defers_interrupt: AtomicBool,
     /// Whether the watchdog checks this engine.
     watched: AtomicBool,
 }
@@ -59,31 +59,31 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            turns: Arc::default(),
+            queue: Arc::default(),
             entered_at: AtomicU64::new(0),
             resumed_at: AtomicU64::new(0),
-            armed_at: AtomicU64::new(0),
+            call_started_at: AtomicU64::new(0),
             module_index: AtomicUsize::new(0),
             deadline: AtomicU64::new(0),
             budget: AtomicU64::new(0),
             cpu_at_start: AtomicU64::new(0),
-            cpu_elsewhere: AtomicU64::new(0),
-            tripped: AtomicBool::new(false),
-            spares_step: AtomicBool::new(false),
+            offloaded_cpu: AtomicU64::new(0),
+            is_interrupted: AtomicBool::new(false),
+            defers_interrupt: AtomicBool::new(false),
             watched: AtomicBool::new(false),
         })
     }
 
     /// Starts an entry with a time limit.
     pub(crate) fn enter(&self, module_index: usize, budget: Duration) {
-        let now = self.hand_over(module_index, budget);
+        let now = self.switch_call(module_index, budget);
         self.entered_at.store(now.max(1), Relaxed);
     }
 
     /// Switches accounting to another call within the same entry. Returns the current time.
-    pub(super) fn hand_over(&self, module_index: usize, budget: Duration) -> u64 {
+    pub(super) fn switch_call(&self, module_index: usize, budget: Duration) -> u64 {
         let now = now();
-        self.armed_at.store(now, Relaxed);
+        self.call_started_at.store(now, Relaxed);
         self.module_index.store(module_index, Relaxed);
         let budget = nanos(budget);
         let cpu_at_start = match LAST_CPU_READING.get() {
@@ -95,8 +95,8 @@ impl Clock {
             _ => thread_cpu_time(now),
         };
         self.cpu_at_start.store(cpu_at_start, Relaxed);
-        self.cpu_elsewhere.store(0, Relaxed);
-        self.tripped.store(false, Relaxed);
+        self.offloaded_cpu.store(0, Relaxed);
+        self.is_interrupted.store(false, Relaxed);
         self.budget.store(budget, Relaxed);
         self.deadline.store(now.saturating_add(budget), Relaxed);
         now
@@ -114,21 +114,21 @@ impl Clock {
             self.deadline.store(now + (budget - spent), Relaxed);
             return false;
         }
-        self.tripped.store(true, Relaxed);
+        self.is_interrupted.store(true, Relaxed);
         true
     }
 
     /// Runs a job without interrupting its first step, because that step may switch the clock to another call.
-    pub(super) fn sparing_first_step<T>(&self, job: impl FnOnce() -> T) -> T {
-        self.spares_step.store(true, Relaxed);
+    pub(super) fn with_deferred_interrupt<T>(&self, job: impl FnOnce() -> T) -> T {
+        self.defers_interrupt.store(true, Relaxed);
         let result = job();
-        self.spares_step.store(false, Relaxed);
+        self.defers_interrupt.store(false, Relaxed);
         result
     }
 
     /// Returns and clears the flag that defers an interrupt by one step.
-    pub(crate) fn take_spared_step(&self) -> bool {
-        self.spares_step.swap(false, Relaxed)
+    pub(crate) fn take_deferred_interrupt(&self) -> bool {
+        self.defers_interrupt.swap(false, Relaxed)
     }
 
     /// Whether the entry has used its time slice and should yield.
@@ -138,24 +138,24 @@ impl Clock {
         self.allows_pauses() && now() >= first_end.max(later_end)
     }
 
-    /// Whether the entry may yield, which requires a budget above [`GRACE`].
+    /// Whether the entry may yield, which requires a budget above [`GRACE_PERIOD`].
     pub(super) fn allows_pauses(&self) -> bool {
-        self.budget.load(Relaxed) > nanos(GRACE)
+        self.budget.load(Relaxed) > nanos(GRACE_PERIOD)
     }
 
     /// Adds CPU time that another thread used while the entry was suspended.
     pub(super) fn add_cpu_time(&self, spent: Duration) {
-        self.cpu_elsewhere.fetch_add(nanos(spent), Relaxed);
+        self.offloaded_cpu.fetch_add(nanos(spent), Relaxed);
     }
 
     /// Exhausts the entry's budget immediately.
-    pub(super) fn use_up(&self) {
+    pub(super) fn exhaust_budget(&self) {
         self.budget.store(0, Relaxed);
         self.deadline.store(0, Relaxed);
     }
 
     /// Calls `pause`, which suspends the entry, and excludes the CPU time that the thread uses meanwhile.
-    pub(crate) fn without_counting(&self, pause: impl FnOnce()) {
+    pub(crate) fn exclude_cpu_time(&self, pause: impl FnOnce()) {
         let before = thread_cpu_time(now());
         self.resumed_at.store(u64::MAX, Relaxed);
         pause();
@@ -207,15 +207,15 @@ impl Clock {
 
     /// Whether the engine was interrupted for exhausting its budget.
     pub(crate) fn has_interrupted(&self) -> bool {
-        self.tripped.load(Relaxed)
+        self.is_interrupted.load(Relaxed)
     }
 
     /// The duration of the entry so far, and the CPU time since the running call took over.
     pub(crate) fn spent(&self) -> (Duration, Duration) {
         let now = now();
         let elapsed = now.saturating_sub(self.entered_at.load(Relaxed));
-        let mut spent = now.saturating_sub(self.armed_at.load(Relaxed));
-        if spent > nanos(SLOW) {
+        let mut spent = now.saturating_sub(self.call_started_at.load(Relaxed));
+        if spent > nanos(SLOW_ENTRY) {
             spent = spent.min(self.cpu_since_start());
         }
         (Duration::from_nanos(elapsed), Duration::from_nanos(spent))
@@ -223,7 +223,7 @@ impl Clock {
 
     fn cpu_since_start(&self) -> u64 {
         let here = thread_cpu_time(now()).saturating_sub(self.cpu_at_start.load(Relaxed));
-        here + self.cpu_elsewhere.load(Relaxed)
+        here + self.offloaded_cpu.load(Relaxed)
     }
 
     /// Ends the entry.
@@ -246,7 +246,7 @@ impl Clock {
 }
 
 /// Runs `work` and returns the CPU time it used.
-pub(super) fn cpu_time_of(work: impl FnOnce()) -> Duration {
+pub(super) fn measure_cpu_time(work: impl FnOnce()) -> Duration {
     let before = thread_cpu_time(now());
     work();
     Duration::from_nanos(thread_cpu_time(now()).saturating_sub(before))
@@ -282,7 +282,7 @@ mod tests {
         let clock = Clock::new();
         assert_eq!(clock.since_pause(), Duration::ZERO);
         clock.enter(0, Duration::from_secs(1));
-        clock.without_counting(|| assert_eq!(clock.since_pause(), Duration::ZERO));
+        clock.exclude_cpu_time(|| assert_eq!(clock.since_pause(), Duration::ZERO));
         clock.leave();
         assert_eq!(clock.since_pause(), Duration::ZERO);
     }

@@ -1,6 +1,6 @@
 //! Converts JavaScript exceptions to Rust failures.
 
-use super::causes::{self, own_frames, property, shortened};
+use super::causes::{self, own_frames, property, redact_and_truncate};
 use super::failure::{Failure, Limit, Thrown};
 use super::rejection::Rejection;
 use super::text::{Text, text};
@@ -69,7 +69,7 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
         thrown.message.push_str(&hint);
         thrown.causes = causes::describe(&vm, object);
         if !thrown.causes.is_empty() {
-            thrown.message = shortened(&vm, &thrown.message, MAX_OUTER_MESSAGE_BYTES);
+            thrown.message = redact_and_truncate(&vm, &thrown.message, MAX_OUTER_MESSAGE_BYTES);
         }
     }
     thrown
@@ -80,7 +80,7 @@ fn rejection(exception: &Object<'_>) -> Option<Rejection> {
     let mut rejection = Rejection::from_exception(exception)?;
     let vm = vm(exception.ctx()).ok()?;
     for message in rejection.detail.iter_mut().chain(&mut rejection.reason) {
-        *message = shortened(&vm, message, MAX_OUTER_MESSAGE_BYTES);
+        *message = redact_and_truncate(&vm, message, MAX_OUTER_MESSAGE_BYTES);
     }
     Some(rejection)
 }

@@ -30,9 +30,9 @@ struct Entry<'js> {
 
 /// An engine's header string cache, allocated on first use.
 #[derive(Default, JsLifetime)]
-pub(crate) struct HeaderStrings<'js>(RefCell<Vec<Option<Box<Entry<'js>>>>>);
+pub(crate) struct HeaderStringCache<'js>(RefCell<Vec<Option<Box<Entry<'js>>>>>);
 
-impl<'js> HeaderStrings<'js> {
+impl<'js> HeaderStringCache<'js> {
     /// Returns the cached header name for a string.
     #[inline]
     pub(crate) fn name(&self, string: &Value<'js>) -> Option<HeaderName> {
@@ -72,7 +72,7 @@ impl<'js> HeaderStrings<'js> {
         read: impl FnOnce(&Converted) -> Option<T>,
     ) -> Option<T> {
         let table = self.0.borrow();
-        let entry = table.get(place_of(string)?)?.as_ref()?;
+        let entry = table.get(bucket_index(string)?)?.as_ref()?;
         if entry.string != *string {
             return None;
         }
@@ -81,20 +81,20 @@ impl<'js> HeaderStrings<'js> {
     }
 
     fn offer(&self, string: &Value<'js>, converted: impl FnOnce() -> Converted) {
-        let Some(place) = place_of(string) else {
+        let Some(bucket) = bucket_index(string) else {
             return;
         };
         let mut table = self.0.borrow_mut();
         if table.is_empty() {
             table.resize_with(TABLE_SIZE, || None);
         }
-        if let Some(entry) = &table[place]
+        if let Some(entry) = &table[bucket]
             && entry.misses.get() < MAX_MISSES
         {
             entry.misses.set(entry.misses.get() + 1);
             return;
         }
-        table[place] = Some(Box::new(Entry {
+        table[bucket] = Some(Box::new(Entry {
             string: string.clone(),
             converted: converted(),
             misses: Cell::new(0),
@@ -104,7 +104,7 @@ impl<'js> HeaderStrings<'js> {
 
 /// Returns a string's bucket, or `None` for other values.
 #[inline]
-fn place_of(value: &Value<'_>) -> Option<usize> {
+fn bucket_index(value: &Value<'_>) -> Option<usize> {
     // Discard the low bits, because every string occupies more than 16 bytes.
     Some(raw::address_of_string(value)? / 16 % TABLE_SIZE)
 }

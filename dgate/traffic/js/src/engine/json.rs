@@ -4,11 +4,11 @@
 
 use super::clock::Clock;
 use super::json_reader::{JsonReader, Token};
-use super::keys::Keys;
+use super::keys::KeyCache;
 use super::pausable::may_continue;
 use super::raw;
 use super::raw::light::{FirstItems, LightValue};
-use super::shapes::{KeyList, Shapes};
+use super::shapes::{KeyList, ShapeCache};
 use super::text::decoded;
 use rquickjs::{Ctx, Error, Exception, JsLifetime, Result, String as JsString, Value};
 use std::cell::Cell;
@@ -24,17 +24,17 @@ const MAX_DEPTH: usize = 128;
 #[derive(JsLifetime)]
 pub(crate) struct Parser<'js> {
     clock: Arc<Clock>,
-    keys: Keys<'js>,
+    keys: KeyCache<'js>,
     /// Shared with the JSON serializer.
-    pub(crate) shapes: Shapes<'js>,
+    pub(crate) shapes: ShapeCache<'js>,
 }
 
 impl Parser<'_> {
     pub(super) fn new(clock: Arc<Clock>) -> Self {
         Self {
             clock,
-            keys: Keys::default(),
-            shapes: Shapes::default(),
+            keys: KeyCache::default(),
+            shapes: ShapeCache::default(),
         }
     }
 }
@@ -44,11 +44,11 @@ pub(crate) fn parse<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, bytes: &[u8]) -> 
     let json = decoded(bytes);
     let failure = match build(ctx, parser, &json) {
         Ok(value) => return Ok(value),
-        Err(Stop::OutOfTime) => return Err(time_limit_error(ctx)),
+        Err(ParseError::TimedOut) => return Err(time_limit_error(ctx)),
         Err(failure) => failure,
     };
     // QuickJS would not report a NUL byte or very deep nesting as a `SyntaxError`.
-    if (failure == Stop::TooDeep || json.contains('\0'))
+    if (failure == ParseError::TooDeep || json.contains('\0'))
         && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(&json)
     {
         return Err(Exception::throw_syntax(
@@ -68,30 +68,30 @@ pub(crate) fn parse_string<'js>(
     let built = raw::with_bytes(text, |bytes| match std::str::from_utf8(bytes) {
         Ok(json) => build(ctx, parser, json),
         // The string contains a lone surrogate.
-        Err(_) => Err(Stop::Unreadable),
+        Err(_) => Err(ParseError::Invalid),
     })?;
     Ok(built.ok())
 }
 
 /// The reason why the native parser failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stop {
-    Unreadable,
+enum ParseError {
+    Invalid,
     TooDeep,
-    OutOfTime,
+    TimedOut,
     /// QuickJS ran out of memory.
-    Engine,
+    OutOfMemory,
 }
 
-impl From<Error> for Stop {
+impl From<Error> for ParseError {
     fn from(_: Error) -> Self {
-        Self::Engine
+        Self::OutOfMemory
     }
 }
 
-type Built<T> = std::result::Result<T, Stop>;
+type ParseResult<T> = std::result::Result<T, ParseError>;
 
-fn build<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, json: &str) -> Built<Value<'js>> {
+fn build<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, json: &str) -> ParseResult<Value<'js>> {
     let mut builder = ValueBuilder {
         ctx,
         parser,
@@ -100,10 +100,10 @@ fn build<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, json: &str) -> Built<Value<'
     };
     match builder.value(0) {
         Ok(value) if builder.reader.is_at_end() => Ok(value.into_value()),
-        Ok(_) => Err(Stop::Unreadable),
-        Err(stop) => {
+        Ok(_) => Err(ParseError::Invalid),
+        Err(error) => {
             ctx.catch();
-            Err(stop)
+            Err(error)
         }
     }
 }
@@ -150,16 +150,16 @@ struct ValueBuilder<'c, 'js> {
 }
 
 impl<'c, 'js> ValueBuilder<'c, 'js> {
-    fn value(&mut self, depth: usize) -> Built<LightValue<'c, 'js>> {
+    fn value(&mut self, depth: usize) -> ParseResult<LightValue<'c, 'js>> {
         if !self.steps.step_within_time() {
-            return Err(Stop::OutOfTime);
+            return Err(ParseError::TimedOut);
         }
-        match self.reader.token().ok_or(Stop::Unreadable)? {
+        match self.reader.token().ok_or(ParseError::Invalid)? {
             Token::Null => Ok(LightValue::null(self.ctx)),
             Token::Bool(bool) => Ok(LightValue::bool(self.ctx, bool)),
             Token::Number(number) => Ok(LightValue::number(self.ctx, number)),
             Token::String(text) => Ok(LightValue::string(self.ctx, &text)?),
-            Token::Array | Token::Object if depth >= MAX_DEPTH => Err(Stop::TooDeep),
+            Token::Array | Token::Object if depth >= MAX_DEPTH => Err(ParseError::TooDeep),
             Token::Array => self.array(depth + 1),
             Token::Object => self.object(depth + 1),
         }
@@ -167,7 +167,7 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
 
     /// Parses an array. A short array is allocated once. A long one grows on the JavaScript heap, where the memory limit applies.
     #[inline(never)]
-    fn array(&mut self, depth: usize) -> Built<LightValue<'c, 'js>> {
+    fn array(&mut self, depth: usize) -> ParseResult<LightValue<'c, 'js>> {
         let mut first = FirstItems::new();
         while first.len() < first.inline_size() {
             if !self.has_item(first.is_empty())? {
@@ -185,18 +185,22 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
     }
 
     #[inline]
-    fn has_item(&mut self, is_first: bool) -> Built<bool> {
-        self.reader.has_item(is_first).ok_or(Stop::Unreadable)
+    fn has_item(&mut self, is_first: bool) -> ParseResult<bool> {
+        self.reader.has_item(is_first).ok_or(ParseError::Invalid)
     }
 
     #[inline(never)]
-    fn object(&mut self, depth: usize) -> Built<LightValue<'c, 'js>> {
+    fn object(&mut self, depth: usize) -> ParseResult<LightValue<'c, 'js>> {
         let object = LightValue::object(self.ctx)?;
         let mut keys = KeyList::default();
         let mut is_first = true;
-        while self.reader.has_member(is_first).ok_or(Stop::Unreadable)? {
+        while self
+            .reader
+            .has_member(is_first)
+            .ok_or(ParseError::Invalid)?
+        {
             is_first = false;
-            let key = self.reader.key().ok_or(Stop::Unreadable)?;
+            let key = self.reader.key().ok_or(ParseError::Invalid)?;
             let key = self.parser.keys.atom(self.ctx, &key)?;
             object.define(key.borrowed(), self.value(depth)?)?;
             keys.push(key.borrowed());
@@ -212,7 +216,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_time_limit_leaves_a_string_to_the_engine() {
+    fn parse_string_falls_back_to_quickjs_on_timeout() {
         let (context, _) = raw::engine(usize::MAX).unwrap();
         context.with(|ctx| {
             let clock = Clock::new();

@@ -39,12 +39,12 @@ pub(crate) enum Token<'t> {
 /// A cursor over JSON input. Its methods return `None` for invalid JSON and for escaped lone surrogates.
 pub(crate) struct JsonReader<'t> {
     text: &'t str,
-    at: usize,
+    position: usize,
 }
 
 impl<'t> JsonReader<'t> {
     pub(crate) fn new(text: &'t str) -> Self {
-        Self { text, at: 0 }
+        Self { text, position: 0 }
     }
 
     /// Reads the next value, or its opening bracket.
@@ -100,14 +100,14 @@ impl<'t> JsonReader<'t> {
 
     #[inline]
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.as_bytes().get(self.position).copied()
     }
 
     /// Consumes `byte` if it is next.
     #[inline]
     fn skip(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
-        self.at += usize::from(is_next);
+        self.position += usize::from(is_next);
         is_next
     }
 
@@ -116,7 +116,7 @@ impl<'t> JsonReader<'t> {
     fn skip_whitespace(&mut self) -> Option<u8> {
         loop {
             match self.peek()? {
-                b' ' | b'\t' | b'\n' | b'\r' => self.at += 1,
+                b' ' | b'\t' | b'\n' | b'\r' => self.position += 1,
                 byte => return Some(byte),
             }
         }
@@ -124,40 +124,40 @@ impl<'t> JsonReader<'t> {
 
     #[inline]
     fn word(&mut self, word: &str, token: Token<'t>) -> Option<Token<'t>> {
-        let rest = self.text.as_bytes().get(self.at..)?;
-        self.at += word.len();
+        let rest = self.text.as_bytes().get(self.position..)?;
+        self.position += word.len();
         rest.starts_with(word.as_bytes()).then_some(token)
     }
 
     /// Reads a string from its opening quote.
     #[inline(always)]
     fn string(&mut self) -> Option<Cow<'t, str>> {
-        let start = self.at + 1;
+        let start = self.position + 1;
         let end = start + literal_length(self.text.as_bytes().get(start..)?);
         if self.text.as_bytes().get(end) != Some(&b'"') {
             return self.escaped_string().map(Cow::Owned);
         }
-        self.at = end + 1;
+        self.position = end + 1;
         self.text.get(start..end).map(Cow::Borrowed)
     }
 
     #[inline(never)]
     fn escaped_string(&mut self) -> Option<String> {
-        let rest = self.text.get(self.at..)?;
+        let rest = self.text.get(self.position..)?;
         let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
         let string = strings.next()?.ok()?;
-        self.at += strings.byte_offset();
+        self.position += strings.byte_offset();
         Some(string)
     }
 
     fn number(&mut self) -> Option<f64> {
-        let start = self.at;
+        let start = self.position;
         let sign = if self.skip(b'-') { -1.0 } else { 1.0 };
         let whole = self.digits()?;
         if matches!(whole, [b'0', _, ..]) {
             return None;
         }
-        let whole_end = self.at;
+        let whole_end = self.position;
         if self.skip(b'.') {
             self.digits()?;
         }
@@ -167,8 +167,8 @@ impl<'t> JsonReader<'t> {
             }
             self.digits()?;
         }
-        if self.at > whole_end || whole.len() > MAX_EXACT_DIGITS {
-            return self.text.get(start..self.at)?.parse().ok();
+        if self.position > whole_end || whole.len() > MAX_EXACT_DIGITS {
+            return self.text.get(start..self.position)?.parse().ok();
         }
         Some(
             sign * whole.iter().fold(0, |number: i64, digit: &u8| {
@@ -180,9 +180,9 @@ impl<'t> JsonReader<'t> {
     /// Reads one or more digits.
     #[inline]
     fn digits(&mut self) -> Option<&'t [u8]> {
-        let rest = self.text.as_bytes().get(self.at..)?;
+        let rest = self.text.as_bytes().get(self.position..)?;
         let count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        self.at += count;
+        self.position += count;
         (count > 0).then(|| &rest[..count])
     }
 }
@@ -194,8 +194,8 @@ fn literal_length(bytes: &[u8]) -> usize {
     // The compiler unrolls the search in a chunk, which halves its cost.
     let (chunks, rest) = bytes.as_chunks::<8>();
     for (index, chunk) in chunks.iter().enumerate() {
-        if let Some(at) = chunk.iter().position(is_special) {
-            return index * 8 + at;
+        if let Some(position) = chunk.iter().position(is_special) {
+            return index * 8 + position;
         }
     }
     chunks.len() * 8 + rest.iter().position(is_special).unwrap_or(rest.len())

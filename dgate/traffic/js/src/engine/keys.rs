@@ -27,27 +27,27 @@ impl Key<'_> {
 
 /// A key cache. The parser looks keys up by string and the serializer by atom, so each has its own instance.
 #[derive(Default, JsLifetime)]
-pub(crate) struct Keys<'js>(RefCell<Vec<Option<Key<'js>>>>);
+pub(crate) struct KeyCache<'js>(RefCell<Vec<Option<Key<'js>>>>);
 
-impl<'js> Keys<'js> {
+impl<'js> KeyCache<'js> {
     /// Returns the atom for a key, creating and caching it on a miss.
     #[inline]
     pub(crate) fn atom(&self, ctx: &Ctx<'js>, text: &str) -> Result<OwnedAtom<'js>> {
-        let place = place_of_text(text.as_bytes());
-        if let Some(Some(key)) = self.0.borrow().get(place)
+        let bucket = bucket_for_key(text.as_bytes());
+        if let Some(Some(key)) = self.0.borrow().get(bucket)
             && key.text() == text.as_bytes()
         {
             return Ok(key.atom.borrowed().to_owned(ctx));
         }
         let atom = OwnedAtom::new(ctx, text)?;
-        self.store(ctx, place, atom.borrowed(), text.as_bytes());
+        self.store(ctx, bucket, atom.borrowed(), text.as_bytes());
         Ok(atom)
     }
 
     /// Appends the atom's cached JSON to `out`. Returns false on a miss.
     #[inline]
     pub(crate) fn write(&self, atom: AtomRef<'_, 'js>, out: &mut Vec<u8>) -> bool {
-        match self.0.borrow().get(place_of_atom(atom)) {
+        match self.0.borrow().get(bucket_for_atom(atom)) {
             Some(Some(key)) if key.atom.borrowed().id() == atom.id() => {
                 out.extend_from_slice(key.text());
                 true
@@ -58,10 +58,10 @@ impl<'js> Keys<'js> {
 
     /// Caches an atom's JSON for [`Self::write`].
     pub(crate) fn remember(&self, ctx: &Ctx<'js>, atom: AtomRef<'_, 'js>, text: &[u8]) {
-        self.store(ctx, place_of_atom(atom), atom, text);
+        self.store(ctx, bucket_for_atom(atom), atom, text);
     }
 
-    fn store(&self, ctx: &Ctx<'js>, place: usize, atom: AtomRef<'_, 'js>, text: &[u8]) {
+    fn store(&self, ctx: &Ctx<'js>, bucket: usize, atom: AtomRef<'_, 'js>, text: &[u8]) {
         let mut bytes = [0; MAX_KEY_BYTES];
         let Some(start) = bytes.get_mut(..text.len()) else {
             return;
@@ -69,7 +69,7 @@ impl<'js> Keys<'js> {
         start.copy_from_slice(text);
         let mut keys = self.0.borrow_mut();
         keys.resize_with(TABLE_SIZE, || None);
-        keys[place] = Some(Key {
+        keys[bucket] = Some(Key {
             atom: atom.to_owned(ctx),
             length: text.len() as u8,
             bytes,
@@ -78,7 +78,7 @@ impl<'js> Keys<'js> {
 }
 
 /// Uses a simple hash, because collisions only cause misses.
-fn place_of_text(text: &[u8]) -> usize {
+fn bucket_for_key(text: &[u8]) -> usize {
     text.iter()
         .take(MAX_KEY_BYTES)
         .fold(0, |hash: usize, byte: &u8| {
@@ -87,6 +87,6 @@ fn place_of_text(text: &[u8]) -> usize {
         % TABLE_SIZE
 }
 
-fn place_of_atom(atom: AtomRef<'_, '_>) -> usize {
+fn bucket_for_atom(atom: AtomRef<'_, '_>) -> usize {
     atom.id() as usize % TABLE_SIZE
 }

@@ -64,7 +64,7 @@ pub(crate) struct Lasting {
     is_retired: AtomicBool,
     is_broken: AtomicBool,
     is_closed: AtomicBool,
-    discards_copies: AtomicBool,
+    discards_shadow_requests: AtomicBool,
     sockets: Mutex<Vec<OpenSocket>>,
     /// The engine-owned calls, each of which has an I/O task.
     calls: Mutex<Vec<Arc<Call>>>,
@@ -80,7 +80,7 @@ impl Lasting {
             is_retired: AtomicBool::new(false),
             is_broken: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
-            discards_copies: AtomicBool::new(false),
+            discards_shadow_requests: AtomicBool::new(false),
             sockets: Mutex::default(),
             calls: Mutex::default(),
             spent_nanos: AtomicU64::new(0),
@@ -99,7 +99,9 @@ impl Lasting {
 
     /// Marks the engine for replacement. Returns false if it is already marked or needs no replacement.
     pub(super) fn mark_broken(&self) -> bool {
-        !self.is_retired() && !self.discards_copies() && !self.is_broken.swap(true, Relaxed)
+        !self.is_retired()
+            && !self.discards_shadow_requests()
+            && !self.is_broken.swap(true, Relaxed)
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -122,11 +124,11 @@ impl Lasting {
 
     /// Discards all further shadow requests in this engine, because one of them was denied a connection.
     pub(crate) fn discard_copies(&self) {
-        self.discards_copies.store(true, Relaxed);
+        self.discards_shadow_requests.store(true, Relaxed);
     }
 
-    pub(crate) fn discards_copies(&self) -> bool {
-        self.discards_copies.load(Relaxed)
+    pub(crate) fn discards_shadow_requests(&self) -> bool {
+        self.discards_shadow_requests.load(Relaxed)
     }
 
     /// Registers an engine-owned call for [`Self::wake_tasks`].
@@ -165,7 +167,7 @@ impl Lasting {
     }
 
     /// Closes the sockets that a call has opened.
-    pub(crate) fn close_sockets_of(&self, call: &Call) {
+    pub(crate) fn close_sockets_opened_by(&self, call: &Call) {
         self.close_sockets(|socket| socket.opener == call.id);
     }
 
@@ -201,7 +203,10 @@ impl Lasting {
             .lock()
             .extract_if(.., |socket| is_chosen(socket))
             .collect();
-        for connection in chosen.iter().filter_map(|one| one.connection.upgrade()) {
+        for connection in chosen
+            .iter()
+            .filter_map(|socket| socket.connection.upgrade())
+        {
             connection.close();
         }
     }

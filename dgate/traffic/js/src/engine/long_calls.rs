@@ -6,10 +6,10 @@
 //! let sum = long_calls::run(&ctx, long_calls::time_for(data.len()), move || digest(&data))?;
 //! ```
 
-use super::clock::{self, Clock, GRACE};
+use super::clock::{self, Clock, GRACE_PERIOD};
 use super::json::time_limit_error;
+use super::queue::on_worker;
 use super::raw::fiber;
-use super::turns::on_worker;
 use super::vm::vm;
 use rquickjs::{Ctx, Exception, Result};
 use std::sync::Arc;
@@ -70,8 +70,8 @@ fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
         return Ok(());
     };
     // Fail early if the call can neither be offloaded nor finish within the remaining budget.
-    if on_worker() && !clock.allows_pauses() && estimate > GRACE {
-        clock.use_up();
+    if on_worker() && !clock.allows_pauses() && estimate > GRACE_PERIOD {
+        clock.exhaust_budget();
     }
     if clock.is_time_up() {
         return Err(time_limit_error(ctx));
@@ -99,10 +99,10 @@ fn run_on_thread(clock: &Clock, work: Work) -> Option<Duration> {
         let Ok(Ok(_thread)) = tokio::time::timeout(MAX_WAIT, free_threads.acquire()).await else {
             return;
         };
-        let spent = dgate_model::blocking::spawn_blocking(|| clock::cpu_time_of(work)).await;
+        let spent = dgate_model::blocking::spawn_blocking(|| clock::measure_cpu_time(work)).await;
         // If `work` panicked, `run` detects the missing result.
         let _ = sender.send(spent.unwrap_or_default());
     });
-    clock.without_counting(|| clock.turns.pause(Some(wait)));
+    clock.exclude_cpu_time(|| clock.queue.pause(Some(wait)));
     receiver.try_recv().ok()
 }

@@ -57,7 +57,7 @@ impl Outcome {
             Self::Text(text) => text.len(),
             _ => 0,
         };
-        length >= super::turns::LARGE_DATA_BYTES
+        length >= super::queue::LARGE_DATA_BYTES
     }
 
     /// Converts the result into a JavaScript value. Throws if the operation has failed.

@@ -1,8 +1,8 @@
 //! Runs JavaScript in a fiber on worker threads, so that a long computation can yield to other requests.
 
 use super::clock::Clock;
+use super::queue::on_worker;
 use super::raw::fiber::{self, Paused, Progress};
-use super::turns::on_worker;
 use futures_util::future::BoxFuture;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -22,7 +22,7 @@ pub(crate) fn may_continue(clock: &Clock) -> bool {
         return false;
     }
     if fiber::can_pause() && clock.is_slice_over() {
-        clock.without_counting(|| clock.turns.pause(None));
+        clock.exclude_cpu_time(|| clock.queue.pause(None));
     }
     true
 }

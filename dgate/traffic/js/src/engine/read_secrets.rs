@@ -19,7 +19,7 @@ struct Version {
 impl ReadSecrets {
     pub(crate) fn register(&self, namespace: &str, name: &str, value: &str) {
         let has_value =
-            |versions: &VecDeque<Version>| versions.iter().any(|one| one.value == value);
+            |versions: &VecDeque<Version>| versions.iter().any(|version| version.value == value);
         if self.0.read().get(name).is_some_and(has_value) {
             return;
         }

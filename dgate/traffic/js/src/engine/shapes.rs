@@ -31,25 +31,25 @@ impl KeyList {
         self.count += 1;
     }
 
-    fn place(self) -> usize {
+    fn bucket(self) -> usize {
         (self.hash >> 24) as usize % TABLE_SIZE
     }
 }
 
 #[derive(Default, JsLifetime)]
-struct Place<'js> {
+struct Bucket<'js> {
     keys: KeyList,
     /// Incremented on each hit and decremented on each collision. At 0, another key list can take the bucket.
     score: u8,
     /// One dummy object per prefix of the key list, or `None` until the list is frequent. Modules cannot access these objects, and QuickJS copies a shared shape before modifying it, so their shapes never change.
-    held: Option<Vec<Value<'js>>>,
+    dummies: Option<Vec<Value<'js>>>,
 }
 
 /// An engine's shape cache.
 #[derive(Default, JsLifetime)]
-pub(crate) struct Shapes<'js>(RefCell<Vec<Place<'js>>>);
+pub(crate) struct ShapeCache<'js>(RefCell<Vec<Bucket<'js>>>);
 
-impl<'js> Shapes<'js> {
+impl<'js> ShapeCache<'js> {
     /// Records an object with these keys. It must not be a `Proxy`, because no JavaScript may run here.
     pub(crate) fn count(
         &self,
@@ -62,21 +62,21 @@ impl<'js> Shapes<'js> {
         }
         let mut table = self.0.borrow_mut();
         if table.is_empty() {
-            table.resize_with(TABLE_SIZE, Place::default);
+            table.resize_with(TABLE_SIZE, Bucket::default);
         }
-        let place = &mut table[keys.place()];
-        if place.keys != keys {
-            if place.score > 0 {
-                place.score -= 1;
+        let bucket = &mut table[keys.bucket()];
+        if bucket.keys != keys {
+            if bucket.score > 0 {
+                bucket.score -= 1;
                 return Ok(());
             }
-            place.keys = keys;
-            place.held = None;
+            bucket.keys = keys;
+            bucket.dummies = None;
         }
-        if place.score < FREQUENT {
-            place.score += 1;
-        } else if place.held.is_none() {
-            place.held = Some(hold(ctx, object)?);
+        if bucket.score < FREQUENT {
+            bucket.score += 1;
+        } else if bucket.dummies.is_none() {
+            bucket.dummies = Some(create_dummies(ctx, object)?);
         }
         Ok(())
     }
@@ -84,21 +84,21 @@ impl<'js> Shapes<'js> {
 
 /// Creates a dummy object for each prefix of the object's keys, including the empty prefix. Stops at the first overlong key.
 #[cold]
-fn hold<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<Vec<Value<'js>>> {
+fn create_dummies<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<Vec<Value<'js>>> {
     let mut keys = Vec::new();
-    let mut holders = Vec::new();
-    let mut holder = LightValue::object(ctx)?;
+    let mut dummies = Vec::new();
+    let mut dummy = LightValue::object(ctx)?;
     for next in object.keys()?.iter().take(MAX_KEYS) {
         if next.to_string(ctx)?.with_bytes(<[u8]>::len)? > MAX_KEY_BYTES {
             break;
         }
         keys.push(next.to_owned(ctx));
-        holders.push(holder.into_value());
-        holder = LightValue::object(ctx)?;
+        dummies.push(dummy.into_value());
+        dummy = LightValue::object(ctx)?;
         for key in &keys {
-            holder.define(key.borrowed(), LightValue::null(ctx))?;
+            dummy.define(key.borrowed(), LightValue::null(ctx))?;
         }
     }
-    holders.push(holder.into_value());
-    Ok(holders)
+    dummies.push(dummy.into_value());
+    Ok(dummies)
 }

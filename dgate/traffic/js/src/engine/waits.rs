@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
 /// The kind of I/O that a hook is waiting for.
 #[derive(Clone, Copy)]
-pub(crate) enum Awaited {
+pub(crate) enum WaitKind {
     /// The response to `ctx.next`.
     Next,
     /// A chunk of a service's response.
@@ -18,15 +18,15 @@ pub(crate) enum Awaited {
 pub(crate) struct Waits([AtomicU16; 3]);
 
 impl Waits {
-    pub(super) fn add(&self, awaited: Awaited) {
+    pub(super) fn add(&self, awaited: WaitKind) {
         self.0[awaited as usize].fetch_add(1, Relaxed);
     }
 
-    pub(super) fn remove(&self, awaited: Awaited) {
+    pub(super) fn remove(&self, awaited: WaitKind) {
         self.0[awaited as usize].fetch_sub(1, Relaxed);
     }
 
-    pub(crate) fn has(&self, awaited: Awaited) -> bool {
+    pub(crate) fn has(&self, awaited: WaitKind) -> bool {
         self.0[awaited as usize].load(Relaxed) > 0
     }
 

@@ -1,10 +1,10 @@
 //! A thread that monitors running engines. It requests an interrupt when an engine's deadline or time slice expires, and warns about engines that block their thread, for example in a native call that cannot be interrupted.
 //!
-//! Entering an engine registers it for [`ROUNDS`] checks, so idle engines cost nothing and the thread sleeps when the gateway is idle.
+//! Entering an engine registers it for [`CHECKS_PER_REGISTRATION`] checks, so idle engines cost nothing and the thread sleeps when the gateway is idle.
 
 use super::clock::Clock;
 use super::code::Code;
-use super::raw::interrupts::Alarm;
+use super::raw::interrupts::InterruptFlag;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -12,26 +12,26 @@ use std::time::Duration;
 const LOG_TARGET: &str = "dgate::js::engine::watchdog";
 
 /// Blocking a thread for this long causes a warning, which repeats whenever the duration doubles.
-pub(crate) const LONG: Duration = Duration::from_secs(1);
+pub(crate) const BLOCKING_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Number of checks after which an engine's registration expires.
-const ROUNDS: u64 = 4;
+const CHECKS_PER_REGISTRATION: u64 = 4;
 
 struct WatchedEngine {
     clock: Weak<Clock>,
-    alarm: Arc<Alarm>,
+    interrupt_flag: Arc<InterruptFlag>,
     code: Arc<Code>,
-    rounds: u64,
+    checks: u64,
     /// The blocking time at which the next warning is logged.
     next_report: Duration,
 }
 
 /// Watches an engine that has just been entered.
 #[cold]
-pub(crate) fn watch(clock: &Arc<Clock>, alarm: &Arc<Alarm>, code: &Arc<Code>) {
+pub(crate) fn watch(clock: &Arc<Clock>, interrupt_flag: &Arc<InterruptFlag>, code: &Arc<Code>) {
     static SENDER: OnceLock<Sender<WatchedEngine>> = OnceLock::new();
     let sender = SENDER.get_or_init(|| {
         let (sender, receiver) = channel();
@@ -45,10 +45,10 @@ pub(crate) fn watch(clock: &Arc<Clock>, alarm: &Arc<Alarm>, code: &Arc<Code>) {
     // Without the thread, the engine still checks its clock every 10,000 steps.
     let _ = sender.send(WatchedEngine {
         clock: Arc::downgrade(clock),
-        alarm: alarm.clone(),
+        interrupt_flag: interrupt_flag.clone(),
         code: code.clone(),
-        rounds: 0,
-        next_report: LONG,
+        checks: 0,
+        next_report: BLOCKING_THRESHOLD,
     });
 }
 
@@ -69,20 +69,20 @@ impl WatchedEngine {
         let Some(clock) = self.clock.upgrade() else {
             return false;
         };
-        self.rounds += 1;
-        if self.rounds == ROUNDS {
+        self.checks += 1;
+        if self.checks == CHECKS_PER_REGISTRATION {
             // One more check follows, in case a thread is entering the engine right now.
             clock.set_watched(false);
         }
         let Some((_, index)) = clock.running() else {
-            return self.rounds <= ROUNDS;
+            return self.checks <= CHECKS_PER_REGISTRATION;
         };
         if clock.is_due() || clock.is_slice_over() {
-            self.alarm.ring();
+            self.interrupt_flag.request();
         }
         let took = clock.since_pause();
-        if took < LONG {
-            self.next_report = LONG;
+        if took < BLOCKING_THRESHOLD {
+            self.next_report = BLOCKING_THRESHOLD;
         }
         if took >= self.next_report && self.code.isolated.is_none() {
             self.next_report = took * 2;
@@ -95,6 +95,6 @@ impl WatchedEngine {
                 "a module blocks its thread and delays other work",
             );
         }
-        self.rounds <= ROUNDS || !clock.is_watched()
+        self.checks <= CHECKS_PER_REGISTRATION || !clock.is_watched()
     }
 }

@@ -6,7 +6,7 @@ use crate::bridge::env;
 use crate::bridge::headers::headers_object;
 use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::response::Response;
-use crate::bridge::tape::Cursor;
+use crate::bridge::tape::BodyCursor;
 use crate::engine::code::Hook;
 use crate::engine::raw::native;
 use crate::engine::vm::Vm;
@@ -27,16 +27,16 @@ pub(super) struct Arguments {
 /// A hook's input in addition to the request. The variants are boxed, because the arguments are moved several times.
 pub(super) enum ExtraArgument {
     Nothing,
-    Response(Box<GivenResponse>),
+    Response(Box<OriginalResponse>),
     Error(Box<GatewayError>),
     Completion(Box<Completion>),
 }
 
 /// The response for a response modifier.
-pub(super) struct GivenResponse {
+pub(super) struct OriginalResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
-    pub(super) body: Option<Cursor>,
+    pub(super) body: Option<BodyCursor>,
 }
 
 impl Arguments {
@@ -57,7 +57,7 @@ impl Arguments {
                 ExtraArgument::Nothing => (None, None),
                 ExtraArgument::Response(given) => {
                     let response = Response::given(given.status, given.headers, given.body);
-                    (Some(instance(vm, |known| &known.response, response)?), None)
+                    (Some(instance(vm, |glue| &glue.response, response)?), None)
                 }
                 ExtraArgument::Error(error) => (None, Some(error.into_value(ctx)?)),
                 ExtraArgument::Completion(result) => (None, Some(completion_object(ctx, *result)?)),
@@ -77,7 +77,7 @@ impl Arguments {
         match second_argument {
             Some(argument) => function.call((context, argument)),
             None if self.hook == Hook::Fetch => {
-                let request = context.try_borrow_mut()?.handled(vm)?;
+                let request = context.try_borrow_mut()?.fetch_handler_request(vm)?;
                 let values = context.try_borrow()?.call().module.env.clone();
                 let env = env::object(ctx, vm, &values)?;
                 native::call(function, [&request, &env, &context])
@@ -94,7 +94,7 @@ pub(super) fn incoming(
     method: &Method,
     uri: &Uri,
     headers: HeaderMap,
-    body: Option<Cursor>,
+    body: Option<BodyCursor>,
 ) -> Incoming {
     let head = RequestHead {
         method: method.clone(),

@@ -76,7 +76,7 @@ impl JsModule {
         ctx.set_passed_module();
         let notable = NotableHeaders::from(req.headers());
         if self.has(Hook::ErrorHandler) {
-            self.keep_head(ctx, req, notable, true);
+            self.save_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
         let mut revealed = SmallVec::<[_; 1]>::new();

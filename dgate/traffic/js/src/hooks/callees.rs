@@ -63,10 +63,10 @@ impl Callees for Reachable {
         });
         // Spawn a task, so that nested calls do not grow the stack. The `JoinSet` aborts it if the caller is dropped.
         let mut task = JoinSet::new();
-        task.spawn(answer(callee, exchange, request));
+        task.spawn(run_handler(callee, exchange, request));
         Ok(Box::pin(async move {
             match task.join_next().await {
-                Some(Ok(answer)) => answer,
+                Some(Ok(result)) => result,
                 _ => Err("the called module has ended without a response".to_owned()),
             }
         }))
@@ -93,7 +93,7 @@ fn count_call(caller: &Caller, exchange: &Exchange) -> Result<(), String> {
     Ok(())
 }
 
-async fn answer(
+async fn run_handler(
     callee: JsModule,
     exchange: Exchange,
     request: Request,

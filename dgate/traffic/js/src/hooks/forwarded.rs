@@ -25,7 +25,7 @@ struct ForwardedHeads(SmallVec<[(usize, ForwardedHead); 2]>);
 
 impl JsModule {
     /// Saves the request head for later hooks. `may_be_used` is true if they may access `ctx.request`.
-    pub(super) fn keep_head(
+    pub(super) fn save_head(
         &self,
         ctx: &Exchange,
         req: &Request,
@@ -54,7 +54,7 @@ impl JsModule {
     }
 
     #[inline]
-    pub(super) fn kept_head(&self, ctx: &Exchange) -> ForwardedHead {
+    pub(super) fn saved_head(&self, ctx: &Exchange) -> ForwardedHead {
         let locals = ctx.locals();
         let Some(ForwardedHeads(heads)) = locals.get() else {
             return ForwardedHead::default();

@@ -2,14 +2,14 @@
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, https};
-use crate::bridge::cf::{CONNECTING_IP, ip_text};
+use crate::bridge::cf::{CONNECTING_IP, format_ip};
 use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::message::{Negotiation, NotableHeaders, Received};
 use crate::bridge::next::PassThrough;
-use crate::bridge::tape::{BodyBackup, BodySource, Cursor};
+use crate::bridge::tape::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::upload::PendingUpload;
 use crate::engine::code::Hook;
-use crate::engine::pass_on::{PassOn, PassOnProgress};
+use crate::engine::forwarding::{Forwarding, ForwardingProgress};
 use dgate_core::hook::Flow;
 use dgate_core::layer::trace::TRACEPARENT;
 use dgate_core::{Error, ErrorKind, Exchange, Next, Request, Response};
@@ -27,7 +27,7 @@ impl JsModule {
         let (mut parts, body) = req.into_parts();
         // The backup keeps the data that the hook reads, until the hook has ended.
         let (body, backup) = BodyBackup::split(body, BodySource::Handled);
-        let body_start = body.as_ref().map(Cursor::origin);
+        let body_start = body.as_ref().map(BodyCursor::origin);
         let notable = NotableHeaders::from(&parts.headers);
         let negotiation = Negotiation::new(&parts.method, &parts.headers, notable);
         let hook = self.0.handler;
@@ -41,7 +41,7 @@ impl JsModule {
                     take_unsampled_traceparent(ctx, &mut parts.headers);
             }
         }
-        let pass_on = next.map(|next| PassOn {
+        let forwarding = next.map(|next| Forwarding {
             next,
             version: parts.version,
             extensions: parts.extensions,
@@ -58,17 +58,17 @@ impl JsModule {
             request: Some(Incoming::new(head, body)),
             extra: ExtraArgument::Nothing,
         };
-        let answer = self.invoke(ctx, arguments, pass_on, move |finished, value| {
+        let invocation = self.invoke(ctx, arguments, forwarding, move |finished, value| {
             let upload =
                 PendingUpload::find(finished.ctx, finished.vm, body_start.as_ref(), &value);
-            let mut response = finished.handled(hook, value, &negotiation)?;
+            let mut response = finished.handler_response(hook, value, &negotiation)?;
             if let Some(upload) = upload {
                 upload.attach(&mut response);
             }
             Ok(response)
         });
         Box::pin(async move {
-            match answer.await {
+            match invocation.await {
                 Ok(mut response) => {
                     if let Some(upload) = response.extensions_mut().remove::<PendingUpload>() {
                         drop(backup);
@@ -110,18 +110,18 @@ impl JsModule {
 }
 
 /// Overwrites `CF-Connecting-IP`, so that clients cannot spoof it. Returns forwarding state holding the client's value, if it sent one.
-fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<PassOnProgress>> {
+fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<ForwardingProgress>> {
     let address = ctx
         .client_ip()
-        .and_then(|ip| HeaderValue::try_from(ip_text(ip)).ok());
+        .and_then(|ip| HeaderValue::try_from(format_ip(ip)).ok());
     let sent = headers.remove(CONNECTING_IP);
     if let Some(address) = address {
         drop(headers.try_insert(CONNECTING_IP, address));
     }
     sent.map(|sent| {
-        Box::new(PassOnProgress {
+        Box::new(ForwardingProgress {
             connecting_ip: Some(sent),
-            ..PassOnProgress::default()
+            ..ForwardingProgress::default()
         })
     })
 }

@@ -8,13 +8,13 @@ use crate::bridge::json::to_json;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
 use crate::engine::failure::Failure;
-use crate::engine::pass_on::PassOn;
+use crate::engine::forwarding::Forwarding;
 use crate::engine::pausable::{self, Pausable};
 use crate::engine::raw::fiber::Progress;
 use crate::engine::vm::Vm;
-use crate::invocation::group::{Group, SlotChoice};
+use crate::invocation::group::{EngineChoice, Group};
 use crate::invocation::slot::Slot;
-use crate::invocation::{Convert, Invocation, Opening, exported};
+use crate::invocation::{Convert, FirstEntry, Invocation, exported};
 use dgate_core::exchange::Client;
 use dgate_core::hook::Flow;
 use dgate_core::internal::ExchangeInternals;
@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 /// The engines that a request's hooks share under `isolation: request`, keyed by group pointer.
 #[derive(Clone, Default)]
-struct RequestSlots(Vec<(usize, Arc<Slot>)>);
+struct RequestEngines(Vec<(usize, Arc<Slot>)>);
 
 /// The thread that runs all of a request's hooks under `isolation: thread`, so that they see the same globals.
 #[derive(Clone, Copy)]
@@ -56,17 +56,17 @@ pub(super) fn then<'a, T: Send + 'static>(
 
 impl JsModule {
     /// Selects the engine for this request. Returns `None` if a per-request engine must be created first.
-    fn slot(&self, ctx: &Exchange, hook: Hook) -> Option<SlotChoice> {
+    fn slot(&self, ctx: &Exchange, hook: Hook) -> Option<EngineChoice> {
         let group = self.0.group.for_request(ctx);
         if self.0.isolation != Isolation::Request {
-            let is_slot_already_kept =
+            let is_already_pinned =
                 hook == Hook::ResponseModifier && self.has(Hook::RequestModifier);
-            return Some(group.slot_for((!is_slot_already_kept).then_some(ctx)));
+            return Some(group.slot_for((!is_already_pinned).then_some(ctx)));
         }
         let key = Arc::as_ptr(group) as usize;
-        let slots: RequestSlots = ctx.request_locals().get().cloned().unwrap_or_default();
+        let slots: RequestEngines = ctx.request_locals().get().cloned().unwrap_or_default();
         let (_, slot) = slots.0.into_iter().find(|(k, _)| *k == key)?;
-        Some(SlotChoice::Ready(slot))
+        Some(EngineChoice::Ready(slot))
     }
 
     /// Selects the thread for this request. All shadow requests share one thread, so they cannot occupy the others.
@@ -87,24 +87,24 @@ impl JsModule {
         thread
     }
 
-    /// Runs a hook. `pass_on` enables `ctx.next`, and `convert` turns the result into a Rust value. A pending hook's state is boxed, which keeps the future small for synchronous hooks.
+    /// Runs a hook. `forwarding` enables `ctx.next`, and `convert` turns the result into a Rust value. A pending hook's state is boxed, which keeps the future small for synchronous hooks.
     pub(super) fn invoke<T: Send + 'static>(
         &self,
         ctx: &Exchange,
         mut arguments: Arguments,
-        pass_on: Option<PassOn>,
+        forwarding: Option<Forwarding>,
         convert: impl for<'js> Fn(&FinishedHook<'_, 'js>, Value<'js>) -> rquickjs::Result<T>
         + Send
         + 'static,
     ) -> CalledHook<Result<T, Error>> {
         let hook = arguments.hook;
         let isolation = self.0.isolation;
-        let (exchange, begun) = match isolation {
+        let (exchange, started_at) = match isolation {
             // Include the time needed to create the engine.
             Isolation::Request => (ExchangeRef::Weak(ctx.downgrade()), Some(Instant::now())),
             _ => (ExchangeRef::Strong(ctx.clone()), None),
         };
-        let call = Call::with_pass_on(self.0.meta.clone(), exchange, pass_on);
+        let call = Call::with_forwarding(self.0.meta.clone(), exchange, forwarding);
         let convert = as_convert_fn(move |ctx, vm, value| {
             let context = context_of(vm, hook)?;
             Context::store_state(&context, ctx)?;
@@ -124,12 +124,12 @@ impl JsModule {
         if isolation == Isolation::Thread {
             let group = self.0.group.for_request(ctx).clone();
             let thread = self.thread(ctx);
-            group.keep_slots_of_thread(thread, ctx);
+            group.pin_thread_engines(thread, ctx);
             let timed_call = call.clone();
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let deadline = move || {
                 if timed_call.waits.is_empty() {
-                    return begun + timed_call.wall_deadline();
+                    return started_at + timed_call.wall_deadline();
                 }
                 // The real deadline is extended only after the wait ends, so return a provisional one.
                 Instant::now() + timed_call.module.limits.wall
@@ -143,60 +143,74 @@ impl JsModule {
                         thread_group.slot_of_thread(thread),
                         Some(hook),
                         call,
-                        begun,
+                        started_at,
                         begin,
                         convert,
                     )
                 };
                 let result = group.threads().run(thread, deadline, work).await;
-                run.end(&reported_call, result, begun.elapsed())
+                run.end(&reported_call, result, started_at.elapsed())
             }));
         }
         let must_queue =
-            |slot: &Slot| slot.turns.is_taken() || run.is_shadow && slot.turns.is_needed();
+            |slot: &Slot| slot.queue.is_busy() || run.is_shadow && slot.queue.needs_permit();
         let slot = match self.slot(ctx, hook) {
-            Some(SlotChoice::Ready(slot)) if !must_queue(&slot) => slot,
+            Some(EngineChoice::Ready(slot)) if !must_queue(&slot) => slot,
             Some(choice) => {
-                let begun = begun.unwrap_or_else(Instant::now);
+                let started_at = started_at.unwrap_or_else(Instant::now);
                 let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
                 return Either::Right(Pausable::new(async move {
-                    let result =
-                        run_when_ready(choice, Some(hook), call.clone(), begun, begin, convert)
-                            .await;
-                    run.end(&call, result, begun.elapsed())
+                    let result = run_when_ready(
+                        choice,
+                        Some(hook),
+                        call.clone(),
+                        started_at,
+                        begin,
+                        convert,
+                    )
+                    .await;
+                    run.end(&call, result, started_at.elapsed())
                 }));
             }
             None => {
                 let group = self.0.group.for_request(ctx).clone();
                 let exchange = ctx.clone();
-                let begun = begun.unwrap_or_else(Instant::now);
+                let started_at = started_at.unwrap_or_else(Instant::now);
                 let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
                 // Create the engine inside the fiber, so that slow top-level code can yield too.
                 return Either::Right(Pausable::new(async move {
-                    let result = match new_request_slot(&group, &exchange) {
+                    let result = match new_request_engine(&group, &exchange) {
                         Ok(choice) => {
-                            run_when_ready(choice, Some(hook), call.clone(), begun, begin, convert)
-                                .await
+                            run_when_ready(
+                                choice,
+                                Some(hook),
+                                call.clone(),
+                                started_at,
+                                begin,
+                                convert,
+                            )
+                            .await
                         }
                         Err(failure) => Err(failure),
                     };
-                    run.end(&call, result, begun.elapsed())
+                    run.end(&call, result, started_at.elapsed())
                 }));
             }
         };
         // Include any time spent waiting for another thread to leave the engine.
-        let begun = begun.or_else(|| slot.is_entered().then(Instant::now));
+        let started_at = started_at.or_else(|| slot.is_entered().then(Instant::now));
         // The closure is copied to the fiber's stack, so it captures as little as possible.
         let first_entry = move || {
-            let mut opening = Opening::new(slot, call);
-            match opening.enter(|ctx, vm| arguments.call(ctx, vm), &convert) {
-                Ok(Some(value)) if opening.has_left_nothing() => {
-                    let took = begun.map_or(opening.entry_time(), |begun| begun.elapsed());
-                    run.count(opening.call(), true, took);
-                    opening.close();
+            let mut entry = FirstEntry::new(slot, call);
+            match entry.enter(|ctx, vm| arguments.call(ctx, vm), &convert) {
+                Ok(Some(value)) if entry.has_no_pending_work() => {
+                    let took =
+                        started_at.map_or(entry.entry_time(), |started_at| started_at.elapsed());
+                    run.count(entry.call(), true, took);
+                    entry.close();
                     Either::Left(ready(Ok(value)))
                 }
-                entered => run.proceed(opening.into_invocation(begun), entered, convert),
+                entered => run.proceed(entry.into_invocation(started_at), entered, convert),
             }
         };
         match pausable::run(first_entry) {
@@ -207,12 +221,12 @@ impl JsModule {
 }
 
 /// Creates a per-request engine for `isolation: request`.
-fn new_request_slot(group: &Arc<Group>, ctx: &Exchange) -> Result<SlotChoice, Failure> {
+fn new_request_engine(group: &Arc<Group>, ctx: &Exchange) -> Result<EngineChoice, Failure> {
     let slot = group.new_slot()?;
     let mut locals = ctx.request_locals();
-    let slots = locals.get_or_insert_default::<RequestSlots>();
+    let slots = locals.get_or_insert_default::<RequestEngines>();
     slots.0.push((Arc::as_ptr(group) as usize, slot.clone()));
-    Ok(SlotChoice::Ready(slot))
+    Ok(EngineChoice::Ready(slot))
 }
 
 /// Records a hook's metrics and converts its failures to errors.
@@ -336,8 +350,8 @@ impl JsModule {
     #[doc(alias = "call_predicate")]
     pub async fn ask(&self, name: &'static str, argument: String) -> Result<bool, String> {
         let read = as_convert_fn(|_, _, value| Ok(value.as_bool()));
-        let answer = self.call_export(name, (argument,), read).await?;
-        answer.ok_or_else(|| format!("`{name}` must return `true` or `false`"))
+        let result = self.call_export(name, (argument,), read).await?;
+        result.ok_or_else(|| format!("`{name}` must return `true` or `false`"))
     }
 
     async fn call_export<T: Send + 'static>(
@@ -362,7 +376,7 @@ impl JsModule {
         let result = match self.0.group.new_slot() {
             Ok(slot) => {
                 run_when_ready(
-                    SlotChoice::Ready(slot),
+                    EngineChoice::Ready(slot),
                     None,
                     call,
                     Instant::now(),
@@ -379,20 +393,20 @@ impl JsModule {
 
 /// Waits until the engine is available, then runs a hook to completion.
 async fn run_when_ready<T: Send + 'static>(
-    choice: SlotChoice,
+    choice: EngineChoice,
     hook: Option<Hook>,
     call: Arc<Call>,
-    begun: Instant,
+    started_at: Instant,
     begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>> + Send + 'static,
     convert: impl Convert<T>,
 ) -> Result<T, Failure> {
-    let (slot, turn) = choice.ready().await?;
-    let mut invocation = Invocation::new(slot, call, begun);
+    let (slot, permit) = choice.ready().await?;
+    let mut invocation = Invocation::new(slot, call, started_at);
     if hook == Some(Hook::RequestComplete) {
         invocation = invocation.without_client();
     }
-    let result = match turn {
-        Some(turn) => invocation.run_in_turn(turn, begin, convert).await,
+    let result = match permit {
+        Some(permit) => invocation.run_with_permit(permit, begin, convert).await,
         None => invocation.run(begin, convert).await,
     };
     match hook {

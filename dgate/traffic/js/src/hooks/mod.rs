@@ -17,7 +17,7 @@ use crate::bridge::dropped_headers::watch_request;
 use crate::bridge::headers::replace_map;
 use crate::bridge::message::{Negotiation, NotableHeaders, Received, reframe};
 use crate::bridge::response::as_response;
-use crate::bridge::tape::{BodyBackup, BodySource, Cursor};
+use crate::bridge::tape::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::upload::{PendingUpload, delay_reply};
 use crate::bridge::validators::restore_if_match;
 use crate::engine::code::Hook;
@@ -25,7 +25,7 @@ use crate::engine::env::{Env, Secrets};
 use crate::engine::meta::ModuleInfo;
 use crate::engine::rejection::is_rejection;
 use crate::invocation::group::Group;
-use arguments::{Arguments, ExtraArgument, GatewayError, GivenResponse, incoming};
+use arguments::{Arguments, ExtraArgument, GatewayError, OriginalResponse, incoming};
 pub(super) use callees::Reachable;
 use complete::CompletionGuard;
 use dgate_core::hook::{Completion, Flow, HookSet, Hooks};
@@ -112,7 +112,7 @@ impl JsModule {
         if notable.has_if_match && self.has(Hook::ResponseModifier) {
             restore_if_match(req.headers_mut());
         }
-        self.keep_head(ctx, req, notable, self.0.may_use_sent_request);
+        self.save_head(ctx, req, notable, self.0.may_use_sent_request);
     }
 
     /// Whether the module fails open (`on_error: continue`).
@@ -141,12 +141,12 @@ impl JsModule {
         let notable = NotableHeaders::from(req.headers());
         if self.has(Hook::ErrorHandler) {
             // If this hook fails, the module's own error handler runs and sees the original request.
-            self.keep_head(ctx, req, notable, true);
+            self.save_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
         let (cursor, backup) =
             BodyBackup::split(std::mem::take(req.body_mut()), BodySource::Request);
-        let body_start = cursor.as_ref().map(Cursor::origin);
+        let body_start = cursor.as_ref().map(BodyCursor::origin);
         let has_body = body_start.is_some();
         let headers = std::mem::take(req.headers_mut());
         let arguments = Arguments {
@@ -211,7 +211,7 @@ impl InPlaceModifiers for JsModule {
         let ForwardedHead {
             request,
             negotiation,
-        } = self.kept_head(ctx);
+        } = self.saved_head(ctx);
         let backup_headers = self
             .continues_on_error()
             .then(|| Box::new(res.headers().clone()));
@@ -221,7 +221,7 @@ impl InPlaceModifiers for JsModule {
         let arguments = Arguments {
             hook: Hook::ResponseModifier,
             request,
-            extra: ExtraArgument::Response(Box::new(GivenResponse {
+            extra: ExtraArgument::Response(Box::new(OriginalResponse {
                 status: res.status(),
                 headers: std::mem::take(res.headers_mut()),
                 body: cursor,
@@ -364,13 +364,13 @@ impl Hooks for JsModule {
         let ForwardedHead {
             request,
             negotiation,
-        } = self.kept_head(ctx);
+        } = self.saved_head(ctx);
         let arguments = Arguments {
             hook: Hook::ErrorHandler,
             request,
             extra: ExtraArgument::Error(Box::new(GatewayError::new(&err))),
         };
-        let answer = self
+        let result = self
             .invoke(
                 ctx,
                 arguments,
@@ -384,7 +384,7 @@ impl Hooks for JsModule {
                 },
             )
             .await;
-        match answer {
+        match result {
             Ok(Some(response)) => Ok(*response),
             Ok(None) => Err(err),
             Err(error) if self.continues_on_error() && !is_rejection(&error) => {

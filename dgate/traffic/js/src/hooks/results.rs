@@ -4,11 +4,11 @@ use crate::bridge::class::downcast;
 use crate::bridge::context::Context;
 use crate::bridge::headers::replace_map;
 use crate::bridge::incoming::RequestHead;
-use crate::bridge::lending::LentHeaders;
 use crate::bridge::message::Negotiation;
 use crate::bridge::next;
 use crate::bridge::request::{ReplacementRequest, Request as JsRequest};
 use crate::bridge::response::{Response as JsResponse, as_response, from_value};
+use crate::bridge::shared_headers::SharedHeaders;
 use crate::builtins::socket;
 use crate::engine::code::Hook;
 use crate::engine::raw;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub(super) enum ModifiedRequest {
     /// The hook has not accessed the request.
     Untouched(Arc<RequestHead>, Body),
-    Same(LentHeaders, Body),
+    Same(SharedHeaders, Body),
     Replaced(Box<ReplacementRequest>),
     Reply(Box<Response>),
 }
@@ -55,7 +55,7 @@ impl ModifiedRequest {
 
 /// The result of `responseModifier`.
 pub(super) enum ModifiedResponse {
-    Same(StatusCode, LentHeaders, Body),
+    Same(StatusCode, SharedHeaders, Body),
     Replaced(Box<Response>),
 }
 
@@ -95,7 +95,7 @@ impl<'js> FinishedHook<'_, 'js> {
         let Some(socket) = socket else {
             return Ok(sent);
         };
-        let request = self.context.borrow_mut().given(self.vm)?;
+        let request = self.context.borrow_mut().original_request(self.vm)?;
         let request = request.map(|request| request.borrow().header_map());
         socket::serve(
             self.ctx,
@@ -108,7 +108,7 @@ impl<'js> FinishedHook<'_, 'js> {
     }
 
     /// Converts a request handler's result.
-    pub(super) fn handled(
+    pub(super) fn handler_response(
         &self,
         hook: Hook,
         value: Value<'js>,
@@ -119,7 +119,7 @@ impl<'js> FinishedHook<'_, 'js> {
         }
         let mut response = self.reply(value, negotiation)?;
         let context = self.context.borrow();
-        if context.has_passed_on {
+        if context.has_forwarded {
             next::restore(context.call(), &mut response);
         }
         Ok(response)
@@ -144,17 +144,21 @@ impl<'js> FinishedHook<'_, 'js> {
         if returned.is_none()
             && let Some(untouched) = context.untouched()
         {
-            let (head, body) = untouched.give_back();
+            let (head, body) = untouched.return_to_gateway();
             return Ok(ModifiedRequest::Untouched(head, body));
         }
         context.create_request(self.vm)?;
-        let given = context.given_object().ok_or(rquickjs::Error::Unknown)?;
+        let original_request = context
+            .original_request_object()
+            .ok_or(rquickjs::Error::Unknown)?;
         let chosen = returned.or_else(|| context.request_object().cloned());
-        let Some(new) = chosen.filter(|chosen| chosen != given) else {
-            let (headers, body) = given.borrow_mut().give_back(self.ctx, self.vm)?;
+        let Some(new) = chosen.filter(|chosen| chosen != original_request) else {
+            let (headers, body) = original_request
+                .borrow_mut()
+                .return_to_gateway(self.ctx, self.vm)?;
             return Ok(ModifiedRequest::Same(headers, body));
         };
-        let replacement = given.borrow().replace(self.ctx, self.vm, new)?;
+        let replacement = original_request.borrow().replace(self.ctx, self.vm, new)?;
         Ok(ModifiedRequest::Replaced(Box::new(replacement)))
     }
 
@@ -167,7 +171,7 @@ impl<'js> FinishedHook<'_, 'js> {
         let context = self.context.borrow();
         let chosen = match as_response(&value) {
             Some(response) => Some(response.clone()),
-            None if value.is_undefined() || value.is_null() => context.response_in_place(),
+            None if value.is_undefined() || value.is_null() => context.current_response(),
             None => {
                 return Err(self.type_error("responseModifier must return a Response or nothing"));
             }
@@ -178,11 +182,11 @@ impl<'js> FinishedHook<'_, 'js> {
         let lacks_body = context.has_read_head_body(negotiation);
         drop(context);
         drop(value);
-        if chosen.borrow().is_given() {
+        if chosen.borrow().is_original() {
             let (status, headers, body) =
                 chosen
                     .borrow_mut()
-                    .give_back(self.ctx, self.vm, negotiation)?;
+                    .return_to_gateway(self.ctx, self.vm, negotiation)?;
             return Ok(ModifiedResponse::Same(status, headers, body));
         }
         let mut response = self.send(chosen, negotiation)?;

@@ -51,7 +51,7 @@ impl JsModule {
             .as_ref()
             .map_err(|error| format!("cannot start a thread: {error}"))?;
         let meta = &self.0.meta;
-        let begun = std::time::Instant::now();
+        let started_at = std::time::Instant::now();
         let call = Call::new(
             meta.clone(),
             ExchangeRef::Strong(Exchange::new(Client::default())),
@@ -60,7 +60,7 @@ impl JsModule {
             .handle()
             .block_on(self.scheduled(call.clone(), cron, time));
         meta.metrics
-            .record_run(Hook::Scheduled, result.is_ok(), begun.elapsed());
+            .record_run(Hook::Scheduled, result.is_ok(), started_at.elapsed());
         if let Err(failure) = &result {
             call.report_failure(Hook::Scheduled.name(), failure);
         } else if !meta.services.is_isolated() {
@@ -71,7 +71,7 @@ impl JsModule {
                 namespace = &*meta.namespace,
                 module = &*meta.name,
                 cron,
-                latency_ms = begun.elapsed().as_millis() as u64,
+                latency_ms = started_at.elapsed().as_millis() as u64,
                 "scheduled run ended"
             );
         }

@@ -20,15 +20,15 @@ impl Invocation {
             return false;
         };
         let is_needed = has_sockets || self.is_needed();
-        let mut rest = self.split_off_remaining();
+        let mut remaining = self.split_off_remaining();
         if !is_needed {
-            rest.leave();
+            remaining.stop_awaiting();
         }
         // The hook may still commit a transaction, or call `waitUntil` in a `finally` block.
-        let counted = rest.delay_shutdown();
+        let shutdown_guard = remaining.delay_shutdown();
         runtime.spawn(Pausable::new(async move {
-            rest.run_without_client(is_needed).await;
-            drop(counted);
+            remaining.run_without_client(is_needed).await;
+            drop(shutdown_guard);
         }));
         true
     }
@@ -63,7 +63,7 @@ impl Invocation {
             })
         };
         self.run_until(entry).await?;
-        self.run_rest().await
+        self.run_remaining().await
     }
 
     /// Calls `entry` immediately, and then after each wakeup, until it returns `Some`.
@@ -76,7 +76,7 @@ impl Invocation {
             if poll_fn(|cx| self.poll_entries(cx, entry)).await?.is_some() {
                 return Ok(());
             }
-            if Box::pin(self.queue(entry)).await??.is_some() {
+            if Box::pin(self.enter_queued(entry)).await??.is_some() {
                 return Ok(());
             }
         }
@@ -86,9 +86,9 @@ impl Invocation {
     async fn run_abandoned(&mut self, mut is_needed: bool) -> Result<(), Failure> {
         loop {
             if is_needed {
-                self.run_rest().await?;
+                self.run_remaining().await?;
             }
-            self.leave();
+            self.stop_awaiting();
             self.run_timers().await?;
             // The hook may have called `waitUntil`, and other hooks may have begun.
             is_needed = self.has_wait_until()

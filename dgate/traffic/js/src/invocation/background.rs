@@ -25,7 +25,7 @@ impl Invocation {
     /// The ids of all unfinished operations.
     pub(super) fn operations(&self) -> Vec<u64> {
         let polled = self.operations.ids();
-        let started = self.started.iter().map(|one| one.id);
+        let started = self.started.iter().map(|operation| operation.id);
         let ended = self.ended.iter().map(|(id, _)| *id);
         polled.chain(started).chain(ended).collect()
     }
@@ -37,11 +37,11 @@ impl Invocation {
 
     /// Whether there are operations that another hook may wait for.
     pub(super) fn may_be_shared(&self) -> bool {
-        self.operation_count() > self.call.timeouts()
+        self.operation_count() > self.call.unshared_operations()
     }
 
     /// Whether a finished hook has pending work and its request is still active.
-    pub(super) fn lives_with_request(&self) -> bool {
+    pub(super) fn has_work_for_active_request(&self) -> bool {
         let has_work = match self.finished_hook {
             None => false,
             // Later hooks may depend on any work that these hooks started.
@@ -63,7 +63,7 @@ impl Invocation {
             // The hook has returned no response, so its streams are the bodies of its own `fetch` calls.
             background = background.saturating_sub(self.call.open_streams());
         }
-        if background > 0 || self.lives_with_request() {
+        if background > 0 || self.has_work_for_active_request() {
             return true;
         }
         // The count includes this invocation.
@@ -73,14 +73,14 @@ impl Invocation {
     /// Moves the remaining operations into a new invocation.
     pub(super) fn split_off_remaining(&mut self) -> Self {
         self.slot.occupancy.in_background.fetch_add(1, SeqCst);
-        if self.call.background.load(Relaxed) > 0 || self.lives_with_request() {
+        if self.call.background.load(Relaxed) > 0 || self.has_work_for_active_request() {
             self.shadow_work = self.call.exchange().shadow_background();
         }
         self.take(Stage::Background)
     }
 
     /// Continues until the remaining operations are no longer needed.
-    pub(super) async fn run_rest(&mut self) -> Result<(), Failure> {
+    pub(super) async fn run_remaining(&mut self) -> Result<(), Failure> {
         let slot = self.slot.clone();
         let occupancy = &slot.occupancy;
         let mut none_awaited = pin!(occupancy.none_awaited.notified());
@@ -92,20 +92,20 @@ impl Invocation {
                 loop {
                     if let Poll::Ready(end) = self.poll_entries(cx, entry) {
                         if end.is_err() && self.is_idle_at_wall() {
-                            self.leave();
+                            self.stop_awaiting();
                         }
                         return Poll::Ready(end.map(|_| true));
                     }
                     if self.call.background.load(Relaxed) > 0 {
                         return Poll::Pending;
                     }
-                    if self.lives_with_request() {
+                    if self.has_work_for_active_request() {
                         ready!(request_ended.as_mut().poll(cx));
                         // Poll again, because `limits.wall` applies from now on.
                         continue;
                     }
                     self.shadow_work = None;
-                    self.leave();
+                    self.stop_awaiting();
                     if !self.may_be_shared() || occupancy.awaited.load(SeqCst) == 0 {
                         return Poll::Ready(Ok(false));
                     }
@@ -116,7 +116,7 @@ impl Invocation {
             if !must_queue.await? {
                 return Ok(());
             }
-            Box::pin(self.queue(entry)).await??;
+            Box::pin(self.enter_queued(entry)).await??;
         }
     }
 
@@ -131,9 +131,9 @@ impl Invocation {
         if !self.is_needed() {
             return Ok(());
         }
-        let mut rest = self.split_off_remaining();
+        let mut remaining = self.split_off_remaining();
         self.stage = Stage::Moved;
-        rest.run_rest().await
+        remaining.run_remaining().await
     }
 
     /// Delays graceful shutdown until the result is dropped.
@@ -147,11 +147,11 @@ impl Invocation {
 
     /// Returns the future that drives the remaining operations.
     fn run_in_background(mut self) -> impl Future<Output = ()> {
-        let counted = self.delay_shutdown();
+        let shutdown_guard = self.delay_shutdown();
         async move {
-            let ended = self.run_rest().await;
+            let ended = self.run_remaining().await;
             self.report_background(ended);
-            drop(counted);
+            drop(shutdown_guard);
         }
     }
 
@@ -164,7 +164,7 @@ impl Invocation {
         let is_needed = self.is_awaited
             || self.call.background.load(Relaxed) > 0
             || matches!(failure, Failure::Limit(Limit::Cpu | Limit::Memory));
-        if is_needed && !is_reported && !self.slot.lasting.discards_copies() {
+        if is_needed && !is_reported && !self.slot.lasting.discards_shadow_requests() {
             let what = match self.call.open_streams() {
                 0 => WAIT_UNTIL,
                 _ => SENDING_STREAM,
@@ -174,7 +174,7 @@ impl Invocation {
     }
 
     /// Removes this invocation from the engine's count of awaited invocations.
-    pub(super) fn leave(&mut self) {
+    pub(super) fn stop_awaiting(&mut self) {
         if std::mem::replace(&mut self.is_awaited, false) {
             self.slot.remove_awaited();
         }
@@ -184,7 +184,7 @@ impl Invocation {
     fn end(&mut self) {
         close(&self.call);
         if self.slot.lasting.lifetimes == Lifetimes::PerRequest {
-            self.slot.lasting.close_sockets_of(&self.call);
+            self.slot.lasting.close_sockets_opened_by(&self.call);
         }
         self.call.take_inherited(&mut self.started);
         if self.operation_count() == 0 && !self.call.registered.load(Relaxed) {
@@ -195,13 +195,13 @@ impl Invocation {
         self.started.clear();
         self.ended.clear();
         self.call.abort_streams();
-        if self.slot.turns.is_taken()
+        if self.slot.queue.is_busy()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let slot = self.slot.clone();
             let call = self.call.clone();
             runtime.spawn(async move {
-                let _turn = slot.turns.take().await;
+                let _permit = slot.queue.acquire().await;
                 forget(&slot, &call, &operations);
             });
         } else {
@@ -249,7 +249,7 @@ impl Drop for Invocation {
             lasting.retire();
         }
         if self.stage == Stage::Background {
-            self.leave();
+            self.stop_awaiting();
             self.end();
             self.slot.occupancy.in_background.fetch_sub(1, Relaxed);
             return;
@@ -258,10 +258,10 @@ impl Drop for Invocation {
             return;
         }
         let continues = self.is_needed() && tokio::runtime::Handle::try_current().is_ok();
-        let rest = continues.then(|| self.split_off_remaining());
-        self.leave();
-        match rest {
-            Some(rest) => drop(tokio::spawn(Pausable::new(rest.run_in_background()))),
+        let remaining = continues.then(|| self.split_off_remaining());
+        self.stop_awaiting();
+        match remaining {
+            Some(remaining) => drop(tokio::spawn(Pausable::new(remaining.run_in_background()))),
             None => self.end(),
         }
     }

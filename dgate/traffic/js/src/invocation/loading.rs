@@ -86,7 +86,7 @@ pub(super) fn load<'js>(
     let mut config_schemas = Vec::new();
     let mut credentials = Vec::new();
     for (name, top_level) in code.names.iter().zip(&*code.top_level) {
-        let mut exports = exports_of(ctx, code, name)?;
+        let mut exports = evaluate_exports(ctx, code, name)?;
         // The adapters below do not preserve these exports.
         let authenticate = exported(&exports, Hook::Authenticate.name())?;
         let request_complete = exported(&exports, Hook::RequestComplete.name())?;
@@ -126,7 +126,7 @@ pub(super) fn load<'js>(
 }
 
 /// Evaluates a module of the group, and returns its exports. A script has none.
-fn exports_of<'js>(ctx: &Ctx<'js>, code: &Code, name: &str) -> rquickjs::Result<Object<'js>> {
+fn evaluate_exports<'js>(ctx: &Ctx<'js>, code: &Code, name: &str) -> rquickjs::Result<Object<'js>> {
     if let Some(script) = &code.script {
         settled_value(ctx, &script.run(ctx)?)?;
         return Object::new(ctx.clone());
@@ -148,7 +148,7 @@ fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Resul
     if let Some(value) = promise.result::<Value>() {
         return value;
     }
-    let message = if vm.has_parked() && vm.lasting.lifetimes.has_sockets() {
+    let message = if vm.has_deferred() && vm.lasting.lifetimes.has_sockets() {
         "top-level await is not possible here, because connections and timers start with the first request: write `const ready = client.connect()`, and await `ready` in the handler"
     } else {
         "top-level await is not possible here: use await inside hooks"

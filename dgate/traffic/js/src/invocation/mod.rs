@@ -8,14 +8,14 @@
 //! - `io_task` polls an engine's sockets and timers on the worker that `affinity` selects.
 
 mod abandoned;
+mod affinity;
 mod background;
+mod fast_path;
 pub(super) mod group;
-mod home;
+mod io_task;
 mod loading;
-mod opening;
 mod operations;
 mod queued;
-mod resident;
 pub(super) mod slot;
 mod wall;
 
@@ -28,8 +28,8 @@ use crate::engine::raw;
 use crate::engine::vm::{Settled, Vm};
 use dgate_core::Exchange;
 use dgate_core::internal::exchange::Background;
+pub(super) use fast_path::FirstEntry;
 pub(super) use loading::exported;
-pub(super) use opening::Opening;
 use operations::Operations;
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Value};
@@ -45,10 +45,10 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
 /// Maximum number of operation results delivered per entry.
-const BATCH: usize = 64;
+const MAX_RESULTS_PER_ENTRY: usize = 64;
 
 /// CPU time after which an always-ready stream yields to other tasks.
-const SLICE: Duration = Duration::from_millis(1);
+const STREAM_TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// Turns the result of a hook into a Rust value, inside the engine.
 pub(crate) trait Convert<T>:
@@ -88,7 +88,7 @@ pub(crate) struct Invocation {
     started: Vec<StartedOperation>,
     /// Finished operations that the engine has not processed yet.
     ended: VecDeque<(u64, Outcome)>,
-    begun: Instant,
+    started_at: Instant,
     wall: Option<Pin<Box<Sleep>>>,
     /// When the `wall` clock was suspended, in nanoseconds since the invocation started.
     wall_stopped_at: Option<NonZeroU64>,
@@ -113,17 +113,17 @@ enum Stage {
 pub(crate) enum Start<T, C> {
     Ended(Result<T, Failure>),
     /// The hook is pending. Contains the function that will convert its result.
-    Waits(C),
+    Pending(C),
 }
 
 impl Invocation {
-    pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>, begun: Instant) -> Self {
-        Opening::new(slot, call).into_invocation(Some(begun))
+    pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>, started_at: Instant) -> Self {
+        FirstEntry::new(slot, call).into_invocation(Some(started_at))
     }
 
     /// Creates an invocation that has no operations and is not awaited.
     #[inline]
-    fn at_stage(slot: Arc<Slot>, call: Arc<Call>, stage: Stage, begun: Instant) -> Self {
+    fn at_stage(slot: Arc<Slot>, call: Arc<Call>, stage: Stage, started_at: Instant) -> Self {
         Self {
             slot,
             _exchange: call.exchange_to_hold(),
@@ -136,7 +136,7 @@ impl Invocation {
             operations: Operations::default(),
             started: Vec::new(),
             ended: VecDeque::new(),
-            begun,
+            started_at,
             wall: None,
             wall_stopped_at: None,
         }
@@ -145,7 +145,7 @@ impl Invocation {
     /// Starts polling the operations of an engine-owned call.
     fn continue_for_engine(slot: &Arc<Slot>, call: Arc<Call>) {
         match call.role {
-            Role::Engine => Self::reside(slot, call),
+            Role::Engine => Self::spawn_io_task(slot, call),
             _ => Self::new(slot.clone(), call, Instant::now()).finish(),
         }
     }
@@ -156,7 +156,7 @@ impl Invocation {
 
     /// The time since the invocation began.
     pub(crate) fn age(&self) -> Duration {
-        self.begun.elapsed()
+        self.started_at.elapsed()
     }
 
     /// Stops stream chunks from resetting the time limits, because there is no client that could cancel an endless stream.
@@ -174,7 +174,7 @@ impl Invocation {
     ) -> Result<T, Failure> {
         match self.start(begin, convert) {
             Start::Ended(result) => result,
-            Start::Waits(convert) => self.wait(convert).await,
+            Start::Pending(convert) => self.wait(convert).await,
         }
     }
 
@@ -208,7 +208,7 @@ impl Invocation {
         match (entered, converted, convert) {
             (Err(failure), ..) => Start::Ended(Err(failure)),
             (Ok(()), Some(converted), _) => Start::Ended(Ok(converted)),
-            (Ok(()), None, Some(convert)) => Start::Waits(convert),
+            (Ok(()), None, Some(convert)) => Start::Pending(convert),
             (Ok(()), None, None) => {
                 Start::Ended(Err(Failure::Broken("the hook returned twice".to_owned())))
             }
@@ -241,7 +241,7 @@ impl Invocation {
                 return Ok(value);
             }
             // Boxed, because few invocations need it.
-            let queued = Box::pin(self.queue(move |this| (entry(this), entry)));
+            let queued = Box::pin(self.enter_queued(move |this| (entry(this), entry)));
             let (result, back) = queued.await?;
             if let Some(value) = result? {
                 return Ok(value);
@@ -250,7 +250,7 @@ impl Invocation {
         }
     }
 
-    /// Calls `entry` whenever operations complete, until it returns a value or `limits.wall` expires. Returns `None` if the next entry must go through [`Self::queue`].
+    /// Calls `entry` whenever operations complete, until it returns a value or `limits.wall` expires. Returns `None` if the next entry must go through [`Self::enter_queued`].
     fn poll_entries<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -269,7 +269,9 @@ impl Invocation {
                 && (self.stage == Stage::Running || self.call.open_streams() > 0)
             {
                 streamed += self.call.restart_limits(self.age());
-                if streamed > SLICE && pin!(tokio::task::yield_now()).poll(cx).is_pending() {
+                if streamed > STREAM_TIME_SLICE
+                    && pin!(tokio::task::yield_now()).poll(cx).is_pending()
+                {
                     return Poll::Pending;
                 }
             }
@@ -304,7 +306,7 @@ impl Invocation {
         let batch = if self.stage == Stage::Engine {
             1
         } else {
-            BATCH
+            MAX_RESULTS_PER_ENTRY
         };
         slot.enter(call, &mut self.started, |ctx, vm| {
             if vm.has_orphans() {
@@ -339,7 +341,7 @@ impl Invocation {
             operations: std::mem::take(&mut self.operations),
             started: std::mem::take(&mut self.started),
             ended: std::mem::take(&mut self.ended),
-            begun: self.begun,
+            started_at: self.started_at,
             wall: self.wall.take(),
             wall_stopped_at: self.wall_stopped_at.take(),
         }

@@ -9,26 +9,26 @@ use std::task::{Context, Poll};
 /// A set of pending operations, optimized for the common case of one. That one is stored inline, because `FuturesUnordered` wakes its task after polling all futures, which would poll the whole request again.
 #[derive(Default)]
 pub(super) struct Operations {
-    one: Option<StartedOperation>,
+    first: Option<StartedOperation>,
     others: Option<FuturesUnordered<StartedOperation>>,
 }
 
 impl Operations {
     fn push(&mut self, started: StartedOperation) {
-        match &self.one {
-            None => self.one = Some(started),
+        match &self.first {
+            None => self.first = Some(started),
             Some(_) => self.others.get_or_insert_default().push(started),
         }
     }
 
     pub(super) fn len(&self) -> usize {
         let others = self.others.as_ref().map_or(0, FuturesUnordered::len);
-        usize::from(self.one.is_some()) + others
+        usize::from(self.first.is_some()) + others
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
         let others = self.others.iter().flatten();
-        self.one.iter().chain(others).map(|started| started.id)
+        self.first.iter().chain(others).map(|started| started.id)
     }
 
     /// Adds the `started` operations, polls all, and moves the finished ones to `ended`.
@@ -52,10 +52,10 @@ impl Operations {
 
     /// Polls for the next finished operation.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(u64, Outcome)> {
-        if let Some(one) = &mut self.one
-            && let Poll::Ready(end) = Pin::new(one).poll(cx)
+        if let Some(first) = &mut self.first
+            && let Poll::Ready(end) = Pin::new(first).poll(cx)
         {
-            self.one = None;
+            self.first = None;
             return Poll::Ready(end);
         }
         match &mut self.others {
@@ -70,10 +70,14 @@ impl Operations {
 
 /// Sorts timers of 0 ms by the order in which they were set, because the runtime wakes the last one first.
 fn sort_immediate_timers(ended: &mut [(u64, Outcome)]) {
-    let turns = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Turn);
-    let mut ids: Vec<u64> = ended.iter_mut().filter(turns).map(|end| end.0).collect();
+    let is_immediate = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Turn);
+    let mut ids: Vec<u64> = ended
+        .iter_mut()
+        .filter(is_immediate)
+        .map(|end| end.0)
+        .collect();
     ids.sort_unstable();
-    for (end, id) in ended.iter_mut().filter(turns).zip(ids) {
+    for (end, id) in ended.iter_mut().filter(is_immediate).zip(ids) {
         end.0 = id;
     }
 }

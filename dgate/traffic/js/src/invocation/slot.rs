@@ -3,24 +3,24 @@
 //! A thread locks the engine only for one synchronous run of JavaScript (an *entry*), never across an `await`. The interrupt handler stops code that exceeds its CPU limit. After an interrupt, an out-of-memory error or a panic in a host function, the engine is *retired*: pending requests may finish, but new ones use another engine. Its sockets close when the pending requests have ended.
 
 use super::Invocation;
-use super::home::Home;
+use super::affinity::WorkerAffinity;
 use super::loading::{load, set_imports};
 use crate::bridge::context::Context as JsContext;
 use crate::builtins::workers;
 use crate::engine::call::{Call, Role};
-use crate::engine::clock::{Clock, SLOW};
+use crate::engine::clock::{Clock, SLOW_ENTRY};
 use crate::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::engine::exception::{failure, thrown};
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::lasting::{Lasting, Lifetimes};
 use crate::engine::operation::StartedOperation;
 use crate::engine::pausable::may_continue;
+use crate::engine::queue::{EngineQueue, on_worker};
 use crate::engine::raw::interrupts::InterruptHandler;
 use crate::engine::raw::promises::address;
 use crate::engine::raw::{self, Memory, fiber};
-use crate::engine::turns::{Turns, on_worker};
 use crate::engine::vm::{Rejection, Vm, vm};
-use crate::engine::watchdog::{self, LONG};
+use crate::engine::watchdog::{self, BLOCKING_THRESHOLD};
 use dgate_core::hook::HookSet;
 use rquickjs::{CaughtError, Context, Ctx};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -35,7 +35,7 @@ use tokio::sync::Notify;
 const LOG_TARGET: &str = "dgate::js::invocation::slot";
 
 /// When an entry takes longer than this, waiting requests look for another engine.
-pub(super) const STALLED: Duration = Duration::from_millis(250);
+pub(super) const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// Number of engines in the process.
 static COUNT: AtomicUsize = AtomicUsize::new(0);
@@ -51,10 +51,10 @@ pub(crate) struct Slot {
     interrupts: InterruptHandler,
     memory: Arc<Memory>,
     pub(super) lasting: Arc<Lasting>,
-    pub(super) home: Home,
+    pub(super) affinity: WorkerAffinity,
     /// Whether the last entry was slow.
     slow: AtomicBool,
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) queue: Arc<EngineQueue>,
     pub(crate) occupancy: Occupancy,
 }
 
@@ -103,16 +103,16 @@ impl Slot {
         runtime.set_max_stack_size(fiber::JAVASCRIPT_BYTES);
         let watched = clock.clone();
         let heap = memory.clone();
-        let turns = clock.turns.clone();
+        let queue = clock.queue.clone();
         let interrupts = InterruptHandler::install(&context, &memory, move || {
             if may_continue(&watched) {
                 return false;
             }
-            if watched.take_spared_step() {
-                heap.ring_alarm();
+            if watched.take_deferred_interrupt() {
+                heap.request_interrupt();
                 return false;
             }
-            heap.make_room_for_interrupt();
+            heap.reserve_for_interrupt();
             true
         });
         set_imports(runtime, code);
@@ -131,12 +131,12 @@ impl Slot {
         let slot = Self {
             interrupts,
             code: code.clone(),
-            turns,
+            queue,
             context,
             clock,
             memory,
             lasting: Lasting::new(code.lifetimes, code.own_modules.clone()),
-            home: Home::new(),
+            affinity: WorkerAffinity::new(),
             slow: AtomicBool::new(false),
             occupancy: Occupancy::default(),
         };
@@ -153,10 +153,10 @@ impl Slot {
         self.clock.enter(index, budget);
         if budget.is_zero() {
             // Interrupt now, because the watchdog would miss a short entry.
-            self.interrupts.alarm().ring();
+            self.interrupts.interrupt_flag().request();
         }
         if !self.clock.is_watched() {
-            watchdog::watch(&self.clock, self.interrupts.alarm(), &self.code);
+            watchdog::watch(&self.clock, self.interrupts.interrupt_flag(), &self.code);
         }
     }
 
@@ -212,7 +212,11 @@ impl Slot {
 
     /// Whether a suspended or offloaded entry has held the engine for too long.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.turns.is_taken() && self.clock.running().is_some_and(|(took, _)| took > STALLED)
+        self.queue.is_busy()
+            && self
+                .clock
+                .running()
+                .is_some_and(|(took, _)| took > STALL_THRESHOLD)
     }
 
     /// Runs an action in the engine for an invocation, followed by all pending jobs. New operations are added to
@@ -245,7 +249,7 @@ impl Slot {
             // Flush finished responses first, so that they do not wait for another slow entry.
             dgate_core::internal::batch::flush();
         }
-        if self.turns.is_paused() && on_worker() {
+        if self.queue.is_paused() && on_worker() {
             // Entering would deadlock, because a suspended fiber on this thread holds the lock.
             return Err(Failure::Broken("the engine is in use".to_owned()));
         }
@@ -267,7 +271,7 @@ impl Slot {
             ))
         });
         if self.lasting.lifetimes == Lifetimes::Lasting && call.role == Role::Hook {
-            self.home.visit(call);
+            self.affinity.record_request(call);
         }
         for call in new_calls {
             Invocation::continue_for_engine(self, call);
@@ -284,7 +288,7 @@ impl Slot {
         work: EngineWork<'_>,
     ) -> Result<(), Failure> {
         let vm = &*vm(ctx).map_err(|e| Failure::Broken(e.to_string()))?;
-        if self.lasting.discards_copies() && !call.closed.load(Relaxed) {
+        if self.lasting.discards_shadow_requests() && !call.closed.load(Relaxed) {
             return Err(self.discard(vm, call));
         }
         self.start_clock(call.module.index, call.cpu_left());
@@ -308,9 +312,9 @@ impl Slot {
         vm.check_socket_callback();
         let (took, mut spent) = self.clock.spent();
         call.add_cpu_time(spent);
-        if let Some(guests) = vm.end_entry(call) {
-            spent += guests.spent;
-            *new_calls = guests.new_calls;
+        if let Some(summary) = vm.end_entry(call) {
+            spent += summary.spent;
+            *new_calls = summary.new_calls;
         }
         self.record_time(call, took, spent);
         // Check the flag, because an out-of-memory error can be caught or lost with its job.
@@ -361,12 +365,15 @@ impl Slot {
     #[inline]
     fn record_time(&self, call: &Call, took: Duration, spent: Duration) {
         call.last_entry_nanos.store(took.as_nanos() as u64, Relaxed);
-        self.turns.record(spent);
-        self.slow.store(took > SLOW, Relaxed);
-        if took > SLOW {
+        self.queue.record(spent);
+        self.slow.store(took > SLOW_ENTRY, Relaxed);
+        if took > SLOW_ENTRY {
             call.module.record_blocking_time(&call.exchange(), took);
         }
-        if took > LONG && self.clock.since_pause() > LONG && self.code.isolated.is_none() {
+        if took > BLOCKING_THRESHOLD
+            && self.clock.since_pause() > BLOCKING_THRESHOLD
+            && self.code.isolated.is_none()
+        {
             tracing::event!(
                 target: LOG_TARGET,
                 tracing::Level::WARN,
@@ -424,12 +431,12 @@ fn after_exception<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
 }
 
 /// Logs unhandled rejections. They do not end the invocation.
-fn log_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, host: &Call) {
+fn log_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, initiator: &Call) {
     if vm.unhandled.borrow().is_empty() {
         return;
     }
     for Rejection { reason, call, .. } in vm.unhandled.take() {
-        let call = call.as_deref().unwrap_or(host);
+        let call = call.as_deref().unwrap_or(initiator);
         let thrown = thrown(ctx, CaughtError::Value(reason));
         call.module.log_uncaught(
             &call.exchange(),

@@ -1,7 +1,7 @@
 //! Enforces `limits.wall`, an invocation's wall-clock limit. The clock is suspended during I/O that has its own timeout (see `engine/waits.rs`).
 
 use super::{Invocation, Stage};
-use crate::engine::waits::Awaited;
+use crate::engine::waits::WaitKind;
 use dgate_core::internal::ExchangeInternals;
 use std::num::NonZeroU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,7 +11,7 @@ use std::time::Duration;
 impl Invocation {
     /// Resolves when the limit expires. The timer is created lazily, when the invocation first waits.
     pub(super) fn poll_wall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let start = self.begun;
+        let start = self.started_at;
         if self.has_uncounted_wait() {
             let age = start.elapsed();
             // Check the deadline here, because a series of excluded waits would never poll the timer.
@@ -41,7 +41,7 @@ impl Invocation {
 
     /// Whether only the active request keeps this invocation alive, in which case the route's timeouts apply.
     fn waits_for_its_request(&self) -> bool {
-        if !self.lives_with_request() || self.call.background.load(Relaxed) > 0 {
+        if !self.has_work_for_active_request() || self.call.background.load(Relaxed) > 0 {
             return false;
         }
         let exchange = self.call.exchange();
@@ -61,14 +61,14 @@ impl Invocation {
             return false;
         }
         let is_running = self.stage == Stage::Running;
-        if waits.has(Awaited::Next) && (is_running || self.call.background.load(Relaxed) > 0) {
+        if waits.has(WaitKind::Next) && (is_running || self.call.background.load(Relaxed) > 0) {
             return true;
         }
-        let reads_service = waits.has(Awaited::ServiceChunk);
+        let reads_service = waits.has(WaitKind::ServiceChunk);
         if reads_service && is_running {
             return true;
         }
-        let reads = reads_service || waits.has(Awaited::FetchedChunk);
+        let reads = reads_service || waits.has(WaitKind::FetchedChunk);
         reads && self.call.open_streams() > 0
     }
 }

@@ -23,9 +23,9 @@ const STACK_BYTES: usize = 2 * JAVASCRIPT_BYTES + 4 * 1024 * 1024;
 const MAX_SPARE_STACKS: usize = 8;
 
 /// The event that resumes a paused fiber. `None` yields to other tasks once.
-pub(crate) type Until = Option<BoxFuture<'static, ()>>;
+pub(crate) type ResumeEvent = Option<BoxFuture<'static, ()>>;
 
-type Running = Option<NonNull<Yielder<(), Until>>>;
+type Running = Option<NonNull<Yielder<(), ResumeEvent>>>;
 
 thread_local! {
     static SPARE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
@@ -78,7 +78,7 @@ pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> Option<T> {
 }
 
 /// Suspends the current fiber so that other tasks can run. Does nothing outside a fiber.
-pub(crate) fn pause(until: Until) {
+pub(crate) fn pause(until: ResumeEvent) {
     let Some(yielder) = RUNNING.get() else { return };
     let _restore = RestoreRunning(Some(yielder));
     // SAFETY: `RUNNING` points to a yielder only while the thread is on the fiber stack that holds it.
@@ -98,13 +98,14 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     };
     // A coroutine can capture only small values.
     let mut work = Some(work);
-    let place = &raw mut work;
-    let mut coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Until>, ()| {
-        RUNNING.set(Some(NonNull::from(yielder)));
-        // SAFETY: this line runs in the first `resume` below, while the variable exists and nothing else uses it.
-        let work = unsafe { (*place).take() };
-        work.expect("a coroutine starts once")()
-    });
+    let work_ptr = &raw mut work;
+    let mut coroutine =
+        Coroutine::with_stack(stack, move |yielder: &Yielder<(), ResumeEvent>, ()| {
+            RUNNING.set(Some(NonNull::from(yielder)));
+            // SAFETY: this line runs in the first `resume` below, while the variable exists and nothing else uses it.
+            let work = unsafe { (*work_ptr).take() };
+            work.expect("a coroutine starts once")()
+        });
     match resume(&mut coroutine) {
         CoroutineResult::Return(result) => {
             return_stack(coroutine.into_stack());
@@ -115,14 +116,16 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
 }
 
 /// Runs a fiber until it pauses or returns.
-fn resume<R: 'static>(coroutine: &mut Coroutine<(), Until, R>) -> CoroutineResult<Until, R> {
+fn resume<R: 'static>(
+    coroutine: &mut Coroutine<(), ResumeEvent, R>,
+) -> CoroutineResult<ResumeEvent, R> {
     let _restore = RestoreRunning(RUNNING.get());
     coroutine.resume(())
 }
 
 /// A suspended fiber. It is leaked if the Tokio runtime shuts down first, because QuickJS frames cannot unwind.
 struct PausedFiber<R: 'static> {
-    coroutine: ManuallyDrop<Coroutine<(), Until, R>>,
+    coroutine: ManuallyDrop<Coroutine<(), ResumeEvent, R>>,
     thread: ThreadId,
 }
 
@@ -130,7 +133,7 @@ struct PausedFiber<R: 'static> {
 unsafe impl<R: Send + 'static> Send for PausedFiber<R> {}
 
 impl<R: Send + 'static> PausedFiber<R> {
-    async fn finish(mut self, mut until: Until) -> Option<R> {
+    async fn finish(mut self, mut until: ResumeEvent) -> Option<R> {
         loop {
             match until {
                 Some(event) => event.await,
@@ -153,8 +156,8 @@ impl<R: Send + 'static> PausedFiber<R> {
 /// Spawns a task that runs the fiber to completion, even if the result is no longer needed. The `cpu` limit bounds its run time.
 #[cold]
 fn continue_in_task<R: Send + 'static>(
-    coroutine: Coroutine<(), Until, R>,
-    until: Until,
+    coroutine: Coroutine<(), ResumeEvent, R>,
+    until: ResumeEvent,
 ) -> Paused<R> {
     let (sender, receiver) = oneshot::channel();
     let fiber = PausedFiber {

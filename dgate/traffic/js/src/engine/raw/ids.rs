@@ -13,14 +13,14 @@ const MAX_IDLE_CAPACITY: usize = 256;
 type Table<T> = HashMap<u64, T, BuildHasherDefault<IdHasher>>;
 
 /// An unordered map from IDs to values.
-pub(crate) struct ById<T>(Table<T>);
+pub(crate) struct IdMap<T>(Table<T>);
 
 // SAFETY: only the values have a lifetime.
-unsafe impl<'js, T: JsLifetime<'js>> JsLifetime<'js> for ById<T> {
-    type Changed<'to> = ById<T::Changed<'to>>;
+unsafe impl<'js, T: JsLifetime<'js>> JsLifetime<'js> for IdMap<T> {
+    type Changed<'to> = IdMap<T::Changed<'to>>;
 }
 
-impl<T> ById<T> {
+impl<T> IdMap<T> {
     #[inline]
     pub(crate) fn remove(&mut self, id: &u64) -> Option<T> {
         if self.0.is_empty() {
@@ -34,13 +34,13 @@ impl<T> ById<T> {
     }
 }
 
-impl<T> Default for ById<T> {
+impl<T> Default for IdMap<T> {
     fn default() -> Self {
         Self(Table::default())
     }
 }
 
-impl<T> Deref for ById<T> {
+impl<T> Deref for IdMap<T> {
     type Target = Table<T>;
 
     fn deref(&self) -> &Table<T> {
@@ -48,7 +48,7 @@ impl<T> Deref for ById<T> {
     }
 }
 
-impl<T> DerefMut for ById<T> {
+impl<T> DerefMut for IdMap<T> {
     fn deref_mut(&mut self) -> &mut Table<T> {
         &mut self.0
     }

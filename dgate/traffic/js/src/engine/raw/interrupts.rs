@@ -2,7 +2,7 @@
 //!
 //! QuickJS counts calls and jumps (*steps*) down from 10,000 and calls the handler at 0. A native call is one step however long it takes, so a loop over `Array.prototype.join` could overrun its limit by minutes. There is no API for changing the counter, so this module locates it in the context's memory and writes to it directly. This is required for correctness and is not an optimization.
 //!
-//! Only the thread running the engine writes to the counter. Other threads set an [`Alarm`], which takes effect at the step after the next allocation, or after at most [`MAX_STEPS`].
+//! Only the thread running the engine writes to the counter. Other threads set an [`InterruptFlag`], which takes effect at the step after the next allocation, or after at most [`MAX_STEPS`].
 
 use rquickjs::{Context, Function, qjs};
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
@@ -12,20 +12,20 @@ use std::sync::{Arc, OnceLock};
 const MAX_STEPS: i32 = 16;
 
 /// Number of steps after which `must_stop` is called even if no interrupt was requested.
-const STEPS_WITHOUT_ALARM: i32 = 10_000;
+const MAX_STEPS_BETWEEN_CHECKS: i32 = 10_000;
 
 /// A flag that makes an engine call its interrupt handler soon.
 #[derive(Debug, Default)]
-pub(crate) struct Alarm {
-    is_ringing: AtomicBool,
+pub(crate) struct InterruptFlag {
+    is_requested: AtomicBool,
     /// The step counter, while an [`InterruptHandler`] keeps its context alive. Otherwise it is null.
     counter: AtomicPtr<i32>,
 }
 
-impl Alarm {
+impl InterruptFlag {
     /// Requests an interrupt check. Safe to call from any thread.
-    pub(crate) fn ring(&self) {
-        self.is_ringing.store(true, Relaxed);
+    pub(crate) fn request(&self) {
+        self.is_requested.store(true, Relaxed);
     }
 
     /// Schedules the interrupt handler for the next step if an interrupt was requested.
@@ -33,15 +33,15 @@ impl Alarm {
     /// # Safety
     /// The calling thread must hold the engine's lock, as it does in every callback from QuickJS.
     #[inline]
-    pub(super) unsafe fn pass_on(&self) {
-        if self.is_ringing.load(Relaxed) {
+    pub(super) unsafe fn apply_request(&self) {
+        if self.is_requested.load(Relaxed) {
             // SAFETY: the caller holds the engine's lock.
             unsafe { self.set_counter(1) };
         }
     }
 
     /// # Safety
-    /// As for [`Self::pass_on`].
+    /// As for [`Self::apply_request`].
     #[inline]
     unsafe fn set_counter(&self, steps: i32) {
         let counter = self.counter.load(Relaxed);
@@ -54,12 +54,12 @@ impl Alarm {
 
 /// Connects an interrupt flag to its engine's step counter.
 pub(crate) struct InterruptHandler {
-    alarm: Arc<Alarm>,
+    interrupt_flag: Arc<InterruptFlag>,
     _context: Context,
 }
 
 impl InterruptHandler {
-    /// Makes the engine call `must_stop` after each interrupt request, and every [`STEPS_WITHOUT_ALARM`] steps. `memory` must belong to the same engine.
+    /// Makes the engine call `must_stop` after each interrupt request, and every [`MAX_STEPS_BETWEEN_CHECKS`] steps. `memory` must belong to the same engine.
     pub(crate) fn install(
         context: &Context,
         memory: &super::Memory,
@@ -68,7 +68,7 @@ impl InterruptHandler {
         static COUNTER_INDEX: OnceLock<Option<usize>> = OnceLock::new();
         let index = *COUNTER_INDEX.get_or_init(find_counter);
         let handler = Self {
-            alarm: memory.alarm.clone(),
+            interrupt_flag: memory.interrupt_flag.clone(),
             _context: context.clone(),
         };
         let Some(index) = index else {
@@ -76,49 +76,53 @@ impl InterruptHandler {
             runtime.set_interrupt_handler(Some(Box::new(must_stop)));
             return handler;
         };
-        let alarm = memory.alarm.clone();
+        let interrupt_flag = memory.interrupt_flag.clone();
         let words = context.as_raw().as_ptr().cast::<i32>();
-        alarm.counter.store(words.wrapping_add(index), Relaxed);
+        interrupt_flag
+            .counter
+            .store(words.wrapping_add(index), Relaxed);
         let mut steps = MAX_STEPS;
-        let mut steps_since_question = 0;
+        let mut steps_since_check = 0;
         let on_interrupt = move || {
-            steps_since_question += steps;
-            let has_rung = alarm.is_ringing.load(Relaxed);
+            steps_since_check += steps;
+            let was_requested = interrupt_flag.is_requested.load(Relaxed);
             let mut stops = false;
-            if has_rung || steps_since_question >= STEPS_WITHOUT_ALARM {
-                steps_since_question = 0;
-                alarm.is_ringing.store(false, Relaxed);
+            if was_requested || steps_since_check >= MAX_STEPS_BETWEEN_CHECKS {
+                steps_since_check = 0;
+                interrupt_flag.is_requested.store(false, Relaxed);
                 stops = must_stop();
             }
             if stops {
                 // `new Promise` turns the interruption into a rejection, so the next step must be interrupted too.
-                alarm.ring();
+                interrupt_flag.request();
             }
             // A request suggests that steps are slow, so the check interval restarts at one step.
-            steps = if has_rung || stops {
+            steps = if was_requested || stops {
                 1
             } else {
                 (steps * 2).min(MAX_STEPS)
             };
             // SAFETY: QuickJS calls this closure with the engine's lock held.
-            unsafe { alarm.set_counter(steps) };
+            unsafe { interrupt_flag.set_counter(steps) };
             stops
         };
         let runtime = context.runtime();
         runtime.set_interrupt_handler(Some(Box::new(on_interrupt)));
         // SAFETY: `with` holds the engine's lock.
-        context.with(|_| unsafe { handler.alarm.set_counter(MAX_STEPS) });
+        context.with(|_| unsafe { handler.interrupt_flag.set_counter(MAX_STEPS) });
         handler
     }
 
-    pub(crate) fn alarm(&self) -> &Arc<Alarm> {
-        &self.alarm
+    pub(crate) fn interrupt_flag(&self) -> &Arc<InterruptFlag> {
+        &self.interrupt_flag
     }
 }
 
 impl Drop for InterruptHandler {
     fn drop(&mut self) {
-        self.alarm.counter.store(std::ptr::null_mut(), Relaxed);
+        self.interrupt_flag
+            .counter
+            .store(std::ptr::null_mut(), Relaxed);
     }
 }
 
@@ -153,20 +157,21 @@ mod tests {
     use super::*;
 
     /// Requests an interrupt in a loop's 1,000th iteration, and returns how many more iterations run.
-    fn rounds_after_alarm(body: &str) -> i32 {
+    fn iterations_after_request(body: &str) -> i32 {
         let (context, memory) = crate::engine::raw::engine(usize::MAX).unwrap();
         let is_due = Arc::new(AtomicBool::new(false));
         let seen = is_due.clone();
         let handler = InterruptHandler::install(&context, &memory, move || seen.load(Relaxed));
-        let alarm = handler.alarm().clone();
-        let ring = move || {
+        let interrupt_flag = handler.interrupt_flag().clone();
+        let request = move || {
             is_due.store(true, Relaxed);
-            alarm.ring();
+            interrupt_flag.request();
         };
         context.with(|ctx| {
-            let ring = Function::new(ctx.clone(), ring).unwrap();
-            ctx.globals().set("ring", ring).unwrap();
-            let source = format!("var n = -1000; for (;;) {{ if (++n === 0) ring(); {body} }}");
+            let request = Function::new(ctx.clone(), request).unwrap();
+            ctx.globals().set("interrupt", request).unwrap();
+            let source =
+                format!("var n = -1000; for (;;) {{ if (++n === 0) interrupt(); {body} }}");
             assert!(ctx.eval::<(), _>(source).is_err());
             ctx.catch();
             ctx.globals().get("n").unwrap()
@@ -174,12 +179,12 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_ends_a_loop_within_a_few_steps() {
-        assert!(rounds_after_alarm("'text'.indexOf('x')") <= MAX_STEPS / 2);
+    fn an_interrupt_ends_a_loop_within_a_few_steps() {
+        assert!(iterations_after_request("'text'.indexOf('x')") <= MAX_STEPS / 2);
     }
 
     #[test]
-    fn an_alarm_ends_a_loop_after_the_next_native_call_that_allocates() {
-        assert_eq!(rounds_after_alarm("'x'.repeat(10_000)"), 0);
+    fn an_interrupt_ends_a_loop_after_the_next_native_call_that_allocates() {
+        assert_eq!(iterations_after_request("'x'.repeat(10_000)"), 0);
     }
 }

@@ -18,7 +18,7 @@ mod script;
 
 pub(crate) use script::Script;
 
-use interrupts::Alarm;
+use interrupts::InterruptFlag;
 use rquickjs::allocator::{Allocator, RustAllocator};
 use rquickjs::module::Declared;
 use rquickjs::{
@@ -138,7 +138,7 @@ pub(crate) fn bytes_array<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<TypedArra
 
 /// Additional memory above the limit for the engine's own needs: to create an error, to unwind, and to run the jobs of
 /// other requests.
-const RESERVE: usize = 512 * 1024;
+const RESERVE_BYTES: usize = 512 * 1024;
 
 /// Extra memory for creating an interrupt's error, on top of the engine's current usage.
 const INTERRUPT_RESERVE: usize = 64 * 1024;
@@ -188,7 +188,7 @@ pub(crate) struct Memory {
     interrupt_limit: AtomicUsize,
     exceeded: AtomicBool,
     /// Checked by the allocator, because most slow native calls allocate.
-    alarm: Arc<Alarm>,
+    interrupt_flag: Arc<InterruptFlag>,
 }
 
 impl Memory {
@@ -198,12 +198,12 @@ impl Memory {
     }
 
     /// Makes the engine call its interrupt handler soon.
-    pub(crate) fn ring_alarm(&self) {
-        self.alarm.ring();
+    pub(crate) fn request_interrupt(&self) {
+        self.interrupt_flag.request();
     }
 
     /// Reserves memory for an interrupt's error. Call this before interrupting, or QuickJS may throw a catchable `null` instead, which aborts the process if it happens at the end of an async function.
-    pub(crate) fn make_room_for_interrupt(&self) {
+    pub(crate) fn reserve_for_interrupt(&self) {
         let limit = self.total().saturating_add(INTERRUPT_RESERVE);
         self.interrupt_limit.store(limit, Relaxed);
     }
@@ -225,7 +225,7 @@ impl Memory {
             return true;
         }
         self.exceeded.store(true, Relaxed);
-        let with_reserve = self.granted.load(Relaxed).saturating_add(RESERVE);
+        let with_reserve = self.granted.load(Relaxed).saturating_add(RESERVE_BYTES);
         let max_bytes = with_reserve.max(self.interrupt_limit.load(Relaxed));
         size <= MAX_RESERVE_ALLOCATION && wanted <= max_bytes || IS_LIMIT_SUSPENDED.get()
     }
@@ -281,7 +281,7 @@ pub(crate) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
         external: AtomicUsize::new(0),
         interrupt_limit: AtomicUsize::new(0),
         exceeded: AtomicBool::new(false),
-        alarm: Arc::default(),
+        interrupt_flag: Arc::default(),
     });
     let context = without_memory_limit(|| {
         Context::full(&Runtime::new_with_alloc(CountingAllocator(memory.clone()))?)
@@ -296,7 +296,7 @@ struct CountingAllocator(Arc<Memory>);
 impl CountingAllocator {
     fn has_room(&self, size: usize) -> bool {
         // SAFETY: only the engine calls its allocator.
-        unsafe { self.0.alarm.pass_on() };
+        unsafe { self.0.interrupt_flag.apply_request() };
         self.0.has_room(size)
     }
 

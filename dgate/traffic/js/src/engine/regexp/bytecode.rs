@@ -147,7 +147,9 @@ impl Decoder<'_> {
     fn step(&mut self) -> Option<Step> {
         let code = self.byte()?;
         Some(match code {
-            op::CHAR..=op::NOT_SPACE | op::RANGE..=op::RANGE32_I => Step::Take(self.class(code)?),
+            op::CHAR..=op::NOT_SPACE | op::RANGE..=op::RANGE32_I => {
+                Step::Consume(self.class(code)?)
+            }
             op::PREV => Step::Back,
             op::LINE_START => Step::Assert(Assertion::TextStart),
             op::LINE_START_M => Step::Assert(Assertion::LineStart),
@@ -162,7 +164,7 @@ impl Decoder<'_> {
                 if groups != 1 {
                     return None;
                 }
-                Step::Reference {
+                Step::Backreference {
                     slot: self.group()?,
                     ignores_case: code == op::BACK_REFERENCE_I,
                 }
@@ -186,11 +188,11 @@ impl Decoder<'_> {
             op::CHECK_ADVANCE => Step::RequireProgress(self.register()?),
             op::SET_I32 => Step::SetCounter {
                 slot: self.register()?,
-                rounds: self.long()?,
+                iterations: self.long()?,
             },
             op::LOOP..=op::LOOP_CHECKED_LAZY => Step::Loop(Loop {
                 counter: self.register()?,
-                optional_rounds: if code == op::LOOP { 0 } else { self.long()? },
+                optional_iterations: if code == op::LOOP { 0 } else { self.long()? },
                 body: self.target()?,
                 is_greedy: matches!(code, op::LOOP_GREEDY | op::LOOP_CHECKED_GREEDY),
                 requires_progress: code >= op::LOOP_CHECKED_GREEDY,

@@ -10,9 +10,9 @@ use std::collections::hash_map::Entry as MapEntry;
 const LOG_TARGET: &str = "dgate::js::engine::regexp";
 
 /// A pattern is compiled once its estimated matching cost in QuickJS reaches the cost of compiling it. Costs are measured in input positions.
-const HOT: usize = 1024;
-const HOT_PER_BYTE: usize = 2;
-const HEAT_OF_CALL: usize = 16;
+const COMPILE_COST: usize = 1024;
+const COMPILE_COST_PER_BYTE: usize = 2;
+const CALL_COST: usize = 16;
 
 /// Estimated size of an empty entry, including hash map overhead.
 const ENTRY_BYTES: usize = 192;
@@ -25,12 +25,12 @@ const MISSES_BEFORE_RESET: u32 = 100_000;
 
 pub(super) struct Cache {
     entries: HashMap<u64, Entry>,
-    room: Room,
+    budget: CacheBudget,
 }
 
 /// The patterns with one fingerprint.
 struct Entry {
-    heat: usize,
+    cost: usize,
     variants: Vec<Variant>,
     _charge: Charge,
 }
@@ -43,15 +43,15 @@ struct Variant {
 }
 
 /// Tracks the cache's memory usage.
-struct Room {
+struct CacheBudget {
     max_bytes: usize,
     used_bytes: usize,
     /// `None` until a reservation fails.
     misses_since_full: Option<u32>,
 }
 
-impl Room {
-    fn take(&mut self, bytes: usize, host: &dyn Host) -> Option<Charge> {
+impl CacheBudget {
+    fn reserve(&mut self, bytes: usize, host: &dyn Host) -> Option<Charge> {
         if self.used_bytes + bytes <= self.max_bytes
             && let Some(charge) = host.charge_if_spare(bytes)
         {
@@ -75,7 +75,7 @@ impl Cache {
     pub(super) fn new(max_bytes: usize) -> Self {
         Self {
             entries: HashMap::new(),
-            room: Room {
+            budget: CacheBudget {
                 max_bytes,
                 used_bytes: 0,
                 misses_since_full: None,
@@ -90,16 +90,16 @@ impl Cache {
         positions: usize,
         host: &dyn Host,
     ) -> Option<&Program> {
-        if self.room.misses_since_full == Some(MISSES_BEFORE_RESET) {
-            *self = Self::new(self.room.max_bytes);
+        if self.budget.misses_since_full == Some(MISSES_BEFORE_RESET) {
+            *self = Self::new(self.budget.max_bytes);
         }
         let entry = match self.entries.entry(fingerprint(bytecode)) {
             MapEntry::Occupied(known) => known.into_mut(),
-            MapEntry::Vacant(_) if self.room.count_miss() => return None,
+            MapEntry::Vacant(_) if self.budget.count_miss() => return None,
             MapEntry::Vacant(new) => new.insert(Entry {
-                heat: 0,
+                cost: 0,
                 variants: Vec::new(),
-                _charge: self.room.take(ENTRY_BYTES, host)?,
+                _charge: self.budget.reserve(ENTRY_BYTES, host)?,
             }),
         };
         if let Some(index) = entry
@@ -109,15 +109,15 @@ impl Cache {
         {
             return entry.variants[index].program.as_ref();
         }
-        if self.room.count_miss() || entry.variants.len() == MAX_VARIANTS {
+        if self.budget.count_miss() || entry.variants.len() == MAX_VARIANTS {
             return None;
         }
-        entry.heat += HEAT_OF_CALL + positions;
-        if entry.heat < HOT + HOT_PER_BYTE * bytecode.len() {
+        entry.cost += CALL_COST + positions;
+        if entry.cost < COMPILE_COST + COMPILE_COST_PER_BYTE * bytecode.len() {
             return None;
         }
-        entry.heat = 0;
-        let variant = Variant::compile(bytecode, &mut self.room, host)?;
+        entry.cost = 0;
+        let variant = Variant::compile(bytecode, &mut self.budget, host)?;
         entry.variants.reserve_exact(1);
         entry.variants.push(variant);
         entry.variants.last()?.program.as_ref()
@@ -127,10 +127,10 @@ impl Cache {
 impl Variant {
     /// Compiles a pattern. Returns `None` if it does not fit in the cache.
     #[cold]
-    fn compile(bytecode: &[u8], room: &mut Room, host: &dyn Host) -> Option<Self> {
+    fn compile(bytecode: &[u8], budget: &mut CacheBudget, host: &dyn Host) -> Option<Self> {
         let program = Program::compile(bytecode, host);
         let bytes = size_of::<Self>() + bytecode.len() + program.as_ref().map_or(0, Program::bytes);
-        let charge = room.take(bytes, host)?;
+        let charge = budget.reserve(bytes, host)?;
         if program.is_some() {
             tracing::debug!(target: LOG_TARGET, bytes, "compiled a hot regular expression");
         }

@@ -1,7 +1,7 @@
 //! Character classes for the regular expression matcher. Literals, `.`, `\s` and `[a-z]` are all represented as classes.
 
 use super::host::Host;
-use super::symbols::{HIGHER, Symbols};
+use super::symbols::{NON_LATIN1, Symbols};
 use std::sync::OnceLock;
 
 /// An inclusive range of code points.
@@ -43,7 +43,7 @@ impl Case {
 
 /// A set of characters.
 pub(super) struct Class {
-    /// An exact bitset for Latin-1. If it contains [`HIGHER`], other characters are looked up in `ranges`.
+    /// An exact bitset for Latin-1. If it contains [`NON_LATIN1`], other characters are looked up in `ranges`.
     pub(super) symbols: Symbols,
     ranges: Box<[Range]>,
     case: Case,
@@ -56,7 +56,7 @@ impl Class {
         for &(first, last) in &ranges {
             match case {
                 Case::Exact => {
-                    for character in first..=last.min(HIGHER as u32 - 1) {
+                    for character in first..=last.min(NON_LATIN1 as u32 - 1) {
                         symbols = symbols.with(character as usize);
                     }
                 }
@@ -69,12 +69,12 @@ impl Class {
                 }
             }
         }
-        let has_higher = ranges
+        let has_non_latin1 = ranges
             .last()
-            .is_some_and(|&(_, last)| last >= HIGHER as u32);
+            .is_some_and(|&(_, last)| last >= NON_LATIN1 as u32);
         // Some non-Latin-1 characters fold to Latin-1, such as the Kelvin sign to `k`.
-        if has_higher || case != Case::Exact {
-            symbols = symbols.with(HIGHER);
+        if has_non_latin1 || case != Case::Exact {
+            symbols = symbols.with(NON_LATIN1);
         }
         Self {
             symbols,
@@ -85,10 +85,10 @@ impl Class {
 
     #[inline(always)]
     pub(super) fn contains(&self, character: u32, host: &dyn Host) -> bool {
-        if character < HIGHER as u32 {
+        if character < NON_LATIN1 as u32 {
             return self.symbols.contains(character as usize);
         }
-        self.symbols.contains(HIGHER) && is_in(&self.ranges, self.case.apply(character, host))
+        self.symbols.contains(NON_LATIN1) && is_in(&self.ranges, self.case.apply(character, host))
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -129,7 +129,7 @@ fn latin1_folds(is_unicode: bool, host: &dyn Host) -> &'static [Fold] {
             folded: host.fold_case(symbol as u32, is_unicode),
             symbol,
         };
-        let mut folds: Vec<Fold> = (0..HIGHER).map(fold).collect();
+        let mut folds: Vec<Fold> = (0..NON_LATIN1).map(fold).collect();
         folds.sort_by_key(|fold| fold.folded);
         folds
     })

@@ -5,7 +5,7 @@
 use super::class::Class;
 use super::simplify::Simplified;
 use super::step::{Assertion, Index, Repeat, Step};
-use super::symbols::{END, HIGHER, Symbols};
+use super::symbols::{END, NON_LATIN1, Symbols};
 
 /// Bounds the compile time, because compilation cannot yield. Each level of loop nesting may need another pass.
 const MAX_PASSES: usize = 12;
@@ -14,7 +14,7 @@ const TEXT_END: Symbols = Symbols::NONE.with(END);
 const LINE_END: Symbols = TEXT_END
     .with(b'\n' as usize)
     .with(b'\r' as usize)
-    .with(HIGHER);
+    .with(NON_LATIN1);
 
 /// The symbols allowed at the current and the next input position.
 #[derive(Clone, Copy, PartialEq)]
@@ -36,8 +36,8 @@ impl Prefix {
     /// Returns the prefix for one character from `class` followed by a symbol from `then`.
     fn after_class(class: &Class, then: Symbols) -> Self {
         // The second half of a surrogate pair is a symbol too.
-        let second = if class.symbols.contains(HIGHER) {
-            then.with(HIGHER)
+        let second = if class.symbols.contains(NON_LATIN1) {
+            then.with(NON_LATIN1)
         } else {
             then
         };
@@ -114,48 +114,50 @@ impl Analysis<'_> {
     }
 
     fn compute(&self, at: usize) -> Prefix {
-        let of = |step: Index| self.prefixes[usize::from(step)];
+        let prefix_at = |step: Index| self.prefixes[usize::from(step)];
         let next = self
             .prefixes
             .get(at + 1)
             .copied()
             .unwrap_or(Prefix::IMPOSSIBLE);
         match self.code.steps[at] {
-            Step::Take(class) => Prefix::after_class(&self.classes[usize::from(class)], next.first),
-            Step::Repeat(repeat) => self.of_repeat(repeat, next),
+            Step::Consume(class) => {
+                Prefix::after_class(&self.classes[usize::from(class)], next.first)
+            }
+            Step::Repeat(repeat) => self.repeat_prefix(repeat, next),
             Step::Assert(Assertion::TextStart) if self.positions == Positions::Later => {
                 Prefix::IMPOSSIBLE
             }
             Step::Assert(Assertion::TextEnd) => next.starting_with(TEXT_END),
             Step::Assert(Assertion::LineEnd) => next.starting_with(LINE_END),
-            Step::Jump(target) => of(target),
+            Step::Jump(target) => prefix_at(target),
             Step::Split {
                 preferred,
                 fallback,
-            } => of(preferred).or(of(fallback)),
+            } => prefix_at(preferred).or(prefix_at(fallback)),
             Step::Choose(choice) => {
                 let alternatives = self.code.choices[usize::from(choice)].iter();
-                alternatives.fold(Prefix::IMPOSSIBLE, |all, &one| all.or(of(one)))
+                alternatives.fold(Prefix::IMPOSSIBLE, |all, &one| all.or(prefix_at(one)))
             }
-            Step::Loop(end) => of(end.body).or(next),
+            Step::Loop(end) => prefix_at(end.body).or(next),
             Step::Look {
                 is_negative: true,
                 after,
-            } => of(after),
+            } => prefix_at(after),
             Step::Look {
                 is_negative: false,
                 after,
-            } => of(after).and(next),
+            } => prefix_at(after).and(next),
             Step::Assert(_)
             | Step::Save(_)
             | Step::Clear { .. }
             | Step::RequireProgress(_)
             | Step::SetCounter { .. } => next,
-            Step::Back | Step::Reference { .. } | Step::EndLook | Step::Match => Prefix::ANY,
+            Step::Back | Step::Backreference { .. } | Step::EndLook | Step::Match => Prefix::ANY,
         }
     }
 
-    fn of_repeat(&self, repeat: Repeat, next: Prefix) -> Prefix {
+    fn repeat_prefix(&self, repeat: Repeat, next: Prefix) -> Prefix {
         let class = &self.classes[usize::from(repeat.class)];
         let several = Prefix::after_class(class, class.symbols);
         let one = Prefix::after_class(class, next.first);

@@ -18,7 +18,7 @@ pub(super) struct Program {
     /// The required prefix of a match that starts after position 0.
     pub(super) later_start: Prefix,
     /// For each step, the index in `sets` of the symbols at which it may succeed.
-    set_of_step: Box<[Index]>,
+    set_by_step: Box<[Index]>,
     sets: Box<[Symbols]>,
 }
 
@@ -42,7 +42,7 @@ impl Program {
                 (sets.len() - 1) as Index
             })
         };
-        let set_of_step = anywhere.iter().map(share_set).collect();
+        let set_by_step = anywhere.iter().map(share_set).collect();
         Some(Self {
             header: pattern.header,
             steps: code.steps.into(),
@@ -53,7 +53,7 @@ impl Program {
                 .map(|alternatives| Choice::new(alternatives, &anywhere))
                 .collect(),
             later_start,
-            set_of_step,
+            set_by_step,
             sets: sets.into(),
         })
     }
@@ -61,14 +61,14 @@ impl Program {
     /// The symbols at which a step may succeed.
     #[inline(always)]
     pub(super) fn expected_by(&self, step: Index) -> &Symbols {
-        &self.sets[self.set_of_step[step as usize] as usize]
+        &self.sets[self.set_by_step[step as usize] as usize]
     }
 
     /// Returns the program's memory usage.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
             + size_of_val(&*self.steps)
-            + size_of_val(&*self.set_of_step)
+            + size_of_val(&*self.set_by_step)
             + size_of_val(&*self.sets)
             + self.classes.iter().map(Class::bytes).sum::<usize>()
             + self.choices.iter().map(Choice::bytes).sum::<usize>()

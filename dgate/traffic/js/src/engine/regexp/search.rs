@@ -13,12 +13,12 @@ const WORK_BETWEEN_CHECKS: usize = 10_000;
 
 /// The current instruction and input position.
 #[derive(Clone, Copy)]
-struct Place {
+struct MatchState {
     step: Index,
     position: usize,
 }
 
-impl Place {
+impl MatchState {
     /// Advances to the next step, at `position`.
     #[inline(always)]
     fn next_at(self, position: usize) -> Self {
@@ -36,7 +36,7 @@ impl Place {
 }
 
 /// The state after a step, or `None` if the step did not match.
-type Outcome = Result<Option<Place>, Exceeded>;
+type Outcome = Result<Option<MatchState>, Exceeded>;
 
 /// Consecutive characters from one class.
 struct Run {
@@ -85,7 +85,7 @@ impl<U: Unit> Search<'_, U> {
         let is_anchored =
             self.program.header.is_sticky() || self.program.later_start.first == Symbols::NONE;
         loop {
-            let start = Place { step: 0, position };
+            let start = MatchState { step: 0, position };
             if self.may_succeed(start) && self.matches_at(start)? {
                 return Ok(true);
             }
@@ -111,35 +111,35 @@ impl<U: Unit> Search<'_, U> {
                     && prefix.second.contains(text.symbol(position + 1))
                     && !text.is_inside_pair(position)
                 {
-                    self.spend(position - start)?;
+                    self.record_work(position - start)?;
                     return Ok(Some(position));
                 }
                 position += 1;
             }
-            self.spend(end - start)?;
+            self.record_work(end - start)?;
         }
         Ok(None)
     }
 
     /// Runs the program from one start position. A failed match leaves the stack unchanged.
-    fn matches_at(&mut self, mut place: Place) -> Result<bool, Exceeded> {
+    fn matches_at(&mut self, mut state: MatchState) -> Result<bool, Exceeded> {
         loop {
-            self.spend(1)?;
-            let position = place.position;
-            let next = place.next_at(position);
-            let outcome = match self.program.steps[place.step as usize] {
-                Step::Take(class) => self.take(class, position).map(|end| place.next_at(end)),
-                Step::Repeat(repeat) => self.repeat(repeat, place)?,
-                Step::Back => (position > 0).then(|| place.next_at(self.text.before(position))),
+            self.record_work(1)?;
+            let position = state.position;
+            let next = state.next_at(position);
+            let outcome = match self.program.steps[state.step as usize] {
+                Step::Consume(class) => self.take(class, position).map(|end| state.next_at(end)),
+                Step::Repeat(repeat) => self.repeat(repeat, state)?,
+                Step::Back => (position > 0).then(|| state.next_at(self.text.before(position))),
                 Step::Assert(assertion) => self.text.satisfies(assertion, position).then_some(next),
-                Step::Reference { slot, ignores_case } => {
-                    self.reference(slot, ignores_case, place)?
+                Step::Backreference { slot, ignores_case } => {
+                    self.reference(slot, ignores_case, state)?
                 }
-                Step::Jump(target) => Some(place.jump(target)),
+                Step::Jump(target) => Some(state.jump(target)),
                 Step::Split {
                     preferred,
                     fallback,
-                } => self.split(place.jump(preferred), place.jump(fallback))?,
+                } => self.split(state.jump(preferred), state.jump(fallback))?,
                 Step::Choose(choice) => {
                     let table = &self.program.choices[choice as usize];
                     let candidates = table
@@ -155,19 +155,19 @@ impl<U: Unit> Search<'_, U> {
                     Some(next)
                 }
                 Step::RequireProgress(slot) => self.has_moved(slot, position).then_some(next),
-                Step::SetCounter { slot, rounds } => {
-                    self.stack.set(slot, rounds, self.host)?;
+                Step::SetCounter { slot, iterations } => {
+                    self.stack.set(slot, iterations, self.host)?;
                     Some(next)
                 }
-                Step::Loop(end) => self.end_round(end, place)?,
-                Step::Look { is_negative, after } => self.start_look(is_negative, after, place)?,
+                Step::Loop(end) => self.end_iteration(end, state)?,
+                Step::Look { is_negative, after } => self.start_look(is_negative, after, state)?,
                 Step::EndLook => self.end_look()?,
                 Step::Match => return Ok(true),
             };
-            place = match outcome {
-                Some(place) => place,
+            state = match outcome {
+                Some(state) => state,
                 None => match self.backtrack()? {
-                    Some(place) => place,
+                    Some(state) => state,
                     None => return Ok(false),
                 },
             };
@@ -178,7 +178,7 @@ impl<U: Unit> Search<'_, U> {
     #[inline(always)]
     fn backtrack(&mut self) -> Outcome {
         while let Some(frame) = self.stack.pop() {
-            let at = |step, position: u32| Place {
+            let at = |step, position: u32| MatchState {
                 step,
                 position: position as usize,
             };
@@ -195,7 +195,7 @@ impl<U: Unit> Search<'_, U> {
                 } => {
                     let position = self.text.before(position as usize);
                     self.end_greedily(
-                        Place {
+                        MatchState {
                             step: next,
                             position,
                         },
@@ -236,7 +236,7 @@ impl<U: Unit> Search<'_, U> {
     }
 
     #[inline(always)]
-    fn split(&mut self, preferred: Place, fallback: Place) -> Outcome {
+    fn split(&mut self, preferred: MatchState, fallback: MatchState) -> Outcome {
         if !self.may_succeed(preferred) {
             return Ok(Some(fallback));
         }
@@ -267,23 +267,23 @@ impl<U: Unit> Search<'_, U> {
             self.stack.push(frame, self.host)?;
         }
         let step = self.program.choices[choice as usize].alternatives[first as usize];
-        Ok(Some(Place { step, position }))
+        Ok(Some(MatchState { step, position }))
     }
 
     #[inline(always)]
-    fn repeat(&mut self, repeat: Repeat, place: Place) -> Outcome {
+    fn repeat(&mut self, repeat: Repeat, state: MatchState) -> Outcome {
         let class = &self.program.classes[repeat.class as usize];
-        let required = self.scan(class, place.position, repeat.min)?;
+        let required = self.scan(class, state.position, repeat.min)?;
         if required.count < repeat.min {
             return Ok(None);
         }
         let allowed = repeat.max - repeat.min;
         if !repeat.is_greedy {
             let position = required.end;
-            return self.end_lazily(repeat.class, Place { position, ..place }, allowed);
+            return self.end_lazily(repeat.class, MatchState { position, ..state }, allowed);
         }
         let optional = self.scan(class, required.end, allowed)?;
-        self.end_greedily(place.next_at(optional.end), required.end)
+        self.end_greedily(state.next_at(optional.end), required.end)
     }
 
     /// Consumes up to `max` consecutive characters from `class`.
@@ -304,7 +304,7 @@ impl<U: Unit> Search<'_, U> {
                 run.count += 1;
                 run.end = character.end;
             }
-            self.spend((run.count - before) as usize)?;
+            self.record_work((run.count - before) as usize)?;
             if run.count < limit {
                 break;
             }
@@ -314,14 +314,14 @@ impl<U: Unit> Search<'_, U> {
 
     /// Shortens a greedy `Repeat` until the following step can match.
     #[inline(always)]
-    fn end_greedily(&mut self, mut next: Place, earliest: usize) -> Outcome {
+    fn end_greedily(&mut self, mut next: MatchState, earliest: usize) -> Outcome {
         let expected = self.program.expected_by(next.step);
         while !expected.contains(self.text.symbol(next.position)) {
             if next.position <= earliest {
                 return Ok(None);
             }
             next.position = self.text.before(next.position);
-            self.spend(1)?;
+            self.record_work(1)?;
         }
         if next.position > earliest {
             let frame = Frame::Shorten {
@@ -335,7 +335,7 @@ impl<U: Unit> Search<'_, U> {
     }
 
     /// Extends a lazy `Repeat` by up to `allowed` characters, until the following step can match.
-    fn end_lazily(&mut self, class: Index, repeat: Place, mut allowed: u32) -> Outcome {
+    fn end_lazily(&mut self, class: Index, repeat: MatchState, mut allowed: u32) -> Outcome {
         let expected = self.program.expected_by(repeat.step + 1);
         let mut position = repeat.position;
         while !expected.contains(self.text.symbol(position)) {
@@ -344,7 +344,7 @@ impl<U: Unit> Search<'_, U> {
                 _ => return Ok(None),
             }
             allowed -= 1;
-            self.spend(1)?;
+            self.record_work(1)?;
         }
         if allowed > 0 {
             let frame = Frame::Extend {
@@ -358,30 +358,30 @@ impl<U: Unit> Search<'_, U> {
     }
 
     /// Extends a lazy `Repeat` by at least one character.
-    fn extend(&mut self, place: Place, allowed: u32) -> Outcome {
-        let Step::Repeat(Repeat { class, .. }) = self.program.steps[place.step as usize] else {
+    fn extend(&mut self, state: MatchState, allowed: u32) -> Outcome {
+        let Step::Repeat(Repeat { class, .. }) = self.program.steps[state.step as usize] else {
             return Ok(None);
         };
-        match self.take(class, place.position) {
-            Some(position) => self.end_lazily(class, Place { position, ..place }, allowed - 1),
+        match self.take(class, state.position) {
+            Some(position) => self.end_lazily(class, MatchState { position, ..state }, allowed - 1),
             None => Ok(None),
         }
     }
 
-    fn end_round(&mut self, end: Loop, place: Place) -> Outcome {
-        let rounds_left = self.stack.slots[end.counter as usize].wrapping_sub(1);
-        self.stack.set(end.counter, rounds_left, self.host)?;
-        let again = place.jump(end.body);
-        let leave = place.next_at(place.position);
-        if rounds_left > end.optional_rounds {
+    fn end_iteration(&mut self, end: Loop, state: MatchState) -> Outcome {
+        let iterations_left = self.stack.slots[end.counter as usize].wrapping_sub(1);
+        self.stack.set(end.counter, iterations_left, self.host)?;
+        let again = state.jump(end.body);
+        let leave = state.next_at(state.position);
+        if iterations_left > end.optional_iterations {
             return Ok(Some(again));
         }
-        let was_optional = rounds_left < end.optional_rounds;
-        if end.requires_progress && was_optional && !self.has_moved(end.counter + 1, place.position)
+        let was_optional = iterations_left < end.optional_iterations;
+        if end.requires_progress && was_optional && !self.has_moved(end.counter + 1, state.position)
         {
             return Ok(None);
         }
-        if rounds_left == 0 {
+        if iterations_left == 0 {
             Ok(Some(leave))
         } else if end.is_greedy {
             self.split(again, leave)
@@ -391,15 +391,15 @@ impl<U: Unit> Search<'_, U> {
     }
 
     #[inline(always)]
-    fn start_look(&mut self, is_negative: bool, after: Index, place: Place) -> Outcome {
-        let body = place.next_at(place.position);
+    fn start_look(&mut self, is_negative: bool, after: Index, state: MatchState) -> Outcome {
+        let body = state.next_at(state.position);
         if !self.may_succeed(body) {
-            return Ok(is_negative.then_some(place.jump(after)));
+            return Ok(is_negative.then_some(state.jump(after)));
         }
         let frame = Frame::Look {
             is_negative,
             after,
-            position: place.position as u32,
+            position: state.position as u32,
         };
         self.stack.push(frame, self.host)?;
         Ok(Some(body))
@@ -417,8 +417,8 @@ impl<U: Unit> Search<'_, U> {
         else {
             return Ok(None);
         };
-        self.spend(frames)?;
-        let after = Place {
+        self.record_work(frames)?;
+        let after = MatchState {
             step: after,
             position: position as usize,
         };
@@ -426,11 +426,11 @@ impl<U: Unit> Search<'_, U> {
     }
 
     /// Matches a backreference. An unset group matches the empty string.
-    fn reference(&mut self, slot: Index, ignores_case: bool, place: Place) -> Outcome {
+    fn reference(&mut self, slot: Index, ignores_case: bool, state: MatchState) -> Outcome {
         let start = self.stack.slots[slot as usize];
         let end = self.stack.slots[slot as usize + 1];
         if start == UNSET || end == UNSET {
-            return Ok(Some(place.next_at(place.position)));
+            return Ok(Some(state.next_at(state.position)));
         }
         let is_unicode = self.text.is_unicode;
         let case = if ignores_case {
@@ -439,7 +439,7 @@ impl<U: Unit> Search<'_, U> {
             Case::Exact
         };
         let mut in_group = start as usize;
-        let mut position = place.position;
+        let mut position = state.position;
         while in_group < end as usize {
             let Some(expected) = self.text.character(in_group) else {
                 break;
@@ -452,9 +452,9 @@ impl<U: Unit> Search<'_, U> {
             }
             in_group = expected.end;
             position = found.end;
-            self.spend(1)?;
+            self.record_work(1)?;
         }
-        Ok(Some(place.next_at(position)))
+        Ok(Some(state.next_at(position)))
     }
 
     fn clear(&mut self, first: Index, last: Index) -> Result<(), Exceeded> {
@@ -472,14 +472,14 @@ impl<U: Unit> Search<'_, U> {
     }
 
     #[inline(always)]
-    fn may_succeed(&self, place: Place) -> bool {
-        let symbol = self.text.symbol(place.position);
-        self.program.expected_by(place.step).contains(symbol)
+    fn may_succeed(&self, state: MatchState) -> bool {
+        let symbol = self.text.symbol(state.position);
+        self.program.expected_by(state.step).contains(symbol)
     }
 
     /// Records work and periodically checks the CPU limit, which may yield.
     #[inline(always)]
-    fn spend(&mut self, work: usize) -> Result<(), Exceeded> {
+    fn record_work(&mut self, work: usize) -> Result<(), Exceeded> {
         self.work += work;
         if self.work >= WORK_BETWEEN_CHECKS {
             self.work = 0;

@@ -71,7 +71,7 @@ fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
                 preferred,
                 fallback,
             },
-            Step::Take(class),
+            Step::Consume(class),
             Step::Jump(back),
             ..,
         ] if back == start && preferred.max(fallback) == start + 3 => {
@@ -79,7 +79,7 @@ fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
         }
         // `a+`
         [
-            Step::Take(class),
+            Step::Consume(class),
             Step::Split {
                 preferred,
                 fallback,
@@ -88,15 +88,15 @@ fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
         ] if preferred.min(fallback) == start => Some((unbounded(class, 1, preferred == start), 2)),
         // `a{2,5}`. For `a{0,5}`, a preceding split skips the first iteration.
         [
-            Step::SetCounter { rounds, .. },
-            Step::Take(class),
+            Step::SetCounter { iterations, .. },
+            Step::Consume(class),
             Step::Loop(end),
             ..,
         ] if end.body == start + 1 => {
             let repeat = Repeat {
                 class,
-                min: rounds.saturating_sub(end.optional_rounds).max(1),
-                max: rounds,
+                min: iterations.saturating_sub(end.optional_iterations).max(1),
+                max: iterations,
                 is_greedy: end.is_greedy,
             };
             Some((repeat, 3))

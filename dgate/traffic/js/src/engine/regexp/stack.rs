@@ -7,7 +7,7 @@ use super::step::Index;
 pub(super) const UNSET: u32 = u32::MAX;
 
 /// Stack capacity retained between matches (3 KiB). Additional frames count towards the memory limit and are freed after the match.
-const KEPT_FRAMES: usize = 256;
+const RETAINED_FRAMES: usize = 256;
 
 /// An action to take when backtracking. QuickJS limits string length, so positions fit in a `u32`.
 #[derive(Clone, Copy)]
@@ -112,7 +112,7 @@ impl Stack {
 
     #[cold]
     fn grow(&mut self, host: &dyn Host) -> Result<(), Exceeded> {
-        let more = KEPT_FRAMES.max(self.frames.len() / 2);
+        let more = RETAINED_FRAMES.max(self.frames.len() / 2);
         if !self.frames.is_empty() {
             let charge = host.charge(more * size_of::<Frame>());
             self.charges.push(charge.ok_or(Exceeded::Memory)?);

@@ -9,14 +9,14 @@ pub(super) type Index = u16;
 #[derive(Clone, Copy)]
 pub(super) enum Step {
     /// Consumes one character from a class.
-    Take(Index),
+    Consume(Index),
     /// Consumes a run of characters from a class.
     Repeat(Repeat),
     /// Moves one character back, in a lookbehind.
     Back,
     Assert(Assertion),
     /// Matches a backreference. `slot` holds the group's start position.
-    Reference {
+    Backreference {
         slot: Index,
         ignores_case: bool,
     },
@@ -40,7 +40,7 @@ pub(super) enum Step {
     /// Initializes a loop counter with the maximum number of iterations.
     SetCounter {
         slot: Index,
-        rounds: u32,
+        iterations: u32,
     },
     /// Ends one iteration of a counted loop.
     Loop(Loop),
@@ -68,7 +68,7 @@ pub(super) struct Loop {
     pub(super) counter: Index,
     pub(super) body: Index,
     /// The number of iterations beyond the required minimum.
-    pub(super) optional_rounds: u32,
+    pub(super) optional_iterations: u32,
     pub(super) is_greedy: bool,
     /// Whether an optional iteration must advance past the position saved in slot `counter + 1`.
     pub(super) requires_progress: bool,

@@ -1,9 +1,9 @@
 //! A reduced alphabet that lets the regular expression matcher store character sets as small, fixed-size bitsets.
 //!
-//! A *symbol* is a Latin-1 character, [`HIGHER`] or [`END`].
+//! A *symbol* is a Latin-1 character, [`NON_LATIN1`] or [`END`].
 
 /// Any character above U+00FF.
-pub(super) const HIGHER: usize = 256;
+pub(super) const NON_LATIN1: usize = 256;
 
 /// The end of the input.
 pub(super) const END: usize = 257;

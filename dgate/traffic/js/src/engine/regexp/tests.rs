@@ -166,7 +166,7 @@ fn random_text(random: &mut Rng) -> Vec<u16> {
 }
 
 #[test]
-fn finds_what_the_engine_finds() {
+fn agrees_with_quickjs_on_random_patterns() {
     const PATTERNS: u64 = 3000;
     const TEXTS: u64 = 12;
     let mut matches = 0;
@@ -217,7 +217,7 @@ fn finds_what_the_engine_finds() {
 }
 
 #[test]
-fn agrees_with_the_engine_where_shortcuts_often_go_wrong() {
+fn agrees_with_quickjs_on_edge_cases() {
     let cases = [
         (r"^(?:\s*h)?/", "i", "h//w"),
         (r"^[k_]+$|.*s", "iu", "\u{212a}\u{17f}"),
@@ -250,7 +250,7 @@ fn agrees_with_the_engine_where_shortcuts_often_go_wrong() {
 }
 
 #[test]
-fn classes_have_the_characters_of_the_engine() {
+fn character_classes_agree_with_quickjs() {
     let patterns = [
         (r"\s", "y"),
         (".", "y"),
@@ -376,7 +376,7 @@ fn a_full_cache_keeps_its_programs_until_others_are_needed_often() {
 }
 
 #[test]
-fn rare_patterns_stay_with_the_engine() {
+fn unsupported_patterns_fall_back_to_quickjs() {
     let too_long = "a".repeat(30_000);
     in_engine(|ctx| {
         for source in [r"(?<=\1(a))b", r"(?:(?<n>a)|(?<n>b))\k<n>", &too_long] {

@@ -2,7 +2,7 @@
 
 use super::class::{LINE_ENDS, is_in};
 use super::step::Assertion;
-use super::symbols::{END, HIGHER};
+use super::symbols::{END, NON_LATIN1};
 
 /// A code unit: `u8` for Latin-1 strings and `u16` for all others.
 pub(crate) trait Unit: Copy + Into<u32> {}
@@ -30,7 +30,7 @@ impl<U: Unit> Text<'_, U> {
             return END;
         }
         let unit = self.units[position].into() as usize;
-        if unit < HIGHER { unit } else { HIGHER }
+        if unit < NON_LATIN1 { unit } else { NON_LATIN1 }
     }
 
     #[inline(always)]

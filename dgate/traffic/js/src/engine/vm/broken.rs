@@ -52,7 +52,9 @@ impl<'js> Vm<'js> {
             return;
         }
         let unhandled = self.unhandled.borrow();
-        let mut calls = unhandled.iter().filter_map(|one| one.call.as_ref());
+        let mut calls = unhandled
+            .iter()
+            .filter_map(|rejection| rejection.call.as_ref());
         if let Some(call) = calls.find(|call| call.role == Role::Engine) {
             self.mark_broken(call, "a socket callback had an uncaught error");
         }

@@ -38,19 +38,19 @@ struct Label<'js> {
     frame: Option<Value<'js>>,
     /// Set if the label is a rejection handler, which receives the reason as its argument.
     #[qjs(skip_trace)]
-    rejection: Option<RejectionOf>,
+    rejection: Option<LabelledPromise>,
 }
 
 /// Identifies a label's promise by address. A reference would form a cycle, keeping everything that awaits an abandoned promise alive until the next garbage collection.
 #[derive(Clone, Copy)]
-struct RejectionOf {
+struct LabelledPromise {
     address: usize,
-    cause: Cause,
+    cause: LabelReason,
 }
 
 /// Why a promise has a label.
 #[derive(Clone, Copy, PartialEq)]
-enum Cause {
+enum LabelReason {
     /// The promise was just created.
     Creation,
     /// Code may be awaiting the promise. Counted in `Call::reactions`.
@@ -84,7 +84,9 @@ impl<'js> JsClass<'js> for Label<'js> {
 
 impl Drop for Label<'_> {
     fn drop(&mut self) {
-        if self.rejection.is_some_and(|of| of.cause == Cause::Waiting)
+        if self
+            .rejection
+            .is_some_and(|promise| promise.cause == LabelReason::Waiting)
             && let Some(call) = self.owner.call.upgrade()
         {
             call.reactions.fetch_sub(1, Relaxed);
@@ -114,7 +116,7 @@ pub(super) struct Labels<'js> {
     current: RefCell<Option<Class<'js, Label<'js>>>>,
     current_for: Cell<u64>,
     /// A promise address and an owner ID. That owner's next reaction to the promise needs no label.
-    covered: Cell<(usize, u64)>,
+    skipped: Cell<(usize, u64)>,
     /// The address of the promise whose `constructor` was read last.
     just_read: Cell<usize>,
     /// Set while the gateway creates an internal promise that needs no label.
@@ -174,7 +176,7 @@ impl<'js> Vm<'js> {
         if *labels.frame.borrow() != frame {
             labels.frame.replace(frame);
             labels.current.take();
-            labels.covered.take();
+            labels.skipped.take();
         }
     }
 
@@ -184,7 +186,9 @@ impl<'js> Vm<'js> {
         let announced = labels.announced.take();
         labels.is_reaction.set(true);
         let was_in_job = labels.is_in_job.replace(true);
-        let has_run = self.clock.sparing_first_step(|| ctx.execute_pending_job());
+        let has_run = self
+            .clock
+            .with_deferred_interrupt(|| ctx.execute_pending_job());
         labels.is_in_job.set(was_in_job);
         let has_ticks = !labels.ticks.borrow().is_empty();
         if has_ticks && !raw::has_pending_job(ctx) && self.queue_ticks().is_err() {
@@ -236,19 +240,19 @@ impl<'js> Vm<'js> {
         let (promise, resolvers) = self.unlabelled(|| Resolvers::new(ctx))?;
         if self.labels.frame.borrow().is_some() {
             let label = self.new_label(ctx, owner.clone(), None)?;
-            self.add_label(&promise, &label, Cause::Creation)?;
+            self.add_label(&promise, &label, LabelReason::Creation)?;
         }
-        self.cover(&promise);
+        self.skip_next_label(&promise);
         Ok((promise, resolvers))
     }
 
     /// Skips the label for the next reaction to a pending promise.
-    pub(super) fn cover(&self, promise: &Value<'js>) {
-        self.labels.covered.set((address(promise), self.owner_id()));
+    pub(super) fn skip_next_label(&self, promise: &Value<'js>) {
+        self.labels.skipped.set((address(promise), self.owner_id()));
     }
 
-    pub(super) fn uncover(&self) {
-        self.labels.covered.take();
+    pub(super) fn clear_skipped_label(&self) {
+        self.labels.skipped.take();
     }
 
     /// Labels the reaction to an operation that other code is about to reject.
@@ -258,9 +262,9 @@ impl<'js> Vm<'js> {
         owner: Owner,
         reason: &Value<'js>,
     ) -> Result<()> {
-        let rejection = RejectionOf {
+        let rejection = LabelledPromise {
             address: address(promise),
-            cause: Cause::LateHandler,
+            cause: LabelReason::LateHandler,
         };
         let label = Label {
             owner,
@@ -276,7 +280,7 @@ impl<'js> Vm<'js> {
         if promise.state() == PromiseState::Rejected {
             self.labels.announced.replace(Some(Rejected {
                 address: address(promise),
-                reason: reason_of(promise),
+                reason: rejection_reason(promise),
             }));
         }
     }
@@ -293,7 +297,7 @@ impl<'js> Vm<'js> {
         &self,
         ctx: &Ctx<'js>,
         owner: Owner,
-        rejection: Option<RejectionOf>,
+        rejection: Option<LabelledPromise>,
     ) -> Result<Class<'js, Label<'js>>> {
         let label = Label {
             owner,
@@ -323,19 +327,19 @@ impl<'js> Vm<'js> {
         &self,
         promise: &Value<'js>,
         label: &Class<'js, Label<'js>>,
-        cause: Cause,
+        cause: LabelReason,
     ) -> Result<()> {
         let owner = label.borrow().owner.clone();
-        if cause == Cause::Waiting
+        if cause == LabelReason::Waiting
             && let Some(call) = owner.call.upgrade()
         {
             call.reactions.fetch_add(1, Relaxed);
         }
         let address = address(promise);
-        let rejection = Some(RejectionOf { address, cause });
+        let rejection = Some(LabelledPromise { address, cause });
         let on_rejected = self.new_label(promise.ctx(), owner, rejection)?;
         self.unlabelled(|| promises::add_reaction(promise, label, &on_rejected))?;
-        self.cover(promise);
+        self.skip_next_label(promise);
         Ok(())
     }
 
@@ -359,16 +363,16 @@ impl<'js> Vm<'js> {
         let address = address(value);
         match promise.state() {
             PromiseState::Resolved => self.label_job(ctx),
-            PromiseState::Pending if self.labels.covered.get() == (address, self.owner_id()) => {
+            PromiseState::Pending if self.labels.skipped.get() == (address, self.owner_id()) => {
                 Ok(())
             }
             PromiseState::Pending => {
-                self.add_label(value, &self.current_label(ctx)?, Cause::Waiting)
+                self.add_label(value, &self.current_label(ctx)?, LabelReason::Waiting)
             }
             PromiseState::Rejected => {
-                let reason = reason_of(promise);
-                let cause = Cause::LateHandler;
-                let rejection = Some(RejectionOf { address, cause });
+                let reason = rejection_reason(promise);
+                let cause = LabelReason::LateHandler;
+                let rejection = Some(LabelledPromise { address, cause });
                 let label = self.new_label(ctx, self.owner(), rejection)?;
                 promises::enqueue(&label, &reason)
             }
@@ -385,15 +389,19 @@ impl<'js> Vm<'js> {
     }
 
     /// Records a rejection as unhandled until a real reaction follows.
-    fn note_rejection(&self, promise: RejectionOf, reason: Value<'js>) {
+    fn note_rejection(&self, promise: LabelledPromise, reason: Value<'js>) {
         self.check_awaited_rejection(promise.address);
         let rejected = Rejected {
             address: promise.address,
             reason,
         };
-        let is_known = promise.cause == Cause::LateHandler
+        let is_known = promise.cause == LabelReason::LateHandler
             || self.labels.handled.borrow().as_ref() == Some(&rejected)
-            || self.unhandled.borrow().iter().any(|one| rejected.is(one));
+            || self
+                .unhandled
+                .borrow()
+                .iter()
+                .any(|rejection| rejected.is(rejection));
         if !is_known {
             self.add_unhandled(None, rejected.address, rejected.reason.clone());
         }
@@ -408,7 +416,7 @@ impl<'js> Rejected<'js> {
 }
 
 /// The reason of a rejected promise.
-fn reason_of<'js>(promise: &Promise<'js>) -> Value<'js> {
+fn rejection_reason<'js>(promise: &Promise<'js>) -> Value<'js> {
     // Reading the result throws it.
     drop(promise.result::<Value>());
     promise.ctx().catch()
@@ -464,9 +472,9 @@ impl PromiseObserver for Observer {
         let ctx = promise.ctx();
         let vm = vm(ctx)?;
         let labels = &vm.labels;
-        if labels.covered.get().0 == address(promise) {
+        if labels.skipped.get().0 == address(promise) {
             // The new promise reuses the address of a freed one.
-            labels.covered.take();
+            labels.skipped.take();
         }
         if labels.is_creating.get() {
             return Ok(());
@@ -485,9 +493,9 @@ impl PromiseObserver for Observer {
         if key.is_none() {
             return vm.label_job(ctx);
         }
-        vm.add_label(promise, &vm.current_label(ctx)?, Cause::Creation)?;
+        vm.add_label(promise, &vm.current_label(ctx)?, LabelReason::Creation)?;
         // Code that awaits this promise must still be counted in `Call::reactions`.
-        vm.uncover();
+        vm.clear_skipped_label();
         Ok(())
     }
 

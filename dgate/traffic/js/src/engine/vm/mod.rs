@@ -4,7 +4,7 @@
 
 mod broken;
 mod labels;
-mod outliving;
+mod long_lived;
 mod owners;
 
 use super::call::Call;
@@ -12,24 +12,24 @@ use super::call_site::CallSite;
 use super::clock::Clock;
 use super::code::{Hook, TopLevel};
 use super::glue::Glue;
-use super::header_strings::HeaderStrings;
+use super::header_strings::HeaderStringCache;
 use super::host_environment::HostEnvironment;
 use super::json::Parser;
-use super::keys::Keys;
+use super::keys::KeyCache;
 use super::lasting::Lasting;
 use super::missing_members::MissingMembers;
 use super::operation::{Outcome, Resolvers, StartedOperation, dom_exception, throw_dom};
 use super::plugin_entry::EntryPrototypes;
 use super::raw::data::{self, DataRef};
-use super::raw::ids::ById;
+use super::raw::ids::IdMap;
 use super::raw::promises::address;
 use super::raw::{Memory, MemoryCharge};
-use super::states::States;
+use super::states::RetainedStates;
 use super::trace::SourceMaps;
 use dgate_core::internal::plugin::redact_credentials;
 use futures_util::future::{AbortHandle, BoxFuture};
 use labels::Labels;
-use outliving::Parked;
+use long_lived::DeferredOperation;
 use owners::{Owner, Owners};
 use rquickjs::{Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Value};
 use std::borrow::Cow;
@@ -44,7 +44,7 @@ const MAX_CACHED_URL: usize = 1024;
 
 /// A promise that an operation will settle.
 #[derive(JsLifetime)]
-struct Pending<'js> {
+struct PendingOperation<'js> {
     promise: Promise<'js>,
     resolvers: Resolvers<'js>,
     owner: Owner,
@@ -58,7 +58,7 @@ struct Pending<'js> {
 /// An operation whose invocation has ended.
 #[derive(JsLifetime)]
 struct Orphan<'js> {
-    pending: Pending<'js>,
+    pending: PendingOperation<'js>,
     reason: String,
 }
 
@@ -95,7 +95,7 @@ struct RegisteredCall<'js> {
 pub(crate) struct Contexts<'js> {
     newest: u64,
     context: Option<Object<'js>>,
-    others: ById<Object<'js>>,
+    others: IdMap<Object<'js>>,
 }
 
 impl<'js> Contexts<'js> {
@@ -125,7 +125,7 @@ impl<'js> Contexts<'js> {
 
 /// The memory that an engine's bodies use outside the JavaScript heap, in bytes.
 #[derive(Default)]
-pub(crate) struct Buffered {
+pub(crate) struct BufferUsage {
     pub(crate) bodies: AtomicUsize,
     /// Decompression windows for request bodies.
     pub(crate) windows: AtomicUsize,
@@ -143,8 +143,8 @@ pub(crate) struct Vm<'js> {
     /// The original QuickJS `JSON.parse`.
     pub(crate) engine_parse: RefCell<Option<Function<'js>>>,
     /// The object keys that were recently written as JSON, each with its quotes and colon.
-    pub(crate) written_keys: Keys<'js>,
-    pub(crate) header_strings: HeaderStrings<'js>,
+    pub(crate) written_keys: KeyCache<'js>,
+    pub(crate) header_strings: HeaderStringCache<'js>,
     memory: Arc<Memory>,
     /// Source maps for `error.stack`.
     pub(crate) maps: Arc<SourceMaps>,
@@ -156,7 +156,7 @@ pub(crate) struct Vm<'js> {
     labels: Labels<'js>,
     owners: Owners,
     pub(crate) lasting: Arc<Lasting>,
-    parked: RefCell<Vec<Parked>>,
+    deferred: RefCell<Vec<DeferredOperation>>,
     /// The promises that were still pending after loading. Tracked only in engines with persistent sockets.
     top_level_promises: RefCell<Vec<Value<'js>>>,
     /// The exports of loaded optional built-in modules. An entry is `None` while its module is being evaluated.
@@ -171,23 +171,23 @@ pub(crate) struct Vm<'js> {
     pub(crate) envs: RefCell<BTreeMap<u64, Object<'js>>>,
     pub(crate) entry_prototypes: EntryPrototypes<'js>,
     pub(crate) missing_members: MissingMembers,
-    pub(crate) states: RefCell<States<'js>>,
+    pub(crate) states: RefCell<RetainedStates<'js>>,
     /// The stack pointer at the time the engine was entered.
     pub(crate) stack_top: Cell<usize>,
-    pending: RefCell<ById<Pending<'js>>>,
+    pending: RefCell<IdMap<PendingOperation<'js>>>,
     orphans: RefCell<Vec<Orphan<'js>>>,
     /// The call that owns the running code. It can change between promise jobs.
     pub(crate) current: RefCell<Option<Arc<Call>>>,
     pub(crate) contexts: RefCell<Contexts<'js>>,
     /// Invocations that JavaScript refers to by id.
-    calls: RefCell<ById<RegisteredCall<'js>>>,
+    calls: RefCell<IdMap<RegisteredCall<'js>>>,
     /// Newly started operations, which the call that entered the engine will poll.
     pub(crate) outbox: RefCell<Vec<StartedOperation>>,
     /// Unhandled rejections.
     pub(crate) unhandled: RefCell<Vec<Rejection<'js>>>,
-    pub(crate) buffered: Arc<Buffered>,
+    pub(crate) buffered: Arc<BufferUsage>,
     /// The low-water mark of `buffered` since it last triggered garbage collection.
-    pub(crate) collected: Cell<usize>,
+    pub(crate) buffered_low_water: Cell<usize>,
     last_id: Cell<u64>,
     /// Caches the last parsed URL, because modules often fetch the same URL repeatedly.
     url: RefCell<Option<(Box<str>, Url)>>,
@@ -205,18 +205,18 @@ impl<'js> Vm<'js> {
         Self {
             parser: Parser::new(clock.clone()),
             engine_parse: RefCell::default(),
-            written_keys: Keys::default(),
+            written_keys: KeyCache::default(),
             clock,
             memory,
             maps,
-            header_strings: HeaderStrings::default(),
+            header_strings: HeaderStringCache::default(),
             hooks: RefCell::default(),
             exports: RefCell::default(),
             glue: RefCell::default(),
             labels: Labels::default(),
             owners: Owners::default(),
             lasting,
-            parked: RefCell::default(),
+            deferred: RefCell::default(),
             top_level_promises: RefCell::default(),
             optional_exports: RefCell::default(),
             top_level,
@@ -235,7 +235,7 @@ impl<'js> Vm<'js> {
             outbox: RefCell::default(),
             unhandled: RefCell::default(),
             buffered: Arc::default(),
-            collected: Cell::default(),
+            buffered_low_water: Cell::default(),
             last_id: Cell::default(),
             url: RefCell::default(),
         }
@@ -363,7 +363,7 @@ impl<'js> Vm<'js> {
 
     /// Hands an operation to the call that will poll it.
     fn deliver(&self, call: &Call, operation: StartedOperation) {
-        if self.is_host(call) {
+        if self.is_initiator(call) {
             self.outbox.borrow_mut().push(operation);
         } else {
             call.inherit(operation);
@@ -381,7 +381,7 @@ impl<'js> Vm<'js> {
         let owner = self.owner();
         let (promise, resolvers) = self.operation_promise(ctx, &owner)?;
         let id = id.unwrap_or_else(|| self.next_id());
-        let pending = Pending {
+        let pending = PendingOperation {
             promise: promise.clone(),
             resolvers,
             owner,
@@ -447,10 +447,12 @@ impl<'js> Vm<'js> {
     pub(crate) fn abandon(&self, call: &Call, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let abandoned = operations.iter().filter_map(|id| pending.remove(id));
-        let orphans = abandoned.filter(|one| !one.timer).map(|pending| Orphan {
-            pending,
-            reason: call.describe_end(" that started this operation"),
-        });
+        let orphans = abandoned
+            .filter(|operation| !operation.timer)
+            .map(|pending| Orphan {
+                pending,
+                reason: call.describe_end(" that started this operation"),
+            });
         self.orphans.borrow_mut().extend(orphans);
     }
 
@@ -474,7 +476,7 @@ impl<'js> Vm<'js> {
             _ => return Ok(()),
         };
         let discard = self.glue()?.discard.clone();
-        self.background_begins(call);
+        self.begin_background_work(call);
         discard.call((result, call.id as f64))
     }
 
@@ -484,7 +486,7 @@ impl<'js> Vm<'js> {
         operations
             .iter()
             .filter_map(|id| pending.get(id))
-            .all(|one| one.timer)
+            .all(|operation| operation.timer)
     }
 
     /// Whether [`Self::settle_orphans`] has anything to do.
@@ -567,10 +569,10 @@ impl<'js> Vm<'js> {
     /// registered.
     pub(crate) fn watch(&self, id: u64, promise: Promise<'js>) -> Result<()> {
         // The reaction only stores the result, so it needs no async context.
-        self.cover(&promise);
+        self.skip_next_label(&promise);
         let watch = self.glue()?.watch.clone();
         watch.call::<_, ()>((promise, id as f64))?;
-        self.uncover();
+        self.clear_skipped_label();
         Ok(())
     }
 
@@ -586,7 +588,7 @@ impl<'js> Vm<'js> {
     }
 
     /// Records that an invocation has background work after its response, until [`Self::background_ended`].
-    pub(crate) fn background_begins(&self, call: &Arc<Call>) {
+    pub(crate) fn begin_background_work(&self, call: &Arc<Call>) {
         self.register(call);
         call.background.fetch_add(1, Relaxed);
     }

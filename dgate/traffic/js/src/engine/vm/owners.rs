@@ -6,7 +6,7 @@
 
 use super::Vm;
 use crate::engine::call::{Call, Role};
-use crate::engine::clock::GRACE;
+use crate::engine::clock::GRACE_PERIOD;
 use crate::engine::failure::Limit;
 use crate::engine::lasting::Lifetimes;
 use crate::engine::raw;
@@ -37,9 +37,9 @@ impl From<&Arc<Call>> for Owner {
 #[derive(Default)]
 pub(super) struct Owners {
     /// The initiator, saved while another call is running.
-    host: RefCell<Option<Arc<Call>>>,
+    initiator: RefCell<Option<Arc<Call>>>,
     /// The engine-owned calls, at most one per module.
-    of_engine: RefCell<Vec<Arc<Call>>>,
+    engine_owned: RefCell<Vec<Arc<Call>>>,
     /// The engine-owned calls that have no task yet.
     unpolled: RefCell<Vec<Arc<Call>>>,
     /// Whether the current entry has modified this struct.
@@ -54,7 +54,7 @@ pub(super) struct Owners {
 
 /// Summarizes the call switches during an entry.
 #[derive(Default)]
-pub(crate) struct GuestWork {
+pub(crate) struct EntrySummary {
     /// CPU time used before the last switch, which the clock no longer includes.
     pub(crate) spent: Duration,
     /// New engine-owned calls, which need a task to poll their operations.
@@ -82,15 +82,15 @@ impl<'js> Vm<'js> {
     }
 
     /// Returns the call that started the current entry.
-    pub(super) fn host(&self) -> Option<Arc<Call>> {
-        let host = self.owners.host.borrow().clone();
-        host.or_else(|| self.current.borrow().clone())
+    pub(super) fn initiator(&self) -> Option<Arc<Call>> {
+        let initiator = self.owners.initiator.borrow().clone();
+        initiator.or_else(|| self.current.borrow().clone())
     }
 
     /// Whether `call` started the current entry.
-    pub(super) fn is_host(&self, call: &Call) -> bool {
-        match &*self.owners.host.borrow() {
-            Some(host) => host.id == call.id,
+    pub(super) fn is_initiator(&self, call: &Call) -> bool {
+        match &*self.owners.initiator.borrow() {
+            Some(initiator) => initiator.id == call.id,
             None => self.owner_id() == call.id,
         }
     }
@@ -102,21 +102,21 @@ impl<'js> Vm<'js> {
         let modules = self.lasting.modules.get();
         let module = match modules.and_then(|modules| modules.get(module)) {
             Some(module) => module.clone(),
-            None => self.host()?.module.clone(),
+            None => self.initiator()?.module.clone(),
         };
-        let mut calls = owners.of_engine.borrow_mut();
+        let mut calls = owners.engine_owned.borrow_mut();
         if let Some(known) = calls.iter().find(|call| call.module.index == module.index) {
             return Some(known.clone());
         }
-        let host = self.host()?;
-        let is_lasting = self.lasting.lifetimes == Lifetimes::Lasting;
-        let role = if is_lasting {
+        let initiator = self.initiator()?;
+        let is_persistent = self.lasting.lifetimes == Lifetimes::Lasting;
+        let role = if is_persistent {
             Role::Engine
         } else {
-            Role::Leftover
+            Role::Detached
         };
-        let call = Call::of_engine(module, role, &host);
-        if host.closed.load(Relaxed) && !is_lasting {
+        let call = Call::engine_owned(module, role, &initiator);
+        if initiator.closed.load(Relaxed) && !is_persistent {
             // No request needs this code, and it could otherwise retry its operations forever.
             call.close();
         } else {
@@ -159,38 +159,42 @@ impl<'js> Vm<'js> {
         }
         // A closed call still runs its own cleanup code in its final entry.
         !call.closed.load(Relaxed)
-            || self.is_host(call) && self.lasting.lifetimes != Lifetimes::Lasting
+            || self.is_initiator(call) && self.lasting.lifetimes != Lifetimes::Lasting
     }
 
     fn switch_to(&self, call: Arc<Call>) {
         if self.owner_id() != call.id {
-            self.hand_over(call);
+            self.switch_call(call);
         }
     }
 
     /// Charges the current call for its time, and starts the clock for the next one.
-    fn hand_over(&self, next: Arc<Call>) {
+    fn switch_call(&self, next: Arc<Call>) {
         let Some(previous) = self.current.replace(Some(next.clone())) else {
             return;
         };
         self.owners.is_used.set(true);
         self.charge_time(&previous);
-        let host = self.owners.host.take().unwrap_or_else(|| previous.clone());
-        if previous.id != host.id && previous.role != Role::Engine {
+        let initiator = self
+            .owners
+            .initiator
+            .take()
+            .unwrap_or_else(|| previous.clone());
+        if previous.id != initiator.id && previous.role != Role::Engine {
             // Wake the call's task, so that it notices the effects of this code.
             previous.waker.wake();
         }
         let mut budget = next.cpu_left();
-        if host.closed.load(Relaxed) {
+        if initiator.closed.load(Relaxed) {
             // This entry may be running in a destructor, so it must not yield.
-            budget = budget.min(GRACE);
+            budget = budget.min(GRACE_PERIOD);
         }
         if next.role != Role::Hook {
             budget = self.owners.grace.get().unwrap_or(budget);
         }
-        self.clock.hand_over(next.module.index, budget);
-        if next.id != host.id {
-            self.owners.host.replace(Some(host));
+        self.clock.switch_call(next.module.index, budget);
+        if next.id != initiator.id {
+            self.owners.initiator.replace(Some(initiator));
         }
     }
 
@@ -233,11 +237,11 @@ impl<'js> Vm<'js> {
         if !self.owners.is_used.get() {
             return true;
         }
-        let Some(host) = self.host() else {
+        let Some(initiator) = self.initiator() else {
             return true;
         };
-        let is_exceeded = host.exceeded.get() == Some(&Limit::Cpu);
-        self.switch_to(host);
+        let is_exceeded = initiator.exceeded.get() == Some(&Limit::Cpu);
+        self.switch_to(initiator);
         !is_exceeded && !self.clock.has_interrupted()
     }
 
@@ -248,23 +252,23 @@ impl<'js> Vm<'js> {
         let Some(call) = self.current.borrow().clone() else {
             return;
         };
-        let is_of_engine = call.role != Role::Hook;
-        if is_of_engine && owners.grace.get().is_some() {
+        let is_engine_owned = call.role != Role::Hook;
+        if is_engine_owned && owners.grace.get().is_some() {
             // The grace period is over too. Leave the clock expired, so every engine-owned job is interrupted at its second step.
             return;
         }
         self.lasting.retire();
         call.exceed(Limit::Cpu);
-        if is_of_engine && let Some(socket) = owners.socket.get() {
+        if is_engine_owned && let Some(socket) = owners.socket.get() {
             self.lasting.close_socket(socket);
         }
         let Some(next) = self.engine_call(call.module.index) else {
             return;
         };
-        self.hand_over(next.clone());
-        let grace = owners.grace.get().unwrap_or(GRACE);
+        self.switch_call(next.clone());
+        let grace = owners.grace.get().unwrap_or(GRACE_PERIOD);
         owners.grace.set(Some(grace));
-        self.clock.hand_over(next.module.index, grace);
+        self.clock.switch_call(next.module.index, grace);
     }
 
     /// Starts an entry with `call` as its initiator.
@@ -272,30 +276,30 @@ impl<'js> Vm<'js> {
     pub(crate) fn begin_entry(&self, call: &Arc<Call>) {
         self.current.replace(Some(call.clone()));
         self.mark_stack();
-        if !self.parked.borrow().is_empty() {
-            self.start_parked(call);
+        if !self.deferred.borrow().is_empty() {
+            self.start_deferred(call);
         }
     }
 
     /// Ends an entry. The initiator must already have been charged for its CPU time.
     #[inline]
-    pub(crate) fn end_entry(&self, host: &Call) -> Option<GuestWork> {
+    pub(crate) fn end_entry(&self, initiator: &Call) -> Option<EntrySummary> {
         self.current.replace(None);
-        (self.owners.is_used.get() || host.role == Role::Engine).then(|| self.take_guest_work())
+        (self.owners.is_used.get() || initiator.role == Role::Engine).then(|| self.take_summary())
     }
 
-    fn take_guest_work(&self) -> GuestWork {
+    fn take_summary(&self) -> EntrySummary {
         let owners = &self.owners;
         owners.is_used.set(false);
         owners.socket.set(None);
         let is_ok = owners.grace.take().is_none();
-        let mut calls = owners.of_engine.borrow_mut();
+        let mut calls = owners.engine_owned.borrow_mut();
         calls.retain(|call| call.role == Role::Engine);
         for call in &*calls {
             let spent = call.end_callback(is_ok).as_nanos() as u64;
             self.lasting.spent_nanos.fetch_add(spent, Relaxed);
         }
-        GuestWork {
+        EntrySummary {
             spent: owners.spent_before.take(),
             new_calls: owners.unpolled.take(),
         }

@@ -9,37 +9,37 @@ use std::time::Duration;
 /// Time between two sweeps.
 const PERIOD: Duration = Duration::from_secs(2);
 
-struct Swept {
+struct Sweeper {
     groups: Vec<Weak<Group>>,
-    runs: bool,
+    is_running: bool,
 }
 
-static SWEPT: Mutex<Swept> = Mutex::new(Swept {
+static SWEEPER: Mutex<Sweeper> = Mutex::new(Sweeper {
     groups: Vec::new(),
-    runs: false,
+    is_running: false,
 });
 
 /// Registers a group for sweeping until it is dropped, and starts the thread if necessary.
 pub(super) fn add(group: &Arc<Group>) {
-    let mut swept = SWEPT.lock();
-    swept.groups.push(Arc::downgrade(group));
-    if !swept.runs {
+    let mut sweeper = SWEEPER.lock();
+    sweeper.groups.push(Arc::downgrade(group));
+    if !sweeper.is_running {
         let thread = std::thread::Builder::new().name("dgate-sweeper".to_owned());
-        swept.runs = thread.spawn(run).is_ok();
+        sweeper.is_running = thread.spawn(run).is_ok();
     }
 }
 
 fn run() {
     loop {
         std::thread::sleep(PERIOD);
-        let mut swept = SWEPT.lock();
-        swept.groups.retain(|group| group.strong_count() > 0);
-        if swept.groups.is_empty() {
-            swept.runs = false;
+        let mut sweeper = SWEEPER.lock();
+        sweeper.groups.retain(|group| group.strong_count() > 0);
+        if sweeper.groups.is_empty() {
+            sweeper.is_running = false;
             return;
         }
-        let groups = swept.groups.clone();
-        drop(swept);
+        let groups = sweeper.groups.clone();
+        drop(sweeper);
         for group in groups.iter().filter_map(Weak::upgrade) {
             // Globals may hold any body, and a body may panic if it is dropped outside its runtime.
             let _ = catch_unwind(AssertUnwindSafe(move || group.sweep(PERIOD)));

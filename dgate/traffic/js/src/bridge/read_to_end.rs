@@ -1,8 +1,8 @@
 //! Reads a whole native body for `text()`, `json()`, `arrayBuffer()` and `bytes()`.
 
-use super::budget::Budget;
+use super::budget::BufferBudget;
 use super::grpc::record_trailers;
-use super::tape::Cursor;
+use super::tape::BodyCursor;
 use crate::engine::call::Call;
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::text::decoded;
@@ -36,13 +36,13 @@ impl ReadAs {
 /// Reads and decodes a whole body of at most `limit` bytes within the budget.
 pub(super) async fn collect(
     call: &Call,
-    cursor: Cursor,
-    budget: Budget,
+    cursor: BodyCursor,
+    budget: BufferBudget,
     limit: u64,
 ) -> Result<Bytes, Error> {
     check_buffered(cursor.size_hint().lower(), limit)?;
-    cursor.count(&budget);
-    if let Some(bytes) = poll_fn(|cx| cursor.poll_whole(cx, limit)).await? {
+    cursor.enable_buffering(&budget);
+    if let Some(bytes) = poll_fn(|cx| cursor.poll_to_end(cx, limit)).await? {
         return Ok(bytes);
     }
     // Holding this cursor keeps all frames buffered and charged to the budget.
@@ -68,7 +68,7 @@ pub(super) async fn collect(
     Ok(collected.freeze())
 }
 
-pub(super) fn failed(error: &Error) -> OperationError {
+pub(super) fn read_error(error: &Error) -> OperationError {
     OperationError {
         code: Some(error.code()),
         ..OperationError::type_error(format!("reading the body failed: {}", error.detail()))

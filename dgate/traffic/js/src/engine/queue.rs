@@ -13,9 +13,9 @@ use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 const LONG_ENTRY: Duration = Duration::from_millis(5);
 
 /// Number of entries to offload after a slow one.
-const MOVES_AFTER_LONG_ENTRY: u32 = 8;
+const OFFLOADS_AFTER_LONG_ENTRY: u32 = 8;
 
-/// The `moves_left` value that offloads every entry.
+/// The `offloads_left` value that offloads every entry.
 const ALWAYS: u32 = u32::MAX;
 
 /// The data size at which an entry is expected to be slow.
@@ -35,61 +35,61 @@ pub(crate) fn on_worker() -> bool {
 
 /// Serializes access to an engine while an entry is offloaded or suspended.
 #[derive(Default)]
-pub(crate) struct Turns {
+pub(crate) struct EngineQueue {
     /// Whether an entry is offloaded or suspended. Waiting entries do not set this flag, because under steady load every new entry would queue behind them and the queue would never drain.
-    is_taken: AtomicBool,
+    is_busy: AtomicBool,
     /// Number of upcoming entries to offload.
-    moves_left: AtomicU32,
-    queue: Arc<Mutex<()>>,
+    offloads_left: AtomicU32,
+    mutex: Arc<Mutex<()>>,
     /// Whether an entry is suspended. That entry may have started without a permit.
     is_paused: AtomicBool,
     resumed: Notify,
 }
 
 /// Permission to enter an engine, released on drop.
-pub(crate) struct Turn {
-    turns: Arc<Turns>,
+pub(crate) struct EnginePermit {
+    queue: Arc<EngineQueue>,
     _guard: OwnedMutexGuard<()>,
 }
 
-impl Turns {
+impl EngineQueue {
     /// Whether entering the engine could block, because another thread or a suspended entry holds it.
-    pub(crate) fn is_taken(&self) -> bool {
-        self.is_taken.load(Relaxed)
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy.load(Relaxed)
     }
 
     /// Whether the next entry should be offloaded.
-    pub(crate) fn moves_off_worker(&self) -> bool {
-        self.moves_left.load(Relaxed) > 0 && on_worker()
+    pub(crate) fn should_offload(&self) -> bool {
+        self.offloads_left.load(Relaxed) > 0 && on_worker()
     }
 
-    /// Whether the next entry needs a [`Turn`].
-    pub(crate) fn is_needed(&self) -> bool {
-        self.is_taken() || self.moves_off_worker()
+    /// Whether the next entry needs a [`EnginePermit`].
+    pub(crate) fn needs_permit(&self) -> bool {
+        self.is_busy() || self.should_offload()
     }
 
     /// Records the CPU time of an entry.
     pub(crate) fn record(&self, spent: Duration) {
-        let moves_left = match self.moves_left.load(Relaxed) {
+        let offloads_left = match self.offloads_left.load(Relaxed) {
             ALWAYS => ALWAYS,
-            _ if spent > LONG_ENTRY => MOVES_AFTER_LONG_ENTRY,
-            moves_left => moves_left.saturating_sub(1),
+            _ if spent > LONG_ENTRY => OFFLOADS_AFTER_LONG_ENTRY,
+            offloads_left => offloads_left.saturating_sub(1),
         };
-        self.moves_left.store(moves_left, Relaxed);
+        self.offloads_left.store(offloads_left, Relaxed);
     }
 
     /// Offloads all future entries.
-    pub(crate) fn always_move(&self) {
-        self.moves_left.store(ALWAYS, Relaxed);
+    pub(crate) fn always_offload(&self) {
+        self.offloads_left.store(ALWAYS, Relaxed);
     }
 
     /// Suspends the current entry so that the worker can run other tasks. Tasks that need this engine queue meanwhile.
-    pub(super) fn pause(&self, until: fiber::Until) {
-        self.is_taken.store(true, Relaxed);
+    pub(super) fn pause(&self, until: fiber::ResumeEvent) {
+        self.is_busy.store(true, Relaxed);
         self.is_paused.store(true, Relaxed);
         fiber::pause(until);
         self.is_paused.store(false, Relaxed);
-        self.is_taken.store(false, Relaxed);
+        self.is_busy.store(false, Relaxed);
         self.resumed.notify_waiters();
     }
 
@@ -98,14 +98,14 @@ impl Turns {
     }
 
     /// Waits until all earlier entries have ended.
-    pub(crate) async fn take(self: &Arc<Self>) -> Turn {
-        let guard = self.queue.clone().lock_owned().await;
+    pub(crate) async fn acquire(self: &Arc<Self>) -> EnginePermit {
+        let guard = self.mutex.clone().lock_owned().await;
         loop {
             let resumed = self.resumed.notified();
             if !self.is_paused() {
-                return Turn {
+                return EnginePermit {
                     _guard: guard,
-                    turns: self.clone(),
+                    queue: self.clone(),
                 };
             }
             resumed.await;
@@ -113,16 +113,16 @@ impl Turns {
     }
 }
 
-impl Turn {
+impl EnginePermit {
     /// Marks the entry as offloaded, so the worker does not enter the engine until the permit is dropped.
-    pub(crate) fn leave_worker(&self) {
-        self.turns.is_taken.store(true, Relaxed);
+    pub(crate) fn mark_offloaded(&self) {
+        self.queue.is_busy.store(true, Relaxed);
     }
 }
 
-impl Drop for Turn {
+impl Drop for EnginePermit {
     fn drop(&mut self) {
-        self.turns.is_taken.store(false, Relaxed);
+        self.queue.is_busy.store(false, Relaxed);
     }
 }
 
@@ -134,16 +134,16 @@ mod tests {
 
     #[tokio::test]
     async fn entries_queue_only_while_one_has_left_the_worker() {
-        let turns = Arc::new(Turns::default());
-        let turn = turns.take().await;
-        assert!(!turns.is_needed());
-        turn.leave_worker();
-        assert!(turns.is_needed());
-        let mut waiting = pin!(turns.take());
+        let queue = Arc::new(EngineQueue::default());
+        let permit = queue.acquire().await;
+        assert!(!queue.needs_permit());
+        permit.mark_offloaded();
+        assert!(queue.needs_permit());
+        let mut waiting = pin!(queue.acquire());
         assert!(waiting.as_mut().now_or_never().is_none());
-        drop(turn);
+        drop(permit);
         // New entries bypass the waiting one, which still acquires its permit.
-        assert!(!turns.is_needed());
+        assert!(!queue.needs_permit());
         assert!(waiting.now_or_never().is_some());
     }
 }

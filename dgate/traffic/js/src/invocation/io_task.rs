@@ -29,7 +29,7 @@ const SOCKET_CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// How long a retired engine may keep active sockets, as a multiple of `limits.wall`.
 const MAX_DRAIN_IN_WALLS: u32 = 10;
 
-struct Resident {
+struct EngineIoTask {
     slot: Weak<Slot>,
     lasting: Arc<Lasting>,
     call: Arc<Call>,
@@ -46,9 +46,9 @@ struct Resident {
 
 impl Invocation {
     /// Spawns a task that polls an engine-owned call's operations until the engine closes.
-    pub(super) fn reside(slot: &Arc<Slot>, call: Arc<Call>) {
+    pub(super) fn spawn_io_task(slot: &Arc<Slot>, call: Arc<Call>) {
         slot.lasting.add_call(call.clone());
-        let resident = Resident {
+        let io_task = EngineIoTask {
             slot: Arc::downgrade(slot),
             lasting: slot.lasting.clone(),
             call,
@@ -60,12 +60,12 @@ impl Invocation {
             retired_at: None,
         };
         if let Ok(runtime) = Handle::try_current() {
-            resident.spawn(&runtime, dgate_core::upstream::worker());
+            io_task.spawn(&runtime, dgate_core::upstream::worker());
         }
     }
 }
 
-impl Resident {
+impl EngineIoTask {
     fn spawn(self, runtime: &Handle, worker: usize) {
         runtime.spawn(Pausable::new(self.run(worker)));
     }
@@ -84,7 +84,7 @@ impl Resident {
             let Some(slot) = self.slot.upgrade().filter(|_| !self.lasting.is_closed()) else {
                 return;
             };
-            if let Some((runtime, worker)) = slot.home.other_than(worker) {
+            if let Some((runtime, worker)) = slot.affinity.migration_target(worker) {
                 self.call.request_entry();
                 return self.spawn(&runtime, worker);
             }
@@ -103,7 +103,7 @@ impl Resident {
         let Some(slot) = self.slot.upgrade() else {
             return;
         };
-        if !slot.is_retired() && !slot.home.is_outdated() {
+        if !slot.is_retired() && !slot.affinity.is_outdated() {
             return;
         }
         let module = &self.call.module;
@@ -139,14 +139,14 @@ impl Resident {
 
     /// Runs one callback. Fails if the engine cannot be entered any more.
     async fn enter(&mut self, slot: Arc<Slot>) -> Result<(), Failure> {
-        let is_idle = !slot.home.take_visit() && slot.occupancy.awaited.load(Relaxed) == 0;
+        let is_idle = !slot.affinity.take_was_used() && slot.occupancy.awaited.load(Relaxed) == 0;
         let mut entry =
             Invocation::at_stage(slot, self.call.clone(), Stage::Engine, self.idle_since);
         entry.started = std::mem::take(&mut self.started);
         entry.ended = std::mem::take(&mut self.ended);
         let enter = |this: &mut Invocation| this.enter(|_, _, _| Ok(None::<()>));
         let result = if entry.must_queue() {
-            Box::pin(entry.queue(enter)).await?
+            Box::pin(entry.enter_queued(enter)).await?
         } else {
             enter(&mut entry)
         };
@@ -181,7 +181,7 @@ impl Resident {
 }
 
 /// Retires the engine, because its sockets cannot work without this task, for example after the runtime shuts down.
-impl Drop for Resident {
+impl Drop for EngineIoTask {
     fn drop(&mut self) {
         self.call.close();
         // Drop unpolled operations too, because they may hold a reference to the call.

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// A call that is counted as active in its engine. It must be consumed by [`Self::close`] or [`Self::into_invocation`].
 #[must_use]
-pub(crate) struct Opening {
+pub(crate) struct FirstEntry {
     slot: Arc<Slot>,
     call: Arc<Call>,
     /// Keeps the exchange alive if the call holds only a weak reference.
@@ -23,7 +23,7 @@ pub(crate) struct Opening {
     started: Vec<StartedOperation>,
 }
 
-impl Opening {
+impl FirstEntry {
     #[inline]
     pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>) -> Self {
         slot.occupancy.awaited.fetch_add(1, Relaxed);
@@ -65,7 +65,7 @@ impl Opening {
 
     /// Whether the hook left no operations, continuations or registration in the engine.
     #[inline]
-    pub(crate) fn has_left_nothing(&self) -> bool {
+    pub(crate) fn has_no_pending_work(&self) -> bool {
         let is_known = self.call.registered.load(Relaxed) || self.call.settled.load(Relaxed);
         let may_resume = self.call.reactions.load(Relaxed) > 0 || self.call.has_inherited();
         self.started.is_empty() && !is_known && !may_resume
@@ -77,7 +77,7 @@ impl Opening {
         Duration::from_nanos(self.call.last_entry_nanos.load(Relaxed))
     }
 
-    /// Ends a call that [has no pending work](Self::has_left_nothing).
+    /// Ends a call that [has no pending work](Self::has_no_pending_work).
     #[inline]
     pub(crate) fn close(self) {
         self.slot.remove_awaited();
@@ -85,12 +85,12 @@ impl Opening {
     }
 
     /// Converts to a full invocation. The start time defaults to the start of the entry that just ended.
-    pub(crate) fn into_invocation(self, begun: Option<Instant>) -> Invocation {
-        let begun = begun.unwrap_or_else(|| {
+    pub(crate) fn into_invocation(self, started_at: Option<Instant>) -> Invocation {
+        let started_at = started_at.unwrap_or_else(|| {
             let now = Instant::now();
             now.checked_sub(self.entry_time()).unwrap_or(now)
         });
-        let mut invocation = Invocation::at_stage(self.slot, self.call, Stage::Running, begun);
+        let mut invocation = Invocation::at_stage(self.slot, self.call, Stage::Running, started_at);
         invocation.is_awaited = true;
         invocation.started = self.started;
         invocation

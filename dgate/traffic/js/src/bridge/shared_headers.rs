@@ -12,52 +12,52 @@ use std::sync::Arc;
 pub(super) type Framing = Vec<(HeaderName, HeaderValue)>;
 
 /// A header map that is either owned by a JavaScript object or shared with the gateway.
-pub(super) enum LendableMap {
+pub(super) enum CowHeaderMap {
     Own(HeaderMap),
-    Lent(Arc<HeaderMap>),
+    Shared(Arc<HeaderMap>),
 }
 
-impl Default for LendableMap {
+impl Default for CowHeaderMap {
     fn default() -> Self {
         Self::Own(HeaderMap::new())
     }
 }
 
-impl Deref for LendableMap {
+impl Deref for CowHeaderMap {
     type Target = HeaderMap;
 
     #[inline]
     fn deref(&self) -> &HeaderMap {
         match self {
             Self::Own(map) => map,
-            Self::Lent(map) => map,
+            Self::Shared(map) => map,
         }
     }
 }
 
-impl LendableMap {
+impl CowHeaderMap {
     /// Returns the map for modification, cloning it first if it is shared.
     #[inline]
-    pub(super) fn for_change(&mut self) -> &mut HeaderMap {
+    pub(super) fn make_mut(&mut self) -> &mut HeaderMap {
         match self {
             Self::Own(map) => map,
-            Self::Lent(map) => Arc::make_mut(map),
+            Self::Shared(map) => Arc::make_mut(map),
         }
     }
 
     #[inline]
-    pub(super) fn lend(&mut self) -> Arc<HeaderMap> {
+    pub(super) fn share(&mut self) -> Arc<HeaderMap> {
         let lent = match self {
             Self::Own(map) => Arc::new(std::mem::take(map)),
-            Self::Lent(map) => return map.clone(),
+            Self::Shared(map) => return map.clone(),
         };
-        *self = Self::Lent(lent.clone());
+        *self = Self::Shared(lent.clone());
         lent
     }
 }
 
 /// The headers of a proxied message after a hook. The body is unchanged, so the original framing headers are restored regardless of what JavaScript set. A wrong length would corrupt the message.
-pub(crate) struct LentHeaders {
+pub(crate) struct SharedHeaders {
     pub(super) map: Arc<HeaderMap>,
     /// The original framing headers, if JavaScript has changed one.
     pub(super) framing: Option<Framing>,
@@ -67,7 +67,7 @@ pub(crate) struct LentHeaders {
     pub(super) has_wrong_length: bool,
 }
 
-impl LentHeaders {
+impl SharedHeaders {
     /// The original `Content-Length`.
     pub(super) fn content_length(&self) -> Option<&HeaderValue> {
         let Some(framing) = &self.framing else {

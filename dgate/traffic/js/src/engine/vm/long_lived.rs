@@ -3,7 +3,7 @@
 //! Operations started by top-level code are deferred until the first request, so validating a module never connects to a database.
 
 use super::owners::Owner;
-use super::{Pending, Vm};
+use super::{PendingOperation, Vm};
 use crate::engine::call::{Call, Role, Timeout};
 use crate::engine::lasting::{Connection, Lifetimes, SocketPlace};
 use crate::engine::operation::{Outcome, StartedOperation, throw_dom};
@@ -21,7 +21,7 @@ const MAX_SOCKETS: usize = 128;
 type CreateWork = Box<dyn FnOnce(Arc<Call>) -> BoxFuture<'static, Outcome> + Send>;
 
 /// An operation that top-level code started, waiting for the first request.
-pub(super) struct Parked {
+pub(super) struct DeferredOperation {
     id: u64,
     module: usize,
     create: CreateWork,
@@ -29,7 +29,7 @@ pub(super) struct Parked {
 
 /// Optional settings for a new operation.
 #[derive(Default)]
-struct Traits {
+struct OperationOptions {
     /// An ID to reuse instead of allocating one.
     id: Option<u64>,
     abort: Option<AbortHandle>,
@@ -53,7 +53,7 @@ impl<'js> Vm<'js> {
         }
         let call = self.caller(ctx, "connect", false)?;
         if let Some(call) = &call {
-            if call.role == Role::Leftover {
+            if call.role == Role::Detached {
                 return Err(throw_dom(ctx, "AbortError", "the request has ended"));
             }
             call.count_fetch(ctx)?;
@@ -89,12 +89,12 @@ impl<'js> Vm<'js> {
         create: impl FnOnce(Arc<Call>) -> F + Send + 'static,
     ) -> Result<Promise<'js>> {
         let call = self.caller(ctx, "a socket", false)?;
-        let traits = Traits {
-            socket: socket.map(|place| place.id),
-            ..Traits::default()
+        let options = OperationOptions {
+            socket: socket.map(|registration| registration.id),
+            ..OperationOptions::default()
         };
         let create: CreateWork = Box::new(|call| Box::pin(create(call)));
-        Ok(self.start_outliving(ctx, call, traits, create)?.1)
+        Ok(self.start_long_lived(ctx, call, options, create)?.1)
     }
 
     /// Starts a timer for `setTimeout`, `setInterval` or `setImmediate`. An interval reuses its `id`. Top-level code may always start an immediate, because packages use `setImmediate` whenever it exists.
@@ -107,38 +107,38 @@ impl<'js> Vm<'js> {
     ) -> Result<(u64, Promise<'js>)> {
         let call = self.caller(ctx, "a timer", is_immediate)?;
         let (work, abort) = futures_util::future::abortable(work);
-        let traits = Traits {
+        let options = OperationOptions {
             id,
             abort: Some(abort),
             socket: None,
         };
         let create: CreateWork =
             Box::new(|_| Box::pin(async move { work.await.unwrap_or(Outcome::Undefined) }));
-        self.start_outliving(ctx, call, traits, create)
+        self.start_long_lived(ctx, call, options, create)
     }
 
     /// Whether any top-level operations are waiting for the first request.
-    pub(crate) fn has_parked(&self) -> bool {
-        !self.parked.borrow().is_empty()
+    pub(crate) fn has_deferred(&self) -> bool {
+        !self.deferred.borrow().is_empty()
     }
 
     /// Returns the current call, or `None` if top-level code is running and its operation can be deferred.
-    fn caller(&self, ctx: &Ctx<'js>, what: &str, may_park: bool) -> Result<Option<Arc<Call>>> {
-        let is_lasting = self.lasting.lifetimes == Lifetimes::Lasting;
-        if is_lasting && self.lasting.is_closed() {
+    fn caller(&self, ctx: &Ctx<'js>, what: &str, may_defer: bool) -> Result<Option<Arc<Call>>> {
+        let is_persistent = self.lasting.lifetimes == Lifetimes::Lasting;
+        if is_persistent && self.lasting.is_closed() {
             return Err(throw_dom(ctx, "AbortError", "the engine was replaced"));
         }
-        if (is_lasting || may_park) && self.current.borrow().is_none() {
+        if (is_persistent || may_defer) && self.current.borrow().is_none() {
             return Ok(None);
         }
         self.call(ctx, what).map(Some)
     }
 
-    fn start_outliving(
+    fn start_long_lived(
         &self,
         ctx: &Ctx<'js>,
         caller: Option<Arc<Call>>,
-        traits: Traits,
+        options: OperationOptions,
         create: CreateWork,
     ) -> Result<(u64, Promise<'js>)> {
         let poller = caller
@@ -147,19 +147,22 @@ impl<'js> Vm<'js> {
         let owner = poller.as_ref().map_or_else(|| self.owner(), Owner::from);
         let module = owner.module;
         let (promise, resolvers) = self.operation_promise(ctx, &owner)?;
-        let id = traits.id.unwrap_or_else(|| self.next_id());
-        let pending = Pending {
+        let id = options.id.unwrap_or_else(|| self.next_id());
+        let pending = PendingOperation {
             promise: promise.clone(),
             resolvers,
             owner,
-            timer: traits.abort.is_some() || traits.socket.is_some(),
-            abort: traits.abort,
-            socket: traits.socket,
+            timer: options.abort.is_some() || options.socket.is_some(),
+            abort: options.abort,
+            socket: options.socket,
         };
         self.pending.borrow_mut().insert(id, pending);
         match caller.zip(poller) {
-            Some((caller, poller)) => self.give(&poller, id, create(caller)),
-            None => self.parked.borrow_mut().push(Parked { id, module, create }),
+            Some((caller, poller)) => self.dispatch(&poller, id, create(caller)),
+            None => self
+                .deferred
+                .borrow_mut()
+                .push(DeferredOperation { id, module, create }),
         }
         Ok((id, promise))
     }
@@ -172,7 +175,7 @@ impl<'js> Vm<'js> {
         self.engine_call(module).unwrap_or_else(|| call.clone())
     }
 
-    fn give(&self, poller: &Arc<Call>, id: u64, mut work: BoxFuture<'static, Outcome>) {
+    fn dispatch(&self, poller: &Arc<Call>, id: u64, mut work: BoxFuture<'static, Outcome>) {
         if self.lasting.lifetimes == Lifetimes::PerRequest {
             // Other requests must not keep this operation alive.
             let unshared = Timeout::start(poller);
@@ -186,10 +189,10 @@ impl<'js> Vm<'js> {
 
     /// Starts the deferred top-level operations when the first request enters the engine.
     #[cold]
-    pub(super) fn start_parked(&self, host: &Arc<Call>) {
-        for Parked { id, module, create } in self.parked.take() {
-            let poller = self.poller(module, host);
-            self.give(&poller, id, create(poller.clone()));
+    pub(super) fn start_deferred(&self, initiator: &Arc<Call>) {
+        for DeferredOperation { id, module, create } in self.deferred.take() {
+            let poller = self.poller(module, initiator);
+            self.dispatch(&poller, id, create(poller.clone()));
         }
     }
 }

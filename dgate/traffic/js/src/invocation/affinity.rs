@@ -8,27 +8,27 @@ use std::sync::{Arc, OnceLock};
 use tokio::runtime::Handle;
 
 /// The worker that last served a request with an engine, and the engine's module version.
-pub(super) struct Home {
+pub(super) struct WorkerAffinity {
     worker: AtomicUsize,
     runtime: Mutex<Option<Handle>>,
-    /// Whether a request has used the engine since [`Self::take_visit`].
-    is_visited: AtomicBool,
+    /// Whether a request has used the engine since [`Self::take_was_used`].
+    was_used: AtomicBool,
     version: OnceLock<Arc<Sockets>>,
 }
 
-impl Home {
+impl WorkerAffinity {
     pub(super) fn new() -> Self {
         Self {
             worker: AtomicUsize::new(usize::MAX),
             runtime: Mutex::default(),
-            is_visited: AtomicBool::new(false),
+            was_used: AtomicBool::new(false),
             version: OnceLock::new(),
         }
     }
 
     /// Records that a request on the current worker used the engine.
-    pub(super) fn visit(&self, call: &Call) {
-        self.is_visited.store(true, Relaxed);
+    pub(super) fn record_request(&self, call: &Call) {
+        self.was_used.store(true, Relaxed);
         // A standalone module belongs to no configuration, so it must not be treated as outdated.
         if self.version.get().is_none() && !call.module.sockets.is_retired() {
             let _ = self.version.set(call.module.sockets.clone());
@@ -50,12 +50,12 @@ impl Home {
             .is_some_and(|version| version.is_retired())
     }
 
-    pub(super) fn take_visit(&self) -> bool {
-        self.is_visited.swap(false, Relaxed)
+    pub(super) fn take_was_used(&self) -> bool {
+        self.was_used.swap(false, Relaxed)
     }
 
     /// Returns the preferred worker's runtime and index if it differs from `worker`.
-    pub(super) fn other_than(&self, worker: usize) -> Option<(Handle, usize)> {
+    pub(super) fn migration_target(&self, worker: usize) -> Option<(Handle, usize)> {
         if self.worker.load(Relaxed) == worker {
             return None;
         }

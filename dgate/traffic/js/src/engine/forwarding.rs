@@ -5,18 +5,18 @@ use http::{Extensions, HeaderValue, StatusCode, Version};
 use smallvec::SmallVec;
 
 /// The rest of the route, and the request data that JavaScript cannot represent. It references the exchange and the module, so it is dropped when the invocation ends, even if a global still holds `ctx`.
-pub(crate) struct PassOn {
+pub(crate) struct Forwarding {
     pub(crate) next: Next,
     /// The HTTP version of the client's request.
     pub(crate) version: Version,
     pub(crate) extensions: Extensions,
     /// Set on first use.
-    pub(crate) progress: Option<Box<PassOnProgress>>,
+    pub(crate) progress: Option<Box<ForwardingProgress>>,
 }
 
 /// Tracks a handler's `ctx.next` calls.
 #[derive(Default)]
-pub(crate) struct PassOnProgress {
+pub(crate) struct ForwardingProgress {
     pub(crate) calls: u32,
     /// The `CF-Connecting-IP` value sent by the client. The handler sees the gateway's value instead.
     pub(crate) connecting_ip: Option<HeaderValue>,
@@ -35,5 +35,5 @@ pub(crate) struct CallResult {
     pub(crate) number: u32,
     pub(crate) status: StatusCode,
     pub(crate) has_body: bool,
-    pub(crate) marks: Result<Extensions, Error>,
+    pub(crate) outcome: Result<Extensions, Error>,
 }
