@@ -1,14 +1,14 @@
-//! The addresses of this node and of its seeds.
+//! Resolves seed addresses, and determines the address that this node advertises to its peers.
 
 use dgate_model::config::ClusterConfig;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-/// The longest time for a name. The resolver of the system usually gives up earlier.
+/// The DNS lookup timeout. The system resolver usually times out earlier.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Addresses that are reserved for examples, so the default route leads there. Nothing is sent to them.
+/// Addresses reserved for documentation, used to find the interface of the default route. Nothing is sent to them.
 const DOCUMENTATION_IPS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
@@ -20,7 +20,7 @@ pub(super) fn host_name() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
-/// All addresses of `host:port`.
+/// Resolves `host:port` to a sorted list of unique addresses.
 pub(super) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     #[cfg(test)]
     if super::simulation::scheduler::is_running() {
@@ -33,7 +33,7 @@ pub(super) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// The addresses of a seed. Nodes that listen on one IP version cannot answer on the other one, even if DNS lists both.
+/// Resolves a seed, preferring the listener's IP version. Nodes that listen on one IP version are unreachable on the other, even if DNS lists both.
 pub(super) async fn resolve_seed(
     config: &ClusterConfig,
     seed: &str,
@@ -46,12 +46,12 @@ pub(super) async fn resolve_seed(
     Ok(found)
 }
 
-/// Whether a listener has the IP version of an address.
+/// Returns whether a listener on `listen` supports the IP version of `ip`.
 fn accepts(listen: SocketAddr, ip: IpAddr) -> bool {
     listen.is_ipv4() == ip.is_ipv4() || listen.ip() == Ipv6Addr::UNSPECIFIED
 }
 
-/// Whether an address leads to the listener of this node.
+/// Returns whether `address` refers to this node's own listener.
 pub(super) fn is_own(listen: SocketAddr, address: SocketAddr) -> bool {
     let is_local = || address.ip().is_loopback() || source_for(address.ip()) == Some(address.ip());
     if address == listen {
@@ -63,7 +63,7 @@ pub(super) fn is_own(listen: SocketAddr, address: SocketAddr) -> bool {
         && is_local()
 }
 
-/// The address of the interface that leads to `target`. Connecting a UDP socket sends nothing.
+/// Returns the local IP address that the kernel would use to reach `target`. Connecting a UDP socket sends no packets.
 fn source_for(target: IpAddr) -> Option<IpAddr> {
     let any = match target {
         IpAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
@@ -74,8 +74,9 @@ fn source_for(target: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// The address for the other nodes. For a listener on all interfaces, it is that of the interface that leads to the
-/// seeds. While DNS does not know the seeds, it is that of the host name, or of the default route.
+/// Returns the address at which other nodes can reach this node.
+///
+/// A listener on all interfaces advertises the interface that routes to the seeds. If the seeds do not resolve yet, it falls back to the host name's interface or to the default route.
 pub(super) async fn advertised(config: &ClusterConfig) -> io::Result<String> {
     let listen = config.listen.get();
     if config.advertise.is_some() || !listen.ip().is_unspecified() {
@@ -95,7 +96,7 @@ pub(super) async fn advertised(config: &ClusterConfig) -> io::Result<String> {
         seeds.extend(ips(seed).await);
     }
     let mut found = best_source(&seeds);
-    // Debian gives the own host name a loopback address, which other machines cannot reach.
+    // Debian maps the local host name to a loopback address, which other machines cannot reach.
     let host = host_name();
     let is_own_name = |seed: &String| seed.split([':', '.']).next() == host.split('.').next();
     if found.is_none_or(|ip| ip.is_loopback() && config.seeds.iter().any(is_own_name)) {
@@ -108,7 +109,7 @@ pub(super) async fn advertised(config: &ClusterConfig) -> io::Result<String> {
         found = best_source(&targets).or(found);
     }
     let ip = found.ok_or_else(|| {
-        io::Error::other("no network interface leads to the seeds: set cluster.advertise")
+        io::Error::other("no network interface has a route to the seeds: set cluster.advertise")
     })?;
     Ok(SocketAddr::new(ip, listen.port()).to_string())
 }

@@ -1,20 +1,20 @@
-//! The time of the cluster: the median of the clocks of its nodes. Each voter reads the clocks of the others with their
-//! status, and corrects [its own time](dgate_core::clock). Learners take the corrected time of the voters. Elections use no
-//! wall clock.
+//! Clock synchronization. Cluster time is the median of the nodes' clocks.
 //!
-//! Only the leader's time reaches the log, as the time of an entry. Nodes of all releases therefore apply it alike.
+//! Each voter reads its peers' clocks from their status responses and corrects [its own time](dgate_core::clock). Learners adopt the voters' corrected time. Elections do not use the wall clock.
+//!
+//! Only the leader's time is written to the log, as the timestamp of an entry, so nodes of all releases apply an entry identically.
 
 use super::Cluster;
 use dgate_core::internal::clock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A system clock that differs by more milliseconds is reported.
+/// Clock skew above this threshold is reported as a problem.
 const TOLERANCE_MILLIS: u64 = 2000;
 
-/// Smaller differences are not corrected.
+/// Clock skew up to this threshold is not corrected.
 const PRECISION_MILLIS: u64 = 50;
 
-/// The time of this node without the correction, in milliseconds since 1970.
+/// Returns this node's uncorrected time in milliseconds since the Unix epoch.
 pub(super) fn now() -> i64 {
     millis(clock::uncorrected())
 }
@@ -31,22 +31,22 @@ pub(super) struct PeerClock {
     time: i64,
     /// The milliseconds that the node adds to `time`.
     correction: i64,
-    asked_at: Instant,
+    requested_at: Instant,
     round_trip: Duration,
 }
 
 impl PeerClock {
-    /// For an answer that has just arrived.
-    pub(super) fn new(time: i64, correction: i64, asked_at: Instant) -> Self {
+    /// Creates a clock reading from a response that has just arrived.
+    pub(super) fn new(time: i64, correction: i64, requested_at: Instant) -> Self {
         Self {
             time,
             correction,
-            asked_at,
-            round_trip: asked_at.elapsed(),
+            requested_at,
+            round_trip: requested_at.elapsed(),
         }
     }
 
-    /// The time of the cluster according to that node.
+    /// Applies the peer's correction, which yields the peer's estimate of cluster time.
     fn corrected(self) -> Self {
         Self {
             time: self.time.saturating_add(self.correction),
@@ -55,30 +55,29 @@ impl PeerClock {
         }
     }
 
-    /// How many milliseconds it is ahead of `own`, the time at `read_at`. The node has read its clock at some point of the
-    /// round trip, so this is the smallest possible difference. A slow answer never makes a right clock look wrong.
+    /// Returns how many milliseconds the peer is ahead of `own`, the local time at `read_at`.
+    ///
+    /// The peer read its clock at an unknown point during the round trip. The result is the smallest possible offset, so a slow response never makes an accurate clock appear skewed.
     fn offset(&self, own: i64, read_at: Instant) -> i64 {
-        let since_asked = read_at.duration_since(self.asked_at).as_millis() as i64;
-        let highest = self.time.saturating_add(since_asked - own);
+        let since_request = read_at.duration_since(self.requested_at).as_millis() as i64;
+        let highest = self.time.saturating_add(since_request - own);
         let lowest = highest.saturating_sub(self.round_trip.as_millis() as i64);
         0.clamp(lowest, highest)
     }
 }
 
-/// The median of all clocks relative to this one, in milliseconds. `others` are relative too. `previous` is the last result
-/// for a majority of the clocks.
+/// Returns the median clock offset in milliseconds, counting the local clock as 0. `others` contains the peers' offsets, and `previous` is the last correction that was based on a majority of the clocks.
 pub(super) fn correction(mut others: Vec<i64>, previous: Option<i64>) -> i64 {
     others.push(0);
     median(others, previous)
 }
 
-/// `offsets` must not be empty.
+/// Returns the median offset, or 0 if it is too small to correct. `offsets` must not be empty.
 fn median(mut offsets: Vec<i64>, previous: Option<i64>) -> i64 {
     offsets.sort_unstable();
     let earlier = offsets[(offsets.len() - 1) / 2];
     let later = offsets[offsets.len() / 2];
-    // Nobody knows which of two middle clocks is right. A running node keeps its time, so that one slow node revives no expired
-    // key. A node that has just started takes the earlier one, which deletes nothing too early.
+    // With an even number of clocks, either middle value may be correct. A running node keeps its time, so that one slow clock cannot revive expired keys. A newly started node picks the earlier value, so that nothing expires prematurely.
     let median = previous.map_or(earlier, |previous| previous.clamp(earlier, later));
     if median.unsigned_abs() > PRECISION_MILLIS {
         median
@@ -87,7 +86,7 @@ fn median(mut offsets: Vec<i64>, previous: Option<i64>) -> i64 {
     }
 }
 
-/// Only voters count. A node that knows none, or only others, would otherwise take its own clock for the majority.
+/// Returns whether the clocks of a majority of the voters are known. Only voters count, because a learner or a node that knows no voters could otherwise mistake its own clock for a majority.
 fn is_majority(voters: &[u64], has_clock: impl Fn(u64) -> bool) -> bool {
     let clock_count = voters.iter().filter(|id| has_clock(**id)).count();
     2 * clock_count > voters.len()
@@ -104,7 +103,7 @@ fn offsets(clocks: &[PeerClock], own: SystemTime) -> Vec<i64> {
 }
 
 impl Cluster {
-    /// Sets the time of this node to that of the majority.
+    /// Adjusts this node's time to cluster time.
     pub(super) fn correct_clock(&self) {
         let has_read_clocks = self.has_read_clocks();
         let members = self.members();
@@ -124,7 +123,7 @@ impl Cluster {
         });
     }
 
-    /// Whether this node has read enough clocks to notice that its own one is wrong.
+    /// Returns whether this node has read enough clocks to detect its own clock skew.
     pub(super) fn has_read_clocks(&self) -> bool {
         let voters: Vec<_> = self.members().voter_ids().collect();
         is_majority(&voters, |id| {
@@ -132,7 +131,7 @@ impl Cluster {
         })
     }
 
-    /// A message if the system clock of this node differs from most others.
+    /// Returns a problem description if this node's system clock differs from most peers' clocks.
     pub(super) fn clock_problem(&self) -> Option<String> {
         let offsets = offsets(&self.statuses.clocks(), SystemTime::now());
         let differing = offsets
@@ -152,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_own_clock_is_a_majority_only_for_the_only_voter() {
+    fn the_local_clock_is_a_majority_only_on_a_sole_voter() {
         let is_own = |id| id == 2;
         assert!(is_majority(&[2], is_own));
         assert!(!is_majority(&[], is_own));
@@ -162,18 +161,18 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_answer_does_not_make_a_clock_look_wrong() {
-        let asked_at = Instant::now();
+    fn a_slow_response_is_not_mistaken_for_clock_skew() {
+        let requested_at = Instant::now();
         let round_trip = Duration::from_secs(5);
         let own = 1_800_000_000_000;
         let offset = |time| {
             let clock = PeerClock {
                 time,
                 correction: 0,
-                asked_at,
+                requested_at,
                 round_trip,
             };
-            clock.offset(own, asked_at + round_trip)
+            clock.offset(own, requested_at + round_trip)
         };
         assert_eq!(offset(own - 2500), 0);
         assert_eq!(offset(own + 60_000), 60_000);

@@ -1,10 +1,8 @@
-//! Finds the other nodes without the log: by the seeds, by the nodes that call this one, and by those that they know.
+//! Peer discovery that does not depend on the Raft log. Addresses come from the seeds, from nodes that call this node, and from gossip.
 //!
-//! A member is its id and its storage, not its address. So the members find each other when all addresses change at
-//! once, and can elect the leader that writes the new addresses to the log.
+//! A member is identified by its node ID and storage ID rather than its address. Members can therefore find each other even if all addresses change simultaneously, and elect a leader that writes the new addresses to the log.
 //!
-//! A seed can be a name with the addresses of all nodes. Voters ask them all. Other nodes ask a sample, and the rest only if
-//! that leads to no leader.
+//! A seed can be a DNS name that resolves to all nodes. Voters probe every address. Other nodes probe a sample, and probe the rest only if the sample reveals no leader.
 
 use super::peers::{CallError, Peers, Recipient};
 use super::wire::NodeStatus;
@@ -17,56 +15,56 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::cluster::discovery";
 
-/// Maximum number of addresses from other nodes.
+/// The maximum number of addresses learned through gossip.
 const MAX_HINTS: usize = 1024;
 
-/// The number of addresses that a node without a vote asks at first, besides the voters.
+/// The number of addresses that a non-voter probes initially, in addition to the voters.
 const SAMPLE_SIZE: usize = 8;
 
-/// Without a leader, such a node asks the remaining addresses again after this time for each of them.
-const PAUSE_PER_ADDRESS: Duration = Duration::from_millis(250);
+/// Rate-limits a non-voter's full searches: the minimum interval is this duration times the number of addresses.
+const FULL_SEARCH_DELAY_PER_ADDRESS: Duration = Duration::from_millis(250);
 
-/// Addresses to ask, and whether each belongs to a seed.
+/// Maps each address to probe to whether it belongs to a seed.
 type Addresses = BTreeMap<String, bool>;
 
-/// How long an address from another node is tried.
+/// How long an address learned through gossip is probed.
 const HINT_LIFETIME: Duration = Duration::from_secs(15);
 
-/// An address that was asked.
+/// A probed address and the result of the probe.
 pub(super) struct Contact {
     pub(super) address: String,
     pub(super) is_seed: bool,
-    pub(super) answer: ProbeResult,
+    pub(super) response: ProbeResult,
 }
 
-/// What a status request has found at an address.
+/// The result of sending a status request to an address.
 pub(super) enum ProbeResult {
-    /// A node of this cluster, or any node if one of the two has no state.
+    /// A node of this cluster responded. If either side has no cluster state yet, it can be any node.
     Node(NodeStatus),
     /// A node of another cluster.
     Foreign(NodeStatus),
     /// The request has failed.
-    Silent(CallError),
+    Failed(CallError),
 }
 
 impl Contact {
     /// The status of a node that belongs to a cluster.
     pub(super) fn status_if_in_cluster(&self) -> Option<&NodeStatus> {
-        match &self.answer {
+        match &self.response {
             ProbeResult::Node(status) if status.has_state() => Some(status),
             _ => None,
         }
     }
 
-    /// Whether the node says that it leads a majority.
+    /// Returns whether the node reports being a leader with a quorum.
     pub(super) fn leads_majority(&self) -> bool {
         self.status_if_in_cluster()
             .is_some_and(NodeStatus::leads_majority)
     }
 
-    async fn ask(peers: &Peers, address: String, is_seed: bool) -> Self {
-        let timeout = peers.timeouts().answer_timeout;
-        let answer = match peers.status(&Recipient::any(&address), timeout).await {
+    async fn probe(peers: &Peers, address: String, is_seed: bool) -> Self {
+        let timeout = peers.timeouts().response_timeout;
+        let response = match peers.status(&Recipient::any(&address), timeout).await {
             Ok(status) => ProbeResult::Node(status),
             Err(error @ CallError::Rejected(..)) => {
                 match peers
@@ -76,31 +74,31 @@ impl Contact {
                     Ok(status) if status.has_state() && status.cluster != peers.cluster_id() => {
                         ProbeResult::Foreign(status)
                     }
-                    _ => ProbeResult::Silent(error),
+                    _ => ProbeResult::Failed(error),
                 }
             }
-            Err(error) => ProbeResult::Silent(error),
+            Err(error) => ProbeResult::Failed(error),
         };
         Self {
             address,
             is_seed,
-            answer,
+            response,
         }
     }
 }
 
-/// Asks every address of the seeds, and some further addresses, at the same time. This node is left out.
+/// Probes all seed addresses and `extra_addresses` concurrently, skipping this node.
 pub(super) async fn probe_nodes(
     config: &ClusterConfig,
     peers: &Peers,
     extra_addresses: BTreeSet<String>,
 ) -> Vec<Contact> {
     let (addresses, mut contacts) = resolve(config, peers, extra_addresses).await;
-    contacts.extend(ask_all(peers, addresses).await);
+    contacts.extend(probe_all(peers, addresses).await);
     contacts
 }
 
-/// Adds the addresses of the seeds to some others. Also returns the seeds that have none.
+/// Returns the resolved seed addresses merged with `extra_addresses`, and a failed contact for each seed that does not resolve.
 async fn resolve(
     config: &ClusterConfig,
     peers: &Peers,
@@ -127,7 +125,7 @@ async fn resolve(
             Err(error) => contacts.push(Contact {
                 address: seed.clone(),
                 is_seed: true,
-                answer: ProbeResult::Silent(CallError::Unreachable(seed.clone(), error)),
+                response: ProbeResult::Failed(CallError::Unreachable(seed.clone(), error)),
             }),
         }
     }
@@ -135,21 +133,21 @@ async fn resolve(
     (addresses, contacts)
 }
 
-async fn ask_all(peers: &Peers, addresses: Addresses) -> Vec<Contact> {
+async fn probe_all(peers: &Peers, addresses: Addresses) -> Vec<Contact> {
     let mut requests = Vec::new();
     for (address, is_seed) in addresses {
-        requests.push(Contact::ask(peers, address, is_seed));
+        requests.push(Contact::probe(peers, address, is_seed));
     }
     let mut contacts = join_all(requests).await;
-    // A seed can lead back here through a load balancer.
+    // A seed may be a load balancer that routes back to this node.
     contacts.retain(
-        |contact| !matches!(&contact.answer, ProbeResult::Node(status) if status.member == *peers.own_member()),
+        |contact| !matches!(&contact.response, ProbeResult::Node(status) if status.member == *peers.own_member()),
     );
     contacts
 }
 
-/// The address of a leader that one of the contacts names, unless a leader is among them.
-fn unasked_leader(contacts: &[Contact]) -> Option<String> {
+/// Returns the address of a leader that a contact reported but that has not been probed. Returns `None` if a contact is the leader itself.
+fn unprobed_leader(contacts: &[Contact]) -> Option<String> {
     if contacts.iter().any(Contact::leads_majority) {
         return None;
     }
@@ -159,13 +157,13 @@ fn unasked_leader(contacts: &[Contact]) -> Option<String> {
     named.find(|leader| contacts.iter().all(|contact| contact.address != *leader))
 }
 
-/// Addresses at which nodes may run.
+/// Candidate peer addresses and the state of the search among them.
 #[derive(Default)]
 pub(super) struct ContactAddresses {
-    /// From other nodes, with the time of the last mention.
+    /// Addresses learned from other nodes, with the time each was last reported.
     last_mentioned: BTreeMap<String, Instant>,
-    /// Those that have answered this node in its last search.
-    answering: Vec<String>,
+    /// The addresses that responded during the last search.
+    responsive: Vec<String>,
     /// The number of addresses in all samples so far.
     sampled: usize,
     last_full_search: Option<Instant>,
@@ -181,12 +179,12 @@ impl ContactAddresses {
         }
     }
 
-    /// Only addresses that answer are passed on, so that old ones die out.
-    pub(super) fn answering(&self) -> Vec<String> {
-        self.answering.clone()
+    /// Returns the addresses to gossip. Only responsive addresses are shared, so that stale ones expire.
+    pub(super) fn responsive(&self) -> Vec<String> {
+        self.responsive.clone()
     }
 
-    /// Takes some addresses. They differ from node to node, and from one call to the next.
+    /// Removes and returns a sample of `addresses`. The sample varies between nodes and between calls.
     fn take_sample(&mut self, addresses: &mut Addresses, node: u64) -> Addresses {
         let start = self.sampled.wrapping_add(node as usize) % addresses.len().max(1);
         self.sampled = self.sampled.wrapping_add(SAMPLE_SIZE);
@@ -203,10 +201,13 @@ impl ContactAddresses {
             .collect()
     }
 
-    /// Returns false if the last search among so many addresses is too recent.
+    /// Records the start of a full search of `count` addresses. Returns `false` if the previous one was too recent.
     fn start_full_search(&mut self, count: usize) -> bool {
-        let pause = PAUSE_PER_ADDRESS * count as u32;
-        if self.last_full_search.is_some_and(|at| at.elapsed() < pause) {
+        let min_interval = FULL_SEARCH_DELAY_PER_ADDRESS * count as u32;
+        if self
+            .last_full_search
+            .is_some_and(|at| at.elapsed() < min_interval)
+        {
             return false;
         }
         self.last_full_search = Some(Instant::now());
@@ -221,9 +222,9 @@ impl ContactAddresses {
 }
 
 impl Cluster {
-    /// Asks as many of the known addresses as this node needs.
+    /// Probes all known addresses on a voter, and as few as possible on other nodes.
     async fn search(&self) -> Vec<Contact> {
-        let mut always_asked = self.reported_other_cluster_addresses();
+        let mut always_probed = self.reported_other_cluster_addresses();
         let mut learners = BTreeSet::new();
         for (id, member) in self.members().active() {
             let addresses = [
@@ -231,24 +232,24 @@ impl Cluster {
                 self.peers.current_address(id, member),
             ];
             if self.is_voter(id) {
-                always_asked.extend(addresses);
+                always_probed.extend(addresses);
             } else {
                 learners.extend(addresses);
             }
         }
         let mut known = self.contact_addresses.lock().recent();
-        known.extend(always_asked.union(&learners).cloned());
-        if self.watches_all_members() {
+        known.extend(always_probed.union(&learners).cloned());
+        if self.polls_all_members() {
             return probe_nodes(&self.config, &self.peers, known).await;
         }
         let had_state = self.machine.has_state();
         let (mut rest, mut contacts) = resolve(&self.config, &self.peers, known).await;
-        let mut first: Addresses = always_asked
+        let mut first: Addresses = always_probed
             .iter()
             .filter_map(|address| rest.remove_entry(address))
             .collect();
         if had_state && self.has_leader() {
-            // Only a seed outside this cluster can tell anything new.
+            // Only a seed outside this cluster can provide new information.
             rest.retain(|address, is_seed| *is_seed && !learners.contains(address));
         }
         first.extend(
@@ -256,43 +257,43 @@ impl Cluster {
                 .lock()
                 .take_sample(&mut rest, self.id),
         );
-        contacts.extend(ask_all(&self.peers, first).await);
-        if let Some(leader) = unasked_leader(&contacts) {
+        contacts.extend(probe_all(&self.peers, first).await);
+        if let Some(leader) = unprobed_leader(&contacts) {
             let is_seed = rest.remove(&leader).unwrap_or(false);
-            contacts.extend(ask_all(&self.peers, [(leader, is_seed)].into()).await);
+            contacts.extend(probe_all(&self.peers, [(leader, is_seed)].into()).await);
         }
         if contacts.iter().any(Contact::leads_majority) {
             return contacts;
         }
-        // A node must have asked everybody before it helps to found a cluster.
+        // A node must probe every address before it helps to bootstrap a cluster.
         let may_found = !had_state
             && contacts
                 .iter()
                 .all(|contact| contact.status_if_in_cluster().is_none());
         if may_found || self.contact_addresses.lock().start_full_search(rest.len()) {
-            contacts.extend(ask_all(&self.peers, rest).await);
+            contacts.extend(probe_all(&self.peers, rest).await);
         }
         contacts
     }
 
-    /// Looks for other nodes, and sends the messages of unreachable members to where they answer.
+    /// Searches for peers, and redirects messages for unreachable members to the addresses at which they respond.
     pub(super) async fn discover(&self) -> Vec<Contact> {
         let members = self.members();
         let had_state = self.machine.has_state();
         let contacts = self.search().await;
-        let mut answering = Vec::new();
+        let mut responsive = Vec::new();
         for contact in &contacts {
-            let ProbeResult::Node(status) = &contact.answer else {
+            let ProbeResult::Node(status) = &contact.response else {
                 continue;
             };
-            answering.push(contact.address.clone());
-            // Without a state, this node gets answers from any cluster.
+            responsive.push(contact.address.clone());
+            // A node without cluster state gets responses from any cluster.
             if had_state {
                 self.learn_from(status);
             } else {
                 self.remember_contact_addresses(status);
             }
-            // While a member answers, a second node with its storage is a copy.
+            // If the member still responds at its old address, a second node with its storage ID is a clone.
             if let Some(member) = members.get_node(&status.id)
                 && member.storage_id == status.member.storage_id
                 && self.statuses.is_unreachable(status.id)
@@ -308,9 +309,9 @@ impl Cluster {
                 );
             }
         }
-        self.peers.keep_only(&self.members());
-        answering.truncate(MAX_HINTS);
-        self.contact_addresses.lock().answering = answering;
+        self.peers.retain_members(&self.members());
+        responsive.truncate(MAX_HINTS);
+        self.contact_addresses.lock().responsive = responsive;
         contacts
     }
 

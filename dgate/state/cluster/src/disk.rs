@@ -1,5 +1,6 @@
-//! A full or read-only disk pauses a node instead of stopping it. openraft treats every error of the storage as final,
-//! so writes wait until the disk accepts them.
+//! Retries storage writes while the disk is full or read-only.
+//!
+//! openraft treats every storage error as fatal. Blocking until the write succeeds pauses the node instead of stopping it.
 
 use super::types::{CommandAction, LogEntry};
 use dgate_store::{Batch, Store, StoreError};
@@ -10,13 +11,12 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::cluster::disk";
 
-/// The pause between two attempts.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The delay between write attempts.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Whether a node may use the reserve of its disk for an entry of the log. A cluster needs elections and members to be
-/// emptied, so only commands can be less urgent.
+/// Returns whether a log entry may use the disk's reserved space. Election and membership entries always may, because deleting data requires a working cluster.
 pub(super) fn is_urgent(entry: &LogEntry) -> bool {
-    /// Longer commands are not parsed for this.
+    /// Larger commands are treated as non-urgent without being parsed.
     const MAX_BYTES: usize = 1 << 20;
     let EntryPayload::Normal(command) = &entry.payload else {
         return true;
@@ -31,30 +31,30 @@ pub(super) fn is_urgent(entry: &LogEntry) -> bool {
     }
 }
 
-/// The writes that wait for the disk.
+/// Tracks the writes that are blocked by a full or read-only disk.
 #[derive(Default)]
-pub(super) struct Disk(Mutex<Vec<Weak<DiskRefusal>>>);
+pub(super) struct Disk(Mutex<Vec<Weak<DiskWriteError>>>);
 
-/// Why a write waits.
-pub(super) struct DiskRefusal {
+/// The disk error that blocks a write.
+pub(super) struct DiskWriteError {
     pub(super) error: String,
-    /// Otherwise the disk is full.
+    /// `true` if the disk is read-only, and `false` if it is full.
     pub(super) is_read_only: bool,
 }
 
 impl Disk {
-    /// The reason, while a write waits for the disk.
-    pub(super) fn refusal(&self) -> Option<Arc<DiskRefusal>> {
+    /// Returns the disk error if a write is currently blocked.
+    pub(super) fn write_error(&self) -> Option<Arc<DiskWriteError>> {
         self.0.lock().iter().find_map(Weak::upgrade)
     }
 
-    /// Repeats `attempt` while the disk refuses it. `cause` finds the error of the store in its error. Blocks.
+    /// Retries `attempt` while the disk is full or read-only, blocking the thread. `cause` extracts the store error from the attempt's error.
     pub(super) fn retry<T, E>(
         &self,
         cause: fn(&E) -> Option<&StoreError>,
         mut attempt: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut reported: Option<Arc<DiskRefusal>> = None;
+        let mut reported: Option<Arc<DiskWriteError>> = None;
         loop {
             let result = attempt();
             let error = result.as_ref().err().and_then(cause);
@@ -66,18 +66,18 @@ impl Disk {
                 .as_ref()
                 .is_none_or(|reported| reported.is_read_only != is_read_only)
             {
-                reported = Some(self.report_refusal(error.to_string(), is_read_only));
+                reported = Some(self.report_write_error(error.to_string(), is_read_only));
             }
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
-    /// Writes a batch as soon as the disk accepts it. Blocks.
+    /// Writes a batch, blocking the thread until the disk accepts it.
     pub(super) fn write(&self, store: &dyn Store, batch: &Batch) -> Result<(), StoreError> {
         self.retry(|error| Some(error), || store.write(batch.clone()))
     }
 
-    fn report_refusal(&self, error: String, is_read_only: bool) -> Arc<DiskRefusal> {
+    fn report_write_error(&self, error: String, is_read_only: bool) -> Arc<DiskWriteError> {
         let (state, remedy) = if is_read_only {
             ("read-only", "it is writable")
         } else {
@@ -88,13 +88,13 @@ impl Disk {
             error,
             "the disk is {state}: this node cannot take part in the cluster until {remedy}"
         );
-        let refusal = Arc::new(DiskRefusal {
+        let disk_error = Arc::new(DiskWriteError {
             error,
             is_read_only,
         });
         let mut waiting = self.0.lock();
-        waiting.retain(|refusal| refusal.strong_count() > 0);
-        waiting.push(Arc::downgrade(&refusal));
-        refusal
+        waiting.retain(|disk_error| disk_error.strong_count() > 0);
+        waiting.push(Arc::downgrade(&disk_error));
+        disk_error
     }
 }

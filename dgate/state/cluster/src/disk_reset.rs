@@ -1,11 +1,9 @@
-//! What a node does when a disk was reset to an older copy. `known_commit` protects the elections until that is noticed.
+//! Detects and handles a disk that was reset to an older copy, such as a restored volume snapshot. The `known_commit` module protects elections until the reset is detected.
 //!
-//! A node that has lost acknowledged entries may have forgotten votes too, so its storage counts as lost: it takes no
-//! further part, also after a restart. With `expect`, it then replaces itself like a node with an empty volume. The other
-//! voters commit that change, so it relies on nothing that the node has forgotten.
+//! A node that has lost acknowledged entries may also have lost votes, so it stops participating permanently, even across restarts. With `cluster.expect`, it then rejoins as a new node with an empty volume would. The other voters commit that membership change, so it does not depend on the lost data.
 
 use super::types::Types;
-use super::{Cluster, host, start};
+use super::{Cluster, start, tasks};
 use dgate_ledger::Ledger;
 use dgate_store::Batch;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -19,20 +17,20 @@ use tokio::time::{Instant, sleep};
 
 const LOG_TARGET: &str = "dgate::cluster::disk_reset";
 
-/// Under this key, the storage has its [`LogDefect`].
+/// The storage key of this node's [`LogDefect`].
 pub(super) const DEFECT_KEY: &[u8] = b"raft/defect";
 
-/// Why the log of a node does not fit its cluster.
+/// The way in which a node's log is inconsistent with its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum LogDefect {
-    /// It lacks entries that it has acknowledged.
+    /// The node is missing entries that it acknowledged.
     LostEntries,
-    /// It has applied entries that the leader lacks, because a majority was reset while this node was away.
+    /// The node has applied entries that the leader is missing, because a majority was reset while the node was offline.
     Diverged,
 }
 
-/// The defect of this node, once it is found.
+/// This node's log defect, if one has been detected.
 #[derive(Default)]
 pub(super) struct DefectState {
     defect: OnceLock<LogDefect>,
@@ -40,7 +38,7 @@ pub(super) struct DefectState {
     conflict: Mutex<Option<Conflict>>,
 }
 
-/// An entry that the leader expects, and that this node lacks. The leader usually goes back in its log at once.
+/// An entry that the leader expects but this node is missing. Normally, the leader immediately retries from an earlier entry.
 #[derive(Clone, Copy)]
 struct Conflict {
     leader: Vote<u64>,
@@ -69,7 +67,7 @@ impl DefectState {
     }
 }
 
-/// Whether one log cannot have both entries. Within a log, a later entry never has an earlier leader.
+/// Returns whether two entries cannot belong to the same log. Within one log, leader IDs never decrease.
 fn contradict(a: LogId<u64>, b: LogId<u64>) -> bool {
     let precedes_with_later_leader =
         |a: LogId<u64>, b: LogId<u64>| a.index <= b.index && a.leader_id > b.leader_id;
@@ -77,7 +75,7 @@ fn contradict(a: LogId<u64>, b: LogId<u64>) -> bool {
 }
 
 impl Cluster {
-    /// What is wrong with the node `id`, and what to do.
+    /// Describes the defect of node `id` and how to repair it.
     pub(super) fn describe_defect(&self, defect: LogDefect, id: u64, address: &str) -> String {
         let cause = match defect {
             LogDefect::LostEntries => {
@@ -102,7 +100,7 @@ impl Cluster {
         )
     }
 
-    /// Whether this node lacks changes that it has acknowledged. Other nodes have them.
+    /// Returns whether this node has lost acknowledged changes, which other nodes still store.
     pub(super) fn has_lost_entries(&self) -> bool {
         self.defect.get() == Some(LogDefect::LostEntries)
     }
@@ -111,14 +109,13 @@ impl Cluster {
         Some(self.describe_defect(self.defect.get()?, self.id, &self.me.address))
     }
 
-    /// Checks that this node may follow the sender of entries. Both failures need a disk that was reset, or a leader
-    /// that was replaced already.
+    /// Checks that this node may follow the sender of an append request. The check fails only after a disk reset, or if the sender has already been replaced as leader.
     pub(super) async fn check_leader(
         &self,
         request: &AppendEntriesRequest<Types>,
     ) -> Result<(), &'static str> {
         let known_commit = self.peers.known_commit();
-        known_commit.wait_until_members_were_asked().await;
+        known_commit.wait_for_initial_poll().await;
         let applied = self.machine.read_applied_state(|at| at.applied);
         let entries = request.entries.iter().map(|entry| entry.log_id);
         let mut sent = request.prev_log_id.into_iter().chain(entries);
@@ -130,7 +127,7 @@ impl Cluster {
         let own_vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
         let is_accepted = own_vote.is_ok_and(|own| request.vote >= own);
         if !is_accepted {
-            // openraft tells the sender that it no longer leads.
+            // openraft's own response notifies the sender that it is no longer the leader.
             return Ok(());
         }
         if known_commit.supersedes(&request.vote) {
@@ -140,15 +137,15 @@ impl Cluster {
         Err("this node has applied changes that the leader lacks")
     }
 
-    /// Notes the answer to a message whose entries follow `expected`.
-    pub(super) fn note_append(
+    /// Tracks repeated append conflicts. `expected` is the entry that precedes the request's entries.
+    pub(super) fn record_append(
         &self,
         leader: Vote<u64>,
         expected: LogId<u64>,
-        answer: &AppendEntriesResponse<u64>,
+        response: &AppendEntriesResponse<u64>,
     ) {
         let mut conflict = self.defect.conflict.lock();
-        match answer {
+        match response {
             AppendEntriesResponse::Conflict => {
                 let now = Instant::now();
                 let same =
@@ -165,8 +162,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the leader insists on an entry that this node lacks. A leader of an older release does not report lost
-    /// entries in any other way. Lost answers look the same, so this state can end by itself.
+    /// Returns whether the leader keeps expecting an entry that this node is missing. With a leader of an older release, this is the only sign of lost entries. Lost responses cause the same symptom, so the condition can be temporary.
     pub(super) fn is_stuck_behind_leader(&self) -> bool {
         let Some(conflict) = *self.defect.conflict.lock() else {
             return false;
@@ -175,12 +171,12 @@ impl Cluster {
         has_lasted && self.raft.metrics().borrow().vote == conflict.leader
     }
 
-    /// Takes this node out of the cluster as soon as it has a defect.
+    /// Withdraws this node from the cluster when a log defect is detected.
     pub(super) async fn withdraw_on_defect(self: Arc<Self>) {
         self.defect.found.notified().await;
         let _ = self.raft.shutdown().await;
         if let Err(error) = self.store_defect().await {
-            tracing::error!(target: LOG_TARGET, %error, "cannot note that this storage is unusable: do not start it again");
+            tracing::error!(target: LOG_TARGET, %error, "cannot record that this storage is unusable: do not start it again");
         }
         if !self.replaces_own_storage() {
             return;
@@ -194,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// Whether this node gives up its storage, and joins as a new node. It has no changes that the leader lacks.
+    /// Returns whether this node discards its storage and rejoins as a new node. This is safe after lost entries, because the leader has all of this node's changes.
     pub(super) fn replaces_own_storage(&self) -> bool {
         self.config.expect.is_some() && self.has_lost_entries()
     }
@@ -203,7 +199,7 @@ impl Cluster {
         let mut batch = Batch::new();
         batch.put(DEFECT_KEY, serde_json::to_vec(&self.defect.get())?);
         let store = self.control.ledger().storage().0.clone();
-        let stored = host::blocking(move || store.write(batch).and_then(|()| store.sync()));
+        let stored = tasks::blocking(move || store.write(batch).and_then(|()| store.sync()));
         stored.await?.map_err(io::Error::other)
     }
 }
@@ -217,14 +213,14 @@ mod tests {
     fn entries_contradict_each_other_if_their_leaders_are_out_of_order() {
         let id = |term, node, index| LogId::new(LeaderId::new(term, node), index);
         let applied = id(3, 2, 10);
-        for fitting in [
+        for compatible in [
             applied,
             id(3, 2, 4),
             id(2, 3, 9),
             id(3, 3, 11),
             id(4, 1, 11),
         ] {
-            assert!(!contradict(fitting, applied), "{fitting}");
+            assert!(!contradict(compatible, applied), "{compatible}");
         }
         for other in [id(4, 1, 4), id(3, 3, 10), id(3, 1, 10), id(2, 3, 11)] {
             assert!(contradict(other, applied), "{other}");

@@ -1,8 +1,6 @@
-//! Shortens the time without a leader. With the timers of openraft alone, a node that lacks entries can be the first
-//! candidate, and the election then takes several rounds.
+//! Speeds up leader elections. With openraft's timers alone, a node with an outdated log can become the first candidate, and the election then takes several rounds.
 //!
-//! When the leader is silent, the voters compare their logs, and the one with the newest log starts the election. This
-//! affects only the time: openraft decides who wins, and its timers go on.
+//! When heartbeats stop, the voters compare their logs, and the most up-to-date voter starts the election. This affects only timing: openraft still decides the winner, and its own timers keep running.
 
 use super::Cluster;
 use super::peers::Recipient;
@@ -13,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The time in which a node starts no election.
+/// The period during which a node does not start an election.
 struct Lease {
     follows_leader: bool,
     /// How long the node still waits for its leader, or for a running election.
@@ -27,7 +25,7 @@ impl Lease {
 }
 
 impl Cluster {
-    /// `None` if openraft has stopped.
+    /// Returns the current lease, or `None` if openraft has stopped.
     async fn lease(&self) -> Option<Lease> {
         let election_timeout = self.config.election_timeout[1].get();
         let lease = self.raft.with_raft_state(move |state| {
@@ -40,7 +38,7 @@ impl Cluster {
         lease.await.ok()
     }
 
-    /// What this node would do in an election.
+    /// Returns whether this node is the leader, would vote in an election, or would decline.
     pub(super) async fn election_stance(&self) -> ElectionStance {
         if self.raft.metrics().borrow().state == ServerState::Leader {
             return ElectionStance::Leads;
@@ -55,15 +53,17 @@ impl Cluster {
         }
     }
 
-    async fn ask_standing(&self, id: u64) -> Option<(u64, ElectionStance)> {
+    async fn query_election_stance(&self, id: u64) -> Option<(u64, ElectionStance)> {
         let to = Recipient::member(id, self.members().get_node(&id)?);
-        let within = self.leader_timeout();
-        let request = self.peers.ask(&to, "standing", wire::message(&()), within);
-        let answer = timeout(2 * self.config.heartbeat.get(), request).await;
-        Some((id, answer.ok()?.ok()?))
+        let time_limit = self.leader_timeout();
+        let request = self
+            .peers
+            .query(&to, "standing", wire::message(&()), time_limit);
+        let response = timeout(2 * self.config.heartbeat.get(), request).await;
+        Some((id, response.ok()?.ok()?))
     }
 
-    /// Whether a majority would vote, and this node has the newest log among them.
+    /// Returns whether a majority is ready to vote and this node has the most up-to-date log in that majority.
     async fn is_best_candidate(&self) -> bool {
         let voters: Vec<u64> = self.members().voter_ids().collect();
         let own = self.election_stance().await;
@@ -71,12 +71,12 @@ impl Cluster {
             return false;
         }
         let others = voters.iter().filter(|id| **id != self.id);
-        let requests: Vec<_> = others.map(|id| self.ask_standing(*id)).collect();
-        let answers = futures_util::future::join_all(requests).await;
+        let requests: Vec<_> = others.map(|id| self.query_election_stance(*id)).collect();
+        let responses = futures_util::future::join_all(requests).await;
         let mut logs = Vec::new();
-        for (id, standing) in answers.into_iter().flatten().chain([(self.id, own)]) {
-            match standing {
-                // It is slow, or hands over to a node of its choice.
+        for (id, stance) in responses.into_iter().flatten().chain([(self.id, own)]) {
+            match stance {
+                // The leader is only slow, or is transferring leadership to a specific node.
                 ElectionStance::Leads => return false,
                 ElectionStance::Votes { last } => logs.push((last.map(LogId::<u64>::from), id)),
                 ElectionStance::Refuses => {}

@@ -1,10 +1,9 @@
-//! Syncs the Raft log to the disk beside other work, so that a write waits for the disk only once.
+//! Syncs the Raft log concurrently with other work, so that a write waits for only one disk sync.
 //!
-//! - A leader sends entries while it syncs them (Ongaro's thesis, 10.2.1). openraft counts them as durable at once, so
-//!   it gets the answer of another node only after [`LogSyncer::sync_up_to`]. Concurrent writes share that sync.
-//! - Applied documents are synced a moment later. After a crash, the node applies them again from its log.
+//! - A leader replicates entries while it syncs them (Ongaro's thesis, 10.2.1). openraft considers them durable immediately, so a follower's response is withheld from openraft until [`LogSyncer::sync_up_to`] returns. Concurrent writes share that sync.
+//! - Applied documents are synced after a short delay. After a crash, the node replays them from its log.
 
-use super::host;
+use super::tasks;
 use dgate_ledger::Ledger;
 use parking_lot::Mutex;
 use std::io;
@@ -13,19 +12,20 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// How long applied documents wait for their sync.
+/// The delay before applied documents are synced.
 const DELAY: Duration = Duration::from_millis(50);
 
-/// Heartbeats wait for a sync that takes longer than this, so that a leader with a hanging disk gives way.
-const OVERDUE: Duration = Duration::from_secs(1);
+/// If an entry stays unsynced for this long, heartbeats wait for the sync too, so that a leader with a hung disk is replaced.
+const MAX_UNSYNCED_AGE: Duration = Duration::from_secs(1);
 
+/// Batches the deferred syncs of log entries and applied documents.
 pub(super) struct LogSyncer {
     ledger: Arc<Ledger>,
-    /// The indexes and times of entries that may not be durable, in the order of their writes.
+    /// The index and write time of each entry that may not be durable yet, in write order.
     unsynced: Mutex<Vec<(u64, Instant)>>,
     sync_lock: tokio::sync::Mutex<()>,
     applied: Notify,
-    /// Why a sync has failed.
+    /// The first sync error.
     failure: OnceLock<String>,
     failed: Notify,
 }
@@ -42,24 +42,24 @@ impl LogSyncer {
         }
     }
 
-    /// Notes an entry that was written without a sync.
+    /// Records an entry that was written without a sync.
     pub(super) fn defer(&self, index: u64) {
         self.unsynced.lock().push((index, Instant::now()));
     }
 
-    /// Returns when the log is durable up to an index.
+    /// Waits until the log is durable up to `index`.
     pub(super) async fn sync_up_to(&self, index: u64) -> io::Result<()> {
         let is_due = || {
             self.unsynced
                 .lock()
                 .iter()
-                .any(|(at, written)| *at <= index || written.elapsed() > OVERDUE)
+                .any(|(at, written)| *at <= index || written.elapsed() > MAX_UNSYNCED_AGE)
         };
         if !is_due() {
             return Ok(());
         }
         let _guard = self.sync_lock.lock().await;
-        // The sync of another caller may have covered the index.
+        // Another caller's sync may have covered the index.
         if !is_due() {
             return Ok(());
         }
@@ -69,12 +69,12 @@ impl LogSyncer {
         Ok(())
     }
 
-    /// Notes that documents were applied without a sync.
+    /// Schedules a background sync for newly applied documents.
     pub(super) fn schedule_sync(&self) {
         self.applied.notify_one();
     }
 
-    /// Syncs applied documents.
+    /// Runs the background loop that syncs applied documents.
     pub(super) async fn run(&self) {
         loop {
             self.applied.notified().await;
@@ -84,19 +84,19 @@ impl LogSyncer {
         }
     }
 
-    /// Why a sync has failed.
+    /// Returns the first sync error, if any.
     pub(super) fn failure(&self) -> Option<String> {
         self.failure.get().cloned()
     }
 
-    /// Returns when a sync has failed. openraft does not notice that, because it does not wait for these syncs.
+    /// Waits until a sync fails. openraft cannot detect the failure, because it does not wait for these syncs.
     pub(super) async fn failed(&self) {
         self.failed.notified().await;
     }
 
     async fn sync(&self) -> io::Result<()> {
         let ledger = self.ledger.clone();
-        host::blocking(move || ledger.sync())
+        tasks::blocking(move || ledger.sync())
             .await?
             .map_err(|error| {
                 let _ = self.failure.set(error.to_string());

@@ -1,16 +1,16 @@
-//! How nodes with `expect` form a cluster, whatever the order of their starts.
+//! Bootstraps a cluster from nodes configured with `cluster.expect`, regardless of their startup order.
 //!
-//! 1. Each node looks for the others. It waits until at least `expect` nodes answer, every seed answers, and none has data.
-//! 2. The first of these nodes proposes them as the founding set, and each stores its agreement.
-//! 3. The founder installs an empty state whose voters are the first `expect` nodes, and asks for their votes.
+//! 1. Each node discovers its peers. It waits until at least `expect` nodes and all seeds respond, and none has cluster state.
+//! 2. The first of these nodes, the *founder*, proposes them as the initial members, and each node persists its agreement.
+//! 3. The founder installs an empty state whose voters are the first `expect` nodes, and starts an election.
 //!
-//! The cluster has all its voters from its first entry on, so it accepts no write before a majority of them has the state.
+//! The first log entry already lists all voters, so the cluster accepts no write until a majority of them stores the state.
 
 use super::discovery::{Contact, ProbeResult};
 use super::membership::voters;
 use super::peers::Recipient;
 use super::types::{AppliedState, ClusterOrigin, LogPosition, Member, Members, Roster};
-use super::{Cluster, host, snapshot, start, wire};
+use super::{Cluster, snapshot, start, tasks, wire};
 use bytes::BytesMut;
 use dgate_store::Batch;
 use futures_util::future::join_all;
@@ -23,21 +23,20 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::cluster::founding";
 
-/// Under this key, the storage has the proposal to which this node has agreed.
-const AGREED: &[u8] = b"raft/founding";
+/// The storage key of the proposal to which this node has agreed.
+const AGREEMENT_KEY: &[u8] = b"raft/founding";
 
-/// How long an agreement holds if its founder has disappeared.
+/// How long an agreement stays binding after its founder has disappeared.
 const AGREEMENT_TTL: Duration = Duration::from_secs(60);
 
-/// The nodes that form a cluster. The first one is the founder.
+/// The proposed initial members. The first node is the founder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FoundingProposal {
     nodes: Vec<(u64, Member)>,
 }
 
 impl FoundingProposal {
-    /// Whether the founder of an earlier proposal can no longer use it, if this one succeeds: that founder must agree
-    /// too, or another storage answers in its place.
+    /// Returns whether this proposal can safely supersede `earlier`. It can if the earlier founder must also agree to it, or if a node with different storage now runs at that founder's address.
     fn replaces(&self, earlier: &Self) -> bool {
         earlier.nodes.first().is_none_or(|(_, founder)| {
             let is_founder = |(_, node): &(u64, Member)| {
@@ -48,16 +47,16 @@ impl FoundingProposal {
     }
 }
 
-/// What this node knows before the cluster exists.
+/// This node's bootstrap state before the cluster exists.
 pub(super) struct Founding {
-    /// The nodes of the last search, or why they cannot form a cluster.
+    /// The nodes found by the last discovery, or the reason they cannot form a cluster.
     found: Result<FoundingProposal, String>,
     agreed: Option<(FoundingProposal, Instant)>,
 }
 
 impl Founding {
     pub(super) fn load(ledger: &dgate_ledger::Ledger) -> io::Result<Self> {
-        let agreed = start::read(ledger, AGREED)?;
+        let agreed = start::read(ledger, AGREEMENT_KEY)?;
         Ok(Self {
             found: Err("it is still looking for the other nodes".to_owned()),
             agreed: agreed.map(|proposal| (proposal, Instant::now())),
@@ -66,15 +65,15 @@ impl Founding {
 }
 
 impl Cluster {
-    /// Notes that this node has found a cluster to join, so that it agrees to no other one.
+    /// Records that this node has found a cluster to join, so that it rejects further proposals.
     pub(super) async fn stop_founding(&self) {
         self.founding.lock().await.found = Err("it joins an existing cluster".to_owned());
     }
 
-    /// Takes the next step towards a cluster, given that no contact has data.
+    /// Performs the next bootstrap step. None of the `contacts` may have cluster state.
     ///
     /// # Errors
-    /// What this node waits for.
+    /// Returns a description of what this node is waiting for.
     pub(super) async fn advance_founding(
         &self,
         expect: u64,
@@ -93,7 +92,7 @@ impl Cluster {
         self.agree_to_founding(proposal.clone()).await?;
         let requests: Vec<_> = others
             .iter()
-            .map(|(id, node)| self.ask_to_agree(*id, node, &proposal))
+            .map(|(id, node)| self.request_agreement(*id, node, &proposal))
             .collect();
         join_all(requests)
             .await
@@ -116,14 +115,14 @@ impl Cluster {
         for Contact {
             address,
             is_seed,
-            answer,
+            response,
         } in contacts
         {
-            match answer {
+            match response {
                 ProbeResult::Node(status) if status.expect == Some(expect) => {
                     nodes.insert(status.id, status.member.clone());
                 }
-                ProbeResult::Silent(error) if *is_seed => {
+                ProbeResult::Failed(error) if *is_seed => {
                     return Err(format!("every seed must respond, and {error}"));
                 }
                 _ if *is_seed => {
@@ -158,7 +157,7 @@ impl Cluster {
         Err(reason)
     }
 
-    async fn ask_to_agree(
+    async fn request_agreement(
         &self,
         id: u64,
         node: &Member,
@@ -166,17 +165,17 @@ impl Cluster {
     ) -> Result<(), String> {
         let to = Recipient::member(id, node);
         let message = wire::message(proposal);
-        let answer = self
+        let response = self
             .peers
-            .call_to(&to, "found", message, self.timeouts.answer_timeout)
+            .call_to(&to, "found", message, self.timeouts.response_timeout)
             .await;
-        let frames = answer.map_err(|error| error.to_string())?;
+        let frames = response.map_err(|error| error.to_string())?;
         let agreed: Result<(), String> =
             wire::parse_head(&frames).map_err(|error| error.to_string())?;
         agreed.map_err(|reason| format!("{} does not agree yet: {reason}", node.address))
     }
 
-    /// Agrees to a proposal that contains all nodes that this one has found.
+    /// Agrees to a proposal if it includes every node that this node has discovered.
     pub(super) async fn agree_to_founding(&self, proposal: FoundingProposal) -> Result<(), String> {
         let mut founding = self.founding.lock().await;
         if self.machine.has_state() {
@@ -199,12 +198,13 @@ impl Cluster {
             _ => {
                 let mut batch = Batch::new();
                 batch.put(
-                    AGREED,
+                    AGREEMENT_KEY,
                     serde_json::to_vec(&proposal).map_err(|e| e.to_string())?,
                 );
                 let store = self.control.ledger().storage().0.clone();
-                // If the caller gives up, the disk may have the new agreement. The founder does not count on it then.
-                let stored = host::blocking(move || store.write(batch).and_then(|()| store.sync()));
+                // If the call is cancelled, the agreement may still be persisted. That is harmless, because the founder does not count it.
+                let stored =
+                    tasks::blocking(move || store.write(batch).and_then(|()| store.sync()));
                 stored
                     .await
                     .map_err(|e| e.to_string())?
@@ -215,27 +215,27 @@ impl Cluster {
         Ok(())
     }
 
-    /// Installs the first state like a snapshot from a leader. The other voters get it from this node.
+    /// Installs the initial state as if it were a leader's snapshot. This node then replicates it to the other voters.
     async fn create(&self, voters: BTreeMap<u64, Member>) -> io::Result<()> {
-        let place = Some(LogPosition::FIRST);
+        let position = Some(LogPosition::FIRST);
         let members = Members::new(vec![voters.keys().copied().collect()], voters);
-        let position = AppliedState {
+        let applied_state = AppliedState {
             cluster: super::random_id(),
-            applied: place,
-            roster: Roster::new(place, &members),
+            applied: position,
+            roster: Roster::new(position, &members),
             origin: ClusterOrigin::now(true),
             ..AppliedState::default()
         };
-        // No node has the id 0, and this one may have voted for a founder that has lost its storage.
+        // Use node ID 0, which no node has, and a new term, because this node may have voted for a founder that has since lost its storage.
         let term = self.raft.metrics().borrow().current_term + 1;
         let head = wire::SnapshotHead {
             vote: Vote::new_committed(term, 0).into(),
             size: 0,
         };
         let mut message = BytesMut::from(wire::message(&head));
-        wire::push_frame(&mut message, &position.to_bytes());
+        wire::push_frame(&mut message, &applied_state.to_bytes());
         let ledger = self.control.ledger().clone();
-        for line in host::blocking(move || snapshot::lines_of(&ledger)).await?? {
+        for line in tasks::blocking(move || snapshot::state_lines(&ledger)).await?? {
             wire::push_frame(&mut message, line.as_bytes());
         }
         wire::push_frame(&mut message, b"");

@@ -1,5 +1,4 @@
-//! The fuzz target for messages between nodes. The input is read twice: as the bytes of a message, and with one frame
-//! on each line, so that mutations of a text do not break its length.
+//! The fuzz target for messages between nodes. The input is parsed twice: as a raw message, and as one frame per line, so that mutations do not invalidate the length prefixes.
 
 use super::types::{AppliedState, Command, CommandAction};
 use super::wire;
@@ -47,12 +46,12 @@ fn check(input: &[u8]) {
     let frames: Vec<_> = lines.map(Bytes::copy_from_slice).collect();
     assert_eq!(wire::frames(joined(&frames)).ok().as_ref(), Some(&frames));
     check_append(&frames);
-    check_head::<wire::AppendAnswer>(&frames);
+    check_head::<wire::AppendResponse>(&frames);
     check_head::<wire::VoteMessage>(&frames);
     check_head::<wire::ElectionStance>(&frames);
     check_head::<wire::SnapshotHead>(&frames);
     check_head::<wire::WriteOutcome>(&frames);
-    check_head::<wire::ReadIndexAnswer>(&frames);
+    check_head::<wire::ReadIndexResponse>(&frames);
     check_head::<wire::NodeStatus>(&frames);
     check_head::<wire::MembershipChange>(&frames);
     check_head::<wire::MembershipOutcome>(&frames);
@@ -74,7 +73,7 @@ fn joined(frames: &[Bytes]) -> Bytes {
     bytes.freeze()
 }
 
-/// The frames do not depend on the reads, and together they are the message.
+/// Checks that framing is independent of read boundaries, and that re-encoding the frames reproduces the input.
 fn check_frames(input: &[u8]) {
     let whole = wire::frames(Bytes::copy_from_slice(input)).ok();
     assert!(whole.as_ref().is_none_or(|frames| joined(frames) == input));
@@ -86,7 +85,7 @@ fn check_frames(input: &[u8]) {
             while let Some(frame) = wire::next_frame(&mut rest).ok()? {
                 frames.push(frame);
             }
-            // An announced length reserves no memory.
+            // A length prefix alone must not cause an allocation.
             assert!(rest.capacity() <= 4 * input.len() + 64);
         }
         rest.is_empty().then_some(frames)
@@ -96,7 +95,7 @@ fn check_frames(input: &[u8]) {
     }
 }
 
-/// A node can read what it writes, and writes it in the same way again.
+/// Checks that a serialized message head round-trips unchanged.
 fn check_head<T: Serialize + DeserializeOwned>(frames: &[Bytes]) {
     let rewritten =
         |frames: &[Bytes]| wire::parse_head::<T>(frames).map(|head| wire::message(&head));
@@ -110,7 +109,7 @@ fn check_append(frames: &[Bytes]) {
     let Ok(request) = wire::read_append(frames) else {
         return;
     };
-    // openraft relies on a log without gaps, and on an index behind its end.
+    // openraft requires consecutive indexes, and the index after the last entry must not overflow.
     let first = request.prev_log_id.map_or(0, |id| id.index + 1);
     for (at, entry) in request.entries.iter().enumerate() {
         assert_eq!(entry.log_id.index, first + at as u64);

@@ -4,15 +4,14 @@ use super::{Cluster, wire};
 use dgate_control::ServiceLoad;
 
 impl Cluster {
-    /// Asks all other nodes, and returns each result with the node's ID. A result is `None` if the
-    /// node does not respond, or runs a release before 3.4.
+    /// Queries all other nodes, and returns each result with the node's ID. A result is `None` if the node does not respond, or runs a release before 3.4.
     pub async fn service_load_of_others(
         &self,
         namespace: &str,
         service: &str,
     ) -> Vec<(u64, Option<ServiceLoad>)> {
         let message = wire::message(&(namespace, service));
-        self.ask_others("in-flight", message, self.timeouts.interactive_timeout)
+        self.query_peers("in-flight", message, self.timeouts.interactive_timeout)
             .await
     }
 }

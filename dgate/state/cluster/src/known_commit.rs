@@ -1,9 +1,6 @@
-//! Remembers the newest entry of the Raft log that another node has applied. It is committed, so every rightful leader
-//! has it.
+//! Tracks the newest Raft log entry that any peer has applied. That entry is committed, so every legitimate leader must have it.
 //!
-//! Raft relies on the disks of the voters for that. A node that was reset to an older copy of its disk cannot notice the
-//! reset, and would help to elect a leader without the entries that it has forgotten. So after each start, a node asks
-//! the members before it votes or follows. With intact disks, this prevents no election that could succeed.
+//! Raft guarantees this only if the voters' disks are intact. A node whose disk was reset to an older copy cannot detect the reset, and could help to elect a leader that is missing committed entries. After each startup, a node therefore polls the members before it votes or follows a leader. With intact disks, this never blocks an election that could succeed.
 
 use super::wire::NodeStatus;
 use openraft::Vote;
@@ -14,7 +11,7 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A committed entry. Later entries are greater.
+/// The position of a committed entry, ordered by term and then index.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Commit {
     pub(super) term: u64,
@@ -23,13 +20,13 @@ pub(super) struct Commit {
 
 #[derive(Default)]
 pub(super) struct KnownCommit {
-    /// With the id of the first node that has reported it.
+    /// The newest known commit, and the ID of the first node that reported it.
     newest: Mutex<(Commit, u64)>,
-    has_asked_members: AtomicBool,
+    initial_poll_done: AtomicBool,
 }
 
 impl KnownCommit {
-    /// Takes note of the status of a node of this cluster.
+    /// Updates the newest known commit from the status of a node in this cluster.
     pub(super) fn learn_from(&self, status: &NodeStatus) {
         let reported = Commit {
             term: status.applied_term,
@@ -41,32 +38,34 @@ impl KnownCommit {
         }
     }
 
-    /// Notes that each member has answered since the start, or has failed to.
-    pub(super) fn members_were_asked(&self) {
-        self.has_asked_members.store(true, Relaxed);
+    /// Records that the first status request to each member has succeeded or failed.
+    pub(super) fn finish_initial_poll(&self) {
+        self.initial_poll_done.store(true, Relaxed);
     }
 
-    pub(super) async fn wait_until_members_were_asked(&self) {
-        while !self.has_asked_members.load(Relaxed) {
+    pub(super) async fn wait_for_initial_poll(&self) {
+        while !self.initial_poll_done.load(Relaxed) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The id of a node that has applied more than `commit`.
+    /// Returns the ID of a node that has applied entries beyond `commit`.
     pub(super) fn node_ahead_of(&self, commit: Commit) -> Option<u64> {
         let (newest, node) = *self.newest.lock();
         (newest > commit).then_some(node)
     }
 
-    /// Whether a later leader has committed an entry.
+    /// Returns whether an entry was committed in a later term than the term of `leader`.
     pub(super) fn supersedes(&self, leader: &Vote<u64>) -> bool {
         self.newest.lock().0.term > leader.leader_id().term
     }
 
-    /// Makes a candidate lose if it lacks the entry. Its request then names an empty log, so that openraft refuses it
-    /// with the usual answer, from which the candidate learns the term and the log of the voter.
-    pub(super) async fn screen(&self, mut request: VoteRequest<u64>) -> VoteRequest<u64> {
-        self.wait_until_members_were_asked().await;
+    /// Makes a vote request fail if the candidate is missing the known commit. The request is rewritten to claim an empty log, so that openraft sends its normal rejection, from which the candidate learns the voter's term and last entry.
+    pub(super) async fn filter_vote_request(
+        &self,
+        mut request: VoteRequest<u64>,
+    ) -> VoteRequest<u64> {
+        self.wait_for_initial_poll().await;
         request.last_log_id = request.last_log_id.filter(|last| {
             let term = last.leader_id.term;
             let index = last.index;

@@ -5,9 +5,9 @@
 //! `dgate-control`, `dgate-server` and the crates below them, but not on the gateway.
 //!
 //! - `node`, `running`, `stopping`: this process as a node, with its runtime and its shutdown
-//! - `types`: commands, positions and members; the only types that openraft shares with us
+//! - `types`: commands, log positions and members, with conversions to openraft's types
 //! - `log`, `records`, `retention`, `machine`, `disk`, `flush`: the log on disk, and the state machine with its snapshots
-//! - `wire`, `peers`, `listen`, `snapshot`, `spool`, `tls`, `times`: messages between nodes
+//! - `wire`, `peers`, `listen`, `snapshot`, `spool`, `tls`, `timeouts`: messages between nodes
 //! - `write`: changes and consistent reads, on any node
 //! - `start`, `address`, `discovery`: node identity and peer discovery
 //! - `founding`, `other_cluster`, `recovery`: bootstrapping exactly one cluster
@@ -16,7 +16,7 @@
 //! - `peer_status`, `status`, `readiness`, `stall`, `clock`, `releases`: the status of this node
 //!   and its peers
 //! - `quota`: cluster-wide rate limits
-//! - `host`, `simulation`, `formats`: tasks, fault simulation tests and format compatibility tests
+//! - `tasks`, `simulation`, `formats`: task spawning, fault simulation tests and format compatibility tests
 //!
 //! Traffic never waits for the log: each node serves the last state that it has applied.
 //!
@@ -47,14 +47,12 @@ mod discovery;
 mod disk;
 mod disk_reset;
 mod elections;
-mod figures;
 mod flush;
 #[cfg(test)]
 mod formats;
 mod founding;
 #[cfg(any(test, dgate_fuzz))]
 pub mod fuzz;
-mod host;
 mod in_flight;
 mod known_commit;
 mod listen;
@@ -71,6 +69,7 @@ mod records;
 mod recovery;
 mod releases;
 mod retention;
+mod rollout_stats;
 mod running;
 #[cfg(test)]
 mod simulation;
@@ -81,9 +80,10 @@ mod stall;
 mod start;
 mod status;
 mod stopping;
+mod tasks;
 #[cfg(test)]
 mod tests;
-mod times;
+mod timeouts;
 mod tls;
 mod trace;
 mod types;
@@ -113,7 +113,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use times::Timeouts;
+use timeouts::Timeouts;
 use tls::PeerCredentials;
 use tokio::runtime::Handle;
 use types::{ClusterOrigin, Member, Raft};
@@ -131,11 +131,10 @@ pub struct Cluster {
     buckets: Mutex<quota::Buckets>,
     peers: Peers,
     runtime: Handle,
-    /// Configuration changes are compiled and proposed one at a time, so that two changes that exclude each other cannot
-    /// both be committed. The value is the term in which this node has applied everything before.
+    /// Serializes the compilation and proposal of configuration changes, so that two conflicting changes cannot both be committed. The value is the term in which this node has applied all earlier entries.
     proposal_lock: tokio::sync::Mutex<u64>,
     /// Set while this node gives up leadership.
-    is_giving_up_leadership: AtomicBool,
+    is_stepping_down: AtomicBool,
     membership: Membership,
     member_changes: ChangeQueue,
     statuses: PeerStatuses,
@@ -143,20 +142,20 @@ pub struct Cluster {
     admin_access: Arc<Mutex<AdminAccess>>,
     founding: tokio::sync::Mutex<founding::Founding>,
     defect: disk_reset::DefectState,
-    /// Tells the [`Node`] to leave this cluster.
+    /// Signals the [`Node`] to leave this cluster.
     leave_signal: tokio::sync::Notify,
     contact_addresses: Mutex<discovery::ContactAddresses>,
     progress: readiness::StartupProgress,
     stall: stall::StallDetector,
-    /// In milliseconds. `None` until this node has read a majority of the clocks.
+    /// The clock correction in milliseconds, or `None` until this node has read a majority of the clocks.
     clock_correction: Mutex<Option<i64>>,
-    /// Held while a snapshot arrives.
+    /// Held while a snapshot is being received.
     snapshot_lock: tokio::sync::Mutex<()>,
     leader_changes: AtomicU64,
-    /// Set from the signal that ends the process.
+    /// Set when the process receives a shutdown signal.
     stopping: AtomicBool,
     stopped: AtomicBool,
-    tasks: Mutex<Vec<host::Task<()>>>,
+    tasks: Mutex<Vec<tasks::Task<()>>>,
 }
 
 /// 128 random bits in hex.
@@ -169,14 +168,14 @@ fn random_id() -> String {
 
 impl Cluster {
     /// Starts everything except the listener, on the current runtime.
-    async fn start(setup: node::Setup, trust: PeerCredentials) -> io::Result<Arc<Self>> {
+    async fn start(setup: node::Setup, credentials: PeerCredentials) -> io::Result<Arc<Self>> {
         let node::Setup {
             id,
             config,
             host,
             folder,
             control,
-            entries_to_keep: kept,
+            entries_to_keep,
             admin_access,
         } = setup;
         let machine = StateMachine::new(control.clone(), &folder)?;
@@ -195,7 +194,7 @@ impl Cluster {
         let runtime = Handle::current();
         let timeouts = Timeouts::from_config(&config);
         let peers = Peers::new(
-            trust,
+            credentials,
             id,
             me.clone(),
             machine.clone(),
@@ -215,10 +214,10 @@ impl Cluster {
         );
         let founding = founding::Founding::load(ledger)?;
         let defect = disk_reset::DefectState::load(ledger)?;
-        let settings = Arc::new(retention::settings(&config, kept)?);
+        let settings = Arc::new(retention::settings(&config, entries_to_keep)?);
         let raft = Raft::new(id, settings, peers.clone(), log.clone(), machine.clone()).await;
         let raft = raft.map_err(io::Error::other)?;
-        // The metrics name no members until the task of Raft has started, and this call returns after that.
+        // The metrics list no members until the Raft task has started, so wait for that task.
         raft.with_raft_state(|_| ())
             .await
             .map_err(io::Error::other)?;
@@ -235,7 +234,7 @@ impl Cluster {
             peers,
             runtime,
             proposal_lock: tokio::sync::Mutex::default(),
-            is_giving_up_leadership: AtomicBool::new(false),
+            is_stepping_down: AtomicBool::new(false),
             membership,
             member_changes: ChangeQueue::default(),
             statuses: PeerStatuses::new(timeouts),
@@ -254,7 +253,7 @@ impl Cluster {
             stopped: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
-        // Before other nodes can connect: they need the state of this one, not only its log.
+        // Initialize before other nodes can connect, because they need this node's state as well as its log.
         if creates_cluster && cluster.defect.get().is_none() {
             cluster.initialize().await?;
         }
@@ -266,45 +265,45 @@ impl Cluster {
         cluster.spawn(cluster.clone().count_leaders());
         cluster.spawn(cluster.clone().become_current());
         cluster.spawn(cluster.clone().run_elections());
-        cluster.spawn(cluster.clone().copy_buckets());
+        cluster.spawn(cluster.clone().replicate_buckets());
         cluster.limit_log();
         Ok(cluster)
     }
 
     /// Starts a task that ends with [`Self::stop`].
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().push(host::spawn_owned(work));
+        self.tasks.lock().push(tasks::spawn_owned(work));
     }
 
-    /// Ends all work. Nothing writes to the storage afterwards.
+    /// Stops all tasks. No storage writes happen after this returns.
     async fn stop(&self) -> io::Result<()> {
         self.stopped.store(true, Relaxed);
         self.tasks.lock().clear();
         self.raft.shutdown().await.map_err(io::Error::other)?;
         let machine = self.machine.clone();
-        host::blocking(move || machine.close()).await
+        tasks::blocking(move || machine.close()).await
     }
 
-    /// Whether this node has left this cluster, or ends.
+    /// Returns whether this node has left the cluster or has shut down.
     pub fn is_stopped(&self) -> bool {
         self.stopped.load(Relaxed)
     }
 
-    /// After a failed sync, nothing that this node writes is safe. As a leader it must fall silent, so that the others
-    /// elect a new one.
+    /// Shuts down Raft after a failed sync, because later writes may not be durable. A leader must stop sending heartbeats so that the other nodes replace it.
     async fn halt_on_failure(self: Arc<Self>) {
         self.machine.log_syncer().failed().await;
         let _ = self.raft.shutdown().await;
     }
 
-    /// The id of this node, and the address that it advertises.
+    /// Returns this node's ID and advertised address.
     pub fn identity(&self) -> (u64, &str) {
         (self.id, &self.me.address)
     }
 
-    /// Reads the certificates of a configuration for new connections.
+    /// Reloads the configured certificates, which apply to new connections.
     pub fn reload(&self, config: &ClusterConfig, base: &Path) -> io::Result<()> {
-        self.peers.set_trust(PeerCredentials::read(config, base)?);
+        self.peers
+            .set_credentials(PeerCredentials::read(config, base)?);
         Ok(())
     }
 
@@ -317,9 +316,9 @@ impl Cluster {
         }
         if !is_initialized {
             let origin = ClusterOrigin::now(!start::has_own_data(self.control.ledger())?);
-            self.machine.edit_applied_state(|position| {
-                position.cluster = random_id();
-                position.origin = origin;
+            self.machine.edit_applied_state(|applied_state| {
+                applied_state.cluster = random_id();
+                applied_state.origin = origin;
             })?;
             let members = BTreeMap::from([(self.id, self.me.clone())]);
             let initialized = self.raft.initialize(members).await;
@@ -333,7 +332,7 @@ impl Cluster {
             .map_err(io::Error::other)?
             .last_applied
             .map_or(0, |id| id.index);
-        // The state of this node is older than the log. Without the beginning of the log, other nodes get a snapshot.
+        // This node's state predates the log. Purging the start of the log forces other nodes to receive a snapshot.
         let trigger = self.raft.trigger();
         trigger.snapshot().await.map_err(io::Error::other)?;
         let wait = self.raft.wait(Some(Duration::from_secs(60)));
@@ -355,12 +354,12 @@ impl Cluster {
         purged.map(drop).map_err(io::Error::other)
     }
 
-    /// The members in the newest entry of the log, committed or not.
+    /// Returns the latest membership in the log, even if it is uncommitted.
     fn members(&self) -> MemberList {
         MemberList::from_raft(&self.raft)
     }
 
-    /// The leader with its address, as far as this node knows.
+    /// Returns the ID and address of the last known leader.
     fn leader(&self) -> Option<(u64, String)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();

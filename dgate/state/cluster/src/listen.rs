@@ -1,12 +1,12 @@
-//! The listener for the other nodes. Only nodes with a certificate of the authority, or with the secret, are heard.
+//! The HTTP/2 server for messages from other nodes. Peers authenticate with a certificate from the cluster's CA or with the shared secret.
 
 use super::disk_reset::LogDefect;
 use super::peers::{
-    BROKEN_STREAMS, CLUSTER_HEADER, CONNECTION_WINDOW, RECIPIENT_HEADER, STREAM_WINDOW,
+    CLUSTER_HEADER, CONNECTION_WINDOW, MAX_ERROR_RESET_STREAMS, RECIPIENT_HEADER, STREAM_WINDOW,
 };
 use super::tls::PeerCredentials;
 use super::types::Command;
-use super::wire::{self, AppendAnswer, Body, MembershipChange, PATH_PREFIX, VoteMessage};
+use super::wire::{self, AppendResponse, Body, MembershipChange, PATH_PREFIX, VoteMessage};
 use super::{Cluster, Node};
 use bytes::Bytes;
 use dgate_server::acceptor::{Accepted, ConnectionLimiter, Listener, secure};
@@ -22,25 +22,23 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::cluster::listen";
 
-/// The shortest limit for a handshake.
+/// The minimum TLS handshake timeout.
 const MIN_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The interval of pings, which end the connections of nodes that have disappeared.
+/// The interval of keep-alive pings, which detect dead peers.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
-/// How long a ping may stay unanswered. A node that was paused for longer connects again.
+/// The timeout for a ping response. A node that was suspended for longer reconnects.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Concurrent messages on a connection. Each forwarded change is one, and with hyper's own 200, a burst of them would
-/// delay the votes and reads behind it.
+/// The maximum number of concurrent messages per connection. Each forwarded change uses a stream, so with hyper's default of 200, a burst of changes would delay votes and reads.
 const MAX_STREAMS: u32 = 4096;
 
-/// Connections that are accepted at the same time. A voter has one from each node, and those of lost nodes stay until a
-/// ping fails.
+/// The maximum number of concurrent connections. A voter has one from every node, and connections from dead nodes stay open until a ping fails.
 const MAX_CONNECTIONS: usize = 2048;
 
-/// Why a message is rejected.
-type Refused = (StatusCode, String);
+/// The status and body with which a message is rejected.
+type ErrorResponse = (StatusCode, String);
 
 pub(super) async fn serve(listener: Listener, node: Arc<Node>) {
     let on_accept = move |accepted| connection(accepted, node.clone());
@@ -52,20 +50,20 @@ pub(super) async fn serve(listener: Listener, node: Arc<Node>) {
         .await;
 }
 
-/// Serves a connection until it ends, or the runtime of the node does.
+/// Serves a connection until it closes or the node's runtime shuts down.
 async fn connection(accepted: Accepted, node: Arc<Node>) {
-    let tls = match &*node.cluster().peers.trust() {
+    let tls = match &*node.cluster().peers.credentials() {
         PeerCredentials::Secret(_) => None,
         PeerCredentials::Certificates { server, .. } => Some(server.clone()),
     };
-    let time_limit = MIN_HANDSHAKE_TIMEOUT.max(node.cluster().timeouts.answer_timeout);
+    let time_limit = MIN_HANDSHAKE_TIMEOUT.max(node.cluster().timeouts.response_timeout);
     let Some(stream) = secure(accepted.stream, &accepted.peer, tls, time_limit).await else {
         return;
     };
     let service = service_fn(move |request: Request<Incoming>| {
         let cluster = node.cluster();
         async move {
-            let (status, body) = match answer(&cluster, request.map(wire::incoming)).await {
+            let (status, body) = match handle_message(&cluster, request.map(wire::incoming)).await {
                 Ok(body) => (StatusCode::OK, body),
                 Err((status, text)) => (status, Bytes::from(text)),
             };
@@ -74,19 +72,18 @@ async fn connection(accepted: Accepted, node: Arc<Node>) {
             Ok::<_, Infallible>(response)
         }
     });
-    // hyper's other values fit: heads are far below 16 KiB, frames of 16 KiB let a heartbeat pass a snapshot, and a send
-    // buffer of 400 KiB keeps a line busy.
+    // hyper's other defaults are suitable: headers are far below 16 KiB, 16 KiB frames let heartbeats interleave with a snapshot, and a 400 KiB send buffer saturates the link.
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(MAX_STREAMS)
-        // A node that was paused finds many messages whose senders have given up. hyper's own limit is 20.
+        // A node that resumes after being suspended finds many cancelled streams. hyper's default limit is 20.
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)
-        .max_local_error_reset_streams(BROKEN_STREAMS)
+        .max_local_error_reset_streams(MAX_ERROR_RESET_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        // Nodes compare their clocks in messages.
+        // Status messages already carry the time.
         .auto_date_header(false)
         .serve_connection(TokioIo::new(stream), service);
     if let Err(error) = served.await {
@@ -95,7 +92,7 @@ async fn connection(accepted: Accepted, node: Arc<Node>) {
 }
 
 /// Checks that a message comes from this cluster, and is meant for this node.
-fn authorize(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> {
+fn authorize(cluster: &Cluster, request: &Request<Body>) -> Result<(), ErrorResponse> {
     let text = |name: &str| {
         let value = request
             .headers()
@@ -103,9 +100,9 @@ fn authorize(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> 
             .and_then(|value| value.to_str().ok());
         value.unwrap_or_default().to_owned()
     };
-    if let PeerCredentials::Secret(secret) = &*cluster.peers.trust() {
-        let given = text(header::AUTHORIZATION.as_str());
-        if aws_lc_rs::constant_time::verify_slices_are_equal(given.as_bytes(), secret.as_bytes())
+    if let PeerCredentials::Secret(secret) = &*cluster.peers.credentials() {
+        let provided = text(header::AUTHORIZATION.as_str());
+        if aws_lc_rs::constant_time::verify_slices_are_equal(provided.as_bytes(), secret.as_bytes())
             .is_err()
         {
             return Err((StatusCode::UNAUTHORIZED, "wrong cluster.secret".to_owned()));
@@ -123,7 +120,7 @@ fn authorize(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> 
         let detail = "the two nodes have the data of different clusters: correct the address, or join with an empty storage.path";
         return Err((StatusCode::CONFLICT, detail.to_owned()));
     }
-    // A node at the address of a lost one must not vote or acknowledge in its name.
+    // A node that reuses a lost node's address must not vote or acknowledge entries on its behalf.
     if let Some((id, storage)) = text(RECIPIENT_HEADER).split_once('/')
         && storage != cluster.me.storage_id
     {
@@ -137,11 +134,11 @@ fn authorize(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> 
     Ok(())
 }
 
-fn malformed(error: impl std::fmt::Display) -> Refused {
+fn malformed(error: impl std::fmt::Display) -> ErrorResponse {
     (StatusCode::BAD_REQUEST, error.to_string())
 }
 
-fn command(frames: &[Bytes]) -> Result<Command, Refused> {
+fn command(frames: &[Bytes]) -> Result<Command, ErrorResponse> {
     let frame = frames
         .first()
         .ok_or_else(|| malformed("the command is missing"))?;
@@ -150,11 +147,11 @@ fn command(frames: &[Bytes]) -> Result<Command, Refused> {
     ))
 }
 
-/// Answers a message of another node.
-pub(super) async fn answer(
+/// Authorizes a message from another node and dispatches it by name.
+pub(super) async fn handle_message(
     cluster: &Arc<Cluster>,
     request: Request<Body>,
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, ErrorResponse> {
     authorize(cluster, &request)?;
     let name = request
         .uri()
@@ -170,9 +167,9 @@ pub(super) async fn answer(
     if is_for_raft && let Some(problem) = cluster.defect_problem() {
         return Err((StatusCode::CONFLICT, problem));
     }
-    // These would pile up in the queue of openraft, which waits for the disk.
-    if is_for_raft && let Some(refusal) = cluster.machine.disk().refusal() {
-        return Err((StatusCode::INSUFFICIENT_STORAGE, refusal.error.clone()));
+    // Raft messages would accumulate in openraft's queue while it is blocked on the disk.
+    if is_for_raft && let Some(disk_error) = cluster.machine.disk().write_error() {
+        return Err((StatusCode::INSUFFICIENT_STORAGE, disk_error.error.clone()));
     }
     if name == "snapshot" {
         return super::snapshot::receive(cluster, request.into_body())
@@ -192,24 +189,27 @@ pub(super) async fn answer(
             checked.map_err(|reason| failed(&reason))?;
             cluster
                 .statuses
-                .note_commit_index(request.leader_commit.map_or(0, |id| id.index));
+                .record_commit_index(request.leader_commit.map_or(0, |id| id.index));
             let leader = request.vote;
             let expected = request.prev_log_id;
             let response = cluster.raft.append_entries(request).await;
             let response = response.map_err(|e| failed(&e))?;
             if let Some(expected) = expected {
-                cluster.note_append(leader, expected, &response);
+                cluster.record_append(leader, expected, &response);
             }
-            wire::message(&AppendAnswer::from(response))
+            wire::message(&AppendResponse::from(response))
         }
-        // A founding voter votes before it has the state. It has forgotten nothing, because its storage is the one that
-        // the candidate has named.
+        // An initial voter must vote before it has cluster state. This is safe only if the candidate names the voter's storage ID, which proves that no data was lost.
         "vote" | "lost" if !has_recipient => {
             return Err(malformed("the message names no recipient"));
         }
         "vote" => {
             let request: VoteMessage = wire::parse_head(&frames).map_err(malformed)?;
-            let request = cluster.peers.known_commit().screen(request.into()).await;
+            let request = cluster
+                .peers
+                .known_commit()
+                .filter_vote_request(request.into())
+                .await;
             let response = cluster.raft.vote(request).await;
             wire::message(&VoteMessage::from(response.map_err(|e| failed(&e))?))
         }
@@ -226,7 +226,7 @@ pub(super) async fn answer(
                 cluster.contact_addresses.lock().add(&sender);
             }
             match wire::parse_head(frames.get(1..).unwrap_or_default()) {
-                Ok(asker) => wire::message(&cluster.status_for(&asker)),
+                Ok(requester) => wire::message(&cluster.status_for(&requester)),
                 Err(_) => wire::message(&cluster.full_status()),
             }
         }

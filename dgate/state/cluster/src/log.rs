@@ -1,12 +1,11 @@
-//! The log and the vote of this node, in the same store as its state. What was acknowledged survives `kill -9` and a power
-//! failure. Commands are encrypted, because they contain secrets.
+//! Persists this node's Raft log and vote in the same store as its state. Acknowledged data survives `kill -9` and power failures. Commands are encrypted because they contain secrets.
 
 use super::disk::{self, Disk};
-use super::host;
 use super::machine::StateMachine;
-use super::records::{self, CommandTexts, entry_key};
+use super::records::{self, CommandLoading, entry_key};
+use super::tasks;
 use super::types::{Ballot, EntryHead, LogEntry, LogPosition, StorageError, Types};
-use dgate_ledger::{Ledger, cluster_log_place as place_of};
+use dgate_ledger::{Ledger, cluster_log_place as encryption_context};
 use dgate_store::{Batch, Priority, Store, StoreError};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, LogId, OptionalSend, RaftLogReader, StorageIOError, Vote};
@@ -18,30 +17,30 @@ use std::sync::Arc;
 pub(super) const VOTE: &[u8] = b"raft/vote";
 pub(super) const PURGED: &[u8] = b"raft/purged";
 
-/// A message to another node has about this many bytes of commands, or one command.
+/// The approximate size limit for the commands in one replication message. A larger command is sent alone.
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// Commands of up to this many bytes wait in memory until they are applied. The others are read again at their turn.
+/// The maximum size of the unapplied commands held in memory. Further commands are read from disk when they are applied.
 const MAX_BACKLOG_BYTES: u64 = 4 << 20;
 
-/// One batch removes about this many bytes of entries. A larger one may not fit into the reserve of a full disk.
+/// The approximate size of the entries deleted per batch. A larger batch might not fit into a full disk's reserved space.
 const REMOVAL_BYTES: usize = 512 << 10;
 
-/// A write of up to this many bytes takes less time than the change to another thread.
+/// Writes up to this size run inline, because they are faster than a thread switch.
 const INLINE_WRITE_BYTES: usize = 8 << 10;
 
-/// The log of this node. It does not store how far the log is committed: after a start, the leader says so.
+/// This node's Raft log. The commit index is not persisted, because the leader sends it after a restart.
 #[derive(Clone)]
 pub(super) struct LogStore {
     pub(super) ledger: Arc<Ledger>,
     pub(super) machine: StateMachine,
     /// The id of this node.
     pub(super) id: u64,
-    /// Whether only applied entries are purged, and a gap is an error. The test suite of openraft ignores both rules.
+    /// Whether only applied entries may be purged and gaps are errors. openraft's test suite violates both rules.
     pub(super) strict: bool,
-    /// The last vote that was saved since the start.
+    /// The last vote saved since startup.
     vote: Vote<u64>,
-    /// The index of the last appended entry that is not a command: the start of a term, or a change of the members.
+    /// The index of the last appended entry that starts a term or changes the membership.
     barrier: u64,
 }
 
@@ -67,14 +66,16 @@ impl LogStore {
         }
     }
 
-    /// Whether this node leads, and needs the answer of another node to commit an entry.
+    /// Returns whether this node is the leader and needs another node's acknowledgement to commit an entry.
     fn leads_others(&self) -> bool {
         self.vote.is_committed()
             && self.vote.leader_id().node_id == self.id
-            && self.machine.read_applied_state(|position| {
-                // The applied members are the current ones only behind the barrier.
-                position.applied.is_some_and(|at| at.index >= self.barrier)
-                    && position
+            && self.machine.read_applied_state(|applied_state| {
+                // The applied membership is current only once the barrier has been applied.
+                applied_state
+                    .applied
+                    .is_some_and(|at| at.index >= self.barrier)
+                    && applied_state
                         .roster
                         .voter_groups()
                         .iter()
@@ -88,38 +89,38 @@ impl LogStore {
         read.transpose().map_err(read_error)
     }
 
-    /// Runs work that writes to the store, off the runtime.
+    /// Runs a store mutation on a blocking thread.
     async fn change(
         &self,
         work: impl FnOnce(&Disk, &dyn Store) -> std::result::Result<(), StoreError> + Send + 'static,
     ) -> Result<()> {
         let this = self.clone();
-        let done = host::blocking(move || work(this.machine.disk(), &**this.ledger.storage().0));
+        let done = tasks::blocking(move || work(this.machine.disk(), &**this.ledger.storage().0));
         done.await.map_err(write_error)?.map_err(write_error)
     }
 
-    /// Writes a batch. While the disk refuses it, it waits: a leader then sends no heartbeats, and another one takes over.
+    /// Writes a batch, waiting while the disk is full or read-only. A waiting leader sends no heartbeats, so another node takes over.
     async fn write(&self, batch: Batch) -> Result<()> {
         self.change(move |disk, store| disk.write(store, &batch))
             .await
     }
 
-    /// Like [`Self::write`], and returns when this and all earlier writes are durable.
+    /// Like [`Self::write`], but waits until this write and all earlier writes are durable.
     async fn write_durably(&self, batch: Batch) -> Result<()> {
         self.change(move |disk, store| disk.write(store, &batch).and_then(|()| store.sync()))
             .await
     }
 
     /// Reads the entries in `from..to`. A large read does not block the runtime.
-    async fn entries(&self, from: u64, to: u64, texts: CommandTexts) -> Result<Vec<LogEntry>> {
+    async fn entries(&self, from: u64, to: u64, texts: CommandLoading) -> Result<Vec<LogEntry>> {
         let first = self
             .machine
             .entry_sizes()
             .bytes(from, from.saturating_add(1));
         let ledger = self.ledger.clone();
         let read = move || records::read(&ledger, from, to, texts);
-        let entries = if texts == CommandTexts::LeftOut || first > MAX_BACKLOG_BYTES {
-            host::blocking(read).await.map_err(read_error)?
+        let entries = if texts == CommandLoading::Omitted || first > MAX_BACKLOG_BYTES {
+            tasks::blocking(read).await.map_err(read_error)?
         } else {
             read()
         };
@@ -137,8 +138,7 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Removes the entries in `from..to`, in several batches if they are many. `first` is written with the first batch.
-    /// The last entries go first, so that a crash leaves no gap.
+    /// Removes the entries in `from..to`, using several batches if needed. `first` is written with the first batch. Entries are deleted from the end, so that a crash leaves no gap.
     async fn remove(&self, from: u64, to: u64, first: Batch) -> Result<()> {
         self.change(move |disk, store| {
             let mut batch = first;
@@ -165,8 +165,7 @@ impl LogStore {
 }
 
 impl RaftLogReader<Types> for LogStore {
-    /// openraft reads all committed entries at once, and queues them for the state machine. The commands of a backlog
-    /// are therefore [left out](is_left_out).
+    /// openraft reads all committed entries in one call and queues them for the state machine. To bound memory use, a large backlog is returned without its commands (see `is_command_omitted`).
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
@@ -181,26 +180,28 @@ impl RaftLogReader<Types> for LogStore {
             Bound::Excluded(to) => *to,
             Bound::Unbounded => u64::MAX,
         };
-        let applied = self.machine.read_applied_state(|position| position.applied);
+        let applied = self
+            .machine
+            .read_applied_state(|applied_state| applied_state.applied);
         let oldest = from.min(applied.map_or(0, |place| place.index + 1));
         let backlog = self.machine.entry_sizes().bytes(oldest, to);
         let texts = if backlog > MAX_BACKLOG_BYTES {
-            CommandTexts::LeftOut
+            CommandLoading::Omitted
         } else {
-            CommandTexts::UpTo(usize::MAX)
+            CommandLoading::UpTo(usize::MAX)
         };
         self.entries(from, to, texts).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>> {
         let entries = self
-            .entries(start, end, CommandTexts::UpTo(MESSAGE_BYTES))
+            .entries(start, end, CommandLoading::UpTo(MESSAGE_BYTES))
             .await?;
         let first = entries.first().map(|entry| entry.log_id.index);
         if !self.strict || first.is_none_or(|first| first == start) {
             return Ok(entries);
         }
-        // A replication that is about to end can ask for entries that were just purged.
+        // A replication stream that is shutting down can request entries that were just purged.
         match self.get::<LogPosition>(PURGED)? {
             Some(purged) if purged.index >= start => Ok(Vec::new()),
             _ => Err(read_error(records::missing_entry_error(start))),
@@ -213,7 +214,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>> {
         let purged: Option<LogPosition> = self.get(PURGED)?;
-        // An interrupted purge leaves entries behind that no longer count.
+        // Ignore entries left over from an interrupted purge.
         let from = purged.map_or(0, |place| place.index + 1);
         let last = records::last(&self.ledger, from).map_err(read_error)?;
         let last = last.or(purged);
@@ -240,8 +241,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>> {
         let vote = self.get::<Ballot>(VOTE)?.map(Vote::from);
-        // A restarted leader needs a new election. It does not know how far its log was committed, and with an older copy
-        // of its storage it would write other entries under the same numbers.
+        // A restarted leader must be re-elected. It does not know its commit index, and if its storage was reset to an older copy, it would reuse log IDs for different entries.
         Ok(vote.map(|vote| {
             if vote.leader_id().node_id == self.id {
                 Vote::new(vote.leader_id().term, self.id)
@@ -268,10 +268,10 @@ impl RaftLogStorage<Types> for LogStore {
             let mut value = serde_json::to_vec(&head).map_err(write_error)?;
             if let Some(text) = text {
                 let ledger = self.ledger.clone();
-                let place = place_of(head.place.index);
+                let place = encryption_context(head.place.index);
                 let bytes = text.len();
                 let sealed =
-                    host::blocking_if_large(bytes, move || ledger.storage().1.seal(&place, &text))
+                    tasks::blocking_if_large(bytes, move || ledger.storage().1.seal(&place, &text))
                         .await
                         .map_err(write_error)?;
                 value.push(b'\n');
@@ -289,7 +289,7 @@ impl RaftLogStorage<Types> for LogStore {
             batch.set_urgent();
         }
         if self.leads_others() {
-            // A store that is short of room takes the time to free some.
+            // When space is low, a write may be slow because the store reclaims space first.
             let is_quick = room.is_ok() && batch.bytes() <= INLINE_WRITE_BYTES;
             if !is_quick || store.write(batch.clone()).is_err() {
                 self.write(batch).await?;

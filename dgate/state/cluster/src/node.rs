@@ -1,8 +1,7 @@
-//! This process as a node. It belongs to one [`Cluster`] at a time, and starts anew if that gives way to an older
-//! one, or if its storage has lost entries.
+//! The lifecycle of this process as a cluster node. A node belongs to one [`Cluster`] at a time. It rejoins as a new node if an older cluster takes precedence, or if its storage has lost entries.
 
 use super::tls::PeerCredentials;
-use super::{AdminAccess, Cluster, host, start};
+use super::{AdminAccess, Cluster, start, tasks};
 use arc_swap::ArcSwap;
 use dgate_control::Control;
 use dgate_model::config::ClusterConfig;
@@ -13,21 +12,22 @@ use std::sync::{Arc, OnceLock};
 
 const LOG_TARGET: &str = "dgate::cluster::node";
 
-/// What a node starts from.
+/// The parameters for starting a node.
 #[derive(Clone)]
 pub(super) struct Setup {
-    /// `node.id`, which does not apply with `expect`.
+    /// The `node.id` setting, which is ignored with `cluster.expect`.
     pub(super) id: u64,
     pub(super) config: ClusterConfig,
     pub(super) host: String,
     /// The storage directory.
     pub(super) folder: PathBuf,
     pub(super) control: Arc<Control>,
-    /// The number of entries that stay in the log behind a snapshot.
+    /// The number of log entries retained after they are covered by a snapshot.
     pub(super) entries_to_keep: u64,
     pub(super) admin_access: Arc<Mutex<AdminAccess>>,
 }
 
+/// A cluster node, whose `Cluster` is replaced when the node rejoins.
 pub struct Node {
     setup: Setup,
     cluster: ArcSwap<Cluster>,
@@ -36,33 +36,33 @@ pub struct Node {
 
 impl Node {
     /// Starts everything except the listener, on the current runtime.
-    pub(super) async fn start(setup: Setup, trust: PeerCredentials) -> io::Result<Arc<Self>> {
+    pub(super) async fn start(setup: Setup, credentials: PeerCredentials) -> io::Result<Arc<Self>> {
         let node = Arc::new(Self {
-            cluster: ArcSwap::new(Cluster::start(setup.clone(), trust).await?),
+            cluster: ArcSwap::new(Cluster::start(setup.clone(), credentials).await?),
             setup,
             after_restart: OnceLock::new(),
         });
         node.share_quota();
-        host::spawn(node.clone().give_way());
+        tasks::spawn(node.clone().restart_on_leave());
         Ok(node)
     }
 
-    /// The cluster to which this node belongs now.
+    /// Returns the cluster to which this node currently belongs.
     pub fn cluster(&self) -> Arc<Cluster> {
         self.cluster.load_full()
     }
 
-    /// Sets what this node tells the others about its Admin API.
+    /// Sets the Admin API authentication status that this node reports to its peers.
     pub fn set_admin_access(&self, access: AdminAccess) {
         *self.setup.admin_access.lock() = access;
     }
 
-    /// Sets what happens when this node has left its cluster for another one.
+    /// Registers a callback that runs after this node has left its cluster and restarted.
     pub fn after_restart(&self, work: impl Fn() + Send + Sync + 'static) {
         let _ = self.after_restart.set(Box::new(work));
     }
 
-    async fn give_way(self: Arc<Self>) {
+    async fn restart_on_leave(self: Arc<Self>) {
         loop {
             let old = self.cluster();
             old.leave_signal.notified().await;
@@ -82,20 +82,22 @@ impl Node {
             Some(
                 "this node ran with an older copy of its storage: it joins the cluster as a new node",
             )
-        } else if old.has_only_files().await {
-            Some("this node had created a second cluster: it forgets it, and joins the older one")
+        } else if old.has_only_file_changes().await {
+            Some(
+                "this node had created a second cluster: it discards that cluster, and joins the older one",
+            )
         } else {
-            // A write has arrived since the decision.
+            // A write arrived after the decision to leave, so keep the data.
             None
         };
         if let Some(reason) = reason {
             tracing::warn!(target: LOG_TARGET, "{reason}");
             let ledger = old.control.ledger().clone();
-            host::blocking(move || start::reset_storage(&ledger)).await??;
+            tasks::blocking(move || start::reset_storage(&ledger)).await??;
         }
-        let trust = PeerCredentials::clone(&old.peers.trust());
+        let credentials = PeerCredentials::clone(&old.peers.credentials());
         self.cluster
-            .store(Cluster::start(self.setup.clone(), trust).await?);
+            .store(Cluster::start(self.setup.clone(), credentials).await?);
         Ok(())
     }
 }

@@ -1,8 +1,6 @@
-//! What a node does when it meets another cluster. A first node that has lost its storage creates a second cluster if its
-//! seeds are silent, and that cluster must not last.
+//! Resolves conflicts between two clusters. A bootstrap node that has lost its storage creates a duplicate cluster if its seeds are unreachable.
 //!
-//! The younger cluster gives way. If its configuration files are all that it contains, its nodes forget it and join the
-//! older one. Otherwise they keep their data for the operator, and stop being ready.
+//! The older cluster takes precedence. If the newer cluster contains only data from configuration files, its nodes discard it and join the older one. Otherwise they keep their data for the operator and report that they are not ready.
 
 use super::Cluster;
 use super::discovery::{Contact, ProbeResult};
@@ -11,12 +9,12 @@ use super::wire::NodeStatus;
 use openraft::{EntryPayload, RaftLogReader};
 use std::collections::BTreeSet;
 
-/// Why the cluster of this node is no longer the valid one.
+/// A cluster that takes precedence over this node's cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum OtherCluster {
-    /// An older cluster answers at this address of a seed.
+    /// An older cluster responds at this seed address.
     Older(String),
-    /// The node at this address was recovered without this one.
+    /// The cluster was recovered at this address, without the local node.
     Recovered(String),
 }
 
@@ -40,7 +38,7 @@ impl OtherCluster {
     }
 }
 
-/// What decides between two clusters.
+/// The properties that determine which of two clusters takes precedence.
 #[derive(Clone, Copy)]
 struct Precedence<'a> {
     cluster: &'a str,
@@ -63,7 +61,7 @@ impl<'a> Precedence<'a> {
         self.origin.replaces.iter().any(|id| id == other.cluster)
     }
 
-    /// Whether it loses against any cluster of several working nodes, so that a wrong clock cannot stop such a cluster.
+    /// Returns whether this cluster yields to any working multi-node cluster regardless of age, so that a wrong clock cannot take such a cluster down.
     fn is_disposable(self) -> bool {
         self.origin.unwritten && (self.members == 1 || self.applied == 0)
     }
@@ -78,27 +76,26 @@ impl<'a> Precedence<'a> {
 }
 
 impl Cluster {
-    /// The address at which this node has met another cluster.
+    /// Returns the address at which this node found a conflicting cluster.
     pub(super) fn other_cluster_address(&self) -> Option<String> {
         Some(self.membership.other_cluster()?.address().to_owned())
     }
 
-    /// The addresses at which this node or another member has met another cluster. They count like seeds, so that all members
-    /// draw the same conclusion.
+    /// Returns the addresses at which any member found a conflicting cluster. They are treated as seeds, so that all members reach the same decision.
     pub(super) fn reported_other_cluster_addresses(&self) -> BTreeSet<String> {
         let mut addresses = self.statuses.other_cluster_addresses();
         addresses.extend(self.other_cluster_address());
         addresses
     }
 
-    /// Judges the other clusters among the contacts.
+    /// Checks whether any contact belongs to a cluster that takes precedence.
     pub(super) async fn compare_clusters(&self, contacts: &[Contact]) {
         if !self.machine.has_state() {
             return;
         }
         let own = self.full_status();
         let suspects = self.reported_other_cluster_addresses();
-        let found = contacts.iter().find_map(|contact| match &contact.answer {
+        let found = contacts.iter().find_map(|contact| match &contact.response {
             ProbeResult::Foreign(other) => {
                 let is_configured = contact.is_seed || suspects.contains(&contact.address);
                 self.as_other_cluster(&own, other, &contact.address, is_configured)
@@ -106,21 +103,21 @@ impl Cluster {
             _ => None,
         });
         let is_older = matches!(found, Some(OtherCluster::Older(_)));
-        // Another cluster that has become silent still exists.
-        let is_silent = |known: &OtherCluster| {
+        // Assume that a conflicting cluster still exists while it is unreachable.
+        let is_unreachable = |known: &OtherCluster| {
             let contact = contacts
                 .iter()
                 .find(|contact| contact.address == known.address());
-            contact.is_none_or(|contact| matches!(contact.answer, ProbeResult::Silent(_)))
+            contact.is_none_or(|contact| matches!(contact.response, ProbeResult::Failed(_)))
         };
-        let known = self.membership.other_cluster().filter(is_silent);
+        let known = self.membership.other_cluster().filter(is_unreachable);
         self.membership.set_other_cluster(found.or(known));
-        if is_older && self.has_only_files().await {
+        if is_older && self.has_only_file_changes().await {
             self.leave_signal.notify_one();
         }
     }
 
-    /// `is_configured`: the configuration leads to this address. Other addresses may belong to anybody by now.
+    /// Returns the cluster of `other` if it takes precedence. `is_configured` indicates that `address` comes from a seed; any other address may have been reassigned to an unrelated node.
     fn as_other_cluster(
         &self,
         own: &NodeStatus,
@@ -131,7 +128,7 @@ impl Cluster {
         let ours = Precedence::from_status(own);
         let theirs = Precedence::from_status(other);
         if theirs.replaces(ours) {
-            // A cluster that works is not stopped because somebody has recovered a copy of a member that still runs.
+            // Recovering a copy of a member that is still running must not stop a working cluster.
             let has_left = own
                 .members
                 .contains(&(other.id, other.member.storage_id.clone()))
@@ -139,19 +136,21 @@ impl Cluster {
             return (has_left || !self.has_leader())
                 .then(|| OtherCluster::Recovered(address.to_owned()));
         }
-        // Clusters of releases without a time of creation count as the oldest.
+        // Clusters created by releases that recorded no creation time count as the oldest.
         let is_older = ours.origin.created > 0 && theirs.precedes(ours) && !ours.replaces(theirs);
         (is_configured && is_older && other.role != "removed")
             .then(|| OtherCluster::Older(address.to_owned()))
     }
 
-    /// Whether all changes of this cluster came from configuration files, also those that this node has not applied.
-    pub(super) async fn has_only_files(&self) -> bool {
-        let position = self.machine.current_applied_state();
-        if !position.origin.unwritten {
+    /// Returns whether all changes in this cluster, including unapplied ones, came from configuration files.
+    pub(super) async fn has_only_file_changes(&self) -> bool {
+        let applied_state = self.machine.current_applied_state();
+        if !applied_state.origin.unwritten {
             return false;
         }
-        let next = position.applied.map_or(0, |place| place.index + 1);
+        let next = applied_state
+            .applied
+            .map_or(0, |position| position.index + 1);
         let Ok(entries) = self.log.clone().try_get_log_entries(next..).await else {
             return false;
         };
@@ -171,8 +170,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exactly_one_of_two_clusters_gives_way() {
-        // The time of creation, whether it has only files, and the number of members. The first cluster stays.
+    fn exactly_one_of_two_clusters_takes_precedence() {
+        // Each tuple is (creation time, only file changes, member count). The first cluster takes precedence.
         for (first, second) in [
             ((1, false, 3), (2, false, 1)),
             ((1, false, 1), (2, false, 3)),

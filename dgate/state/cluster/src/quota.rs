@@ -1,10 +1,9 @@
-//! The token buckets of limits with `scope: cluster`. The leader grants tokens from memory, without the log.
+//! Token buckets for rate limits with `scope: cluster`. The leader grants tokens from memory, bypassing the Raft log.
 //!
-//! Changed buckets are copied to all nodes at each heartbeat, so the next leader goes on with them. A node without a
-//! leader takes its share from its own copy.
+//! Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take them over. A node without a leader grants its share of the limit from its local copy.
 
 use super::peers::Recipient;
-use super::{Cluster, Node, host, wire};
+use super::{Cluster, Node, tasks, wire};
 use dgate_core::BoxFuture;
 use dgate_core::quota::{Claim, Grant, Source};
 use std::collections::{HashMap, HashSet};
@@ -12,19 +11,19 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Maximum number of buckets of all limits.
+/// The maximum number of buckets across all rate limits.
 const MAX_BUCKETS: usize = 200_000;
 
 /// Maximum number of claims in a message.
 const MAX_CLAIMS: usize = 1024;
 
-type Waiting = (Claim, oneshot::Sender<Grant>);
+type PendingClaim = (Claim, oneshot::Sender<Grant>);
 
-/// For each bucket, the time at which it is full, in nanoseconds since `started`.
+/// The token buckets, each stored as the time at which it will be full, in nanoseconds since `started`.
 pub(super) struct Buckets {
     started: Instant,
     full: HashMap<u128, u64>,
-    /// The other nodes have no copy of these yet.
+    /// The buckets that have changed since they were last replicated.
     changed: HashSet<u128>,
 }
 
@@ -41,7 +40,7 @@ impl Buckets {
         self.started.elapsed().as_nanos() as u64
     }
 
-    /// Grants up to `wanted` tokens. Each takes `price` tokens from the bucket, and the last one can leave a debt.
+    /// Grants up to `wanted` tokens. Each costs `price` tokens from the bucket, and the last one may overdraw it.
     fn take(&mut self, claim: &Claim, wanted: u64, price: u64) -> Grant {
         let now = self.now();
         let interval = claim.interval.max(1);
@@ -65,7 +64,7 @@ impl Buckets {
             .saturating_sub(claim.capacity.saturating_sub(interval));
         if grant.tokens > 0 {
             self.raise(claim.bucket, now.saturating_add(grant.full));
-            // A higher price stands for the share of this node. A copy would use up the shares of the others.
+            // A higher price limits this node to its own share. Replicating that usage would consume the other nodes' shares.
             if price == 1 {
                 self.changed.insert(claim.bucket);
             }
@@ -75,7 +74,7 @@ impl Buckets {
 
     fn raise(&mut self, bucket: u128, full: u64) {
         if self.full.len() >= MAX_BUCKETS {
-            // Forgets at least the quarter that is full first.
+            // Evict at least the quarter of the buckets that will be full soonest.
             let mut times: Vec<u64> = self.full.values().copied().collect();
             let limit = self
                 .now()
@@ -96,7 +95,7 @@ impl Buckets {
             .collect()
     }
 
-    /// Adds the changes of another node.
+    /// Merges bucket changes replicated from another node.
     pub(super) fn merge(&mut self, changes: Vec<(u128, u64)>) {
         let now = self.now();
         for (bucket, full) in changes {
@@ -105,13 +104,13 @@ impl Buckets {
     }
 }
 
-/// The claims of this node's plugins. One message at a time carries them, so a flood cannot displace heartbeats.
-struct Queue {
-    sender: mpsc::Sender<Waiting>,
+/// Queues token claims from this node's plugins. Only one claim message is in flight at a time, so a request flood cannot starve heartbeats.
+struct ClaimQueue {
+    sender: mpsc::Sender<PendingClaim>,
     node: u64,
 }
 
-impl Source for Queue {
+impl Source for ClaimQueue {
     fn claim(&self, claim: Claim) -> BoxFuture<Option<Grant>> {
         let queue = self.sender.clone();
         Box::pin(async move {
@@ -127,19 +126,19 @@ impl Source for Queue {
 }
 
 impl Node {
-    /// Connects the plugins of this node to the buckets.
+    /// Connects this node's plugins to the cluster-wide buckets.
     pub(super) fn share_quota(self: &Arc<Self>) {
         let (sender, receiver) = mpsc::channel(MAX_CLAIMS);
         let cluster = self.cluster();
         let node = cluster.id;
-        cluster.control.quota().connect(Queue { sender, node });
-        host::spawn(self.clone().serve_claims(receiver));
+        cluster.control.quota().connect(ClaimQueue { sender, node });
+        tasks::spawn(self.clone().serve_claims(receiver));
     }
 
-    async fn serve_claims(self: Arc<Self>, mut queue: mpsc::Receiver<Waiting>) {
+    async fn serve_claims(self: Arc<Self>, mut queue: mpsc::Receiver<PendingClaim>) {
         let mut waiting = Vec::new();
-        // A leader that has not answered, and a task that ends when it does. No request waits for it until then.
-        let mut unresponsive_leader: Option<(u64, host::Task<()>)> = None;
+        // An unresponsive leader and the task that probes it. Claims bypass that leader until the probe succeeds.
+        let mut unresponsive_leader: Option<(u64, tasks::Task<()>)> = None;
         while queue.recv_many(&mut waiting, MAX_CLAIMS).await > 0 {
             let cluster = self.cluster();
             let claims: Vec<Claim> = waiting.iter().map(|(claim, _)| *claim).collect();
@@ -154,12 +153,12 @@ impl Node {
                     let grants = cluster.claim_at(&address, &claims).await;
                     unresponsive_leader = grants
                         .is_none()
-                        .then(|| (id, host::spawn_owned(cluster.clone().probe())));
+                        .then(|| (id, tasks::spawn_owned(cluster.clone().probe())));
                     grants
                 }
                 _ => None,
             };
-            let grants = grants.unwrap_or_else(|| cluster.grant_alone(&claims));
+            let grants = grants.unwrap_or_else(|| cluster.grant_local_share(&claims));
             for ((_, sender), grant) in waiting.drain(..).zip(grants) {
                 let _ = sender.send(grant);
             }
@@ -185,7 +184,7 @@ impl Cluster {
         Some(claims.iter().map(grant).collect())
     }
 
-    fn grant_alone(&self, claims: &[Claim]) -> Vec<Grant> {
+    fn grant_local_share(&self, claims: &[Claim]) -> Vec<Grant> {
         let nodes = self.size();
         let mut buckets = self.buckets.lock();
         claims
@@ -198,11 +197,11 @@ impl Cluster {
         let time_limit = self.config.election_timeout[0].get();
         let to = Recipient::any(address);
         let message = wire::message(&claims);
-        let request = self.peers.ask(&to, "claim", message, time_limit);
+        let request = self.peers.query(&to, "claim", message, time_limit);
         timeout(time_limit, request).await.ok()?.ok()?
     }
 
-    /// Returns when a leader grants tokens.
+    /// Waits until a leader responds to claims again.
     async fn probe(self: Arc<Self>) {
         while !self.is_stopped() {
             if let Some((_, address)) = self.leader()
@@ -214,7 +213,7 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn copy_buckets(self: Arc<Self>) {
+    pub(super) async fn replicate_buckets(self: Arc<Self>) {
         loop {
             sleep(self.config.heartbeat.get()).await;
             let changes = self.buckets.lock().changes();
@@ -226,7 +225,7 @@ impl Cluster {
             for (_, to) in self.other_active_members() {
                 let peers = self.peers.clone();
                 let message = message.clone();
-                host::spawn(async move {
+                tasks::spawn(async move {
                     let _ = peers.call_to(&to, "buckets", message, time_limit).await;
                 });
             }

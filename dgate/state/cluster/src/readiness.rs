@@ -1,33 +1,33 @@
-//! Whether this node should get traffic. Ready means current, as far as anybody can tell:
+//! The cluster's readiness check. A node is ready for traffic unless its state is known to be outdated:
 //!
 //! - A new node is ready when it has caught up with a leader, and has applied its configuration file.
-//! - A restarted node is ready when it has caught up, or has found no leader. Without a majority, nothing changes.
-//! - A node that will get no further changes, or applies none while the leader does, is not ready.
+//! - A restarted node is ready when it has caught up or has found no leader, because the state cannot change without a quorum.
+//! - A node is not ready if it can no longer receive changes, or has stalled while the leader makes progress.
 
-use super::{Cluster, host, start};
+use super::{Cluster, start, tasks};
 use dgate_store::Batch;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The steps of this node since its start.
+/// This node's progress towards readiness since startup.
 #[derive(Default)]
 pub(super) struct StartupProgress {
-    /// Whether the last search among the members and the seeds has found a leader. `None` before the first one.
+    /// Whether the last discovery found a leader, or `None` before the first discovery.
     found_leader: Mutex<Option<bool>>,
     file_is_done: AtomicBool,
     is_current: AtomicBool,
 }
 
 impl Cluster {
-    /// Notes that the resources of the configuration file are applied, or rejected.
+    /// Records that the configuration file's resources have been applied or rejected.
     pub fn file_is_done(&self) {
         self.progress.file_is_done.store(true, Relaxed);
     }
 
-    /// Notes the result of a search for other nodes.
-    pub(super) fn note_discovery(&self, found_leader: bool) {
+    /// Records the result of peer discovery.
+    pub(super) fn record_discovery(&self, found_leader: bool) {
         *self.progress.found_leader.lock() = Some(found_leader);
     }
 
@@ -35,17 +35,17 @@ impl Cluster {
         self.progress.is_current.load(Relaxed)
     }
 
-    /// Whether this node has the state of the cluster, however old.
+    /// Returns whether this node has any cluster state, even if it is outdated.
     pub fn has_state(&self) -> bool {
         self.machine.has_state()
     }
 
-    /// Whether a route that this node does not know may exist nevertheless. Takes no lock.
+    /// Returns whether the cluster may have routes that this node has not loaded. This method is lock-free.
     pub fn lacks_routes(&self) -> bool {
         self.membership.is_new() || self.control.stale().is_some_and(|stale| stale.serving == 0)
     }
 
-    /// Why this node should get no traffic.
+    /// Returns the reason if this node is not ready for traffic.
     pub fn why_not_ready(&self) -> Option<String> {
         let waiting_reason = if !self.machine.has_state() {
             match self.membership.founding_blocker() {
@@ -62,21 +62,21 @@ impl Cluster {
         Some(self.problem().unwrap_or(waiting_reason))
     }
 
-    /// Whether the cluster goes on without this node.
+    /// Returns whether the cluster is making progress without this node.
     fn is_cut_off(&self) -> bool {
-        let refusal = self.machine.disk().refusal();
+        let disk_error = self.machine.disk().write_error();
         let receives_no_entries = self.failure().is_some()
-            || refusal.is_some_and(|refusal| refusal.is_read_only)
+            || disk_error.is_some_and(|disk_error| disk_error.is_read_only)
             || self.is_stuck_behind_leader()
             || self.is_stalled()
-            || self.statuses.why_unreached().is_some();
+            || self.statuses.leader_connection_error().is_some();
         if !self.membership.is_valid() || self.defect.get().is_some() {
             return true;
         }
         receives_no_entries && self.lag(self.applied_index().unwrap_or(0)) > 0
     }
 
-    /// Catches up after the start, and again if this node was dropped and has joined again.
+    /// Catches up after startup, and again whenever this node rejoins after being dropped.
     pub(super) async fn become_current(self: Arc<Self>) {
         let progress = &self.progress;
         loop {
@@ -89,10 +89,10 @@ impl Cluster {
                 let store = self.control.ledger().storage().0.clone();
                 let mut batch = Batch::new();
                 batch.delete(start::NEW_NODE_KEY);
-                // If this fails, the node needs a leader after its next start too.
+                // If this write fails, the node merely needs a leader again after its next restart.
                 let _ =
-                    host::blocking(move || store.write(batch).and_then(|()| store.sync())).await;
-                self.membership.note_ready();
+                    tasks::blocking(move || store.write(batch).and_then(|()| store.sync())).await;
+                self.membership.mark_ready();
             }
             progress.is_current.store(is_current, Relaxed);
             let settled = is_current || self.membership.is_removed();
@@ -111,8 +111,8 @@ impl Cluster {
         if self.membership.is_new() {
             return self.progress.file_is_done.load(Relaxed)
                 && self.catch_up().await.is_ok()
-                && self.machine.read_applied_state(|position| {
-                    position.roster.contains(self.id, &self.me.storage_id)
+                && self.machine.read_applied_state(|applied_state| {
+                    applied_state.roster.contains(self.id, &self.me.storage_id)
                 });
         }
         if self.is_leader() {
@@ -122,7 +122,7 @@ impl Cluster {
         if !leader_exists {
             return true;
         }
-        // No deployment waits for a node that counts as stopped. A leader of an earlier release cannot remove that mark.
+        // Deployments do not wait for a node marked as stopped, so wait until the mark is cleared. A leader of an older release cannot clear it, so a completed join also suffices.
         let has_joined = self.membership.has_joined();
         self.catch_up().await.is_ok() && (has_joined || !self.members().is_stopped(self.id))
     }

@@ -1,15 +1,13 @@
-//! Makes the storage of a stopped node a cluster of one, after the majority is lost for good.
+//! Disaster recovery: turns a stopped node's storage into a single-node cluster after the quorum is permanently lost.
 //!
-//! The log gets one more entry, in which this node is the only member. At its next start, the node elects itself and
-//! commits its whole log, because it cannot know which of the last entries were acknowledged. The cluster gets a new id,
-//! so that the storages of the former members cannot mix with it.
+//! Recovery appends a membership entry in which this node is the only member. At its next startup, the node elects itself and commits its whole log, because it cannot know which of the last entries were acknowledged. The cluster gets a new ID, so that former members cannot rejoin with their old data.
 
 use super::discovery::{Contact, ProbeResult, probe_nodes};
 use super::disk_reset::DEFECT_KEY;
 use super::log::LogStore;
 use super::machine::StateMachine;
 use super::peers::Peers;
-use super::times::Timeouts;
+use super::timeouts::Timeouts;
 use super::tls::PeerCredentials;
 use super::types::{LogEntry, LogPosition, Member, Members};
 use super::wire::NodeStatus;
@@ -25,7 +23,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A recovery that has not changed anything yet.
+/// A prepared recovery. The storage is not modified until `finish` is called.
 pub struct Recovery {
     pub id: u64,
     pub revision: u64,
@@ -47,19 +45,21 @@ pub struct FormerMember {
     pub condition: MemberCondition,
 }
 
+/// The state of another member, as observed before a recovery.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum MemberCondition {
+    /// The member did not respond.
     Silent,
-    /// It runs, and has no changes that this node lacks.
+    /// The member is running and is not ahead of this node.
     Runs,
-    /// It runs, and has applied changes that this node lacks.
+    /// The member is running and has applied changes that this node is missing.
     Ahead,
-    /// It was recovered already.
+    /// The member has already been recovered.
     Recovered,
 }
 
 impl Recovery {
-    /// Reads the storage in `folder`, and asks the other members. `base` is the directory of the configuration file.
+    /// Reads the storage in `folder`, and probes the other members. `base` is the directory of the configuration file.
     pub async fn prepare(
         config: &ClusterConfig,
         base: &Path,
@@ -71,10 +71,10 @@ impl Recovery {
             Arc::new(Control::open_inactive(compiler, ledger.clone())),
             folder,
         )?;
-        let position = machine.current_applied_state();
+        let applied_state = machine.current_applied_state();
         let no_state = || io::Error::other("this storage has no state of a cluster");
         let (id, storage) = start::identity(&ledger)?.ok_or_else(no_state)?;
-        let applied = position.applied.ok_or_else(no_state)?;
+        let applied = applied_state.applied.ok_or_else(no_state)?;
         let me = Member {
             address: address::advertised(config).await?,
             storage_id: storage,
@@ -91,12 +91,12 @@ impl Recovery {
             .filter(|last| last.index > applied.index);
         let last = last.unwrap_or(applied);
 
-        let members = position.roster.membership();
+        let members = applied_state.roster.membership();
         let others: Vec<_> = members.nodes().filter(|(other, _)| **other != id).collect();
-        let trust = PeerCredentials::read(config, base)?;
+        let credentials = PeerCredentials::read(config, base)?;
         let runtime = tokio::runtime::Handle::current();
         let peers = Peers::new(
-            trust,
+            credentials,
             id,
             me.clone(),
             machine.clone(),
@@ -114,25 +114,28 @@ impl Recovery {
         let contacts = probe_nodes(config, &peers, addresses).await;
         let running = contacts.iter().filter_map(Contact::status_if_in_cluster);
         let running = running.filter(|node| {
-            !node.halted && position.roster.contains(node.id, &node.member.storage_id)
+            !node.halted
+                && applied_state
+                    .roster
+                    .contains(node.id, &node.member.storage_id)
         });
         let running: BTreeSet<u64> = running.map(|node| node.id).chain([id]).collect();
         let is_enough =
             |voters: &BTreeSet<u64>| 2 * voters.intersection(&running).count() > voters.len();
         let has_majority = contacts.iter().any(Contact::leads_majority)
-            || running.len() > 1 && position.roster.voter_groups().iter().all(is_enough);
-        // The end of this log may never have been committed. The previous release names no term.
+            || running.len() > 1 && applied_state.roster.voter_groups().iter().all(is_enough);
+        // The tail of the local log may be uncommitted. Older releases do not report a term.
         let is_ahead = |node: &NodeStatus| match node.applied_term {
             0 => node.applied > applied.index,
             term => (term, node.applied) > (last.term, last.index),
         };
         for contact in contacts {
-            let (status, condition) = match &contact.answer {
+            let (status, condition) = match &contact.response {
                 ProbeResult::Node(status) if !status.has_state() => continue,
                 ProbeResult::Node(status) if is_ahead(status) => (status, MemberCondition::Ahead),
                 ProbeResult::Node(status) => (status, MemberCondition::Runs),
                 ProbeResult::Foreign(status)
-                    if status.origin.replaces.contains(&position.cluster) =>
+                    if status.origin.replaces.contains(&applied_state.cluster) =>
                 {
                     (status, MemberCondition::Recovered)
                 }
@@ -158,15 +161,15 @@ impl Recovery {
         })
     }
 
-    /// Changes the storage. If this is interrupted, the node has no majority as before, and it can be repeated.
+    /// Performs the recovery. If it is interrupted, the node still has no quorum and the recovery can be repeated.
     pub async fn finish(mut self) -> io::Result<()> {
-        self.machine.edit_applied_state(|position| {
-            let former = std::mem::replace(&mut position.cluster, random_id());
-            position.origin.replaces.push(former);
-            position.origin.unwritten = false;
-            position.retired.remove(&self.id);
+        self.machine.edit_applied_state(|applied_state| {
+            let former = std::mem::replace(&mut applied_state.cluster, random_id());
+            applied_state.origin.replaces.push(former);
+            applied_state.origin.unwritten = false;
+            applied_state.retired.remove(&self.id);
         })?;
-        // The log of this node is now the valid one. Saving the vote makes this durable.
+        // This node's log is now authoritative. Saving the vote also syncs this deletion.
         let mut batch = Batch::new();
         batch.delete(DEFECT_KEY);
         let store = self.log.ledger.storage().0;
@@ -188,14 +191,14 @@ impl Recovery {
                 .await
                 .map_err(io::Error::other)?;
         }
-        let place = LogPosition {
+        let position = LogPosition {
             term,
             node: self.id,
             index: self.last.index + 1,
         };
         let alone = Members::new(vec![[self.id].into()], BTreeMap::from([(self.id, self.me)]));
         let entry = LogEntry {
-            log_id: place.into(),
+            log_id: position.into(),
             payload: EntryPayload::Membership(alone),
         };
         self.log

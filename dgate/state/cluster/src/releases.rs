@@ -1,11 +1,10 @@
-//! Nodes of different releases in one cluster. A node stops at a command that it cannot read, so the leader proposes only
-//! what the members know.
+//! Compatibility checks for clusters with mixed releases. A node halts on a command that it cannot parse, so the leader proposes only commands that all members support.
 
 use super::Cluster;
 use super::peers::Recipient;
 use super::types::{Command, CommandAction, Member, Members};
-use super::vocabulary::{ANSWER_TIMEOUT, Vocabularies};
-use super::{host, wire};
+use super::vocabulary::{RESPONSE_TIMEOUT, Vocabularies};
+use super::{tasks, wire};
 use dgate_control::newest_value_in_code;
 use dgate_ledger::{Entry, NewValue, Op, Rejection, newest_value};
 use dgate_model::input::DiagnosticKind::OlderNode;
@@ -17,8 +16,11 @@ use tokio::time::{Instant, timeout_at};
 /// The release of this node.
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Checks that all members know the kind of a command. Their kinds are in the log, so stopped members count too.
-pub(super) fn check_members_know_kind(members: &Members, command: &Command) -> Result<(), String> {
+/// Checks that all members support a command's kind. The supported kinds are recorded in the log, so stopped members are checked too.
+pub(super) fn check_members_support_kind(
+    members: &Members,
+    command: &Command,
+) -> Result<(), String> {
     let older = members
         .nodes()
         .find(|(_, member)| !member.commands.contains(command.kind()));
@@ -37,14 +39,14 @@ pub(super) fn check_members_know_kind(members: &Members, command: &Command) -> R
     ))
 }
 
-/// The live resources, and the candidates of rollouts.
+/// Returns the live resources and all rollout candidates.
 fn resources(state: &State) -> impl Iterator<Item = &Spec> {
     let live = state.all().map(|(_, stored)| &stored.spec);
     let rollouts = state.rollouts().values();
     live.chain(rollouts.flat_map(|rollout| rollout.candidate.0.iter()))
 }
 
-/// A feature in the code of these modules that a member lacks. Modules are parsed only for a member with an earlier release.
+/// Finds a feature that module code uses but `member` does not support. Modules are parsed only if the member runs an older release.
 fn unknown_code<'a>(member: &Member, specs: impl Iterator<Item = &'a Spec>) -> Option<NewValue> {
     if Entry::KINDS
         .chars()
@@ -57,14 +59,14 @@ fn unknown_code<'a>(member: &Member, specs: impl Iterator<Item = &'a Spec>) -> O
         .find(|value| !member.commands.contains(value.kind))
 }
 
-/// One member for each build that differs from this node's, whether it runs or not.
+/// One representative member, running or not, for each build that differs from this node's build.
 pub(super) struct OtherBuilds {
     members: Vec<(u64, Member)>,
     vocabularies: Arc<Vocabularies>,
 }
 
 impl OtherBuilds {
-    /// Checks that they all know the plugins, fields and imports that an entry uses. This takes long for a large entry.
+    /// Checks that every build supports the plugins, fields and imports that an entry uses. This is slow for large entries.
     pub(super) fn check(&self, entry: &Entry, state: &State) -> Result<(), Rejection> {
         for (id, member) in &self.members {
             let written = entry.change.ops.iter().filter_map(|op| match op {
@@ -92,8 +94,12 @@ impl OtherBuilds {
 }
 
 impl Cluster {
-    /// Checks that a new member knows all that the cluster uses. It could not compile the state otherwise.
-    pub(super) async fn check_knows_state(&self, id: u64, member: &Member) -> Result<(), String> {
+    /// Checks that a new member supports every feature in the cluster state, which it could not compile otherwise.
+    pub(super) async fn check_supports_state(
+        &self,
+        id: u64,
+        member: &Member,
+    ) -> Result<(), String> {
         if self.vocabularies.is_same(member) {
             return Ok(());
         }
@@ -103,10 +109,10 @@ impl Cluster {
                 "{OlderNode} {id} does not know the keys of a restored backup: upgrade that node first"
             ));
         }
-        self.vocabularies.ask(&self.peers, id, member).await;
+        self.vocabularies.fetch(&self.peers, id, member).await;
         let vocabularies = self.vocabularies.clone();
         let member = member.clone();
-        let checked = host::blocking(move || {
+        let checked = tasks::blocking(move || {
             let mut values = resources(&state).filter_map(newest_value);
             let unknown = values.find(|value| !member.commands.contains(value.kind));
             if let Some(value) = unknown.or_else(|| unknown_code(&member, resources(&state))) {
@@ -120,9 +126,9 @@ impl Cluster {
         checked.await.map_err(|error| error.to_string())?
     }
 
-    /// Finds the members with another release or other plugins, and asks them for their vocabularies.
+    /// Finds the members with a different release or plugin set, and fetches their vocabularies.
     pub(super) async fn other_builds(&self) -> OtherBuilds {
-        let deadline = Instant::now() + 2 * ANSWER_TIMEOUT;
+        let deadline = Instant::now() + 2 * RESPONSE_TIMEOUT;
         let mut builds = BTreeMap::new();
         let members = self.members();
         for (id, member) in members.nodes() {
@@ -133,7 +139,8 @@ impl Cluster {
                 .entry(&member.commands)
                 .or_insert((*id, member.clone()));
             if !member.stopped && !self.statuses.is_unreachable(*id) {
-                let _ = timeout_at(deadline, self.vocabularies.ask(&self.peers, *id, member)).await;
+                let _ =
+                    timeout_at(deadline, self.vocabularies.fetch(&self.peers, *id, member)).await;
             }
         }
         OtherBuilds {
@@ -142,14 +149,14 @@ impl Cluster {
         }
     }
 
-    /// Asks the running members with another release whether they can read a command, which may have new fields.
+    /// Checks that running members of other releases can parse a command, which may contain new fields.
     pub(super) async fn check_members_can_read(&self, command: &Command) -> Result<(), String> {
         let members = self.members();
-        // A sender with an earlier release may have given the command an earlier letter than it has now.
-        check_members_know_kind(&members, command)?;
+        // An older sender may have assigned an older kind than the re-encoded command has.
+        check_members_support_kind(&members, command)?;
         for (id, member) in members.nodes() {
-            let has_other_release = self.statuses.get(*id).is_some_and(|seen| {
-                seen.last_status().is_some_and(|status| {
+            let has_other_release = self.statuses.get(*id).is_some_and(|view| {
+                view.last_status().is_some_and(|status| {
                     status.release != RELEASE || status.member.commands != self.me.commands
                 })
             });
@@ -160,7 +167,7 @@ impl Cluster {
             let text = wire::text(&command.0);
             let request = self
                 .peers
-                .ask::<Option<String>>(&to, "parse", text, ANSWER_TIMEOUT);
+                .query::<Option<String>>(&to, "parse", text, RESPONSE_TIMEOUT);
             if let Ok(Some(reason)) = request.await {
                 return Err(format!(
                     "{OlderNode} {id} cannot read this change ({reason}): upgrade that node first"

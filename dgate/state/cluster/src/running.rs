@@ -39,7 +39,7 @@ impl Running {
         storage: &Path,
         control: Arc<Control>,
     ) -> io::Result<Self> {
-        let trust = PeerCredentials::read(&config, base)?;
+        let credentials = PeerCredentials::read(&config, base)?;
         let listener = Listener::bind(&Address::Tcp(config.listen.get()))?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -58,7 +58,7 @@ impl Running {
             admin_access: Arc::default(),
         };
         let started = handle.spawn(async move {
-            let node = Node::start(setup, trust).await?;
+            let node = Node::start(setup, credentials).await?;
             tokio::spawn(listen::serve(listener, node.clone()));
             Ok::<_, io::Error>(node)
         });
@@ -76,12 +76,12 @@ impl Running {
         &self.node
     }
 
-    /// Keeps this node from getting a vote or the leadership from nodes that stop at the same time.
+    /// Marks this node as stopping, so that other stopping nodes do not transfer their vote or leadership to it.
     pub fn announce_stop(&self) {
         self.node.cluster().announce_stop();
     }
 
-    /// Prepares the cluster for the end of this node.
+    /// Transfers this node's vote and leadership before shutdown.
     pub async fn hand_over(&self) {
         self.node.cluster().hand_over_roles().await;
     }
@@ -93,7 +93,7 @@ impl Running {
 
     /// Stops this node.
     pub async fn end(self) {
-        // With a full disk, openraft waits for a write that nobody has acknowledged.
+        // If the disk is full, openraft blocks on a write. That write is unacknowledged, so it is safe to abandon.
         let _ = timeout(Duration::from_secs(1), self.node.cluster().stop()).await;
         dgate_core::internal::clock::end_correction();
     }

@@ -1,14 +1,13 @@
-//! Snapshots on their way to another node: a head, a frame for each line, and an empty frame at the end. The lines are in
-//! clear text inside the encrypted connection. On both nodes they rest in a `spool` for the time of the transfer.
+//! Streams snapshots between nodes. A message consists of a head, one frame per line, and a terminating empty frame. The lines are sent as plaintext within the encrypted connection. Both nodes buffer them in a `spool` file during the transfer.
 //!
-//! An empty message asks the receiver for its [`SnapshotProgress`](wire::SnapshotProgress).
+//! An empty message queries the receiver's [`SnapshotProgress`](wire::SnapshotProgress).
 
 use super::machine::StateMachine;
 use super::snapshot_space::SnapshotStep;
 use super::spool::{SnapshotFile, Spool, SpoolWriter, space_error};
 use super::types::{AppliedState, Ballot, Types};
 use super::wire::{self, Body, SnapshotHead};
-use super::{Cluster, host};
+use super::{Cluster, tasks};
 use bytes::{Bytes, BytesMut};
 use dgate_ledger::{Ledger, LedgerError};
 use futures_util::{TryStreamExt, stream};
@@ -22,23 +21,22 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::cluster::snapshot";
 
-/// The number of bytes that are read from the file at once.
-const PART_SIZE: usize = 256 << 10;
+/// The number of bytes read from the file per chunk.
+const CHUNK_SIZE: usize = 256 << 10;
 
-/// The longest pause of the sender.
+/// How long the receiver waits for the next chunk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time between two log records about the progress of a transfer.
+/// How often transfer progress is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Why a second snapshot is rejected. A node without receipts answers an empty message with this text too.
+/// The error for a second concurrent snapshot. Releases without progress reports also return it for a progress query.
 pub(super) const BUSY: &str = "this node is receiving another snapshot";
 
 type UnsentLines = Box<dyn Iterator<Item = io::Result<String>> + Send>;
 type LineCheck = Box<dyn FnMut(&str) -> Result<bool, LedgerError> + Send>;
 
-/// The message with a snapshot, which is read while it is sent. It fails once the caller has dropped the file, so a
-/// connection that hangs does not keep the file.
+/// Returns a body that streams a snapshot file. The stream fails once the caller drops the file, so a hung connection cannot keep the file on disk.
 pub(super) fn body(vote: Ballot, file: &Arc<Spool>) -> io::Result<Body> {
     let size = file.size()?;
     let head = serde_json::to_string(&SnapshotHead { vote, size })?;
@@ -46,8 +44,8 @@ pub(super) fn body(vote: Ballot, file: &Arc<Spool>) -> io::Result<Body> {
     Ok(Outgoing(Box::new(lines.chain([Ok(String::new())]))).into_body())
 }
 
-/// The lines of a small state, without its position. Blocks.
-pub(super) fn lines_of(ledger: &dgate_ledger::Ledger) -> io::Result<Vec<String>> {
+/// Serializes a small state in memory, omitting the first line with its log position. Blocks the thread.
+pub(super) fn state_lines(ledger: &dgate_ledger::Ledger) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
     let copied = ledger.copy(&mut |line| {
         lines.push(line.to_owned());
@@ -57,31 +55,31 @@ pub(super) fn lines_of(ledger: &dgate_ledger::Ledger) -> io::Result<Vec<String>>
     Ok(lines.split_off(1))
 }
 
-/// The rest of a snapshot that is being sent.
+/// The unsent lines of an outgoing snapshot.
 struct Outgoing(UnsentLines);
 
 impl Outgoing {
     fn into_body(self) -> Body {
-        let parts = stream::try_unfold(self, |rest: Self| async move {
-            host::blocking(move || rest.read()).await?
+        let chunks = stream::try_unfold(self, |rest: Self| async move {
+            tasks::blocking(move || rest.read()).await?
         });
-        StreamBody::new(parts.map_ok(Frame::data)).boxed_unsync()
+        StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync()
     }
 
-    /// Reads the next part. Blocks.
+    /// Reads the next chunk. Blocks the thread.
     fn read(mut self) -> io::Result<Option<(Bytes, Self)>> {
-        let mut part = BytesMut::new();
-        while part.len() < PART_SIZE
+        let mut chunk = BytesMut::new();
+        while chunk.len() < CHUNK_SIZE
             && let Some(line) = self.0.next()
         {
-            wire::push_frame(&mut part, line?.as_bytes());
+            wire::push_frame(&mut chunk, line?.as_bytes());
         }
-        Ok((!part.is_empty()).then(|| (part.freeze(), self)))
+        Ok((!chunk.is_empty()).then(|| (chunk.freeze(), self)))
     }
 }
 
-/// The next bytes of a message.
-async fn next_part(body: &mut Body) -> io::Result<Option<Bytes>> {
+/// Returns the next non-empty chunk of a body.
+async fn next_chunk(body: &mut Body) -> io::Result<Option<Bytes>> {
     while let Some(frame) = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await? {
         let data = frame?.into_data().unwrap_or_default();
         if !data.is_empty() {
@@ -93,15 +91,15 @@ async fn next_part(body: &mut Body) -> io::Result<Option<Bytes>> {
 
 /// Receives a snapshot into a file, and installs it.
 pub(super) async fn receive(cluster: &Cluster, mut body: Body) -> io::Result<Bytes> {
-    let first = next_part(&mut body).await?;
+    let first = next_chunk(&mut body).await?;
     let receive_guard = cluster.snapshot_lock.try_lock();
-    // An installation goes on after its sender has given up.
-    let mut receipt = cluster.machine.snapshot_progress();
-    receipt.busy |= receive_guard.is_err();
+    // An installation continues after its sender disconnects, so the lock alone is not enough.
+    let mut progress = cluster.machine.snapshot_progress();
+    progress.busy |= receive_guard.is_err();
     let Some(first) = first else {
-        return Ok(wire::message(&receipt));
+        return Ok(wire::message(&progress));
     };
-    if receipt.busy {
+    if progress.busy {
         return Err(io::Error::other(BUSY));
     }
     let stored = store(&cluster.machine, first, body).await;
@@ -129,30 +127,29 @@ async fn store(
     let mut bytes = first.len();
     let mut last_report = Instant::now();
     tracing::info!(target: LOG_TARGET, "receiving the state of the cluster");
-    let mut incoming = host::blocking(move || Incoming::new(&own)?.write(&first)).await??;
-    while let Some(part) = next_part(&mut body).await? {
-        machine.note_snapshot_progress();
-        bytes += part.len();
+    let mut incoming = tasks::blocking(move || Incoming::new(&own)?.write(&first)).await??;
+    while let Some(chunk) = next_chunk(&mut body).await? {
+        machine.record_snapshot_progress();
+        bytes += chunk.len();
         if last_report.elapsed() >= REPORT_INTERVAL {
             last_report = Instant::now();
             tracing::info!(target: LOG_TARGET, bytes, "receiving the state of the cluster");
         }
-        incoming = host::blocking(move || incoming.write(&part)).await??;
+        incoming = tasks::blocking(move || incoming.write(&chunk)).await??;
     }
-    let received = host::blocking(move || incoming.finish()).await??;
+    let received = tasks::blocking(move || incoming.finish()).await??;
     tracing::info!(target: LOG_TARGET, bytes, "installing the state of the cluster");
     Ok(received)
 }
 
-/// Checks the parts of a message, and writes them to a file. An installation cannot be undone, so nothing that it
-/// would reject gets that far. All functions block.
+/// Validates an incoming snapshot and writes it to a file. An installation cannot be rolled back, so invalid data must be rejected here. All methods block.
 pub(super) struct Incoming {
     lines: SpoolWriter,
     check: LineCheck,
     /// The start of an incomplete frame.
     rest: BytesMut,
     vote: Option<Ballot>,
-    position: Option<AppliedState>,
+    applied_state: Option<AppliedState>,
     /// Whether the lines so far are a complete state.
     complete: bool,
     /// Whether the empty frame at the end has arrived.
@@ -166,28 +163,28 @@ impl Incoming {
             check: Box::new(Ledger::check_copy()),
             rest: BytesMut::new(),
             vote: None,
-            position: None,
+            applied_state: None,
             complete: false,
             ended: false,
         })
     }
 
-    pub(super) fn write(mut self, part: &[u8]) -> io::Result<Self> {
+    pub(super) fn write(mut self, chunk: &[u8]) -> io::Result<Self> {
         if !self.ended {
-            self.rest.extend_from_slice(part);
+            self.rest.extend_from_slice(chunk);
         }
         while !self.ended
             && let Some(frame) = wire::next_frame(&mut self.rest)?
         {
             let line = std::str::from_utf8(&frame).map_err(io::Error::other)?;
-            match (self.vote, &self.position) {
+            match (self.vote, &self.applied_state) {
                 (None, _) => {
                     let head: SnapshotHead = serde_json::from_str(line)?;
                     self.vote = Some(head.vote);
                     self.lines.expected_size = head.size;
                 }
                 (Some(_), None) => {
-                    self.position = Some(serde_json::from_str(line)?);
+                    self.applied_state = Some(serde_json::from_str(line)?);
                     self.lines.write(line)?;
                 }
                 _ if line.is_empty() => self.ended = true,
@@ -206,14 +203,14 @@ impl Incoming {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let vote = self.vote.ok_or(io::ErrorKind::UnexpectedEof)?;
-        let position = self.position.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let applied_state = self.applied_state.ok_or(io::ErrorKind::UnexpectedEof)?;
         let snapshot = Box::new(SnapshotFile::Received(self.lines.finish()?));
-        let meta = position.snapshot_meta();
+        let meta = applied_state.snapshot_meta();
         Ok((vote, Snapshot { meta, snapshot }))
     }
 }
 
-/// The advice of the ledger is about its own storage, and does not apply to a snapshot.
+/// Replaces the advice in a ledger error, which refers to local storage and does not apply to a snapshot.
 fn rejected(error: LedgerError) -> io::Error {
     match error {
         LedgerError::Unreadable(why) => {

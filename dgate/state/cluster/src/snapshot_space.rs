@@ -1,16 +1,16 @@
-//! Reports that a node lacks the disk space for a snapshot, which keeps it or one of its followers behind.
+//! Reports insufficient disk space for a snapshot, which prevents this node or a follower from catching up.
 
 use dgate_store::StoreError;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The leader retries more often than this, so an older failure concerns a snapshot that is no longer needed.
+/// How long a failure is reported. The leader retries more often than this, so an older failure concerns a snapshot that is no longer needed.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
 const MIB: u64 = 1 << 20;
 
-/// What a node does with a snapshot.
+/// The snapshot operation that needs disk space.
 #[derive(Clone, Copy)]
 pub(crate) enum SnapshotStep {
     Send,

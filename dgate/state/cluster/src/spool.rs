@@ -1,5 +1,4 @@
-//! The file of a snapshot in the storage directory. Each line is encrypted with the key of this node. The file is
-//! deleted with its last owner, however the transfer ends.
+//! Temporary snapshot files in the storage directory. Each line is encrypted with this node's key. A file is deleted when its last reference is dropped, whether or not the transfer succeeded.
 
 use crate::random_id;
 use dgate_ledger::Ledger;
@@ -11,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// For what the lines are encrypted.
+/// The context to which the encrypted lines are bound.
 const ENCRYPTION_CONTEXT: &str = "cluster/snapshot";
 
 /// The size of the buffers for reading and writing.
@@ -20,7 +19,7 @@ const BUFFER_SIZE: usize = 256 << 10;
 /// The free space is checked whenever this many bytes are written.
 const CHECK_EVERY: u64 = 1 << 20;
 
-/// A file leaves this much space to the store, which needs it to go on.
+/// The disk space that a snapshot file leaves free, so that the store can keep working.
 const RESERVE: u64 = 16 << 20;
 
 /// A durable file is synced whenever this many bytes are written, so that no sync takes long.
@@ -28,7 +27,7 @@ const SYNC_EVERY: u64 = 32 << 20;
 
 /// The content of a snapshot, for openraft.
 pub(crate) enum SnapshotFile {
-    /// The state of a machine. The function writes the file.
+    /// The local state, with a function that writes it to a file on demand.
     Unwritten(Box<dyn FnOnce() -> io::Result<Arc<Spool>> + Send + Sync>),
     /// A file that another node has sent.
     Received(Arc<Spool>),
@@ -39,7 +38,7 @@ fn free_space(folder: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Fails with [`StoreError::Full`] if a folder has less free space.
+/// Fails with [`StoreError::Full`] if `folder` has fewer than `needed` bytes free.
 pub(super) fn check_room(folder: &Path, needed: u64) -> Result<(), StoreError> {
     let path = folder.to_owned();
     match free_space(folder) {
@@ -49,7 +48,7 @@ pub(super) fn check_room(folder: &Path, needed: u64) -> Result<(), StoreError> {
     }
 }
 
-/// The [`StoreError::Full`] in the result of a [`SpoolWriter`].
+/// Extracts a [`StoreError::Full`] from the result of a [`SpoolWriter`] operation.
 pub(super) fn space_error<T>(result: &io::Result<T>) -> Option<&StoreError> {
     result.as_ref().err()?.get_ref()?.downcast_ref()
 }
@@ -64,7 +63,7 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// Opens the file of an earlier run. It is [kept](Self::keep).
+    /// Opens a file left by a previous process. The file is [not deleted on drop](Self::keep).
     pub(super) fn open(ledger: Arc<Ledger>, folder: &Path, name: &str) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             ledger,
@@ -75,7 +74,7 @@ impl Spool {
         }))
     }
 
-    /// Deletes the files of earlier runs, except the one with this name.
+    /// Deletes all leftover snapshot files other than `except`.
     pub(super) fn delete_all(folder: &Path, except: Option<&str>) -> io::Result<()> {
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
@@ -85,7 +84,7 @@ impl Spool {
                     .is_none_or(|id| id.len() == random_id().len());
             if is_snapshot && except.is_none_or(|name| !path.ends_with(name)) {
                 match std::fs::remove_file(path) {
-                    // A later start deletes it.
+                    // The file is deleted at a later startup.
                     Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
                     result => result?,
                 }
@@ -103,12 +102,12 @@ impl Spool {
         Ok(self.file.metadata()?.len())
     }
 
-    /// Sets whether the file outlives its last owner.
+    /// Sets whether the file stays on disk when this value is dropped.
     pub(super) fn keep(&self, outlives_owner: bool) {
         self.outlives_owner.store(outlives_owner, Relaxed);
     }
 
-    /// Reads the lines. The iterator does not own the file: it fails when the file is gone.
+    /// Returns the decrypted lines. The iterator holds a weak reference, and fails once the file has been dropped.
     pub(super) fn lines(
         self: &Arc<Self>,
     ) -> impl Iterator<Item = io::Result<String>> + Send + use<> {
@@ -146,7 +145,7 @@ impl Read for SpoolCursor {
     }
 }
 
-/// The lines of a snapshot on their way to a new file.
+/// Encrypts snapshot lines and writes them to a new file.
 pub(super) struct SpoolWriter {
     writer: BufWriter<File>,
     spool: Spool,
@@ -154,7 +153,7 @@ pub(super) struct SpoolWriter {
     durable: bool,
     /// The size of the whole file in bytes, or 0 if it is unknown.
     pub(super) expected_size: u64,
-    /// Set when the disk is full: the free space without this file.
+    /// The space that would be free without this file. Set once the disk is full.
     available: Option<u64>,
     /// The space that must stay free, in bytes.
     pub(super) reserve: u64,
@@ -181,13 +180,13 @@ impl SpoolWriter {
         })
     }
 
-    /// The finished file will survive a power failure.
+    /// Makes the finished file survive a power failure.
     pub(super) fn durable(mut self) -> Self {
         self.durable = true;
         self
     }
 
-    /// Appends a line. Once the disk is full, lines are only counted, so the last error states the space for all of them.
+    /// Appends a line. Once the disk is full, lines are only counted, so that the last error reports the total space needed.
     pub(super) fn write(&mut self, line: &str) -> io::Result<()> {
         self.append(line)
             .map_err(|error| self.with_needed_space(error))

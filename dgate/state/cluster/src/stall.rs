@@ -1,5 +1,4 @@
-//! Detects that this node applies no changes while the leader does, whatever the cause. A disk that
-//! hangs, for example, reports no error.
+//! Detects a stalled node: one that stops applying changes while the leader makes progress. This catches failures that produce no error, such as a hung disk.
 
 use super::Cluster;
 use parking_lot::Mutex;
@@ -27,7 +26,7 @@ impl Cluster {
             .find(|status| status.leads_majority() && status.applied > applied);
         let is_behind = leader_ahead.is_some() && self.has_state();
         // Disks tend to fill up together, and that must not take all their nodes out of service.
-        let lacks_space = self.machine.disk().refusal().is_some()
+        let lacks_space = self.machine.disk().write_error().is_some()
             || self.machine.snapshot_space().problem().is_some();
         // One failed status request must not make a stalled node ready again.
         let has_quorum = self.quorum_problem().is_none();

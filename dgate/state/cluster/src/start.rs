@@ -1,4 +1,4 @@
-//! The identity of a storage, and its checks before a node takes part. Each prevents lost data, or a vote that counts twice.
+//! Assigns the node and storage IDs, and validates the storage at startup. The checks prevent data loss and duplicate votes.
 
 use super::discovery::probe_nodes;
 use super::machine::StateMachine;
@@ -11,11 +11,10 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::io;
 
-/// Under this key, the storage has the id of its node and its own random id.
+/// The storage key of the node ID and the random storage ID.
 const IDENTITY_KEY: &[u8] = b"raft/node";
 
-/// Exists until the node is ready for the first time. The value is the number of changesets that joining may replace,
-/// because they came from the configuration file.
+/// A storage key that exists until the node first becomes ready. Its value is the number of changesets that joining may overwrite because they came from the configuration file.
 pub(super) const NEW_NODE_KEY: &[u8] = b"raft/new";
 
 /// Reads a stored JSON value.
@@ -25,18 +24,18 @@ pub(super) fn read<T: DeserializeOwned>(ledger: &Ledger, key: &[u8]) -> io::Resu
     Ok(value.transpose()?)
 }
 
-/// The id of the node and of the storage, if the storage has been in a cluster.
+/// Returns the node ID and storage ID, if the storage has been used in a cluster.
 pub(super) fn identity(ledger: &Ledger) -> io::Result<Option<(u64, String)>> {
     read(ledger, IDENTITY_KEY)
 }
 
-/// A node id with nine digits for a storage: short enough to type, and unlikely to occur twice.
+/// Derives a node ID from a storage ID. Nine digits are short enough to type and unlikely to collide.
 fn derive_node_id(storage: &str) -> u64 {
     let digits = storage.get(..15).unwrap_or_default();
     100_000_000 + u64::from_str_radix(digits, 16).unwrap_or(0) % 900_000_000
 }
 
-/// Binds the storage to this node, and returns the ids of both. Without an `id`, the node gets one from its storage.
+/// Binds the storage to this node, and returns the node ID and storage ID. If `id` is `None`, the node ID is derived from the storage ID.
 pub(super) fn claim_storage(
     id: Option<u64>,
     ledger: &Ledger,
@@ -54,10 +53,10 @@ pub(super) fn claim_storage(
         {
             return Ok((node, storage));
         }
-        // A node without state can correct a duplicate id. With a new storage id, its earlier votes are not its own.
+        // A node without cluster state may change its ID, for example to fix a duplicate. A new storage ID disassociates it from its earlier votes.
         _ => {}
     }
-    // Other nodes get the digest key of this one, so it must not change with a restart before the first commit.
+    // Other nodes adopt this node's digest key, so the key must survive a restart before the first commit.
     ledger.store_meta().map_err(io::Error::other)?;
     let storage = random_id();
     let mut batch = Batch::new();
@@ -75,12 +74,12 @@ pub(super) fn replaceable(ledger: &Ledger) -> io::Result<Option<u64>> {
     read(ledger, NEW_NODE_KEY)
 }
 
-/// Whether a storage without the state of a cluster has changes that would be lost by joining one.
+/// Returns whether a standalone storage contains changes that joining a cluster would overwrite.
 pub(super) fn has_own_data(ledger: &Ledger) -> io::Result<bool> {
     Ok(ledger.last_applied() > replaceable(ledger)?.unwrap_or(0))
 }
 
-/// Makes the storage that of a new node, in one batch. Its resources serve requests until a snapshot replaces them.
+/// Atomically removes all cluster metadata, so that the node can join as a new node. Its resources keep serving requests until a snapshot replaces them.
 pub(super) fn reset_storage(ledger: &Ledger) -> io::Result<()> {
     let mut batch = Batch::new();
     let mut delete = |key: &[u8], _: &[u8]| {
@@ -104,9 +103,9 @@ pub(super) async fn check(
     machine: &StateMachine,
     peers: &Peers,
 ) -> io::Result<bool> {
-    let position = machine.current_applied_state();
-    if position.cluster.is_empty() {
-        // A first node that has lost its storage must not create a second cluster.
+    let applied_state = machine.current_applied_state();
+    if applied_state.cluster.is_empty() {
+        // A bootstrap node that has lost its storage must not create a second cluster.
         let may_create = config.bootstrap && {
             let seeds = probe_nodes(config, peers, BTreeSet::new()).await;
             seeds
@@ -121,8 +120,8 @@ pub(super) async fn check(
         }
         return Ok(may_create);
     }
-    let members = position.roster.membership();
-    if members.nodes().count() > 1 && position.changesets != ledger.last_applied() {
+    let members = applied_state.roster.membership();
+    if members.nodes().count() > 1 && applied_state.changesets != ledger.last_applied() {
         return Err(io::Error::other(
             "this storage was changed while the node ran without `cluster`: remove the node from the cluster, and join \
              with an empty storage.path",
@@ -144,6 +143,6 @@ pub(super) async fn check(
             recorded.address
         )));
     }
-    // A start that was interrupted while it created the cluster goes on with that.
+    // Resume the bootstrap if an earlier startup was interrupted.
     Ok(config.bootstrap)
 }

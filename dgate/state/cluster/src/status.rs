@@ -1,59 +1,63 @@
-//! The status and the problems of this node and of its cluster: for other nodes, the Admin API and the metrics.
+//! Reports node and cluster status, including problems, to peers, the Admin API and metrics.
 
 use super::known_commit::Commit;
 use super::releases::RELEASE;
 use super::types::{AppliedState, Member};
-use super::wire::{Asker, NodeStatus};
+use super::wire::{NodeStatus, Requester};
 use super::{Cluster, clock};
 use serde_json::{Value as Json, json};
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Cluster {
-    /// The status with all lists, for earlier releases and other clusters.
+    /// Returns the status with complete member and contact lists, for older releases and other clusters.
     pub(super) fn full_status(&self) -> NodeStatus {
-        let mut status = self.status_with(|status, position| {
-            status.removed = position.removed();
-            status.members = position.roster.identities();
+        let mut status = self.status_with(|status, applied_state| {
+            status.removed = applied_state.removed();
+            status.members = applied_state.roster.identities();
         });
-        status.contacts = self.contact_addresses.lock().answering();
+        status.contacts = self.contact_addresses.lock().responsive();
         if self.is_leader() {
             status.unreached = self.statuses.unreachable_members(..);
         }
         status
     }
 
-    /// The status with what concerns one other node. While there is a leader, its size does not depend on the cluster.
-    pub(super) fn status_for(&self, asker: &Asker) -> NodeStatus {
-        let mut status = self.status_with(|status, position| {
-            let is_member = position.roster.contains(asker.id, &asker.storage);
+    /// Returns the status with only the details relevant to the requesting node. While there is a leader, its size is independent of the cluster size.
+    pub(super) fn status_for(&self, requester: &Requester) -> NodeStatus {
+        let mut status = self.status_with(|status, applied_state| {
+            let is_member = applied_state
+                .roster
+                .contains(requester.id, &requester.storage);
             status.has_asker = Some(is_member);
-            if !is_member && position.retired.contains(&asker.id) {
-                status.removed.push(asker.id);
+            if !is_member && applied_state.retired.contains(&requester.id) {
+                status.removed.push(requester.id);
             }
         });
-        let unreached = self.statuses.unreachable_members(asker.id..=asker.id);
+        let unreached = self
+            .statuses
+            .unreachable_members(requester.id..=requester.id);
         status.asker_error = unreached.first().map(|(_, error)| error.clone());
         if self.is_leader() {
             status.unreached = unreached;
             status.admin_warning = self.statuses.admin_warning();
         }
-        if asker.searches {
+        if requester.searches {
             match self.leader() {
                 Some((_, address)) if self.has_leader() && self.membership.is_valid() => {
                     status.leader = Some(address)
                 }
-                _ => status.contacts = self.contact_addresses.lock().answering(),
+                _ => status.contacts = self.contact_addresses.lock().responsive(),
             }
         }
         status
     }
 
-    /// The status without anything about other nodes.
+    /// Returns the status without information about other nodes.
     pub(super) fn own_status(&self) -> NodeStatus {
         self.status_with(|_, _| {})
     }
 
-    /// `add_members` gets the state that `applied` names. Another node would draw wrong conclusions from an earlier one.
+    /// Builds the status. `add_members` receives the exact state at index `applied`, because a peer would misinterpret membership from an earlier state.
     fn status_with(&self, add_members: impl FnOnce(&mut NodeStatus, &AppliedState)) -> NodeStatus {
         let role = if self.applied_index().is_none() {
             "new"
@@ -94,12 +98,12 @@ impl Cluster {
             no_majority: self.lacks_majority(),
             ..NodeStatus::default()
         };
-        self.machine.read_applied_state(|position| {
-            status.applied = position.applied.map_or(0, |place| place.index);
-            status.applied_term = position.applied.map_or(0, |place| place.term);
-            status.cluster = position.cluster.clone();
-            status.origin = position.origin.clone();
-            add_members(&mut status, position);
+        self.machine.read_applied_state(|applied_state| {
+            status.applied = applied_state.applied.map_or(0, |position| position.index);
+            status.applied_term = applied_state.applied.map_or(0, |position| position.term);
+            status.cluster = applied_state.cluster.clone();
+            status.origin = applied_state.origin.clone();
+            add_members(&mut status, applied_state);
         });
         status
     }
@@ -108,7 +112,7 @@ impl Cluster {
         self.stopping.load(Relaxed)
     }
 
-    /// Why this node cannot take part until it restarts.
+    /// Returns the fatal error that excludes this node from the cluster until it restarts.
     pub(super) fn failure(&self) -> Option<String> {
         let stopped = || {
             let state = self.raft.metrics().borrow().running_state.clone();
@@ -120,12 +124,12 @@ impl Cluster {
 
     /// Whether this node cannot write its log.
     pub(super) fn is_halted(&self) -> bool {
-        self.machine.disk().refusal().is_some()
+        self.machine.disk().write_error().is_some()
             || self.failure().is_some()
             || self.is_stuck_behind_leader()
     }
 
-    /// What keeps this node from working normally in the cluster.
+    /// Returns the most important problem that affects this node's participation in the cluster.
     pub(super) fn problem(&self) -> Option<String> {
         if let Some(problem) = self.membership.why_invalid() {
             return Some(problem);
@@ -141,16 +145,16 @@ impl Cluster {
         if let Some(problem) = self.machine.snapshot_space().problem() {
             return Some(problem);
         }
-        if let Some(refusal) = self.machine.disk().refusal() {
-            if refusal.is_read_only {
-                return Some(format!("the disk is read-only: {}", refusal.error));
+        if let Some(disk_error) = self.machine.disk().write_error() {
+            if disk_error.is_read_only {
+                return Some(format!("the disk is read-only: {}", disk_error.error));
             }
-            return Some(format!("the disk is full: {}", refusal.error));
+            return Some(format!("the disk is full: {}", disk_error.error));
         }
-        if let Some(refusal) = self.membership.join_refusal() {
-            return Some(refusal);
+        if let Some(reason) = self.membership.join_rejection() {
+            return Some(reason);
         }
-        if let Some(reason) = self.statuses.why_unreached() {
+        if let Some(reason) = self.statuses.leader_connection_error() {
             return Some(format!("the leader cannot reach this node: {reason}"));
         }
         if self.is_stuck_behind_leader() {
@@ -225,7 +229,7 @@ impl Cluster {
         self.statuses.find(leads).is_some()
     }
 
-    /// Set if this node reaches neither a majority of the voters nor a leader that does.
+    /// Returns a problem description if this node can reach neither a quorum nor a leader with a quorum.
     pub(super) fn quorum_problem(&self) -> Option<String> {
         let (working, all) = self.responding_voter_counts();
         (self.lacks_majority() && !self.has_leader()).then(|| {
@@ -237,7 +241,7 @@ impl Cluster {
         })
     }
 
-    /// What `/readyz` says about the cluster while this node is ready.
+    /// Returns the cluster warning that `/readyz` shows while this node is ready.
     pub fn warning(&self) -> Option<String> {
         self.problem().or_else(|| self.quorum_problem())
     }
@@ -256,7 +260,7 @@ impl Cluster {
         self.own_status().role
     }
 
-    /// Set if some nodes have no `admin.auth`, although others have it.
+    /// Returns a warning if only some nodes set `admin.auth`.
     pub fn admin_warning(&self) -> Option<String> {
         self.statuses.admin_warning()
     }
@@ -274,12 +278,12 @@ impl Cluster {
         problems
     }
 
-    /// The number of nodes, without stopped learners.
+    /// Returns the number of nodes, excluding stopped learners.
     pub fn node_count(&self) -> usize {
         self.members().active().len()
     }
 
-    /// The id of the leader, if it has a majority.
+    /// Returns the leader's ID if the leader has a quorum.
     pub fn working_leader(&self) -> Option<u64> {
         if !self.has_leader() {
             return None;
@@ -287,7 +291,7 @@ impl Cluster {
         self.leader().map(|(id, _)| id)
     }
 
-    /// This node, for `/readyz`.
+    /// Returns a summary of this node for `/readyz`.
     pub fn summary(&self) -> Json {
         let own = self.own_status();
         json!({
@@ -298,10 +302,10 @@ impl Cluster {
         })
     }
 
-    /// When the certificate of this node or of its authority expires, in seconds since 1970.
+    /// Returns the earliest expiry of the node certificate and the CA certificate, as a Unix timestamp.
     pub fn first_expiry(&self) -> Option<i64> {
-        let trust = self.peers.trust();
-        trust.expiries().iter().map(|(_, time)| *time).min()
+        let credentials = self.peers.credentials();
+        credentials.expiries().iter().map(|(_, time)| *time).min()
     }
 
     /// Updates the metrics of this node.
@@ -311,7 +315,7 @@ impl Cluster {
         for role in ["leader", "follower", "learner", "new", "removed"] {
             metrics::gauge!("dgate_cluster_role", "role" => role).set(has_role(role));
         }
-        // A label would create a series for each revision, and 48 bits fit into a value.
+        // A label would create a series per revision, so export 48 bits of the hash, which fit into an `f64`.
         let hash = own
             .state_hash
             .get(..12)
@@ -330,25 +334,25 @@ impl Cluster {
         }
         metrics::counter!("dgate_cluster_leader_changes_total")
             .absolute(self.leader_changes.load(Relaxed));
-        for (certificate, time) in self.peers.trust().expiries() {
+        for (certificate, time) in self.peers.credentials().expiries() {
             metrics::gauge!("dgate_cluster_certificate_expiry_timestamp_seconds", "certificate" => *certificate)
                 .set(*time as f64);
         }
     }
 
-    /// All nodes: `{nodes: […], stopped: […], leader, problem, warning}`. Clients wait for all of `nodes`.
+    /// Returns the cluster status as `{nodes: […], stopped: […], leader, problem, warning}`. Stopped learners are listed separately, because clients wait for every entry in `nodes`.
     pub async fn status(&self) -> Json {
         let mut known = self.poll_active_members().await;
         known.entry(self.id).or_default().status = Some(self.own_status().into());
         let members = self.members();
-        let nodes = known.iter().filter_map(|(id, seen)| {
+        let nodes = known.iter().filter_map(|(id, view)| {
             let member = if *id == self.id {
                 &self.me
             } else {
                 members.get_node(id)?
             };
-            let status = seen.status.as_deref();
-            let role = match seen.last_status() {
+            let status = view.status.as_deref();
+            let role = match view.last_status() {
                 Some(status) if status.has_state() => status.role.as_str(),
                 _ if self.is_voter(*id) => "follower",
                 _ => "learner",
@@ -362,13 +366,13 @@ impl Cluster {
                 "applied_index": status.map(|s| s.applied),
                 "stale": status.is_some_and(|s| s.stale),
                 "state_hash": status.map(|s| &s.state_hash),
-                "reachable": seen.error.is_none(),
+                "reachable": view.error.is_none(),
                 "lag": self.lag(status.map_or(0, |s| s.applied)),
                 "address": member.address,
                 "never_votes": status.map_or(member, |s| &s.member).never_votes,
                 "host": (!host.is_empty()).then_some(host),
                 "release": status.map(|s| &s.release),
-                "problem": seen.error.as_ref().or_else(|| status?.problem.as_ref()),
+                "problem": view.error.as_ref().or_else(|| status?.problem.as_ref()),
             }))
         });
         let mut stopped = Vec::new();
@@ -388,7 +392,7 @@ impl Cluster {
         })
     }
 
-    /// Why the cluster accepts no changes, as far as this node can tell.
+    /// Returns the reason if the cluster cannot accept changes, from this node's point of view.
     pub fn why_no_changes(&self) -> Option<String> {
         if !self.machine.has_state() || !self.membership.is_valid() {
             return self.why_not_ready();
@@ -402,12 +406,12 @@ impl Cluster {
         None
     }
 
-    /// Voters that were reset elect nobody while they know of a node with newer changes.
+    /// Explains why there is no leader. Voters whose disks were reset elect no leader while they know of a node with newer changes.
     fn why_no_leader(&self) -> String {
         let applied = self.machine.read_applied_state(|at| at.applied);
-        let own = applied.map_or_else(Commit::default, |place| Commit {
-            term: place.term,
-            index: place.index,
+        let own = applied.map_or_else(Commit::default, |position| Commit {
+            term: position.term,
+            index: position.index,
         });
         match self.peers.known_commit().node_ahead_of(own) {
             Some(id) if !self.is_voter(id) || self.statuses.is_unreachable(id) => format!(

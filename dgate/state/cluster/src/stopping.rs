@@ -1,5 +1,4 @@
-//! The shutdown of a node. It hands over its roles, and waits for no majority that is gone: the last nodes of a cluster
-//! stop as fast as the first one.
+//! Graceful shutdown of a node. The node transfers its vote and leadership, but stops waiting once the quorum is lost, so the last nodes of a cluster stop as quickly as the first.
 
 use super::wire::MembershipChange;
 use super::{Cluster, MembersError};
@@ -11,9 +10,7 @@ const LOG_TARGET: &str = "dgate::cluster::stopping";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a node waits for the confirmation of its stop, in addition to the time for an election. While a fleet shrinks,
-/// votes and the leadership can move several times, because their next owner gets its signal a moment later.
-/// With more, a shutdown could take longer than the 30 s that containers usually get.
+/// How long a node waits for the leader to confirm its shutdown, in addition to the time for an election. During a scale-down, votes and leadership can move several times, because a successor may be stopped shortly afterwards. A longer timeout could exceed the typical container grace period of 30 s.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Cluster {
@@ -24,10 +21,11 @@ impl Cluster {
     /// Starts the shutdown.
     pub(super) async fn hand_over_roles(&self) {
         self.announce_stop();
-        self.unless_stopping_alone(self.give_up_roles()).await;
+        self.unless_stopping_without_quorum(self.give_up_roles())
+            .await;
     }
 
-    /// Tells the leader that this node stops. A voter that nobody can replace has nothing to tell.
+    /// Notifies the leader that this node is stopping, unless it is a voter that cannot be replaced.
     async fn report_stop(&self) {
         let has_learners = self.members().learner_ids().next().is_some();
         let keeps_vote = self.config.expect.is_none() && self.is_voter(self.id);
@@ -43,19 +41,19 @@ impl Cluster {
         }
     }
 
-    /// Gives up the vote if a learner can take it, and the leadership.
+    /// Transfers the vote to a learner, if possible, and then transfers leadership.
     async fn give_up_roles(&self) {
-        let within = self.leader_timeout() + REPORT_TIMEOUT;
-        if timeout(within, self.report_stop()).await.is_err() {
+        let time_limit = self.leader_timeout() + REPORT_TIMEOUT;
+        if timeout(time_limit, self.report_stop()).await.is_err() {
             tracing::warn!(target: LOG_TARGET, "no leader has confirmed that this node stops, so it may count as unreachable");
         }
         let handover = async {
-            // A change of the members would break the silence that lets the others elect a leader.
-            let _turn = self.member_changes.turn().await;
-            self.give_up_leadership().await;
+            // Replicating a membership change would act as a heartbeat and prevent the election.
+            let _guard = self.member_changes.lock().await;
+            self.step_down().await;
         };
-        let within = self.leader_timeout() + Duration::from_secs(1);
-        if timeout(within, handover).await.is_err() {
+        let time_limit = self.leader_timeout() + Duration::from_secs(1);
+        if timeout(time_limit, handover).await.is_err() {
             tracing::debug!(target: LOG_TARGET, "no other node took over leadership in time");
         }
     }
@@ -64,12 +62,12 @@ impl Cluster {
         self.is_stopping() && self.quorum_problem().is_some()
     }
 
-    /// Runs work that needs a majority. Returns `None` as soon as this node stops and has none.
-    pub(super) async fn unless_stopping_alone<T>(
+    /// Runs `work`, which needs a quorum. Cancels it and returns `None` if this node is stopping and the quorum is lost.
+    pub(super) async fn unless_stopping_without_quorum<T>(
         &self,
         work: impl Future<Output = T>,
     ) -> Option<T> {
-        let is_in_vain = async {
+        let quorum_lost = async {
             while !self.stops_without_majority() {
                 sleep(CHECK_INTERVAL).await;
             }
@@ -77,7 +75,7 @@ impl Cluster {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = is_in_vain => None,
+            () = quorum_lost => None,
         }
     }
 }

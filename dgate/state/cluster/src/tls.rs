@@ -1,4 +1,4 @@
-//! How nodes recognize each other: by certificates of one authority, or by a shared secret on loopback.
+//! Peer authentication: mutual TLS with a shared CA, or a shared secret on loopback addresses.
 
 use dgate_core::pem;
 use dgate_model::config::{ClusterConfig, ClusterTlsConfig};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use x509_parser::certificate::X509Certificate;
 
-/// What a connection to or from another node needs.
+/// The credentials for connections between nodes.
 #[derive(Clone)]
 pub(super) enum PeerCredentials {
     /// Mutual TLS.
@@ -39,7 +39,7 @@ fn invalid(path: &Path, error: impl std::fmt::Display) -> io::Error {
 }
 
 impl PeerCredentials {
-    /// Reads the files of a configuration, which are relative to `base`.
+    /// Loads the configured credentials. File paths are relative to `base`.
     pub(super) fn read(config: &ClusterConfig, base: &Path) -> io::Result<Self> {
         match (&config.tls, &config.secret) {
             (Some(tls), _) => Self::certificates(tls, &config.seeds, base),
@@ -50,7 +50,7 @@ impl PeerCredentials {
         }
     }
 
-    /// When the certificates of this node and of its authority expire, in seconds since 1970.
+    /// Returns the expiry times of the node certificate and the CA certificate, as Unix timestamps.
     pub(super) fn expiries(&self) -> &[(&'static str, i64)] {
         match self {
             Self::Certificates { expiries, .. } => expiries,
@@ -87,8 +87,7 @@ impl PeerCredentials {
             .with_single_cert(chain.clone(), private_key.clone_key())
             .map_err(|e| invalid(&cert_path, e))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
-        // A resumed session skips the check of the certificate, which may have expired since. Connections are rare, so
-        // full handshakes cost little. Without sessions there is no early data either, which could be replayed.
+        // Session resumption would skip certificate validation, although the certificate may have expired. New connections are rare, so full handshakes cost little. Disabling sessions also rules out replayable early data.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let expiries = expiries(&chain, &authorities);
@@ -130,7 +129,7 @@ fn expiries(
     let chain = parse_all(chain);
     let authorities = parse_all(authorities);
     let expiry = |certificate: &X509Certificate<'_>| certificate.validity.not_after.timestamp();
-    // While the authority is replaced, the file contains two.
+    // During a CA rotation, the file contains two CA certificates.
     let issuers = authorities.iter().filter(|authority| {
         chain
             .iter()
@@ -141,8 +140,7 @@ fn expiries(
     node.into_iter().chain(authority).collect()
 }
 
-/// Accepts a certificate of the authority for the address of a node, or for a seed. Nodes that share one file share one
-/// certificate, which cannot name the addresses that a platform gives them.
+/// Accepts a certificate that the CA issued for either the node's address or a seed name. Nodes with a shared configuration also share a certificate, which cannot list their dynamically assigned addresses.
 #[derive(Debug)]
 struct NodeVerifier {
     verifier: Arc<WebPkiServerVerifier>,
@@ -195,7 +193,7 @@ impl ServerCertVerifier for NodeVerifier {
     }
 }
 
-/// The name that the certificate at an address must have.
+/// Returns the server name to verify when connecting to `address`.
 pub(super) fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_matches(['[', ']']).to_owned();

@@ -52,7 +52,7 @@ impl Cluster {
         mut starting: Option<impl Send>,
     ) {
         let traces = self.control.traces();
-        let limit = self.timeouts.answer_timeout;
+        let limit = self.timeouts.response_timeout;
         let mut was_reachable = true;
         while let Some(to) = self.recipient_of_trace(node) {
             if !traces.is_running(subscription.id) {
@@ -65,7 +65,7 @@ impl Cluster {
             }
             let polled: Result<Batch, CallError> = self
                 .peers
-                .ask(&to, "trace", wire::message(subscription), limit)
+                .query(&to, "trace", wire::message(subscription), limit)
                 .await;
             let is_reachable = polled.is_ok();
             match polled {
@@ -105,7 +105,7 @@ impl Cluster {
     }
 }
 
-/// A team does not see the addresses of nodes.
+/// Describes a failed poll. Node addresses are hidden from subscriptions that belong to a team.
 fn describe(error: &CallError, subscription: &Subscription) -> String {
     match error {
         _ if subscription.filter.team.is_none() => error.to_string(),

@@ -1,5 +1,4 @@
-//! What the log of the cluster contains, in our own types. Those of openraft stay in this folder: they are converted
-//! here, so that a later release of it can follow without new messages or another storage format.
+//! The serialized types of the Raft log, with conversions to and from openraft's types. Using separate types lets openraft be upgraded without changing the wire or storage format.
 
 use super::spool::SnapshotFile;
 use dgate_ledger::Entry;
@@ -10,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 openraft::declare_raft_types!(
-    /// The types with which openraft works.
+    /// The type configuration for openraft.
     pub(crate) Types:
         D = Command,
         R = (),
@@ -18,7 +17,7 @@ openraft::declare_raft_types!(
         Node = Member,
         Entry = openraft::Entry<Types>,
         SnapshotData = SnapshotFile,
-        AsyncRuntime = super::host::Runtime,
+        AsyncRuntime = super::tasks::Runtime,
 );
 
 pub(super) type Raft = openraft::Raft<Types>;
@@ -31,51 +30,49 @@ pub(super) type StorageError = openraft::StorageError<u64>;
 pub struct Member {
     /// Host and port.
     pub(crate) address: String,
-    /// The random id of its storage. With another storage, the node has forgotten its votes and its log.
+    /// The random ID of the node's storage. A different ID means that the node has lost its votes and its log.
     #[serde(rename = "storage")]
     pub(super) storage_id: String,
-    /// The [`known_command_kinds`] of its release, and since 3.2 a digest of the fields and plugins that it knows. They
-    /// share this field, because a leader with an earlier release would drop a new one.
+    /// The node's [`known_command_kinds`] and, since 3.2, a digest of the fields and plugins that it supports. Both share this field, because a leader of an older release would drop a new field.
     pub(super) commands: String,
-    /// The name of its machine or container.
+    /// The name of the node's machine or container.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) host: String,
-    /// It has `cluster.voter: false`. Earlier releases forget this field and the next one.
+    /// Whether the node sets `cluster.voter: false`. Older releases drop this field and `stopped`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) never_votes: bool,
-    /// It was stopped on purpose, and has not joined since.
+    /// Whether the node was shut down gracefully and has not rejoined.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) stopped: bool,
 }
 
-/// The kinds of commands that this release knows, one letter each. A command needs a new letter if the previous release
-/// would apply it differently.
+/// Returns the command kinds that this release supports, one letter each. A command needs a new letter if the previous release would apply it differently.
 pub(super) fn known_command_kinds() -> String {
     [Entry::KINDS, "rn"].concat()
 }
 
-/// A command in its written form: an id, its kind and its content.
+/// A serialized command: its ID, its kind letter and its payload, concatenated.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Command(pub(super) Arc<str>);
 
-/// What a command does.
+/// The parsed payload of a command.
 pub(super) enum CommandAction {
     /// Changes resources or documents.
     Change(Box<Entry>),
-    /// Changes which ids may take part.
+    /// Retires or renews a node ID.
     Id(IdChange),
 }
 
-/// A change of the ids that may take part.
+/// A change to the set of retired node IDs, which cannot join.
 #[derive(Clone, Copy)]
 pub(super) enum IdChange {
-    /// Excludes the id of a removed node.
+    /// Blocks the ID of a removed node.
     Retire(u64),
-    /// Allows an excluded id again, for a node with another storage.
+    /// Unblocks an ID for a node with new storage.
     Renew(u64),
 }
 
-/// The length of an id in hex digits.
+/// The length of a command ID in hex digits.
 const ID_LENGTH: usize = 32;
 
 impl Command {
@@ -92,19 +89,19 @@ impl Command {
         })
     }
 
-    /// The letter of its kind.
+    /// Returns the letter that identifies the command's kind.
     pub(super) fn kind(&self) -> &str {
         self.0.get(ID_LENGTH..=ID_LENGTH).unwrap_or("?")
     }
 
-    /// Its id and what it does.
+    /// Parses the command into its ID and action.
     pub(super) fn read(&self) -> Result<(&str, CommandAction), String> {
         let (id, rest) = self
             .0
             .split_at_checked(ID_LENGTH)
             .ok_or("a command without an id")?;
         let node = |text: &str| text.parse().map_err(|_| "an invalid node id");
-        let work = match rest.split_at_checked(1) {
+        let action = match rest.split_at_checked(1) {
             Some((kind, entry)) if Entry::KINDS.contains(kind) => {
                 let entry = Entry::from_bytes(entry.as_bytes()).map_err(|e| e.to_string())?;
                 CommandAction::Change(Box::new(entry))
@@ -113,7 +110,7 @@ impl Command {
             Some(("n", text)) => CommandAction::Id(IdChange::Renew(node(text)?)),
             _ => return Err("a command of a later release: update this node".to_owned()),
         };
-        Ok((id, work))
+        Ok((id, action))
     }
 }
 
@@ -132,7 +129,7 @@ pub(super) struct LogPosition {
 }
 
 impl LogPosition {
-    /// The place of the first entry, which no leader has written.
+    /// The position of the initial entry, which is written before any leader exists.
     pub(super) const FIRST: Self = Self {
         term: 0,
         node: 0,
@@ -156,7 +153,7 @@ impl From<LogPosition> for LogId<u64> {
     }
 }
 
-/// A vote, or the leader it has elected.
+/// The serialized form of a Raft vote. `elected` is set once a quorum has granted the vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ballot {
     term: u64,
@@ -184,7 +181,7 @@ impl From<Ballot> for Vote<u64> {
     }
 }
 
-/// The nodes of the cluster. During a change of voters there are two groups, and each needs a majority.
+/// The serialized cluster membership. During joint consensus there are two voter groups, and each needs a majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Roster {
     #[serde(default)]
@@ -215,7 +212,7 @@ impl Roster {
             .any(|(member, node)| *member == id && node.storage_id == storage)
     }
 
-    /// The ids of all members and of their storages.
+    /// Returns each member's node ID and storage ID.
     pub(super) fn identities(&self) -> Vec<(u64, String)> {
         let members = self.members.iter();
         members
@@ -233,7 +230,7 @@ impl Roster {
     }
 }
 
-/// An entry of the log as it is stored and sent; the text of a command is kept apart.
+/// The serialized metadata of a log entry. The command is stored and sent separately.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct EntryHead {
     pub(super) place: LogPosition,
@@ -282,7 +279,7 @@ impl EntryHead {
     }
 }
 
-/// How much of the log the stored state contains. It is stored in the same batch.
+/// The state machine's log position and cluster metadata. It is written in the same batch as the state that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AppliedState {
@@ -298,13 +295,13 @@ pub(super) struct AppliedState {
     pub(super) origin: ClusterOrigin,
 }
 
-/// What decides between two clusters that meet.
+/// The creation history that determines which of two conflicting clusters takes precedence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ClusterOrigin {
-    /// Milliseconds since 1970, or 0 if it is unknown.
+    /// The creation time in milliseconds since the Unix epoch, or 0 if unknown.
     pub(super) created: i64,
-    /// All changes so far came from configuration files.
+    /// Whether all changes so far came from configuration files.
     pub(super) unwritten: bool,
     /// The ids that the cluster had before its recoveries.
     pub(super) replaces: Vec<String>,
@@ -320,7 +317,7 @@ impl ClusterOrigin {
     }
 }
 
-/// New fields are left out while they have their default, so that the formats of the previous release stay the same.
+/// Used to omit new fields that have their default value, so that the previous release's formats stay unchanged.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -340,7 +337,7 @@ impl AppliedState {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("numbers and texts")
+        serde_json::to_vec(self).expect("numbers and strings are always serializable")
     }
 
     pub(super) fn snapshot_meta(&self) -> SnapshotMeta<u64, Member> {

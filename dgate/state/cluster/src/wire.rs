@@ -1,5 +1,4 @@
-//! Messages between nodes: an HTTP/2 request with frames, each with its length in four bytes. The first frame is a head in
-//! JSON, and the others are texts as they are stored, such as commands.
+//! The wire format between nodes. A message is an HTTP/2 body made of frames, each prefixed with a four-byte length. The first frame is a JSON head, and the remaining frames contain payloads, such as commands, in their stored form.
 
 use super::types::{
     Ballot, ClusterOrigin, EntryHead, LogEntry, LogPosition, Member, Types, is_default,
@@ -12,13 +11,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// The version of the messages, as part of their path.
+/// The path prefix of all messages, which includes the protocol version.
 pub(super) const PATH_PREFIX: &str = "/cluster/v1/";
 
-/// The largest frame, and the largest message other than a snapshot.
+/// The size limit for a frame, and for any message other than a snapshot.
 const MAX_FRAME: usize = 128 << 20;
 
-/// The largest command. It must fit into a frame, and into a value of the store after its encryption.
+/// The size limit for a command. A command must fit into a frame and, once encrypted, into a store value.
 pub(super) const MAX_COMMAND_BYTES: usize = 90 << 20;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -36,34 +35,34 @@ pub(super) async fn collect(mut body: Body) -> io::Result<Bytes> {
     Ok(message.freeze())
 }
 
-/// A message that arrives over a connection.
+/// Converts a hyper body to a message body.
 pub(super) fn incoming(body: hyper::body::Incoming) -> Body {
     body.map_err(io::Error::other).boxed_unsync()
 }
 
-/// A message that is in memory.
+/// Creates a body from an in-memory message.
 pub(super) fn full_body(message: Bytes) -> Body {
     Full::new(message)
         .map_err(|never| match never {})
         .boxed_unsync()
 }
 
-/// A frame with a text.
+/// Encodes a string as a single frame.
 pub(super) fn text(text: &str) -> Bytes {
     let mut bytes = BytesMut::new();
     push_frame(&mut bytes, text.as_bytes());
     bytes.freeze()
 }
 
-/// Adds a frame.
+/// Appends a length-prefixed frame.
 pub(super) fn push_frame(to: &mut BytesMut, bytes: &[u8]) {
     to.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     to.put_slice(bytes);
 }
 
-/// A message with only a head.
+/// Encodes a message that consists only of a JSON head.
 pub(super) fn message<T: Serialize>(head: &T) -> Bytes {
-    text(&serde_json::to_string(head).expect("numbers and texts"))
+    text(&serde_json::to_string(head).expect("numbers and strings are always serializable"))
 }
 
 /// Takes the next frame, if it is complete.
@@ -82,7 +81,7 @@ pub(super) fn next_frame(from: &mut BytesMut) -> io::Result<Option<Bytes>> {
     Ok(Some(from.split_to(length).freeze()))
 }
 
-/// All frames of a message that was received as a whole.
+/// Splits a complete message into frames.
 pub(super) fn frames(bytes: Bytes) -> io::Result<Vec<Bytes>> {
     let mut rest = BytesMut::from(bytes);
     let mut frames = Vec::new();
@@ -96,7 +95,7 @@ pub(super) fn frames(bytes: Bytes) -> io::Result<Vec<Bytes>> {
     }
 }
 
-/// The head of a message.
+/// Deserializes the first frame as JSON.
 pub(super) fn parse_head<T: DeserializeOwned>(frames: &[Bytes]) -> io::Result<T> {
     let first = frames.first().ok_or(io::ErrorKind::UnexpectedEof)?;
     Ok(serde_json::from_slice(first)?)
@@ -160,17 +159,17 @@ pub(super) fn read_append(frames: &[Bytes]) -> io::Result<AppendEntriesRequest<T
     })
 }
 
-/// The answer to `append`.
+/// The response to an `append` message.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum AppendAnswer {
+pub(super) enum AppendResponse {
     All,
     Until(Option<LogPosition>),
     Conflict,
     Outvoted(Ballot),
 }
 
-impl From<AppendEntriesResponse<u64>> for AppendAnswer {
+impl From<AppendEntriesResponse<u64>> for AppendResponse {
     fn from(response: AppendEntriesResponse<u64>) -> Self {
         match response {
             AppendEntriesResponse::Success => Self::All,
@@ -181,18 +180,18 @@ impl From<AppendEntriesResponse<u64>> for AppendAnswer {
     }
 }
 
-impl From<AppendAnswer> for AppendEntriesResponse<u64> {
-    fn from(answer: AppendAnswer) -> Self {
-        match answer {
-            AppendAnswer::All => Self::Success,
-            AppendAnswer::Until(place) => Self::PartialSuccess(place.map(Into::into)),
-            AppendAnswer::Conflict => Self::Conflict,
-            AppendAnswer::Outvoted(vote) => Self::HigherVote(vote.into()),
+impl From<AppendResponse> for AppendEntriesResponse<u64> {
+    fn from(response: AppendResponse) -> Self {
+        match response {
+            AppendResponse::All => Self::Success,
+            AppendResponse::Until(place) => Self::PartialSuccess(place.map(Into::into)),
+            AppendResponse::Conflict => Self::Conflict,
+            AppendResponse::Outvoted(vote) => Self::HigherVote(vote.into()),
         }
     }
 }
 
-/// A vote that is asked for, or the answer.
+/// A vote request or response.
 #[derive(Serialize, Deserialize)]
 pub(super) struct VoteMessage {
     vote: Ballot,
@@ -237,15 +236,15 @@ impl From<VoteMessage> for VoteResponse<u64> {
     }
 }
 
-/// What a node would do in an election.
+/// A node's response to the poll that precedes an election.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ElectionStance {
+    /// The node is the current leader.
     Leads,
-    /// It has no leader. `last` is the end of its log.
-    Votes {
-        last: Option<LogPosition>,
-    },
+    /// The node has no leader and would vote. `last` is its last log entry.
+    Votes { last: Option<LogPosition> },
+    /// The node still follows a leader, or has failed.
     Refuses,
 }
 
@@ -258,27 +257,27 @@ pub(super) struct SnapshotHead {
     pub(super) size: u64,
 }
 
-/// How far a node is with the snapshots that it gets.
+/// A node's progress in receiving and installing snapshots.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct SnapshotProgress {
-    /// Whether it receives or installs one.
+    /// Whether a snapshot is being received or installed.
     pub(super) busy: bool,
-    /// Grows as long as that makes progress.
+    /// A counter that increases while the transfer or installation makes progress.
     pub(super) steps: u64,
 }
 
-/// The answer to a command that was sent to the leader.
+/// The leader's response to a forwarded command.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum WriteOutcome {
-    /// The cluster has it. Each node applies it, and has the result then.
+    /// The command is committed. Each node obtains the result by applying it.
     Committed,
-    /// It does not compile on the leader, whose state contained the log up to `after`.
+    /// The leader rejected the command, having applied the log up to `after`.
     Refused {
         after: Option<u64>,
         reason: String,
     },
-    /// Another node leads, or nobody.
+    /// The recipient is not the leader. `leader` is the current leader, if known.
     NotLeader {
         leader: Option<(u64, String)>,
     },
@@ -286,26 +285,25 @@ pub(super) enum WriteOutcome {
     Unconfirmed,
 }
 
-/// Up to where the log must be applied for a read.
+/// The leader's response with the index that must be applied before a consistent read.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum ReadIndexAnswer {
+pub(super) enum ReadIndexResponse {
     Index(Option<u64>),
     NotLeader { leader: Option<(u64, String)> },
     NoQuorum,
 }
 
-/// The second frame of a status request. With it, the lists of the answer leave out all other members. Earlier releases
-/// neither send nor read it.
+/// Identifies the sender of a status request, in the request's second frame. If present, the response omits all other members from its lists. Older releases neither send nor read this frame.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Asker {
+pub(super) struct Requester {
     pub(super) id: u64,
     pub(super) storage: String,
-    /// It looks for other nodes, and wants addresses.
+    /// Whether the sender is discovering peers and needs their addresses.
     pub(super) searches: bool,
 }
 
-/// What a node says about itself.
+/// The status that a node reports to its peers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct NodeStatus {
     pub(crate) id: u64,
@@ -316,25 +314,25 @@ pub(crate) struct NodeStatus {
     /// The last applied entry of the log.
     pub(crate) applied: u64,
     pub(super) member: Member,
-    /// The version of DGate that it runs.
+    /// The node's DGate version.
     pub(super) release: String,
     /// The ids of removed nodes.
     pub(super) removed: Vec<u64>,
-    /// Milliseconds since 1970.
+    /// The node's uncorrected time in milliseconds since the Unix epoch.
     pub(super) time: i64,
     pub(super) problem: Option<String>,
-    /// The id of its cluster. The previous release sends neither this nor the following fields.
+    /// The cluster ID. Older releases omit this field and all following fields.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) cluster: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) origin: ClusterOrigin,
-    /// The ids of the members and of their storages, at `applied`.
+    /// Each member's node ID and storage ID, as of index `applied`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) members: Vec<(u64, String)>,
-    /// Addresses at which it has reached other nodes.
+    /// The addresses at which the node has reached peers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) contacts: Vec<String>,
-    /// Its setting `cluster.expect`.
+    /// The node's `cluster.expect` setting.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) expect: Option<u64>,
     /// The term of the entry `applied`.
@@ -344,37 +342,37 @@ pub(crate) struct NodeStatus {
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(rename = "rival")]
     pub(super) other_cluster: Option<String>,
-    /// The members that it has not reached for a while, with the reason. Only a leader names them.
+    /// The members that have been unreachable beyond the grace period, with their errors. Only a leader sends this list.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) unreached: Vec<(u64, String)>,
-    /// It cannot write its log.
+    /// Whether the node is unable to write its log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) halted: bool,
     /// The node applies no changes although the leader does.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) stalled: bool,
-    /// Why the node's own calls to the [`Asker`] have been failing.
+    /// Why the node's own calls to the [`Requester`] have been failing.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) asker_error: Option<String>,
-    /// Set while it lacks the disk space for a snapshot.
+    /// A problem description, if the node has insufficient disk space for a snapshot.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) snapshot_space: Option<String>,
-    /// Its process ends.
+    /// Whether the node is shutting down.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) stopping: bool,
-    /// It reaches no majority of the voters.
+    /// Whether the node is unable to reach a quorum.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) no_majority: bool,
-    /// It cannot compile its state, and serves an older revision.
+    /// Whether the node serves an older revision because it cannot compile its state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) stale: bool,
-    /// Whether the [`Asker`] is a member at `applied`. It replaces `members`.
+    /// Whether the [`Requester`] is a member at `applied`. It replaces `members`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) has_asker: Option<bool>,
     /// The address of a leader with a majority. It replaces `contacts`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) leader: Option<String>,
-    /// The milliseconds from `time` to the time of the cluster.
+    /// The offset from `time` to cluster time, in milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) time_correction: i64,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -384,13 +382,13 @@ pub(crate) struct NodeStatus {
     pub(super) admin_warning: Option<String>,
 }
 
-/// Who can use the Admin API of a node.
+/// Whether a node's Admin API requires authentication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AdminAccess {
     Open,
     Authenticated,
-    /// The node has no Admin API, or its release does not say.
+    /// The node has no Admin API, or its release does not report this field.
     #[default]
     #[serde(other)]
     Unknown,
@@ -401,21 +399,21 @@ impl NodeStatus {
         self.role != "new"
     }
 
-    /// False for the previous release, which does not say whether it has a majority.
+    /// Returns whether the node is a leader with a quorum. Always `false` for older releases, which do not report their quorum.
     pub(super) fn leads_majority(&self) -> bool {
         self.role == "leader" && !self.no_majority && !self.cluster.is_empty()
     }
 }
 
-/// A change of the members.
+/// A request to change the cluster membership.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MembershipChange {
-    /// A node asks to take part.
+    /// A node requests to join.
     Join {
         id: u64,
         member: Member,
-        /// It wants a vote as soon as it has caught up.
+        /// Whether the node should become a voter once it has caught up.
         vote: bool,
     },
     Add {
@@ -434,13 +432,13 @@ pub enum MembershipChange {
     Transfer {
         id: u64,
     },
-    /// A node is being stopped on purpose.
+    /// A node is shutting down gracefully.
     Stop {
         id: u64,
     },
 }
 
-/// The answer to a change of the members.
+/// The response to a membership change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum MembershipOutcome {

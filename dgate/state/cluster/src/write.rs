@@ -4,8 +4,8 @@
 
 use super::peers::Recipient;
 use super::types::{Command, CommandAction};
-use super::wire::{self, ReadIndexAnswer, WriteOutcome};
-use super::{Cluster, Node, host, random_id, releases};
+use super::wire::{self, ReadIndexResponse, WriteOutcome};
+use super::{Cluster, Node, random_id, releases, tasks};
 use dgate_control::{Applied, Rejection};
 use dgate_core::BoxFuture;
 use dgate_ledger::{Entry, Log};
@@ -36,7 +36,7 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a read waits until this node has applied what the cluster has committed.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-const RETRY_PAUSE: Duration = Duration::from_millis(30);
+const RETRY_DELAY: Duration = Duration::from_millis(30);
 
 /// Adapts the cluster to the ledger's log interface.
 pub(super) struct ClusterLog(pub(super) Arc<Node>);
@@ -61,7 +61,7 @@ impl ClusterLog {
     ) -> BoxFuture<Result<(), Rejection>> {
         let cluster = self.0.cluster();
         let _runtime = cluster.runtime.enter();
-        let task = host::spawn_owned(read);
+        let task = tasks::spawn_owned(read);
         Box::pin(async move { task.await.unwrap_or(Err(Rejection::NoQuorum)) })
     }
 }
@@ -100,7 +100,8 @@ impl Log for ClusterLog {
         let cluster = self.0.cluster();
         self.start_read(async move {
             cluster.check_accepts_writes()?;
-            let caught_up = cluster.unless_stopping_alone(cluster.apply_committed_for_write());
+            let caught_up =
+                cluster.unless_stopping_without_quorum(cluster.apply_committed_for_write());
             caught_up.await.unwrap_or(Err(Rejection::NoQuorum))
         })
     }
@@ -157,17 +158,17 @@ impl Log for ClusterLog {
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection> {
         self.check_fields(entry)?;
         let command = command_for(&random_id(), entry)?;
-        releases::check_members_know_kind(&self.0.cluster().members(), &command).map_err(invalid)
+        releases::check_members_support_kind(&self.0.cluster().members(), &command).map_err(invalid)
     }
 
     fn figures(&self) -> Vec<((u64, u64), Figures)> {
         let cluster = self.0.cluster();
-        self.wait(async move { Ok(cluster.figures().await) })
+        self.wait(async move { Ok(cluster.peer_rollout_stats().await) })
             .unwrap_or_default()
     }
 }
 
-/// The command for an entry, unless it is too large.
+/// Serializes an entry as a command. Fails if the command exceeds the size limit.
 fn command_for(id: &str, entry: &Entry) -> Result<Command, Rejection> {
     let command = Command::change(id, entry);
     if command.0.len() > wire::MAX_COMMAND_BYTES {
@@ -183,7 +184,7 @@ fn invalid(reason: String) -> Rejection {
     Rejection::invalid("", reason)
 }
 
-/// The longest time for one step of a command.
+/// Returns the timeout for each step of replicating a command.
 fn step_timeout(command: &Command) -> Duration {
     if command.kind().starts_with(Entry::FULL_RESTORE) {
         RESTORE_TIMEOUT
@@ -201,7 +202,7 @@ async fn run_while<T>(
     let mut work = std::pin::pin!(work);
     let deadline = Instant::now() + limit;
     loop {
-        match timeout(4 * RETRY_PAUSE, &mut work).await {
+        match timeout(4 * RETRY_DELAY, &mut work).await {
             Ok(done) => return Some(done),
             Err(_) if condition() && Instant::now() < deadline => {}
             Err(_) => return None,
@@ -249,7 +250,7 @@ impl Cluster {
     ) -> Result<Applied, Rejection> {
         self.check_accepts_writes()?;
         let replicated = self.replicate(id, command, entry);
-        let outcome = self.unless_stopping_alone(replicated).await;
+        let outcome = self.unless_stopping_without_quorum(replicated).await;
         self.machine.stop_waiting_for(id);
         outcome.unwrap_or(Err(Rejection::Unconfirmed))
     }
@@ -281,8 +282,8 @@ impl Cluster {
                 _ => Err(Rejection::Unconfirmed),
             },
             WriteOutcome::Refused { after, reason } => {
-                // A leader with an earlier release cannot name the field that it does not know.
-                let unknown = releases::check_members_know_kind(&self.members(), &command).err();
+                // A leader of an older release cannot name the unsupported field.
+                let unknown = releases::check_members_support_kind(&self.members(), &command).err();
                 let reason = unknown.unwrap_or(reason);
                 Err(self.rejection(entry, after, reason).await)
             }
@@ -295,7 +296,7 @@ impl Cluster {
     async fn rejection(&self, entry: Entry, after: Option<u64>, reason: String) -> Rejection {
         let _ = self.wait_until_applied(after).await;
         let control = self.control.clone();
-        match host::blocking(move || control.check(entry)).await {
+        match tasks::blocking(move || control.check(entry)).await {
             Ok(Err(rejection)) => rejection,
             _ => invalid(reason),
         }
@@ -316,8 +317,10 @@ impl Cluster {
                 Some((id, address)) => {
                     let to = Recipient::any(&address);
                     let limit = step_timeout(&command);
-                    let request = self.peers.ask(&to, "write", wire::text(&command.0), limit);
-                    let Some(answer) = run_while(
+                    let request = self
+                        .peers
+                        .query(&to, "write", wire::text(&command.0), limit);
+                    let Some(response) = run_while(
                         limit,
                         || self.leader().is_some_and(|(leader, _)| leader == id),
                         request,
@@ -326,7 +329,7 @@ impl Cluster {
                     else {
                         return WriteOutcome::Unconfirmed;
                     };
-                    match answer {
+                    match response {
                         Ok(WriteOutcome::NotLeader { .. } | WriteOutcome::NoQuorum) => {}
                         Ok(written) => return written,
                         Err(super::peers::CallError::Lost(..)) => return WriteOutcome::Unconfirmed,
@@ -337,21 +340,21 @@ impl Cluster {
                 }
                 None => {}
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         WriteOutcome::NoQuorum
     }
 
     /// Proposes a command as the leader.
     pub(super) async fn propose_as_leader(&self, command: Command) -> WriteOutcome {
-        if !self.is_leader() || self.is_giving_up_leadership.load(Relaxed) {
+        if !self.is_leader() || self.is_stepping_down.load(Relaxed) {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
             return WriteOutcome::NotLeader { leader };
         }
         if !self.has_quorum() || self.membership.other_cluster().is_some() {
             return WriteOutcome::NoQuorum;
         }
-        if let Err(reason) = releases::check_members_know_kind(&self.members(), &command) {
+        if let Err(reason) = releases::check_members_support_kind(&self.members(), &command) {
             return WriteOutcome::Refused {
                 after: None,
                 reason,
@@ -360,7 +363,7 @@ impl Cluster {
         let bytes = command.0.len();
         let unread = command.clone();
         let read = move || unread.read().map(|(id, work)| (id.to_owned(), work));
-        let read = host::blocking_if_large(bytes, read).await;
+        let read = tasks::blocking_if_large(bytes, read).await;
         let (id, work) = match read.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(read) => read,
             Err(reason) => {
@@ -376,7 +379,7 @@ impl Cluster {
         }
         entry.stamp();
         let Ok((command, entry)) =
-            host::blocking_if_large(bytes, move || (Command::change(&id, &entry), entry)).await
+            tasks::blocking_if_large(bytes, move || (Command::change(&id, &entry), entry)).await
         else {
             return WriteOutcome::NoQuorum;
         };
@@ -407,7 +410,7 @@ impl Cluster {
                 let modules = control.preload(&entry);
                 (entry, Some(modules))
             };
-            match host::blocking(preload).await {
+            match tasks::blocking(preload).await {
                 Ok(preloaded) => preloaded,
                 Err(error) => {
                     return WriteOutcome::Refused {
@@ -420,7 +423,7 @@ impl Cluster {
             (entry, None)
         };
         let can_lead =
-            || self.is_leader() && self.has_quorum() && !self.is_giving_up_leadership.load(Relaxed);
+            || self.is_leader() && self.has_quorum() && !self.is_stepping_down.load(Relaxed);
         let Some(mut caught_up_term) =
             run_while(APPLY_TIMEOUT, can_lead, self.proposal_lock.lock()).await
         else {
@@ -431,7 +434,7 @@ impl Cluster {
         if *caught_up_term != current_term {
             let last = self.raft.metrics().borrow().last_log_index;
             match self.read_index().await {
-                ReadIndexAnswer::Index(index)
+                ReadIndexResponse::Index(index)
                     if self.wait_until_applied(index.max(last)).await.is_ok() =>
                 {
                     *caught_up_term = current_term
@@ -441,7 +444,7 @@ impl Cluster {
         }
         let control = self.control.clone();
         let after = self.applied_index();
-        let checked = host::blocking(move || {
+        let checked = tasks::blocking(move || {
             let entry = dgate_ledger::pieces::assemble(control.ledger(), *entry)?;
             other_builds.check(&entry, &control.state())?;
             control.check(entry)
@@ -472,13 +475,13 @@ impl Cluster {
         let members = self.members();
         let voters: Vec<u64> = members.voter_ids().collect();
         let time_limit = self.config.election_timeout[1].get();
-        let (sender, mut answers) = tokio::sync::mpsc::unbounded_channel();
+        let (sender, mut responses) = tokio::sync::mpsc::unbounded_channel();
         for (id, node) in members.nodes().filter(|(id, _)| voters.contains(id)) {
             let peers = self.peers.clone();
             let to = Recipient::member(*id, node);
             let sender = sender.clone();
             let is_self = *id == self.id;
-            host::spawn(async move {
+            tasks::spawn(async move {
                 // Followers of every release respond to this message immediately.
                 if is_self
                     || peers
@@ -492,7 +495,7 @@ impl Cluster {
         }
         drop(sender);
         for _ in 0..=voters.len() / 2 {
-            if answers.recv().await.is_none() {
+            if responses.recv().await.is_none() {
                 return false;
             }
         }
@@ -503,7 +506,7 @@ impl Cluster {
         let bytes = command.0.len();
         let extra_time = Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64);
         let earliest_timeout = Instant::now() + WRITE_TIMEOUT + extra_time;
-        let _heartbeats = if bytes > host::LARGE_COMMAND_BYTES {
+        let _heartbeats = if bytes > tasks::LARGE_COMMAND_BYTES {
             self.start_heartbeats(earliest_timeout)
         } else {
             Vec::new()
@@ -528,7 +531,7 @@ impl Cluster {
     ///
     /// The heartbeats stop at `deadline` or when disk writes fail, so that a leader with a bad disk
     /// is still replaced.
-    fn start_heartbeats(&self, deadline: Instant) -> Vec<host::Task<()>> {
+    fn start_heartbeats(&self, deadline: Instant) -> Vec<tasks::Task<()>> {
         let vote = self.raft.metrics().borrow().vote;
         let mut tasks = Vec::new();
         if !vote.is_committed() || vote.leader_id().node_id != self.id {
@@ -541,8 +544,9 @@ impl Cluster {
             let peers = self.peers.clone();
             let machine = self.machine.clone();
             let metrics = self.raft.metrics();
-            let leads = move || metrics.borrow().vote == vote && machine.disk().refusal().is_none();
-            tasks.push(host::spawn_owned(async move {
+            let leads =
+                move || metrics.borrow().vote == vote && machine.disk().write_error().is_none();
+            tasks.push(tasks::spawn_owned(async move {
                 while Instant::now() < deadline && leads() {
                     peers.send_heartbeat(&to, vote).await;
                     sleep(interval).await;
@@ -556,7 +560,7 @@ impl Cluster {
         !self.is_halted() && self.raft.metrics().borrow().state == ServerState::Leader
     }
 
-    /// Whether a majority has answered this leader recently.
+    /// Returns whether a quorum has recently acknowledged this leader.
     pub(super) fn has_quorum(&self) -> bool {
         let longest = self.config.election_timeout[1].get().as_millis() as u64;
         let metrics = self.raft.metrics();
@@ -572,7 +576,7 @@ impl Cluster {
     pub(super) fn applied_index(&self) -> Option<u64> {
         self.machine
             .read_applied_state(|at| at.applied)
-            .map(|place| place.index)
+            .map(|position| position.index)
     }
 
     /// Waits until this node has applied the log up to an index.
@@ -585,25 +589,27 @@ impl Cluster {
         }
     }
 
-    /// The index up to which a consistent read needs the log, as the leader.
-    pub(super) async fn read_index(&self) -> ReadIndexAnswer {
+    /// Returns the index that must be applied before a consistent read. Runs on the leader.
+    pub(super) async fn read_index(&self) -> ReadIndexResponse {
         // A read sends heartbeats, which would prevent the election of the next leader.
-        if !self.is_leader() || self.is_giving_up_leadership.load(Relaxed) {
+        if !self.is_leader() || self.is_stepping_down.load(Relaxed) {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
-            return ReadIndexAnswer::NotLeader { leader };
+            return ReadIndexResponse::NotLeader { leader };
         }
         match timeout(self.timeouts.poll_timeout, self.raft.get_read_log_id()).await {
-            Ok(Ok((read, _))) => ReadIndexAnswer::Index(read.map(|id| id.index)),
+            Ok(Ok((read, _))) => ReadIndexResponse::Index(read.map(|id| id.index)),
             Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_)))) => {
-                ReadIndexAnswer::NotLeader { leader: None }
+                ReadIndexResponse::NotLeader { leader: None }
             }
-            _ => ReadIndexAnswer::NoQuorum,
+            _ => ReadIndexResponse::NoQuorum,
         }
     }
 
     /// Waits until this node has applied every acknowledged change.
     pub(super) async fn catch_up(&self) -> Result<(), Rejection> {
-        let caught_up = self.unless_stopping_alone(self.apply_committed()).await;
+        let caught_up = self
+            .unless_stopping_without_quorum(self.apply_committed())
+            .await;
         caught_up.unwrap_or(Err(Rejection::NoQuorum))
     }
 
@@ -620,12 +626,12 @@ impl Cluster {
             if !may_arrive || Instant::now() >= deadline {
                 return Err(error);
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
 
-    /// Asks the leader for the index of the last acknowledged change.
+    /// Fetches the index of the last acknowledged change from the leader.
     async fn committed_index(&self) -> Result<Option<u64>, Rejection> {
         // The leader's index is meaningless if this node's log has diverged.
         if self.defect.get().is_some() {
@@ -639,19 +645,21 @@ impl Cluster {
                     let leads = || self.leader().is_some_and(|(leader, _)| leader == id);
                     let to = Recipient::any(&address);
                     let time_limit = self.leader_timeout();
-                    let request = self.peers.ask(&to, "read", wire::message(&()), time_limit);
+                    let request = self
+                        .peers
+                        .query(&to, "read", wire::message(&()), time_limit);
                     match timeout_at(deadline, run_while(APPLY_TIMEOUT, leads, request)).await {
                         Ok(Some(Ok(from))) => from,
-                        _ => ReadIndexAnswer::NotLeader { leader: None },
+                        _ => ReadIndexResponse::NotLeader { leader: None },
                     }
                 }
-                None => ReadIndexAnswer::NotLeader { leader: None },
+                None => ReadIndexResponse::NotLeader { leader: None },
             };
             match from {
-                ReadIndexAnswer::Index(index) => return Ok(index),
+                ReadIndexResponse::Index(index) => return Ok(index),
                 // One late heartbeat does not mean that the majority is lost.
-                ReadIndexAnswer::NoQuorum | ReadIndexAnswer::NotLeader { .. } => {
-                    sleep(RETRY_PAUSE).await
+                ReadIndexResponse::NoQuorum | ReadIndexResponse::NotLeader { .. } => {
+                    sleep(RETRY_DELAY).await
                 }
             }
         }

@@ -1,5 +1,6 @@
-//! Messages and entries as running clusters have them, with one frame on each line. During an upgrade, this release
-//! must read them and write what the previous one reads. Add files for a new format, and never change these.
+//! Wire format compatibility tests. The fixtures contain messages and log entries of released versions, one frame per line.
+//!
+//! During a rolling upgrade, this release must read them and write what the previous release can read. Never change a fixture; add new files for a new format.
 
 use super::snapshot::Incoming;
 use super::tests::Builder;
@@ -28,7 +29,7 @@ fn rewritten<T: Serialize + DeserializeOwned>(text: &str) -> Bytes {
     wire::message(&wire::parse_head::<T>(&wire::frames(framed(text)).unwrap()).unwrap())
 }
 
-/// Whether `new` has all fields of `old`, with the same values.
+/// Returns whether `new` contains all fields of `old` with the same values.
 fn extends(new: &Value, old: &Value) -> bool {
     match old {
         Value::Object(fields) => fields.iter().all(|(name, old)| extends(&new[name], old)),
@@ -45,10 +46,10 @@ fn messages_keep_their_format() {
     for line in include_str!("v1-messages.txt").lines() {
         let (kind, text) = line.split_once(' ').unwrap();
         let written = match kind {
-            "appended" => rewritten::<wire::AppendAnswer>(text),
+            "appended" => rewritten::<wire::AppendResponse>(text),
             "election" => rewritten::<wire::VoteMessage>(text),
             "taken" => rewritten::<wire::WriteOutcome>(text),
-            "read" => rewritten::<wire::ReadIndexAnswer>(text),
+            "read" => rewritten::<wire::ReadIndexResponse>(text),
             "status" => rewritten::<wire::NodeStatus>(text),
             "change" => rewritten::<wire::MembershipChange>(text),
             "changed" => rewritten::<wire::MembershipOutcome>(text),

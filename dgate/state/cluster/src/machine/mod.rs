@@ -26,7 +26,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 type Result<T> = std::result::Result<T, StorageError>;
-type Waiting = HashMap<String, oneshot::Sender<std::result::Result<Applied, Rejection>>>;
+type ResultWaiters = HashMap<String, oneshot::Sender<std::result::Result<Applied, Rejection>>>;
 
 /// The state machine of this node.
 #[derive(Clone)]
@@ -34,17 +34,17 @@ pub(crate) struct StateMachine(Arc<Inner>);
 
 struct Inner {
     control: Arc<Control>,
-    position: Mutex<AppliedState>,
-    /// Calls on this node that wait for their command to be applied, by its id.
-    waiting: Mutex<Waiting>,
+    applied_state: Mutex<AppliedState>,
+    /// Local callers waiting for their command to be applied, keyed by command ID.
+    waiting: Mutex<ResultWaiters>,
     disk: Disk,
     flush: LogSyncer,
     sizes: Mutex<EntrySizes>,
     holds: LogHolds,
     snapshots: Snapshots,
-    /// Why the state machine has stopped.
+    /// The error that stopped the state machine.
     failed: std::sync::OnceLock<String>,
-    /// Locked while the state changes.
+    /// Whether the state machine is closed. The lock is held while the state changes.
     closed: Mutex<bool>,
 }
 
@@ -60,18 +60,18 @@ fn as_store_error(error: &Rejection) -> Option<&StoreError> {
 }
 
 impl StateMachine {
-    /// `folder` is the storage directory. If a crash has interrupted the installation of a snapshot, this finishes it.
+    /// Opens the state machine in the storage directory `folder`, and completes any snapshot installation that a crash interrupted.
     pub(super) fn new(control: Arc<Control>, folder: &Path) -> io::Result<Self> {
         snapshots::recover(&control, folder)?;
-        let position = control.ledger().position().map_err(io::Error::other)?;
-        let position = position
+        let applied_state = control.ledger().position().map_err(io::Error::other)?;
+        let applied_state = applied_state
             .map(|bytes| serde_json::from_slice(&bytes))
             .transpose()?;
         Ok(Self(Arc::new(Inner {
             flush: LogSyncer::new(control.ledger().clone()),
             sizes: Mutex::new(EntrySizes::load(control.ledger()).map_err(io::Error::other)?),
             control,
-            position: Mutex::new(position.unwrap_or_default()),
+            applied_state: Mutex::new(applied_state.unwrap_or_default()),
             waiting: Mutex::default(),
             disk: Disk::default(),
             holds: LogHolds::default(),
@@ -82,22 +82,22 @@ impl StateMachine {
     }
 
     pub(super) fn current_applied_state(&self) -> AppliedState {
-        self.0.position.lock().clone()
+        self.0.applied_state.lock().clone()
     }
 
-    /// Whether this node has the state of the cluster, however old.
+    /// Returns whether this node has any cluster state, even if it is outdated.
     pub(super) fn has_state(&self) -> bool {
-        self.0.position.lock().applied.is_some()
+        self.0.applied_state.lock().applied.is_some()
     }
 
-    /// The id of the cluster. It is empty until this node has the state.
+    /// Returns the cluster ID, which is empty until this node has cluster state.
     pub(super) fn cluster_id(&self) -> String {
-        self.read_applied_state(|position| position.cluster.clone())
+        self.read_applied_state(|applied_state| applied_state.cluster.clone())
     }
 
-    /// Reads a part of the position.
+    /// Reads from the applied state without cloning it.
     pub(super) fn read_applied_state<T>(&self, part: impl FnOnce(&AppliedState) -> T) -> T {
-        part(&self.0.position.lock())
+        part(&self.0.applied_state.lock())
     }
 
     pub(super) fn log_syncer(&self) -> &LogSyncer {
@@ -123,7 +123,7 @@ impl StateMachine {
         while self
             .current_applied_state()
             .applied
-            .is_none_or(|place| place.index < index)
+            .is_none_or(|position| position.index < index)
         {
             if let Some(error) = self.0.failed.get() {
                 return Err(io::Error::other(error.clone()));
@@ -133,13 +133,12 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Waits for the entries or the snapshot at hand, and takes no further ones. openraft does not wait for them when it
-    /// stops. Blocks.
+    /// Blocks until the entries or snapshot in progress have been applied, and rejects further ones. openraft does not wait for them on shutdown.
     pub(super) fn close(&self) {
         *self.0.closed.lock() = true;
     }
 
-    /// Changes the state off the runtime, unless the machine is closed.
+    /// Runs a state mutation on a blocking thread. Fails if the state machine is closed.
     async fn change(&self, work: impl FnOnce(&Self) -> Result<()> + Send + 'static) -> Result<()> {
         let this = self.clone();
         let work = move || {
@@ -150,25 +149,25 @@ impl StateMachine {
             }
             work(&this)
         };
-        let result = super::host::blocking(work).await.map_err(write_error);
+        let result = super::tasks::blocking(work).await.map_err(write_error);
         result.flatten().inspect_err(|error| {
             let _ = self.0.failed.set(error.to_string());
         })
     }
 
-    /// Changes the position outside the log, while openraft applies nothing.
+    /// Modifies the applied state without a log entry. openraft must not be applying entries concurrently.
     pub(super) fn edit_applied_state(
         &self,
         change: impl FnOnce(&mut AppliedState),
     ) -> io::Result<()> {
-        let mut position = self.0.position.lock();
-        let mut changed = position.clone();
+        let mut applied_state = self.0.applied_state.lock();
+        let mut changed = applied_state.clone();
         change(&mut changed);
         let ledger = self.0.control.ledger();
         ledger
             .set_position(changed.to_bytes())
             .map_err(io::Error::other)?;
-        *position = changed;
+        *applied_state = changed;
         Ok(())
     }
 
@@ -192,18 +191,18 @@ impl StateMachine {
         let count = entries.len();
         let mut document_entries = 0;
         for mut entry in entries {
-            if records::is_left_out(&entry) {
+            if records::is_command_omitted(&entry) {
                 entry = records::reread(ledger, entry.log_id).map_err(write_error)?;
             }
-            let mut position = self.0.position.lock().clone();
-            let place = LogPosition::from(entry.log_id);
-            position.applied = Some(place);
-            position.changesets = ledger.last_applied();
+            let mut applied_state = self.0.applied_state.lock().clone();
+            let position = LogPosition::from(entry.log_id);
+            applied_state.applied = Some(position);
+            applied_state.changesets = ledger.last_applied();
             match entry.payload {
-                EntryPayload::Blank => self.store_position(&position)?,
+                EntryPayload::Blank => self.store_applied_state(&applied_state)?,
                 EntryPayload::Membership(membership) => {
-                    position.roster = Roster::new(Some(place), &membership);
-                    self.store_position(&position)?;
+                    applied_state.roster = Roster::new(Some(position), &membership);
+                    self.store_applied_state(&applied_state)?;
                 }
                 EntryPayload::Normal(command) => {
                     let (id, work) = command
@@ -211,17 +210,17 @@ impl StateMachine {
                         .map_err(|e| write_error(io::Error::other(e)))?;
                     let result = match work {
                         CommandAction::Id(change) => {
-                            position.apply(change);
-                            self.store_position(&position)?;
+                            applied_state.apply(change);
+                            self.store_applied_state(&applied_state)?;
                             Ok(Applied::unchanged(ledger.committed()))
                         }
                         CommandAction::Change(mut entry) => {
                             if entry.only_documents() {
                                 document_entries += 1;
                             }
-                            position.changesets += 1;
-                            position.origin.unwritten &= entry.command.file().is_some();
-                            entry.position = Some(position.to_bytes());
+                            applied_state.changesets += 1;
+                            applied_state.origin.unwritten &= entry.command.file().is_some();
+                            entry.position = Some(applied_state.to_bytes());
                             self.0.disk.retry(as_store_error, || {
                                 self.0.control.apply_log_entry((*entry).clone())
                             })
@@ -236,9 +235,9 @@ impl StateMachine {
                     }
                 }
             }
-            *self.0.position.lock() = position;
+            *self.0.applied_state.lock() = applied_state;
         }
-        // A node that restarts without a majority must have its configuration.
+        // Sync configuration changes immediately, because a node that restarts without a quorum must still have them.
         if document_entries == count {
             self.0.flush.schedule_sync();
         } else {
@@ -250,12 +249,16 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Stores a position at which the ledger has not changed.
-    fn store_position(&self, position: &AppliedState) -> Result<()> {
+    /// Persists the applied state after an entry that did not change the ledger.
+    fn store_applied_state(&self, applied_state: &AppliedState) -> Result<()> {
         self.0
             .disk
             .retry(as_store_error, || {
-                Ok(self.0.control.ledger().set_position(position.to_bytes())?)
+                Ok(self
+                    .0
+                    .control
+                    .ledger()
+                    .set_position(applied_state.to_bytes())?)
             })
             .map_err(write_error)
     }
@@ -273,8 +276,11 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn applied_state(
         &mut self,
     ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, Member>)> {
-        let position = self.current_applied_state();
-        Ok((position.applied.map(Into::into), position.roster.stored()))
+        let applied_state = self.current_applied_state();
+        Ok((
+            applied_state.applied.map(Into::into),
+            applied_state.roster.stored(),
+        ))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>>

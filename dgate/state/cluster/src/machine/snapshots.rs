@@ -1,15 +1,13 @@
-//! Makes and installs Raft snapshots: copies of the whole state for nodes that the log cannot bring up to date.
+//! Creates and installs Raft snapshots: copies of the whole state for nodes that are too far behind to catch up from the log.
 //!
-//! The store has the state, so a snapshot is only a position until another node needs the file. The file can be newer
-//! than that position, and the receiver uses the position in the file.
+//! The store already contains the state, so a snapshot is just a log position until another node needs a file. The file can be newer than that position, so the receiver uses the position recorded in the file.
 //!
-//! An installation writes many batches. The store has the name of the file from before the first one until after the
-//! last one, so the next start finishes an installation that was interrupted.
+//! An installation spans many batches. The file name is recorded in the store throughout, so that an interrupted installation can be completed at the next startup.
 
 use super::{StateMachine, as_store_error};
-use crate::host;
 use crate::snapshot_space::{SnapshotSpace, SnapshotStep};
 use crate::spool::{SnapshotFile, Spool, SpoolWriter, check_room, space_error};
+use crate::tasks;
 use crate::types::{AppliedState, Types};
 use crate::wire::SnapshotProgress;
 use dgate_control::{Control, Rejection};
@@ -25,11 +23,11 @@ const LOG_TARGET: &str = "dgate::cluster::machine::snapshots";
 
 pub(super) struct Snapshots {
     folder: PathBuf,
-    /// The position of the last snapshot that openraft knows.
+    /// The position of the last snapshot reported to openraft.
     announced: Mutex<Option<AppliedState>>,
-    /// The last file for other nodes, while they use it. Locked while a file is written.
+    /// The most recent outgoing file, shared while transfers use it. Locked while a file is being written.
     written: Mutex<Weak<Spool>>,
-    receipt: Mutex<SnapshotProgress>,
+    progress: Mutex<SnapshotProgress>,
     space: SnapshotSpace,
 }
 
@@ -39,13 +37,13 @@ impl Snapshots {
             folder: folder.to_owned(),
             announced: Mutex::default(),
             written: Mutex::default(),
-            receipt: Mutex::default(),
+            progress: Mutex::default(),
             space: SnapshotSpace::default(),
         }
     }
 }
 
-/// Deletes the files of earlier runs, and finishes an interrupted installation.
+/// Deletes leftover snapshot files, and completes an interrupted installation.
 pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
     let store = control.ledger().storage().0;
     let name = store.get(INSTALLING).map_err(io::Error::other)?;
@@ -57,8 +55,8 @@ pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
     tracing::info!(target: LOG_TARGET, file = name, "finishing the installation of a snapshot");
     let finish = || -> io::Result<()> {
         let file = Spool::open(control.ledger().clone(), folder, &name)?;
-        let position = position_in(&file)?.to_bytes();
-        let replaced = control.replace(&mut file.lines().skip(1), position);
+        let applied_state = applied_state_in(&file)?.to_bytes();
+        let replaced = control.replace(&mut file.lines().skip(1), applied_state);
         replaced.map_err(io::Error::other)?;
         let synced = store.write(installing(None)).and_then(|()| store.sync());
         synced.map_err(io::Error::other)?;
@@ -74,7 +72,7 @@ pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
     })
 }
 
-/// Notes which file is being installed.
+/// Returns a batch that records the file being installed, or clears the record for `None`.
 fn installing(file: Option<&Spool>) -> Batch {
     let mut batch = Batch::new();
     match file {
@@ -84,8 +82,8 @@ fn installing(file: Option<&Spool>) -> Batch {
     batch
 }
 
-/// The position of a snapshot, which is its first line.
-fn position_in(file: &Arc<Spool>) -> io::Result<AppliedState> {
+/// Reads the applied state from the first line of a snapshot file.
+fn applied_state_in(file: &Arc<Spool>) -> io::Result<AppliedState> {
     let first = file.lines().next().ok_or(io::ErrorKind::UnexpectedEof)?;
     Ok(serde_json::from_str(&first?)?)
 }
@@ -99,17 +97,17 @@ impl StateMachine {
         &self.0.snapshots.space
     }
 
-    /// How far this node is with the installation of snapshots.
+    /// Returns this node's progress in receiving and installing snapshots.
     pub(crate) fn snapshot_progress(&self) -> SnapshotProgress {
-        *self.0.snapshots.receipt.lock()
+        *self.0.snapshots.progress.lock()
     }
 
-    /// Notes that a part of a snapshot was received or installed.
-    pub(crate) fn note_snapshot_progress(&self) {
-        self.0.snapshots.receipt.lock().steps += 1;
+    /// Records that part of a snapshot was received or installed.
+    pub(crate) fn record_snapshot_progress(&self) {
+        self.0.snapshots.progress.lock().steps += 1;
     }
 
-    /// Notes the current state as the last snapshot.
+    /// Records the current position as the latest snapshot, without writing a file.
     pub(super) fn mark_snapshot(&self) -> Snapshot<Types> {
         let mut announced = self.0.snapshots.announced.lock();
         self.snapshot_at(announced.insert(self.current_applied_state()))
@@ -120,9 +118,9 @@ impl StateMachine {
         announced.as_ref().map(|at| self.snapshot_at(at))
     }
 
-    fn snapshot_at(&self, position: &AppliedState) -> Snapshot<Types> {
+    fn snapshot_at(&self, applied_state: &AppliedState) -> Snapshot<Types> {
         Snapshot {
-            meta: position.snapshot_meta(),
+            meta: applied_state.snapshot_meta(),
             snapshot: Box::new(self.unwritten_snapshot()),
         }
     }
@@ -140,7 +138,7 @@ impl StateMachine {
         let this = self.clone();
         let caller = Arc::new(());
         let waiting = Arc::downgrade(&caller);
-        host::blocking(move || this.write_file(last, &|| waiting.strong_count() > 0)).await?
+        tasks::blocking(move || this.write_file(last, &|| waiting.strong_count() > 0)).await?
     }
 
     fn write_file(
@@ -150,7 +148,7 @@ impl StateMachine {
     ) -> io::Result<Arc<Spool>> {
         let mut last_file = self.0.snapshots.written.lock();
         if let Some(file) = last_file.upgrade()
-            && position_in(&file)?.applied.map(LogId::<u64>::from) >= last
+            && applied_state_in(&file)?.applied.map(LogId::<u64>::from) >= last
         {
             return Ok(file);
         }
@@ -162,7 +160,7 @@ impl StateMachine {
             } else {
                 Err(io::ErrorKind::Interrupted.into())
             };
-            // On a full disk, the remaining lines tell how much space is needed.
+            // If the disk is full, continue so that the error reports the total space needed.
             result.is_ok() || space_error(&result).is_some()
         });
         let file = result
@@ -175,42 +173,43 @@ impl StateMachine {
         Ok(file)
     }
 
-    /// Replaces the state. While the disk is full or read-only, it waits. Blocks.
+    /// Replaces the state with a snapshot. Blocks the thread, and retries while the disk is full or read-only.
     pub(super) fn install(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let file = match snapshot {
             SnapshotFile::Received(file) => file,
             SnapshotFile::Unwritten(write) => write()?,
         };
-        let position = position_in(&file)?;
+        let applied_state = applied_state_in(&file)?;
         let store = &**self.0.control.ledger().storage().0;
         let record_installing = |file: Option<&Spool>| {
             let written = self.disk().write(store, &installing(file));
             let synced = written.and_then(|()| store.sync());
             synced.map_err(io::Error::other)
         };
-        // After an error, this node takes no other snapshot until it restarts.
-        self.0.snapshots.receipt.lock().busy = true;
+        // After an error, `busy` stays set, so this node accepts no further snapshot until it restarts.
+        self.0.snapshots.progress.lock().busy = true;
         file.keep(true);
         record_installing(Some(&file))?;
-        self.replace(&file, &position).map_err(io::Error::other)?;
+        self.replace(&file, &applied_state)
+            .map_err(io::Error::other)?;
         record_installing(None)?;
         file.keep(false);
-        *self.0.position.lock() = position;
+        *self.0.applied_state.lock() = applied_state;
         self.mark_snapshot();
-        self.0.snapshots.receipt.lock().busy = false;
+        self.0.snapshots.progress.lock().busy = false;
         Ok(())
     }
 
-    fn replace(&self, file: &Arc<Spool>, position: &AppliedState) -> Result<(), Rejection> {
+    fn replace(&self, file: &Arc<Spool>, applied_state: &AppliedState) -> Result<(), Rejection> {
         let mut needed_space = 0;
         let mut attempt = || -> Result<(), Rejection> {
-            // Each attempt reads the file from its start, so it waits for the space that the last one needed.
+            // Each attempt rereads the whole file, so first check for the space that the previous attempt needed.
             check_room(&self.0.snapshots.folder, needed_space)?;
             let mut lines = file
                 .lines()
                 .skip(1)
-                .inspect(|_| self.note_snapshot_progress());
-            let replaced = self.0.control.replace(&mut lines, position.to_bytes());
+                .inspect(|_| self.record_snapshot_progress());
+            let replaced = self.0.control.replace(&mut lines, applied_state.to_bytes());
             if let Err(Rejection::Storage(StoreError::Full { needed, .. })) = &replaced {
                 needed_space = *needed;
             }

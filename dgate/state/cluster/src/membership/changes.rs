@@ -1,4 +1,4 @@
-//! Changes of the members: nodes join as learners, get a vote when they have caught up, and are removed.
+//! Membership changes: adding learners, promoting them to voters once they have caught up, removing nodes and transferring leadership.
 
 use super::queue::MemberUpdate;
 use crate::peers::{CallError, Recipient};
@@ -16,15 +16,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 const LOG_TARGET: &str = "dgate::cluster::members";
 
-/// An update of a member waits this long for others, for each node that has to receive the entry.
+/// How long member updates are batched, per node that must receive the resulting entry.
 const BATCH_TIME_PER_NODE: Duration = Duration::from_millis(1);
 
-/// A learner gets its vote when it lacks at most this many entries.
+/// A learner can be promoted when it is at most this many entries behind.
 const MAX_LAG: u64 = 50;
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a change of the members was not made.
+/// The error returned when a membership change fails.
 #[derive(Debug, thiserror::Error)]
 pub enum MembersError {
     #[error("{0}")]
@@ -44,14 +44,14 @@ pub(crate) fn lost_storage_message(id: u64, address: &str) -> String {
     )
 }
 
-fn refuse<T>(reason: String) -> Result<T, MembershipOutcome> {
+fn reject<T>(reason: String) -> Result<T, MembershipOutcome> {
     Err(MembershipOutcome::Refused(reason))
 }
 
-/// The answer for a write that openraft has not confirmed.
+/// Converts an openraft write error to the outcome reported to the caller.
 fn write_failure(error: RaftError<u64, ClientWriteError<u64, Member>>) -> MembershipOutcome {
     match error {
-        // An earlier change has lost its caller or its leader, and is not committed yet. Callers ask again after this answer.
+        // An earlier change was cancelled or lost its leader, and is still uncommitted. `NotLeader` makes the caller retry.
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_),
         )) => MembershipOutcome::NotLeader { leader: None },
@@ -62,26 +62,26 @@ fn write_failure(error: RaftError<u64, ClientWriteError<u64, Member>>) -> Member
     }
 }
 
-/// A leader that sends no signs of life and takes no changes, so that another node can be elected.
-struct SilentLeader<'a>(&'a Cluster);
+/// Suspends the leader's heartbeats and writes until dropped, so that another node can be elected.
+struct StepDownGuard<'a>(&'a Cluster);
 
-impl<'a> SilentLeader<'a> {
+impl<'a> StepDownGuard<'a> {
     fn new(cluster: &'a Cluster) -> Self {
-        cluster.is_giving_up_leadership.store(true, Relaxed);
+        cluster.is_stepping_down.store(true, Relaxed);
         cluster.raft.runtime_config().heartbeat(false);
         Self(cluster)
     }
 }
 
-impl Drop for SilentLeader<'_> {
+impl Drop for StepDownGuard<'_> {
     fn drop(&mut self) {
         self.0.raft.runtime_config().heartbeat(true);
-        self.0.is_giving_up_leadership.store(false, Relaxed);
+        self.0.is_stepping_down.store(false, Relaxed);
     }
 }
 
 impl Cluster {
-    /// Changes the members, on any node.
+    /// Applies a membership change, forwarding it to the leader if necessary.
     pub async fn change_members(&self, change: MembershipChange) -> Result<(), MembersError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT + self.leader_timeout();
         while Instant::now() < deadline {
@@ -115,16 +115,16 @@ impl Cluster {
         let time_limit = 2 * CHANGE_TIMEOUT + self.leader_timeout();
         let request = self
             .peers
-            .ask(&to, "change", wire::message(change), time_limit);
+            .query(&to, "change", wire::message(change), time_limit);
         match request.await {
             Err(error @ CallError::Rejected(..)) => {
                 Ok(MembershipOutcome::Refused(error.to_string()))
             }
-            answer => answer,
+            response => response,
         }
     }
 
-    /// Changes the members as the leader.
+    /// Applies a membership change on the leader.
     pub(crate) async fn change_as_leader(&self, change: MembershipChange) -> MembershipOutcome {
         if !self.is_leader() {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
@@ -140,26 +140,26 @@ impl Cluster {
         .await
         {
             Ok(Ok(voter)) => MembershipOutcome::Done { voter },
-            Ok(Err(answer)) => answer,
+            Ok(Err(response)) => response,
             Err(_) => MembershipOutcome::Unconfirmed,
         }
     }
 
-    /// Waits for earlier changes, and checks that this node still leads.
-    async fn turn_as_leader(&self) -> Result<MutexGuard<'_, ()>, MembershipOutcome> {
-        let turn = self.member_changes.turn().await;
+    /// Acquires the membership change lock, and checks that this node is still the leader.
+    async fn lock_as_leader(&self) -> Result<MutexGuard<'_, ()>, MembershipOutcome> {
+        let guard = self.member_changes.lock().await;
         if !self.is_leader() {
             return Err(MembershipOutcome::NotLeader { leader: None });
         }
-        Ok(turn)
+        Ok(guard)
     }
 
-    /// Makes a change, and says whether the node then has a vote.
+    /// Applies a change, and returns whether the affected node is a voter afterwards.
     async fn execute_change(&self, change: MembershipChange) -> Result<bool, MembershipOutcome> {
-        let _turn = match change {
-            // Many of these arrive at once, and take their turn together.
+        let _guard = match change {
+            // Joins and stops arrive in bursts, so they are batched and take the lock later.
             MembershipChange::Join { .. } | MembershipChange::Stop { .. } => None,
-            _ => Some(self.turn_as_leader().await?),
+            _ => Some(self.lock_as_leader().await?),
         };
         let members = self.members();
         let find_member = |id: u64| {
@@ -171,11 +171,11 @@ impl Cluster {
             MembershipChange::Join { id, member, vote } => {
                 self.accept_join(id, member).await?;
                 if self.config.expect.is_some() {
-                    // The leader chooses the voters, so the node has no vote to wait for.
+                    // The leader chooses the voters, so the node must not wait for a promotion.
                     return Ok(true);
                 }
                 if vote && !self.is_voter(id) && self.has_caught_up(id) {
-                    let _turn = self.turn_as_leader().await?;
+                    let _guard = self.lock_as_leader().await?;
                     self.check_not_retired(id)?;
                     return self.promote(id).await;
                 }
@@ -183,7 +183,7 @@ impl Cluster {
             }
             MembershipChange::Add { id, address } => {
                 if let Ok(Member { address, .. }) = find_member(id) {
-                    return refuse(format!(
+                    return reject(format!(
                         "node {id} belongs to the cluster already, at {address}"
                     ));
                 }
@@ -194,7 +194,7 @@ impl Cluster {
                 let added = self.raft.add_learner(id, member, false).await;
                 added.map(|_| false).map_err(write_failure)
             }
-            MembershipChange::Promote { .. } | MembershipChange::Demote { .. } if self.config.expect.is_some() => refuse(
+            MembershipChange::Promote { .. } | MembershipChange::Demote { .. } if self.config.expect.is_some() => reject(
                 "with cluster.expect, the cluster chooses its voters: change `expect` on all nodes for another number"
                     .to_owned(),
             ),
@@ -208,7 +208,7 @@ impl Cluster {
             MembershipChange::Demote { id } => {
                 find_member(id)?;
                 if self.is_voter(id) {
-                    self.prepare_without(id).await?;
+                    self.prepare_voter_removal(id).await?;
                     self.commit_membership(ChangeMembers::RemoveVoters(BTreeSet::from([id])), true)
                         .await?;
                 }
@@ -218,7 +218,7 @@ impl Cluster {
             MembershipChange::Remove { id } => {
                 find_member(id)?;
                 if self.is_voter(id) {
-                    self.prepare_without(id).await?;
+                    self.prepare_voter_removal(id).await?;
                 }
                 let command = Command::id_change(&random_id(), IdChange::Retire(id));
                 self.raft.client_write(command).await.map_err(write_failure)?;
@@ -228,10 +228,10 @@ impl Cluster {
             MembershipChange::Transfer { id } => {
                 let member = find_member(id)?;
                 if !self.is_voter(id) {
-                    return refuse(format!("node {id} has no vote: promote it first"));
+                    return reject(format!("node {id} has no vote: promote it first"));
                 }
                 self.check_current(id, member).await?;
-                self.hand_over(&Recipient::member(id, member)).await;
+                self.transfer_leadership(&Recipient::member(id, member)).await;
                 // The caller repeats the request, and only the new leader confirms it.
                 Err(MembershipOutcome::NotLeader { leader: None })
             }
@@ -242,7 +242,7 @@ impl Cluster {
         self.members().has_voter(id)
     }
 
-    /// Adds a node that asks for it, or notes its return, its new address or its release.
+    /// Handles a join request: adds a new node, or records an existing member's restart, new address or new release.
     async fn accept_join(&self, id: u64, member: Member) -> Result<(), MembershipOutcome> {
         self.check_not_retired(id)?;
         let Some(existing) = self.members().get_node(&id).cloned() else {
@@ -265,14 +265,14 @@ impl Cluster {
         let has_moved = existing.address != member.address;
         if existing.storage_id != member.storage_id {
             if has_moved {
-                return refuse(in_use);
+                return reject(in_use);
             }
-            return refuse(lost_storage_message(id, &member.address));
+            return reject(lost_storage_message(id, &member.address));
         }
         if has_moved && !existing.stopped {
             let before = self.status_of(id, &Recipient::member(id, &existing)).await;
             if before.is_ok_and(|status| status.member != member) {
-                return refuse(in_use);
+                return reject(in_use);
             }
         }
         if has_moved {
@@ -286,21 +286,20 @@ impl Cluster {
         .await
     }
 
-    /// Moves the vote of a node that stops, and marks it as stopped unless it has to keep the vote. It stays a member, so
-    /// that it goes on with its log after a restart, and is ready even if there is no leader by then.
+    /// Transfers a stopping node's vote, and marks the node as stopped unless it must remain a voter. The node stays a member, so that after a restart it resumes from its log and becomes ready even without a leader.
     async fn accept_stop(&self, id: u64) -> Result<(), MembershipOutcome> {
         if self.config.expect.is_some() && self.is_voter(id) {
-            // Machines are busy while many nodes stop. A late answer must not look like a lost majority or successor.
+            // Machines are under load while many nodes stop. A slow response must not be mistaken for a lost quorum or successor.
             self.poll_active_members_for(self.timeouts.poll_timeout)
                 .await;
-            let _turn = self.turn_as_leader().await?;
+            let _guard = self.lock_as_leader().await?;
             self.release_vote(id).await?;
         }
         let members = self.members();
         let Some(member) = members.get_node(&id) else {
             return Ok(());
         };
-        // A voter of an earlier release may lead when the node returns, and could not remove the mark.
+        // A voter running an older release could be the leader when the node returns, and would be unable to clear `stopped`.
         let mut voters = members
             .voter_ids()
             .filter_map(|voter| self.statuses.get(voter)?.status);
@@ -319,13 +318,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Commits an update, together with all others that wait.
+    /// Commits an update in one batch with all other queued updates.
     async fn update_member(&self, update: MemberUpdate) -> Result<(), MembershipOutcome> {
         let mut outcome = self.member_changes.push(update);
-        let _turn = tokio::select! {
+        let _guard = tokio::select! {
             biased;
             outcome = &mut outcome => return outcome.unwrap_or(Err(MembershipOutcome::Unconfirmed)),
-            turn = self.turn_as_leader() => turn?,
+            guard = self.lock_as_leader() => guard?,
         };
         sleep(BATCH_TIME_PER_NODE * self.node_count() as u32).await;
         let retired = self.machine.read_applied_state(|at| at.retired.clone());
@@ -341,10 +340,10 @@ impl Cluster {
         outcome.await.unwrap_or(Err(MembershipOutcome::Unconfirmed))
     }
 
-    /// Whether a node with this id may take part.
+    /// Rejects the ID of a node that was explicitly removed.
     fn check_not_retired(&self, id: u64) -> Result<(), MembershipOutcome> {
         if self.machine.current_applied_state().retired.contains(&id) {
-            return refuse(format!(
+            return reject(format!(
                 "node {id} was removed from the cluster: start it with an empty storage.path, and run `dgate cluster add \
                  {id} ADDRESS`"
             ));
@@ -352,15 +351,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Allows a removed id again. Its node must have a new storage, because the old one knows of its removal.
+    /// Allows a removed node ID to be reused. The node must have empty storage, because its old storage records the removal.
     async fn renew(&self, id: u64, address: &str) -> Result<(), MembershipOutcome> {
         if self.verify_address(id, address).await?.has_state() {
-            return refuse(format!(
+            return reject(format!(
                 "node {id} was removed from the cluster, and still has its data: start it with an empty storage.path"
             ));
         }
         let command = Command::id_change(&random_id(), IdChange::Renew(id));
-        releases::check_members_know_kind(&self.members(), &command)
+        releases::check_members_support_kind(&self.members(), &command)
             .map_err(MembershipOutcome::Refused)?;
         self.raft
             .client_write(command)
@@ -369,18 +368,18 @@ impl Cluster {
             .map_err(write_failure)
     }
 
-    /// Checks that a node answers at an address.
+    /// Checks that node `id` responds at `address`.
     async fn verify_address(
         &self,
         id: u64,
         address: &str,
     ) -> Result<NodeStatus, MembershipOutcome> {
         if !dgate_model::config::ClusterConfig::is_address(address) {
-            return refuse(format!("invalid address `{address}`: expected host:port"));
+            return reject(format!("invalid address `{address}`: expected host:port"));
         }
         match self.status_of(id, &Recipient::any(address)).await? {
             status if status.id == id => Ok(status),
-            status => refuse(format!(
+            status => reject(format!(
                 "{address} is the address of node {}, not of node {id}",
                 status.id
             )),
@@ -388,75 +387,76 @@ impl Cluster {
     }
 
     async fn status_of(&self, id: u64, to: &Recipient) -> Result<NodeStatus, MembershipOutcome> {
-        let status = self.peers.status(to, self.timeouts.answer_timeout).await;
-        status.or_else(|error| refuse(format!("node {id} does not respond: {error}")))
+        let status = self.peers.status(to, self.timeouts.response_timeout).await;
+        status.or_else(|error| reject(format!("node {id} does not respond: {error}")))
     }
 
-    /// Checks that a member runs, may vote and has caught up.
+    /// Checks that a member is running, is allowed to vote and has caught up.
     async fn check_current(&self, id: u64, member: &Member) -> Result<(), MembershipOutcome> {
-        // After a restart of the node, the leader learns its progress only with the next attempt to reach it.
-        let deadline = Instant::now() + self.timeouts.answer_timeout;
+        // After a node restarts, the leader learns its progress only on the next replication attempt.
+        let deadline = Instant::now() + self.timeouts.response_timeout;
         while !self.has_caught_up(id) && Instant::now() < deadline {
             sleep(Duration::from_millis(50)).await;
         }
         let status = self.status_of(id, &Recipient::member(id, member)).await?;
         if status.member.never_votes {
-            return refuse(format!(
+            return reject(format!(
                 "node {id} has `cluster.voter: false`: remove that setting, and restart the node"
             ));
         }
         if self.has_caught_up(id) {
             Ok(())
         } else {
-            refuse(format!(
+            reject(format!(
                 "node {id} has not caught up yet: try again when its lag is 0"
             ))
         }
     }
 
-    /// Checks that the other voters have a majority without this one, and lets one of them lead.
-    async fn prepare_without(&self, id: u64) -> Result<(), MembershipOutcome> {
+    /// Checks that the remaining voters have a quorum without voter `id`, and transfers leadership if `id` is the leader.
+    async fn prepare_voter_removal(&self, id: u64) -> Result<(), MembershipOutcome> {
         let others: Vec<u64> = self
             .members()
             .voter_ids()
             .filter(|voter| *voter != id)
             .collect();
         if others.is_empty() {
-            return refuse(format!(
+            return reject(format!(
                 "node {id} is the only voter: promote another node first"
             ));
         }
-        let seen = self.poll_members(self.timeouts.answer_timeout).await;
+        let views = self.poll_members(self.timeouts.response_timeout).await;
         let is_running = |voter: &&u64| {
-            seen.get(*voter)
-                .is_none_or(|seen| seen.failing_since.is_none())
+            views
+                .get(*voter)
+                .is_none_or(|view| view.failing_since.is_none())
         };
         if 2 * others.iter().filter(is_running).count() <= others.len() {
-            return refuse(format!(
+            return reject(format!(
                 "the cluster would have no majority without node {id}: start or remove the unreachable nodes first"
             ));
         }
         if id == self.id {
-            self.give_up_leadership().await;
+            self.step_down().await;
             return Err(MembershipOutcome::NotLeader { leader: None });
         }
         Ok(())
     }
 
-    /// Checks that the node at an address can be added, and returns what it says about itself.
+    /// Checks that the node at `address` can be added, and returns its member record.
     async fn check_new_member(&self, id: u64, address: &str) -> Result<Member, MembershipOutcome> {
         let member = Member {
             address: address.to_owned(),
             ..self.verify_address(id, address).await?.member
         };
-        // It would drop the owners from its copy, and delete other resources than the rest after its upgrade.
+        // A node without ownership support would drop the owners from its state, and after an upgrade would delete different resources than its peers.
         let has_owners = || self.control.ledger().has_owners().unwrap_or(true);
         if !member.commands.contains('w') && has_owners() {
-            return refuse(format!(
+            return reject(format!(
                 "{OlderNode} {id} does not know owners, which this cluster uses: upgrade that node first"
             ));
         }
-        self.check_knows_state(id, &member)
+        self.check_supports_state(id, &member)
             .await
             .map_err(MembershipOutcome::Refused)?;
         Ok(member)
@@ -491,14 +491,13 @@ impl Cluster {
             .map_err(write_failure)
     }
 
-    /// The regular work of a leader. It gives way if its disk refuses writes, finishes interrupted changes of the members,
-    /// and keeps the expected number of voters.
+    /// Runs the leader's periodic maintenance: steps down if the disk is unwritable, completes interrupted membership changes, and maintains the expected number of voters.
     pub(crate) async fn maintain_as_leader(&self) {
-        let Some(_turn) = self.member_changes.try_turn() else {
+        let Some(_guard) = self.member_changes.try_lock() else {
             return;
         };
-        if self.machine.disk().refusal().is_some() || !self.is_voter(self.id) {
-            return self.give_up_leadership().await;
+        if self.machine.disk().write_error().is_some() || !self.is_voter(self.id) {
+            return self.step_down().await;
         }
         if !self.is_leader() || !self.has_quorum() {
             return;
@@ -540,9 +539,9 @@ impl Cluster {
         matched.is_some_and(|matched| matched + MAX_LAG >= metrics.last_log_index.unwrap_or(0))
     }
 
-    /// Lets another node lead. The others elect nobody while they hear from this leader, so it is silent for that long.
-    async fn hand_over(&self, to: &Recipient) {
-        let _silent = SilentLeader::new(self);
+    /// Transfers leadership. Followers do not vote while they receive heartbeats, so heartbeats are first suspended for one election timeout.
+    async fn transfer_leadership(&self, to: &Recipient) {
+        let _step_down = StepDownGuard::new(self);
         sleep(self.config.election_timeout[1].get() + self.config.heartbeat.get()).await;
         if self
             .peers
@@ -550,20 +549,20 @@ impl Cluster {
                 to,
                 "elect",
                 wire::message(&()),
-                self.timeouts.answer_timeout,
+                self.timeouts.response_timeout,
             )
             .await
             .is_ok()
         {
-            let wait = self.raft.wait(Some(self.timeouts.answer_timeout));
+            let wait = self.raft.wait(Some(self.timeouts.response_timeout));
             let _ = wait
                 .metrics(|now| now.state != ServerState::Leader, "the next leader")
                 .await;
         }
     }
 
-    /// Gives up leadership, to the running voter that lacks the least.
-    pub(crate) async fn give_up_leadership(&self) {
+    /// Transfers leadership to the most up-to-date running voter.
+    pub(crate) async fn step_down(&self) {
         let metrics = self.raft.metrics().borrow().clone();
         if metrics.state != ServerState::Leader {
             return;
@@ -571,8 +570,8 @@ impl Cluster {
         let members = metrics.membership_config.membership();
         let replication = metrics.replication.unwrap_or_default();
         let is_running = |id: &u64| {
-            self.statuses.get(*id).is_none_or(|seen| {
-                seen.last_status()
+            self.statuses.get(*id).is_none_or(|view| {
+                view.last_status()
                     .is_some_and(|node| !node.halted && !node.stopping)
             })
         };
@@ -581,7 +580,7 @@ impl Cluster {
             .filter(|id| *id != self.id)
             .max_by_key(|id| (is_running(id), replication.get(id).copied().flatten()));
         if let Some(to) = next.and_then(|id| Some(Recipient::member(id, members.get_node(&id)?))) {
-            self.hand_over(&to).await;
+            self.transfer_leadership(&to).await;
         }
     }
 }

@@ -1,5 +1,4 @@
-//! How a node joins by its seeds, tells the cluster its address and its kinds of commands at each start, and keeps
-//! looking for members and other clusters.
+//! Joins the cluster through the seeds, registers this node's address and supported command kinds at each startup, and periodically searches for members and conflicting clusters.
 
 use crate::Cluster;
 use crate::discovery::{Contact, ProbeResult};
@@ -12,57 +11,61 @@ use tokio::time::{Instant, sleep};
 
 const LOG_TARGET: &str = "dgate::cluster::join";
 
-/// Set until a node that joined by `seeds` has got its vote.
-const JOINING: &[u8] = b"raft/joining";
+/// A storage key that exists until a node that joined through `seeds` has become a voter.
+const JOINING_KEY: &[u8] = b"raft/joining";
 
-/// How often a node asks its seeds while all is well.
+/// How often a node probes its seeds while the cluster is healthy.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Slows the search down when many nodes ask each other, as before a large cluster has formed.
-const PAUSE_PER_CONTACT: Duration = Duration::from_millis(10);
+/// Throttles discovery when many nodes probe each other, for example while a large cluster forms.
+const DELAY_PER_CONTACT: Duration = Duration::from_millis(10);
 
-/// Maximum number of nodes that one attempt to join asks for the leader.
-const MAX_ASKED: usize = 9;
+/// The maximum number of nodes contacted in one join attempt.
+const MAX_JOIN_CONTACTS: usize = 9;
 
 impl Cluster {
-    /// Runs as long as the node.
+    /// Runs the discovery and join loop for the lifetime of the node.
     pub(crate) async fn maintain_membership(self: Arc<Self>) {
         let membership = &self.membership;
         membership.set_joined(self.prepare_joining());
         let mut last_discovery = None::<Instant>;
         let mut logged_rejections = BTreeSet::new();
         self.poll_members(self.timeouts.poll_timeout).await;
-        if !self.watches_all_members() && !self.has_leader() {
-            // This node may have a vote that its disk has forgotten.
+        if !self.polls_all_members() && !self.has_leader() {
+            // If its disk was reset, this node may be a voter without knowing it.
             self.poll_active_members().await;
         }
-        self.peers.known_commit().members_were_asked();
+        self.peers.known_commit().finish_initial_poll();
         loop {
             let is_due = last_discovery.is_none_or(|at| at.elapsed() >= DISCOVERY_INTERVAL);
             if membership.is_dropped() || is_due && self.members().is_stopped(self.id) {
                 membership.set_joined(false);
             }
-            let mut min_pause = Duration::ZERO;
-            if !membership.has_joined() || self.is_unsettled() || is_due {
+            let mut min_delay = Duration::ZERO;
+            if !membership.has_joined() || self.needs_frequent_discovery() || is_due {
                 let contacts = self.discover().await;
                 last_discovery = Some(Instant::now());
                 self.compare_clusters(&contacts).await;
                 self.log_rejecting_seeds(&contacts, &mut logged_rejections);
-                self.note_discovery(contacts.iter().any(Contact::leads_majority));
+                self.record_discovery(contacts.iter().any(Contact::leads_majority));
                 if !membership.has_joined() && !self.is_stopping() {
                     membership.set_joined(self.try_join(&contacts).await);
                 }
-                min_pause = PAUSE_PER_CONTACT * contacts.len() as u32;
+                min_delay = DELAY_PER_CONTACT * contacts.len() as u32;
             }
             let is_joining =
                 !membership.has_joined() && !self.machine.has_state() || self.wants_vote();
-            let is_refused = self.membership.join_refusal.lock().is_some();
-            let pause_millis = if is_joining && !is_refused { 200 } else { 1000 };
-            sleep(Duration::from_millis(pause_millis).max(min_pause)).await;
+            let is_rejected = self.membership.join_rejection.lock().is_some();
+            let delay_millis = if is_joining && !is_rejected {
+                200
+            } else {
+                1000
+            };
+            sleep(Duration::from_millis(delay_millis).max(min_delay)).await;
         }
     }
 
-    /// Returns true if this node asks nobody, because it waits for `dgate cluster add`.
+    /// Prepares a new node for joining. Returns `true` if the node sends no join request because it waits for `dgate cluster add`.
     fn prepare_joining(&self) -> bool {
         if self.machine.has_state() || self.config.expect.is_some() {
             return false;
@@ -79,18 +82,21 @@ impl Cluster {
             return true;
         }
         let mut batch = Batch::new();
-        batch.put(JOINING, "");
+        batch.put(JOINING_KEY, "");
         let _ = self.control.ledger().storage().0.write(batch);
         false
     }
 
     fn wants_vote(&self) -> bool {
         !self.me.never_votes
-            && matches!(self.control.ledger().storage().0.get(JOINING), Ok(Some(_)))
+            && matches!(
+                self.control.ledger().storage().0.get(JOINING_KEY),
+                Ok(Some(_))
+            )
     }
 
-    /// Whether a member is missing, this cluster may be a second one, or this node still looks for its leader.
-    fn is_unsettled(&self) -> bool {
+    /// Returns whether discovery must run frequently: a member is unreachable, this cluster may be a duplicate, or this node has not caught up with a leader.
+    fn needs_frequent_discovery(&self) -> bool {
         let members = self.members();
         members.nodes().count() == 1
             || members
@@ -101,14 +107,14 @@ impl Cluster {
             || !self.is_current() && !self.membership.is_removed()
     }
 
-    /// Logs the seeds that do not accept this node. The operator must see that mistake even if the cluster works.
+    /// Logs the seeds that reject this node, so that the operator sees the misconfiguration even if the cluster works.
     fn log_rejecting_seeds(&self, contacts: &[Contact], logged: &mut BTreeSet<String>) {
-        let reason = |contact: &Contact| match &contact.answer {
+        let reason = |contact: &Contact| match &contact.response {
             ProbeResult::Foreign(_) => Some(format!(
                 "{} and this node have the data of different clusters",
                 contact.address
             )),
-            ProbeResult::Silent(error @ crate::peers::CallError::Rejected(..)) => {
+            ProbeResult::Failed(error @ crate::peers::CallError::Rejected(..)) => {
                 Some(error.to_string())
             }
             _ => None,
@@ -123,7 +129,7 @@ impl Cluster {
         *logged = found;
     }
 
-    /// Takes the next step into the cluster. Returns true when nothing is left to ask for.
+    /// Performs the next join step. Returns `true` when no further requests are needed.
     async fn try_join(&self, contacts: &[Contact]) -> bool {
         if self.membership.is_removed() && !self.membership.is_dropped() {
             return true;
@@ -145,14 +151,14 @@ impl Cluster {
             member: self.me.clone(),
             vote: wants_vote && has_state,
         };
-        let answer = self.ask_anybody(contacts, &change).await;
-        *self.membership.join_refusal.lock() = match &answer {
+        let response = self.send_to_leader(contacts, &change).await;
+        *self.membership.join_rejection.lock() = match &response {
             Some(MembershipOutcome::Refused(reason)) => {
                 Some(format!("the cluster does not accept this node: {reason}"))
             }
             _ if has_state => None,
             Some(MembershipOutcome::Done { .. } | MembershipOutcome::Unconfirmed) => None,
-            // An election ends by itself.
+            // The cluster has a quorum, so it is only waiting for an election to finish.
             _ if contacts
                 .iter()
                 .filter_map(Contact::status_if_in_cluster)
@@ -165,14 +171,14 @@ impl Cluster {
                  recover` on a node that has its data".to_owned())
             }
         };
-        if !matches!(answer, Some(MembershipOutcome::Done { voter }) if has_state && (voter || !wants_vote))
+        if !matches!(response, Some(MembershipOutcome::Done { voter }) if has_state && (voter || !wants_vote))
         {
             return false;
         }
-        // With `expect`, the leader moves the vote by itself.
+        // With `expect`, the leader demotes this node automatically.
         if self.me.never_votes
             && self.config.expect.is_none()
-            && matches!(answer, Some(MembershipOutcome::Done { voter: true }))
+            && matches!(response, Some(MembershipOutcome::Done { voter: true }))
         {
             let _ = self
                 .change_members(MembershipChange::Demote { id: self.id })
@@ -181,7 +187,7 @@ impl Cluster {
         }
         if wants_vote {
             let mut batch = Batch::new();
-            batch.delete(JOINING);
+            batch.delete(JOINING_KEY);
             let _ = self.control.ledger().storage().0.write(batch);
         }
         // Until it is ready, a new node would not notice that it was dropped or removed.
@@ -192,19 +198,19 @@ impl Cluster {
         true
     }
 
-    /// No node has a state, so this one forms a cluster with the others, or waits for one.
+    /// Bootstraps a cluster or waits for one. Called when no known node has cluster state.
     async fn wait_for_a_cluster(&self, contacts: &[Contact]) {
         let Some(expect) = self.config.expect else {
-            *self.membership.join_refusal.lock() =
-                contacts.iter().find_map(|contact| match &contact.answer {
-                    ProbeResult::Silent(error) if contact.is_seed => {
+            *self.membership.join_rejection.lock() =
+                contacts.iter().find_map(|contact| match &contact.response {
+                    ProbeResult::Failed(error) if contact.is_seed => {
                         Some(format!("this node cannot join the cluster: {error}"))
                     }
                     _ => None,
                 });
             return;
         };
-        *self.membership.join_refusal.lock() = None;
+        *self.membership.join_rejection.lock() = None;
         let new_reason = self.advance_founding(expect, contacts).await.err();
         let mut waiting = self.membership.founding_blocker.lock();
         if new_reason != *waiting
@@ -215,8 +221,8 @@ impl Cluster {
         *waiting = new_reason;
     }
 
-    /// Asks the leader, or the nodes that may know it.
-    async fn ask_anybody(
+    /// Sends a membership change to the leader, following redirects from other nodes.
+    async fn send_to_leader(
         &self,
         contacts: &[Contact],
         change: &MembershipChange,
@@ -224,29 +230,29 @@ impl Cluster {
         if self.is_leader() {
             return Some(self.change_as_leader(change.clone()).await);
         }
-        // If the contacts belong to several clusters, the oldest one will last.
+        // If the contacts belong to several clusters, prefer the oldest, which takes precedence.
         let mut nodes: Vec<_> = contacts
             .iter()
             .filter_map(|contact| Some((contact.status_if_in_cluster()?, &contact.address)))
             .collect();
         nodes.sort_by_key(|(status, _)| (status.origin.created, status.role != "leader"));
-        nodes.truncate(MAX_ASKED);
+        nodes.truncate(MAX_JOIN_CONTACTS);
         let mut result = None;
         for (_, address) in nodes {
-            let mut answer = self.request_membership_change(address, change).await;
+            let mut response = self.request_membership_change(address, change).await;
             if let Ok(MembershipOutcome::NotLeader {
                 leader: Some((_, leader)),
-            }) = &answer
+            }) = &response
             {
-                answer = self.request_membership_change(leader, change).await;
+                response = self.request_membership_change(leader, change).await;
             }
-            match answer {
+            match response {
                 Ok(MembershipOutcome::NotLeader { .. } | MembershipOutcome::NoQuorum) => {}
-                Ok(answer) => return Some(answer),
+                Ok(response) => return Some(response),
                 Err(error) => result = Some(MembershipOutcome::Refused(error.to_string())),
             }
         }
-        // Only a new node needs to hear that the leader is unreachable.
+        // Report an unreachable leader only on a new node.
         if self.machine.has_state() {
             return None;
         }

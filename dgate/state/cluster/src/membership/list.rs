@@ -1,4 +1,4 @@
-//! The members in one entry of the log. Almost every message reads them, so they are shared instead of copied.
+//! A read-only view of the cluster membership. Almost every message reads the membership, so it is shared instead of copied.
 
 use crate::types::{Member, Members, Raft};
 use openraft::StoredMembership;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub(crate) struct MemberList(Arc<StoredMembership<u64, Member>>);
 
 impl MemberList {
-    /// The members in the newest entry of the log, committed or not.
+    /// Returns the latest membership in the log, even if it is uncommitted.
     pub(crate) fn from_raft(raft: &Raft) -> Self {
         Self(raft.metrics().borrow().membership_config.clone())
     }
@@ -20,7 +20,7 @@ impl MemberList {
             .any(|voters| voters.contains(&id))
     }
 
-    /// Whether a member is a learner that was stopped on purpose. Nothing waits for it.
+    /// Returns whether a member is a learner that was shut down gracefully. No operation waits for such a member.
     pub(crate) fn is_stopped(&self, id: u64) -> bool {
         self.get_node(&id).is_some_and(|member| member.stopped) && !self.has_voter(id)
     }

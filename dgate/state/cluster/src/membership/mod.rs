@@ -1,8 +1,8 @@
-//! Who belongs to the cluster. [`MemberList`] is what the log says, and [`Membership`] is the standing of this node.
+//! Cluster membership. [`MemberList`] contains the members recorded in the log, and [`Membership`] tracks this node's own status.
 //!
-//! - `join`: how this node asks to be a member
-//! - `changes`, `queue`: how the leader changes the members
-//! - `voters`: how the leader chooses the voters, with `expect`
+//! - `join`: this node's requests to join
+//! - `changes`, `queue`: membership changes on the leader
+//! - `voters`: automatic voter selection with `cluster.expect`
 
 pub(crate) mod changes;
 mod join;
@@ -19,16 +19,16 @@ use crate::wire::NodeStatus;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// Whether this node belongs to the cluster, according to a state that contains the log up to `applied`.
+/// This node's membership status as of log index `applied`.
 #[derive(Clone, Copy)]
-struct Standing {
+struct MembershipStatus {
     applied: u64,
     is_member: bool,
-    /// It was removed on purpose.
+    /// Whether the node was removed explicitly, rather than dropped for being unreachable.
     is_retired: bool,
 }
 
-/// Whether this node belongs to its cluster, and why not.
+/// Tracks whether this node belongs to its cluster and, if not, the reason.
 pub(crate) struct Membership {
     id: u64,
     storage_id: String,
@@ -37,10 +37,10 @@ pub(crate) struct Membership {
     may_rejoin: bool,
     is_new: AtomicBool,
     has_joined: AtomicBool,
-    /// What the most advanced other node says about this one.
-    reported: Mutex<Option<Standing>>,
+    /// This node's status according to the most up-to-date peer.
+    reported: Mutex<Option<MembershipStatus>>,
     /// Why the cluster does not accept this node.
-    join_refusal: Mutex<Option<String>>,
+    join_rejection: Mutex<Option<String>>,
     founding_blocker: Mutex<Option<String>>,
     other_cluster: Mutex<Option<OtherCluster>>,
 }
@@ -61,7 +61,7 @@ impl Membership {
             is_new: is_new.into(),
             has_joined: AtomicBool::new(false),
             reported: Mutex::default(),
-            join_refusal: Mutex::default(),
+            join_rejection: Mutex::default(),
             founding_blocker: Mutex::default(),
             other_cluster: Mutex::default(),
         }
@@ -72,11 +72,11 @@ impl Membership {
         self.is_new.load(Relaxed)
     }
 
-    pub(crate) fn note_ready(&self) {
+    pub(crate) fn mark_ready(&self) {
         self.is_new.store(false, Relaxed);
     }
 
-    /// Whether this node has nothing left to ask of the leader since its start.
+    /// Returns whether this node has finished registering with the leader since startup.
     pub(crate) fn has_joined(&self) -> bool {
         self.has_joined.load(Relaxed)
     }
@@ -85,14 +85,14 @@ impl Membership {
         self.has_joined.store(has_joined, Relaxed);
     }
 
-    /// The newest standing. The leader stops sending to a removed node, which may miss the entry that removes it.
-    fn standing(&self) -> Option<Standing> {
+    /// Returns the newer of the local and the peer-reported status. The leader stops replicating to a removed node, so that node may never receive the entry that removes it.
+    fn latest_status(&self) -> Option<MembershipStatus> {
         // The first snapshot can be older than the entry that adds this node.
         if self.is_new() {
             return None;
         }
-        let own = self.machine.read_applied_state(|at| Standing {
-            applied: at.applied.map_or(0, |place| place.index),
+        let own = self.machine.read_applied_state(|at| MembershipStatus {
+            applied: at.applied.map_or(0, |position| position.index),
             is_member: at.roster.contains(self.id, &self.storage_id),
             is_retired: at.retired.contains(&self.id),
         });
@@ -102,18 +102,18 @@ impl Membership {
         }
     }
 
-    /// Takes note of what a node with a state says about this one.
+    /// Records this node's membership status as reported by a peer that has cluster state.
     pub(crate) fn learn_from(&self, status: &NodeStatus) {
         let is_retired = status.removed.contains(&self.id);
         let is_member = match status.has_asker {
             Some(is_member) => is_member,
-            // The first release does not name the members.
+            // The first release does not send a member list.
             None if status.members.is_empty() => !is_retired,
             None => status.members.contains(&(self.id, self.storage_id.clone())),
         };
         let mut known = self.reported.lock();
         if known.is_none_or(|known| known.applied < status.applied) {
-            *known = Some(Standing {
+            *known = Some(MembershipStatus {
                 applied: status.applied,
                 is_member,
                 is_retired,
@@ -123,20 +123,20 @@ impl Membership {
 
     /// Whether this node no longer belongs to the cluster.
     pub(crate) fn is_removed(&self) -> bool {
-        self.standing().is_some_and(|standing| !standing.is_member)
+        self.latest_status().is_some_and(|status| !status.is_member)
     }
 
-    /// Whether this node is a member, and its cluster is the valid one.
+    /// Returns whether this node is a member and no other cluster takes precedence.
     pub(crate) fn is_valid(&self) -> bool {
         !self.is_removed() && self.other_cluster().is_none()
     }
 
-    /// Whether the cluster has given this node up for dead, so that it may join again.
+    /// Returns whether the cluster dropped this node as unreachable, in which case it may rejoin.
     fn is_dropped(&self) -> bool {
         self.may_rejoin
             && self
-                .standing()
-                .is_some_and(|standing| !standing.is_member && !standing.is_retired)
+                .latest_status()
+                .is_some_and(|status| !status.is_member && !status.is_retired)
     }
 
     /// Another cluster that takes precedence.
@@ -148,8 +148,8 @@ impl Membership {
         *self.other_cluster.lock() = other_cluster;
     }
 
-    pub(crate) fn join_refusal(&self) -> Option<String> {
-        self.join_refusal.lock().clone()
+    pub(crate) fn join_rejection(&self) -> Option<String> {
+        self.join_rejection.lock().clone()
     }
 
     /// Why the cluster has not formed yet.
@@ -157,7 +157,7 @@ impl Membership {
         self.founding_blocker.lock().clone()
     }
 
-    /// Why this node is not a member of the valid cluster.
+    /// Returns the reason if `is_valid` is false.
     pub(crate) fn why_invalid(&self) -> Option<String> {
         if let Some(other_cluster) = self.other_cluster() {
             return Some(other_cluster.problem());
@@ -165,7 +165,7 @@ impl Membership {
         if self.is_dropped() {
             let dropped =
                 "the cluster has dropped this node while it was unreachable: it joins again";
-            return self.join_refusal().or_else(|| Some(dropped.to_owned()));
+            return self.join_rejection().or_else(|| Some(dropped.to_owned()));
         }
         if self.is_removed() {
             return Some("this node was removed from the cluster: stop it, or start it with an empty storage.path".to_owned());

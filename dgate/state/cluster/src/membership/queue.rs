@@ -1,5 +1,6 @@
-//! Members change one entry at a time. Each such entry lists all members and goes to all of them, so nodes that start or
-//! stop together share one.
+//! Serializes membership changes and batches member updates.
+//!
+//! Each membership entry lists all members and is replicated to all of them, so nodes that start or stop together share one entry.
 
 use super::MemberList;
 use crate::types::Member;
@@ -10,10 +11,10 @@ use tokio::sync::{MutexGuard, oneshot};
 
 type Outcome = Result<(), MembershipOutcome>;
 
-/// A new learner, or new facts about a member.
+/// Adds a learner or updates an existing member's record.
 pub(super) struct MemberUpdate {
     pub(super) id: u64,
-    /// The member against which the update was checked.
+    /// The member record against which the update was validated.
     pub(super) before: Option<Member>,
     pub(super) after: Member,
 }
@@ -25,7 +26,7 @@ impl MemberUpdate {
     }
 }
 
-/// The updates for one entry.
+/// The updates that are committed in one log entry.
 #[derive(Default)]
 pub(super) struct UpdateBatch {
     pub(super) members: BTreeMap<u64, Member>,
@@ -34,18 +35,18 @@ pub(super) struct UpdateBatch {
 
 #[derive(Default)]
 pub(crate) struct ChangeQueue {
-    turn: tokio::sync::Mutex<()>,
+    change_lock: tokio::sync::Mutex<()>,
     waiting: Mutex<Vec<(MemberUpdate, oneshot::Sender<Outcome>)>>,
 }
 
 impl ChangeQueue {
-    /// Waits for earlier changes. No other one starts until the result is dropped.
-    pub(crate) async fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().await
+    /// Waits for earlier changes, and blocks later ones until the guard is dropped.
+    pub(crate) async fn lock(&self) -> MutexGuard<'_, ()> {
+        self.change_lock.lock().await
     }
 
-    pub(super) fn try_turn(&self) -> Option<MutexGuard<'_, ()>> {
-        self.turn.try_lock().ok()
+    pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, ()>> {
+        self.change_lock.try_lock().ok()
     }
 
     pub(super) fn push(&self, update: MemberUpdate) -> oneshot::Receiver<Outcome> {
@@ -56,7 +57,7 @@ impl ChangeQueue {
         outcome
     }
 
-    /// Takes the updates that still apply. The callers of the others get no outcome, and their nodes ask again.
+    /// Drains the queue and returns the updates that are still valid. Outdated updates are dropped without an outcome, so their nodes retry.
     pub(super) fn take(&self, members: &MemberList, retired: &BTreeSet<u64>) -> UpdateBatch {
         let mut batch = UpdateBatch::default();
         for (update, caller) in self.waiting.lock().drain(..) {

@@ -1,7 +1,6 @@
-//! With `expect`, the leader chooses the voters. Learners take the votes of stopped and dead nodes, and dead learners
-//! are dropped.
+//! Automatic voter selection with `cluster.expect`. The leader promotes learners to replace stopped and dead voters, and drops dead learners.
 //!
-//! A dropped node keeps its id, unlike a removed one. If it returns with its storage, it joins again as a learner.
+//! Unlike a removed node, a dropped node keeps its ID. If it returns with its storage, it rejoins as a learner.
 
 use crate::Cluster;
 use crate::peer_status::PeerView;
@@ -13,34 +12,34 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::cluster::voters";
 
-/// A voter loses its vote after this time without a word. A restart after a crash is shorter.
+/// A voter is demoted after failing for this long. Restarting after a crash takes less time.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A stopped or unreachable learner is dropped after this time.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The order in which nodes get votes. A StatefulSet removes the highest numbers first, so `dgate-9` precedes `dgate-10`.
+/// Returns the sort key for choosing voters. A StatefulSet removes the highest ordinals first, so `dgate-9` must precede `dgate-10`.
 pub(crate) fn order(member: &Member) -> (bool, usize, &str, usize, &str) {
     let Member { host, address, .. } = member;
     (member.never_votes, host.len(), host, address.len(), address)
 }
 
-/// The condition of a member, from good to bad.
+/// A member's health, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     Current,
-    /// It is current, but its answers take longer than a heartbeat, so openraft does not count them.
+    /// Up to date, but responses take longer than the heartbeat interval, so openraft does not count them.
     Distant,
     Behind,
-    /// It stops, or has not worked for a short time.
-    Away,
-    /// It was stopped on purpose, when no learner could take its vote.
+    /// Shutting down, or failing for only a short time.
+    Unavailable,
+    /// Shut down gracefully while no learner could replace it as a voter.
     Stopped,
-    /// It runs with `cluster.voter: false`.
-    Unwilling,
-    /// It has not worked for [`VOTER_TIMEOUT`].
+    /// Configured with `cluster.voter: false`.
+    NonVoting,
+    /// Failing for at least [`VOTER_TIMEOUT`].
     Dead,
-    /// It has not answered for [`MEMBER_TIMEOUT`], or a new node has taken its place.
+    /// Unreachable for at least [`MEMBER_TIMEOUT`], or replaced by a new node.
     Gone,
 }
 
@@ -58,23 +57,23 @@ enum Step {
 }
 
 impl MemberState {
-    /// The lowest ranks vote. `None` for a learner that cannot take a vote.
+    /// Returns the member's rank as a voter candidate, where lower is better, or `None` for a learner that cannot be promoted.
     fn rank(&self) -> Option<u8> {
         match (self.votes, self.health) {
-            // Only a near learner replaces these: a vote returns from another region, and no restart moves it there.
+            // Only a nearby learner outranks these voters, so votes move back from a remote region and a restart never moves them there.
             (true, Health::Distant | Health::Stopped) => Some(2),
-            (true, health) if health <= Health::Away => Some(0),
+            (true, health) if health <= Health::Unavailable => Some(0),
             (false, Health::Current) => Some(1),
 
             (false, Health::Distant) => Some(3),
-            // Without a successor, a dead voter stays. It may return, and fewer voters would tolerate no more failures.
+            // Keep a dead voter that has no successor. It may return, and removing it would not improve fault tolerance.
             (true, _) => Some(4),
             (false, _) => None,
         }
     }
 }
 
-/// The next change towards `expect` working voters. `member_states` are in their [`order`].
+/// Plans the next change towards `expect` healthy voters. `member_states` must be sorted by [`order`].
 fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Step> {
     let voters = member_states.iter().filter(|state| state.votes);
     let before: BTreeSet<u64> = voters.map(|state| state.id).collect();
@@ -94,8 +93,7 @@ fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Ste
     (!gone.is_empty()).then_some(Step::Drop(gone))
 }
 
-/// The voters after `id` has stopped, if a near learner can take its vote. Further learners replace the other voters that
-/// do not work, so that voters that stop together need only one change.
+/// Plans the replacement of the stopping voter `id` by a nearby learner, if there is one. Other unhealthy voters are replaced too, so that voters that stop together need only one change.
 fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
     let (mut voters, learners): (Vec<&MemberState>, Vec<_>) =
         member_states.iter().partition(|state| state.votes);
@@ -105,7 +103,7 @@ fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
         .filter(|state| state.health == Health::Current);
     voters[position] = successors.next()?;
     for voter in &mut voters {
-        if voter.health >= Health::Away
+        if voter.health >= Health::Unavailable
             && let Some(successor) = successors.next()
         {
             *voter = successor;
@@ -114,21 +112,22 @@ fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
     Some(Step::Voters(voters.iter().map(|state| state.id).collect()))
 }
 
-/// Whether the majority would end with the voter `id`, while a learner runs that may be ready soon. A new leader takes all
-/// learners for behind at first, and a busy one for distant.
+/// Returns whether stopping voter `id` would break the quorum while a running learner may soon be able to replace it. Learners temporarily appear `Behind` to a new leader and `Distant` to a busy one.
 fn should_wait_for_successor(id: u64, member_states: &[MemberState]) -> bool {
     let (voters, learners): (Vec<&MemberState>, Vec<_>) =
         member_states.iter().partition(|state| state.votes);
     let remaining = voters
         .iter()
-        .filter(|state| state.id != id && state.health < Health::Away)
+        .filter(|state| state.id != id && state.health < Health::Unavailable)
         .count();
     voters.iter().any(|state| state.id == id)
         && 2 * remaining <= voters.len()
-        && learners.iter().any(|state| state.health < Health::Away)
+        && learners
+            .iter()
+            .any(|state| state.health < Health::Unavailable)
 }
 
-/// Whether a new node has taken the place of a member: at its address, or as the only one with its host name and port.
+/// Returns whether `new` has replaced `old`: it has the same address, or is the only other member with the same host name and port.
 fn is_successor(new: &Member, old: &Member, members: &Members) -> bool {
     let host_and_port = |member: &Member| {
         let port = member
@@ -149,9 +148,9 @@ fn is_successor(new: &Member, old: &Member, members: &Members) -> bool {
 impl Cluster {
     fn own_health(&self) -> Health {
         if self.is_stopping() {
-            Health::Away
+            Health::Unavailable
         } else if self.me.never_votes {
-            Health::Unwilling
+            Health::NonVoting
         } else {
             Health::Current
         }
@@ -159,41 +158,43 @@ impl Cluster {
 
     fn member_states(&self) -> Vec<MemberState> {
         let members = self.members();
-        let seen = self.statuses.all();
-        let answers = |id: u64| {
+        let views = self.statuses.all();
+        let is_reachable = |id: u64| {
             id == self.id
-                || seen
+                || views
                     .get(&id)
-                    .is_some_and(|seen| seen.last_status().is_some())
+                    .is_some_and(|view| view.last_status().is_some())
         };
         let health = |id: u64, member: &Member| {
             let is_replaced = || {
-                let mut others = members.nodes().filter(|(other, _)| answers(**other));
+                let mut others = members.nodes().filter(|(other, _)| is_reachable(**other));
                 others.any(|(_, new)| is_successor(new, member, &members))
             };
-            let known = seen.get(&id);
-            let failing = known
-                .and_then(|seen| seen.failing_since)
+            let view = views.get(&id);
+            let failing = view
+                .and_then(|view| view.failing_since)
                 .map(|since| since.elapsed());
-            let was_stopping = known
-                .and_then(|seen| seen.status.as_ref())
+            let was_stopping = view
+                .and_then(|view| view.status.as_ref())
                 .is_some_and(|status| status.stopping);
-            match (failing, known.and_then(PeerView::last_status)) {
+            match (failing, view.and_then(PeerView::last_status)) {
                 _ if id == self.id => self.own_health(),
                 (Some(time), None) if time >= MEMBER_TIMEOUT || is_replaced() => Health::Gone,
                 (Some(time), _) if time >= VOTER_TIMEOUT => Health::Dead,
                 (Some(_), None) if was_stopping => Health::Stopped,
-                (None, Some(status)) if status.member.never_votes => Health::Unwilling,
+                (None, Some(status)) if status.member.never_votes => Health::NonVoting,
                 (None, Some(_)) if !was_stopping && !members.is_stopped(id) => {
                     if !self.has_caught_up(id) {
                         Health::Behind
-                    } else if known.and_then(|seen| seen.distance) > Some(self.timeouts.heartbeat) {
+                    } else if view.and_then(|view| view.min_round_trip)
+                        > Some(self.timeouts.heartbeat)
+                    {
                         Health::Distant
                     } else {
                         Health::Current
                     }
                 }
-                _ => Health::Away,
+                _ => Health::Unavailable,
             }
         };
         let mut nodes: Vec<_> = members.nodes().collect();
@@ -206,18 +207,18 @@ impl Cluster {
         nodes.into_iter().map(state).collect()
     }
 
-    /// Makes the next change towards `expect` working voters, as the leader.
+    /// Applies the next change towards `expect` healthy voters. Runs on the leader.
     pub(crate) async fn adjust_voters(&self, expect: u64) -> Result<(), MembershipOutcome> {
         self.execute_step(plan(expect as usize, self.id, &self.member_states()))
             .await
     }
 
-    /// Moves the vote of a node that stops, as the leader.
+    /// Replaces a stopping voter with a learner. Runs on the leader.
     pub(crate) async fn release_vote(&self, id: u64) -> Result<(), MembershipOutcome> {
         let member_states = self.member_states();
         let step = plan_without(id, &member_states);
         if step.is_none() && should_wait_for_successor(id, &member_states) {
-            // The node asks again.
+            // The stopping node retries.
             return Err(MembershipOutcome::Unconfirmed);
         }
         self.execute_step(step).await
@@ -229,7 +230,7 @@ impl Cluster {
             Some(Step::Voters(voters)) => {
                 self.commit_membership(ChangeMembers::ReplaceAllVoters(voters.clone()), true)
                     .await?;
-                tracing::info!(target: LOG_TARGET, ?voters, "the cluster has other voters");
+                tracing::info!(target: LOG_TARGET, ?voters, "the set of voters has changed");
             }
             Some(Step::Drop(nodes)) => {
                 self.commit_membership(ChangeMembers::RemoveNodes(nodes.clone()), false)
@@ -247,7 +248,7 @@ impl Cluster {
 mod tests {
     use super::*;
 
-    /// One letter for each node from id 1 on: the initial of its health, in upper case for a voter. `f` is far away.
+    /// Parses one letter per node, with IDs starting at 1. The letter encodes the node's health, and is upper case for a voter.
     fn member_states(text: &str) -> Vec<MemberState> {
         let state = |(id, letter): (u64, char)| MemberState {
             id,
@@ -257,8 +258,8 @@ mod tests {
                 'b' => Health::Behind,
                 'f' => Health::Distant,
                 's' => Health::Stopped,
-                'u' => Health::Unwilling,
-                'a' => Health::Away,
+                'u' => Health::NonVoting,
+                'a' => Health::Unavailable,
                 'd' => Health::Dead,
                 _ => Health::Gone,
             },

@@ -1,12 +1,11 @@
-//! The warning about nodes without `admin.auth` in a cluster whose other nodes have it. Every node can change everything,
-//! so the weakest Admin API decides.
+//! Warns when only some nodes set `admin.auth`. Any node can change the whole cluster, so the cluster is only as secure as its least protected Admin API.
 
 use super::{PeerStatuses, PeerView};
 use crate::wire::{AdminAccess, NodeStatus};
 
 const LOG_TARGET: &str = "dgate::cluster::admin_access";
 
-/// Maximum number of nodes that the warning names.
+/// The maximum number of nodes listed in the warning.
 const MAX_NAMED: usize = 3;
 
 fn warning(nodes: &[&NodeStatus]) -> Option<String> {
@@ -41,7 +40,7 @@ impl PeerStatuses {
         self.admin_warning.lock().clone()
     }
 
-    /// Renews the warning, and logs a new one. A learner does not watch other learners, so it repeats what the leader says.
+    /// Updates the warning, and logs it if it changed. A learner does not poll other learners, so it uses the leader's warning.
     pub(super) fn compare_admin_access(&self, own: &NodeStatus) {
         let views = self.all();
         let others = views.values().filter_map(PeerView::last_status);

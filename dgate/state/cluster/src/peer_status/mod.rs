@@ -1,11 +1,10 @@
-//! What this node knows about the others. [`PeerStatuses`] keeps their last answers, `polling` asks for them, and
-//! `admin_access` compares their Admin APIs.
+//! Tracks the status of this node's peers. [`PeerStatuses`] caches their latest responses, `polling` refreshes the cache, and `admin_access` compares their Admin API authentication.
 
 mod admin_access;
 mod polling;
 
 use crate::clock::PeerClock;
-use crate::times::{POLL_INTERVAL, Timeouts};
+use crate::timeouts::{POLL_INTERVAL, Timeouts};
 use crate::wire::NodeStatus;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,26 +13,26 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What this node knows about another one.
+/// The last known state of one peer.
 #[derive(Clone, Default)]
 pub(crate) struct PeerView {
-    /// Its last answer.
+    /// The peer's most recent status response.
     pub(crate) status: Option<Arc<NodeStatus>>,
     /// Why the last request failed.
     pub(crate) error: Option<String>,
-    /// Since when it does not answer, or cannot write its log.
+    /// When the peer became unreachable or unable to write its log.
     pub(crate) failing_since: Option<Instant>,
-    /// Since when the node has reported that its calls to this node fail.
+    /// When the peer first reported that its calls to this node fail.
     calls_failing_since: Option<Instant>,
-    /// The usual time for an answer.
+    /// The smoothed round-trip time.
     round_trip: Option<Duration>,
-    /// The shortest time for an answer from its present address. It tells a distant node from a busy one.
-    pub(crate) distance: Option<Duration>,
+    /// The minimum round-trip time to the peer's current address, which distinguishes a distant peer from a busy one.
+    pub(crate) min_round_trip: Option<Duration>,
     clock: Option<PeerClock>,
 }
 
 impl PeerView {
-    /// Its status, if it has answered the last request.
+    /// Returns the peer's status if the last request succeeded.
     pub(crate) fn last_status(&self) -> Option<&NodeStatus> {
         if self.error.is_some() {
             return None;
@@ -41,21 +40,21 @@ impl PeerView {
         self.status.as_deref()
     }
 
-    fn note_answer(&mut self, status: NodeStatus, clock: PeerClock, time: Duration) {
+    fn record_response(&mut self, status: NodeStatus, clock: PeerClock, time: Duration) {
         if time < POLL_INTERVAL || self.clock.is_none() {
             self.clock = Some(clock);
         }
-        // One fast answer proves that a node is near, but a slow one may have had other causes.
+        // One fast response proves that a peer is nearby, but a slow response can have other causes.
         self.round_trip = Some(match self.round_trip {
-            Some(usual) if usual < time => (7 * usual + time) / 8,
+            Some(smoothed) if smoothed < time => (7 * smoothed + time) / 8,
             _ => time,
         });
         let has_moved = self
             .status
             .as_ref()
             .is_some_and(|last| last.member.address != status.member.address);
-        if has_moved || self.distance.is_none_or(|shortest| time < shortest) {
-            self.distance = Some(time);
+        if has_moved || self.min_round_trip.is_none_or(|shortest| time < shortest) {
+            self.min_round_trip = Some(time);
         }
         if status.asker_error.is_some() {
             self.calls_failing_since.get_or_insert_with(Instant::now);
@@ -65,7 +64,7 @@ impl PeerView {
         self.status = Some(Arc::new(status));
     }
 
-    fn note_outcome(&mut self, error: Option<String>) {
+    fn record_outcome(&mut self, error: Option<String>) {
         self.error = error;
         if self.last_status().is_some_and(|status| !status.halted) {
             self.failing_since = None;
@@ -75,11 +74,11 @@ impl PeerView {
     }
 }
 
-/// The last answers of the members that this node watches.
+/// The latest status of each member that this node polls.
 pub(crate) struct PeerStatuses {
     timeouts: Timeouts,
     views: Mutex<BTreeMap<u64, PeerView>>,
-    /// Since when the leader says that it cannot reach this node, and why.
+    /// When the leader first reported that it cannot reach this node, and the leader's error.
     unreached_since: Mutex<Option<(Instant, String)>>,
     commit_index: AtomicU64,
     admin_warning: Mutex<Option<String>>,
@@ -104,7 +103,7 @@ impl PeerStatuses {
         self.views.lock().clone()
     }
 
-    /// Changes the view of a node, and returns the result.
+    /// Updates the view of a peer, and returns a copy.
     fn update(&self, id: u64, change: impl FnOnce(&mut PeerView)) -> PeerView {
         let mut views = self.views.lock();
         let view = views.entry(id).or_default();
@@ -112,7 +111,7 @@ impl PeerStatuses {
         view.clone()
     }
 
-    fn keep_only(&self, ids: &BTreeSet<u64>) {
+    fn retain_members(&self, ids: &BTreeSet<u64>) {
         self.views.lock().retain(|id, _| ids.contains(id));
     }
 
@@ -120,13 +119,13 @@ impl PeerStatuses {
         self.get(id).is_some_and(|view| view.error.is_some())
     }
 
-    /// Whether a node does not answer, or cannot write its log.
+    /// Returns whether a peer is unreachable or cannot write its log.
     pub(crate) fn is_failing(&self, id: u64) -> bool {
         self.get(id)
             .is_some_and(|view| view.failing_since.is_some())
     }
 
-    /// The id of a node whose current status meets a condition.
+    /// Returns the ID of a peer whose current status satisfies `condition`.
     pub(crate) fn find(&self, condition: impl Fn(&NodeStatus) -> bool) -> Option<u64> {
         let views = self.views.lock();
         let mut statuses = views.values().filter_map(PeerView::last_status);
@@ -135,7 +134,7 @@ impl PeerStatuses {
             .map(|status| status.id)
     }
 
-    /// The addresses at which other members have met a cluster that takes precedence.
+    /// Returns the addresses at which peers found a cluster that takes precedence.
     pub(crate) fn other_cluster_addresses(&self) -> BTreeSet<String> {
         let views = self.views.lock();
         views
@@ -156,7 +155,7 @@ impl PeerStatuses {
             .collect()
     }
 
-    /// How long a report waits for a node. A distant node gets more time, without a longer wait for a near one that hangs.
+    /// Returns a peer's timeout for cluster-wide reports. It scales with the round-trip time, so distant peers get more time without prolonging the wait for a hung nearby peer.
     pub(crate) fn report_timeout(&self, id: u64) -> Duration {
         let Timeouts {
             interactive_timeout,
@@ -169,7 +168,7 @@ impl PeerStatuses {
         }
     }
 
-    /// The members that have not answered for several rounds, with the reason.
+    /// Returns the members that have been unreachable for longer than the grace period, with their errors.
     pub(crate) fn unreachable_members(
         &self,
         ids: impl std::ops::RangeBounds<u64>,
@@ -186,8 +185,8 @@ impl PeerStatuses {
         unreachable
     }
 
-    /// Why the leader does not reach this node, although this node reaches the leader.
-    pub(crate) fn why_unreached(&self) -> Option<String> {
+    /// Returns the leader's error if it cannot reach this node although this node can reach the leader.
+    pub(crate) fn leader_connection_error(&self) -> Option<String> {
         let (since, reason) = self.unreached_since.lock().clone()?;
         if since.elapsed() <= self.timeouts.grace_period() {
             return None;
@@ -205,7 +204,7 @@ impl PeerStatuses {
         })
     }
 
-    fn note_unreached(&self, own_id: u64) {
+    fn update_leader_reachability(&self, own_id: u64) {
         let views = self.views.lock();
         let statuses = views.values().filter_map(PeerView::last_status);
         let named = statuses
@@ -223,7 +222,7 @@ impl PeerStatuses {
         self.commit_index.load(Relaxed)
     }
 
-    pub(crate) fn note_commit_index(&self, index: u64) {
+    pub(crate) fn record_commit_index(&self, index: u64) {
         self.commit_index.fetch_max(index, Relaxed);
     }
 }

@@ -1,14 +1,13 @@
-//! Asks other members for their status once a second, and logs what changes.
+//! Polls the other members' status once per second, and logs changes.
 //!
-//! A voter watches all members, and a learner only the voters. The answers list no other members, so the traffic of an idle
-//! learner does not depend on the size of the cluster. Reports about the whole cluster ask every node when they are needed.
+//! A voter polls all members, and a learner polls only the voters. Responses contain no member lists, so an idle learner's traffic is independent of the cluster size. Cluster-wide reports query every node on demand.
 
 use super::PeerView;
 use crate::Cluster;
 use crate::clock::PeerClock;
 use crate::disk_reset::LogDefect;
 use crate::peers::Recipient;
-use crate::times::POLL_INTERVAL;
+use crate::timeouts::POLL_INTERVAL;
 use crate::wire::NodeStatus;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -22,7 +21,7 @@ use tokio::time::Instant;
 const LOG_TARGET: &str = "dgate::cluster::survey";
 
 impl Cluster {
-    /// Takes note of what another node of this cluster says.
+    /// Updates local state from a peer's status.
     pub(crate) fn learn_from(&self, status: &NodeStatus) {
         self.remember_contact_addresses(status);
         if !status.has_state() {
@@ -31,13 +30,12 @@ impl Cluster {
         if status.cluster == self.machine.cluster_id() {
             self.peers.known_commit().learn_from(status);
         }
-        self.statuses.note_commit_index(status.applied);
+        self.statuses.record_commit_index(status.applied);
         self.membership.learn_from(status);
     }
 
-    /// Sends a message to all other active members at once. Returns their ids, with the answers that have arrived.
-    /// `min_timeout` is for answers that take longer than a status.
-    pub(crate) async fn ask_others<T: DeserializeOwned>(
+    /// Sends a message to all other active members concurrently, and returns each member's ID and response, if any. `min_timeout` extends the timeout for requests that are slower than a status request.
+    pub(crate) async fn query_peers<T: DeserializeOwned>(
         &self,
         name: &str,
         message: Bytes,
@@ -48,8 +46,8 @@ impl Cluster {
             let message = message.clone();
             let time_limit = min_timeout.max(self.statuses.report_timeout(id));
             requests.push(async move {
-                let answer = self.peers.ask(&to, name, message, time_limit).await;
-                (id, answer.ok())
+                let response = self.peers.query(&to, name, message, time_limit).await;
+                (id, response.ok())
             });
         }
         join_all(requests).await
@@ -66,39 +64,39 @@ impl Cluster {
             .collect()
     }
 
-    /// Returns when all members that respond have applied what this node has.
+    /// Waits until all reachable members have caught up with this node's applied index.
     pub(crate) async fn wait_until_members_applied(&self) {
         let own = self.applied_index().unwrap_or(0);
         loop {
-            let seen = self.poll_active_members().await;
-            let mut answers = seen.values().filter_map(PeerView::last_status);
-            if answers.all(|status| status.halted || status.applied >= own) {
+            let views = self.poll_active_members().await;
+            let mut responses = views.values().filter_map(PeerView::last_status);
+            if responses.all(|status| status.halted || status.applied >= own) {
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL / 10).await;
         }
     }
 
-    /// A leader that has given its vote away still leads for a moment.
-    pub(crate) fn watches_all_members(&self) -> bool {
+    /// Returns whether this node polls all members. The leader does even as a non-voter, because it remains the leader briefly after its demotion.
+    pub(crate) fn polls_all_members(&self) -> bool {
         self.is_voter(self.id) || self.is_leader()
     }
 
-    fn watched_members(&self) -> BTreeSet<u64> {
+    fn polled_members(&self) -> BTreeSet<u64> {
         let members = self.members();
-        if self.watches_all_members() {
+        if self.polls_all_members() {
             return members.nodes().map(|(id, _)| *id).collect();
         }
         let leader = self.leader().map(|(id, _)| id);
         members.voter_ids().chain(leader).collect()
     }
 
-    /// Asks all other active members for their status, while somebody waits for the result.
+    /// Polls all other active members with the short timeout for interactive requests.
     pub(crate) async fn poll_active_members(&self) -> BTreeMap<u64, PeerView> {
         self.poll_active_members_for(Duration::ZERO).await
     }
 
-    /// Asks all other active members for their status, and gives each at least `min_timeout`.
+    /// Polls all other active members with a timeout of at least `min_timeout`.
     pub(crate) async fn poll_active_members_for(
         &self,
         min_timeout: Duration,
@@ -106,32 +104,31 @@ impl Cluster {
         let mut requests = Vec::new();
         for (id, to) in self.other_active_members() {
             let time_limit = min_timeout.max(self.statuses.report_timeout(id));
-            requests.push(self.ask_status(id, to, time_limit));
+            requests.push(self.poll_status(id, to, time_limit));
         }
-        let answers = join_all(requests).await;
-        self.statuses.keep_only(&self.watched_members());
-        answers.into_iter().collect()
+        let responses = join_all(requests).await;
+        self.statuses.retain_members(&self.polled_members());
+        responses.into_iter().collect()
     }
 
-    /// Asks the members that this node watches for their status.
+    /// Polls the members that this node monitors.
     pub(crate) async fn poll_members(&self, time_limit: Duration) -> BTreeMap<u64, PeerView> {
         let members = self.members();
         let mut requests = Vec::new();
-        for id in self.watched_members() {
+        for id in self.polled_members() {
             if id != self.id
                 && let Some(member) = members.get_node(&id)
             {
-                requests.push(self.ask_status(id, Recipient::member(id, member), time_limit));
+                requests.push(self.poll_status(id, Recipient::member(id, member), time_limit));
             }
         }
-        let answers = join_all(requests).await;
-        self.statuses.keep_only(&self.watched_members());
+        let responses = join_all(requests).await;
+        self.statuses.retain_members(&self.polled_members());
         self.correct_clock();
-        answers.into_iter().collect()
+        responses.into_iter().collect()
     }
 
-    /// Corrects the clock before a decision. A node that has just started asks the others first. Returns false if too
-    /// few have answered.
+    /// Corrects the clock before a time-dependent decision. A newly started node polls its peers first. Returns `false` if too few peers have responded.
     pub(crate) async fn agree_on_time(&self) -> bool {
         if !self.has_read_clocks() {
             self.poll_members(self.timeouts.poll_timeout).await;
@@ -141,33 +138,33 @@ impl Cluster {
         has_read_clocks
     }
 
-    async fn ask_status(&self, id: u64, to: Recipient, time_limit: Duration) -> (u64, PeerView) {
+    async fn poll_status(&self, id: u64, to: Recipient, time_limit: Duration) -> (u64, PeerView) {
         let sent_at = std::time::Instant::now();
-        // Unlike the clocks, this time is simulated in tests.
+        // Unlike `sent_at`, tokio's `Instant` is simulated in tests.
         let started = Instant::now();
-        let answer = self.peers.status(&to, time_limit).await;
-        if let Ok(status) = &answer {
+        let response = self.peers.status(&to, time_limit).await;
+        if let Ok(status) = &response {
             self.learn_from(status);
         }
-        let error = match &answer {
+        let error = match &response {
             Ok(status) => self.unreported_loss(&to, status),
             Err(error) => Some(error.to_string()),
         };
-        let seen = self.statuses.update(id, |view| {
-            if let Ok(status) = answer {
+        let view = self.statuses.update(id, |view| {
+            if let Ok(status) = response {
                 let clock = PeerClock::new(status.time, status.time_correction, sent_at);
-                view.note_answer(status, clock, started.elapsed());
+                view.record_response(status, clock, started.elapsed());
             }
-            view.note_outcome(error);
+            view.record_outcome(error);
         });
         // The correction must not wait for a node that is down.
         if self.is_voter(id) {
             self.correct_clock();
         }
-        (id, seen)
+        (id, view)
     }
 
-    /// Set if a member has lost entries of this leader, and does not say so itself, as an older release.
+    /// Describes the defect of a member that has lost this leader's entries but does not report it, as is the case with older releases.
     fn unreported_loss(&self, member: &Recipient, status: &NodeStatus) -> Option<String> {
         let vote = self.raft.metrics().borrow().vote;
         if status.halted || !self.peers.has_lost_entries(member, vote.into()) {
@@ -176,20 +173,20 @@ impl Cluster {
         Some(self.describe_defect(LogDefect::LostEntries, status.id, &status.member.address))
     }
 
-    /// Keeps the knowledge about the other nodes fresh, logs problems when they change, and does the work of a leader.
+    /// Runs the loop that polls peers, logs new problems and performs leader maintenance.
     pub(crate) async fn monitor_members(self: Arc<Self>) {
         let mut problem = None;
         let mut before = BTreeMap::new();
         let mut rounds_without_majority = 0_u32;
         loop {
-            let mut seen = self.poll_members(self.timeouts.poll_timeout).await;
+            let mut views = self.poll_members(self.timeouts.poll_timeout).await;
             let members = self.members();
-            seen.retain(|id, _| !members.is_stopped(*id));
-            log_changes(&before, &seen);
-            self.statuses.note_unreached(self.id);
+            views.retain(|id, _| !members.is_stopped(*id));
+            log_changes(&before, &views);
+            self.statuses.update_leader_reachability(self.id);
             self.check_progress();
             self.statuses.compare_admin_access(&self.own_status());
-            before = seen;
+            before = views;
             let current_problem = self.problem();
             if current_problem != problem
                 && let Some(reason) = &current_problem
@@ -209,7 +206,7 @@ impl Cluster {
             };
             match quorum_problem {
                 Some(reason) => {
-                    // One round can fail because the nodes do not start at the same moment.
+                    // A single round can fail just because the nodes start at different times.
                     rounds_without_majority = rounds_without_majority.saturating_add(1);
                     if rounds_without_majority == 2 {
                         tracing::error!(target: LOG_TARGET, reason, "the cluster has lost its majority");
@@ -220,7 +217,7 @@ impl Cluster {
                 }
                 None => {}
             }
-            // The elections of a removed node would only disturb the members.
+            // A removed node must not start elections, which would disrupt the members.
             self.raft
                 .runtime_config()
                 .elect(!self.membership.is_removed());
@@ -231,7 +228,7 @@ impl Cluster {
         }
     }
 
-    /// Logs and counts the elections that a node has won.
+    /// Logs and counts leader changes.
     pub(crate) async fn count_leaders(self: Arc<Self>) {
         let mut metrics = self.raft.server_metrics();
         let mut known = None;
@@ -242,7 +239,7 @@ impl Cluster {
                 if known.replace(vote).is_some() {
                     self.leader_changes.fetch_add(1, Relaxed);
                 }
-                tracing::info!(target: LOG_TARGET, leader, "a node leads the cluster");
+                tracing::info!(target: LOG_TARGET, leader, "a cluster leader was elected");
             }
             if metrics.changed().await.is_err() {
                 return;
@@ -255,7 +252,7 @@ fn log_changes(before: &BTreeMap<u64, PeerView>, now: &BTreeMap<u64, PeerView>) 
     for (node, now) in now {
         match (
             &now.error,
-            before.get(node).and_then(|seen| seen.error.as_ref()),
+            before.get(node).and_then(|view| view.error.as_ref()),
         ) {
             (Some(error), known) if known != Some(error) => {
                 tracing::warn!(target: LOG_TARGET, node, error, "a node of the cluster is unavailable");

@@ -1,4 +1,4 @@
-//! One HTTP/2 connection to each address, which is opened again when it ends.
+//! A connection pool with one HTTP/2 connection per peer address. Closed connections are reopened on demand.
 
 use crate::address;
 use crate::tls::{PeerCredentials, server_name};
@@ -18,18 +18,17 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-/// How much of one message may be on its way, in both directions. Enough for 80 MB/s at a round trip of 50 ms.
+/// The flow-control window per stream, in both directions. It allows 80 MB/s at a round-trip time of 50 ms.
 pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
-/// Larger than the window of a stream, so that a snapshot whose receiver waits for the disk blocks no heartbeat.
+/// The flow-control window per connection. It exceeds the stream window, so that a snapshot stalled on the receiver's disk does not block heartbeats.
 pub(crate) const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
-/// Number of streams with a protocol error after which a connection ends. Late frames of a refused message can count,
-/// and a connection lives for months, so it is above h2's own 1,024.
-pub(crate) const BROKEN_STREAMS: usize = 16 * 1024;
+/// The number of stream protocol errors after which a connection is closed. It exceeds h2's default of 1,024, because late frames of rejected messages can count and connections last for months.
+pub(crate) const MAX_ERROR_RESET_STREAMS: usize = 16 * 1024;
 
-/// An unused connection is closed after this time, such as one between two learners after a report.
+/// The timeout for idle connections, such as those opened between learners for a cluster-wide report.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A connection, or the attempt to open it. All messages to an address wait for the same attempt.
+/// A pending or completed connection attempt, shared by all messages to an address.
 type Attempt = Shared<BoxFuture<'static, Result<SendRequest<Body>, Arc<io::Error>>>>;
 
 struct Connection {
@@ -39,9 +38,9 @@ struct Connection {
 
 pub(super) struct Connections {
     open: Mutex<HashMap<String, Connection>>,
-    /// The runtime of all connections.
+    /// The runtime that drives all connections.
     runtime: Handle,
-    /// The longest time for a connection with its handshake, without the time for DNS.
+    /// The timeout for connecting, including the handshake but excluding DNS resolution.
     connect_timeout: Duration,
 }
 
@@ -61,19 +60,19 @@ impl Connections {
         }
     }
 
-    /// Uses new connections for the next messages.
+    /// Empties the pool, so that subsequent messages use new connections.
     pub(super) fn close_all(&self) {
         self.open.lock().clear();
     }
 
-    /// A message that is still on its way keeps its connection.
+    /// Evicts idle connections. An in-flight message keeps its connection open.
     pub(super) fn close_idle(&self) {
         self.open
             .lock()
             .retain(|_, open| open.used_at.elapsed() < IDLE_TIMEOUT);
     }
 
-    /// Uses a new connection for the next message to an address.
+    /// Evicts the connection to `address`, unless it is still being established.
     pub(super) fn close(&self, address: &str) {
         let mut open = self.open.lock();
         if open
@@ -84,11 +83,11 @@ impl Connections {
         }
     }
 
-    /// The attempt outlives its caller, because DNS and a handshake can take longer than a heartbeat may.
+    /// Returns the pooled connection or opens one. The attempt continues if the caller is cancelled, because DNS resolution and the handshake can exceed the heartbeat timeout.
     pub(super) async fn get_or_connect(
         &self,
         address: &str,
-        trust: Arc<PeerCredentials>,
+        credentials: Arc<PeerCredentials>,
     ) -> io::Result<SendRequest<Body>> {
         let attempt = {
             let mut open = self.open.lock();
@@ -99,7 +98,7 @@ impl Connections {
                 }
                 None => {
                     open.retain(|_, existing| is_usable(existing));
-                    let connecting = connect(address.to_owned(), trust, self.connect_timeout);
+                    let connecting = connect(address.to_owned(), credentials, self.connect_timeout);
                     let task = self.runtime.spawn(connecting);
                     let result =
                         async { task.await? }.map(|result: io::Result<_>| result.map_err(Arc::new));
@@ -122,22 +121,22 @@ impl Connections {
 
 async fn connect(
     address: String,
-    trust: Arc<PeerCredentials>,
+    credentials: Arc<PeerCredentials>,
     connect_timeout: Duration,
 ) -> io::Result<SendRequest<Body>> {
     let addresses = address::resolve(&address).await?;
-    if matches!(*trust, PeerCredentials::Secret(_))
+    if matches!(*credentials, PeerCredentials::Secret(_))
         && !addresses.iter().all(|resolved| resolved.ip().is_loopback())
     {
         return Err(io::Error::other(
             "addresses beyond loopback need cluster.tls",
         ));
     }
-    let mut result = Err(io::Error::other("the name has no address"));
+    let mut result = Err(io::Error::other("the host name resolves to no address"));
     for resolved in addresses {
-        let opened = timeout(connect_timeout, open(resolved, &address, &trust)).await;
+        let opened = timeout(connect_timeout, open(resolved, &address, &credentials)).await;
         result = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        // A rejected certificate says more than a refused connection at the next address.
+        // A certificate error is more informative than a refused connection at the next address.
         let should_try_next = result
             .as_ref()
             .is_err_and(|error| error.kind() != io::ErrorKind::InvalidData);
@@ -151,11 +150,11 @@ async fn connect(
 async fn open(
     resolved: SocketAddr,
     address: &str,
-    trust: &PeerCredentials,
+    credentials: &PeerCredentials,
 ) -> io::Result<SendRequest<Body>> {
     let stream = TcpStream::connect(resolved).await?;
     stream.set_nodelay(true)?;
-    match trust {
+    match credentials {
         PeerCredentials::Secret(_) => handshake(stream).await,
         PeerCredentials::Certificates { client, .. } => {
             let connector = tokio_rustls::TlsConnector::from(client.clone());
@@ -168,18 +167,17 @@ async fn handshake<S>(stream: S) -> io::Result<SendRequest<Body>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
-    // There are no pings: each message has a timeout, and the next message after it gets a new connection. hyper's 100
-    // streams before the settings arrive are fewer than any release accepts.
+    // Pings are unnecessary, because every message has a timeout that evicts the connection. hyper's initial limit of 100 streams, used until the peer's settings arrive, is below the limit of every release.
     let handshake = http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        // A slow node answers many messages whose senders have given up.
+        // A slow peer sends many responses on streams that were already cancelled.
         .reset_stream_duration(RESET_MEMORY)
         .max_concurrent_reset_streams(RESET_STREAMS)
-        .max_local_error_reset_streams(BROKEN_STREAMS)
+        .max_local_error_reset_streams(MAX_ERROR_RESET_STREAMS)
         .handshake(TokioIo::new(stream));
     let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-    // Ends with the last clone of the sender.
+    // The task exits when the last clone of `sender` is dropped.
     tokio::spawn(async move {
         let _ = connection.await;
     });

@@ -1,16 +1,16 @@
-//! Messages to the other nodes, and where each member is.
+//! The RPC client for other nodes. It also tracks members whose address has changed.
 
 mod connections;
 mod raft;
 
-pub(super) use connections::{BROKEN_STREAMS, CONNECTION_WINDOW, STREAM_WINDOW};
+pub(super) use connections::{CONNECTION_WINDOW, MAX_ERROR_RESET_STREAMS, STREAM_WINDOW};
 
 use super::known_commit::KnownCommit;
 use super::machine::StateMachine;
-use super::times::Timeouts;
+use super::timeouts::Timeouts;
 use super::tls::PeerCredentials;
 use super::types::{Ballot, Member, Members};
-use super::wire::{self, Asker, Body, NodeStatus, PATH_PREFIX};
+use super::wire::{self, Body, NodeStatus, PATH_PREFIX, Requester};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use connections::Connections;
@@ -24,27 +24,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The header with the id of the cluster.
+/// The header that carries the cluster ID.
 pub(super) const CLUSTER_HEADER: &str = "x-dgate-cluster";
 
-/// A message waits at least this long for a connection, even if its answer must come sooner.
+/// The minimum connect timeout, which applies even if a message's response timeout is shorter.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The header with the ids of the node and of the storage for which a message is meant.
+/// The header that carries the intended recipient's node ID and storage ID.
 pub(super) const RECIPIENT_HEADER: &str = "x-dgate-recipient";
 
-/// Where a message goes.
+/// The destination of a message.
 #[derive(Clone)]
 pub(super) struct Recipient {
     address: String,
     /// The value of [`RECIPIENT_HEADER`]. Empty for any node.
     identity: String,
-    /// It may belong to another cluster.
+    /// Whether the recipient may belong to another cluster.
     is_foreign: bool,
 }
 
 impl Recipient {
-    /// Any node at this address.
+    /// Addresses whichever node of this cluster listens at `address`.
     pub(super) fn any(address: &str) -> Self {
         Self {
             address: address.to_owned(),
@@ -53,7 +53,7 @@ impl Recipient {
         }
     }
 
-    /// Any node at this address, also one of another cluster.
+    /// Addresses whichever node listens at `address`, even if it belongs to another cluster.
     pub(super) fn in_any_cluster(address: &str) -> Self {
         Self {
             is_foreign: true,
@@ -61,7 +61,7 @@ impl Recipient {
         }
     }
 
-    /// Only this member.
+    /// Addresses a specific member. Any other node rejects the message.
     pub(super) fn member(id: u64, member: &Member) -> Self {
         Self {
             address: member.address.clone(),
@@ -71,28 +71,28 @@ impl Recipient {
     }
 }
 
-/// The first cause of an error. For a rejected certificate, hyper itself says only "connection error".
+/// Returns the innermost source of an error. For a rejected certificate, hyper's own message is only "connection error".
 fn root_cause(error: &(dyn std::error::Error + 'static)) -> io::Error {
     error
         .source()
         .map_or_else(|| io::Error::other(error.to_string()), root_cause)
 }
 
-/// Why another node did not answer.
+/// The error returned when a call to a peer fails.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
-    /// It has not got the message.
+    /// The peer did not receive the message.
     #[error("{0} cannot be reached: {1}")]
     Unreachable(String, io::Error),
-    /// It may have got the message.
+    /// The peer may have received the message, but no valid response arrived.
     #[error("{0} did not respond: {1}")]
     Lost(String, io::Error),
-    /// It rejected the message.
+    /// The peer rejected the message.
     #[error("{0} rejected the message: {1}")]
     Rejected(String, String),
 }
 
-/// The connections of this node.
+/// A cheaply cloneable client for calling other nodes.
 #[derive(Clone)]
 pub(super) struct Peers(Arc<Inner>);
 
@@ -103,30 +103,30 @@ struct Relocation {
 }
 
 struct Inner {
-    trust: ArcSwap<PeerCredentials>,
+    credentials: ArcSwap<PeerCredentials>,
     machine: StateMachine,
     id: u64,
     me: Member,
     connections: Connections,
-    /// The members that do not answer at their address in the log, by identity.
+    /// Members that respond at a different address than the log records, keyed by identity.
     moved: Mutex<HashMap<String, Relocation>>,
-    /// By the identity of a member.
+    /// Each member's last acknowledged entry, keyed by identity.
     acknowledged: Mutex<HashMap<String, Acknowledged>>,
     known_commit: KnownCommit,
     timeouts: Timeouts,
 }
 
-/// The last entry that a storage has acknowledged.
+/// The last entry that a member acknowledged.
 struct Acknowledged {
     leader: Ballot,
     index: u64,
-    /// The storage no longer has it.
+    /// Whether the member has since lost the entry.
     is_lost: bool,
 }
 
 impl Peers {
     pub(super) fn new(
-        trust: PeerCredentials,
+        credentials: PeerCredentials,
         id: u64,
         me: Member,
         machine: StateMachine,
@@ -134,11 +134,11 @@ impl Peers {
         timeouts: Timeouts,
     ) -> Self {
         Self(Arc::new(Inner {
-            trust: ArcSwap::from_pointee(trust),
+            credentials: ArcSwap::from_pointee(credentials),
             machine,
             id,
             me,
-            connections: Connections::new(runtime, timeouts.answer_timeout),
+            connections: Connections::new(runtime, timeouts.response_timeout),
             moved: Mutex::default(),
             acknowledged: Mutex::default(),
             known_commit: KnownCommit::default(),
@@ -150,7 +150,7 @@ impl Peers {
         &self.0.me
     }
 
-    /// The id of the cluster of this node.
+    /// Returns the ID of this node's cluster.
     pub(super) fn cluster_id(&self) -> String {
         self.0.machine.cluster_id()
     }
@@ -170,22 +170,22 @@ impl Peers {
         self.0.timeouts
     }
 
-    pub(super) fn trust(&self) -> Arc<PeerCredentials> {
-        self.0.trust.load_full()
+    pub(super) fn credentials(&self) -> Arc<PeerCredentials> {
+        self.0.credentials.load_full()
     }
 
-    /// Uses other certificates for new connections.
-    pub(super) fn set_trust(&self, trust: PeerCredentials) {
-        self.0.trust.store(Arc::new(trust));
+    /// Replaces the credentials, and evicts the pooled connections.
+    pub(super) fn set_credentials(&self, credentials: PeerCredentials) {
+        self.0.credentials.store(Arc::new(credentials));
         self.0.connections.close_all();
     }
 
-    /// Uses a new connection for the next message.
+    /// Evicts the connection to a recipient, so that the next message reconnects.
     fn disconnect(&self, to: &Recipient) {
         self.0.connections.close(&self.address_of(to));
     }
 
-    /// The address at which a member answers.
+    /// Returns the address at which a member currently responds.
     pub(super) fn current_address(&self, id: u64, member: &Member) -> String {
         self.address_of(&Recipient::member(id, member))
     }
@@ -198,7 +198,7 @@ impl Peers {
         }
     }
 
-    /// Sends the messages for a member to this address, until the log has a new one. Returns whether that is a change.
+    /// Redirects a member's messages to `address` until the log records a new address. Returns whether the address changed.
     pub(super) fn relocate(&self, id: u64, member: &Member, address: &str) -> bool {
         let to = Recipient::member(id, member);
         let is_new = self.address_of(&to) != address;
@@ -210,8 +210,8 @@ impl Peers {
         is_new
     }
 
-    /// Forgets the nodes that are no longer members, and the connections that are no longer used.
-    pub(super) fn keep_only(&self, members: &Members) {
+    /// Discards the state of former members, and closes idle connections.
+    pub(super) fn retain_members(&self, members: &Members) {
         let recipients = members
             .nodes()
             .map(|(id, node)| Recipient::member(*id, node));
@@ -227,52 +227,53 @@ impl Peers {
         self.0.connections.close_idle();
     }
 
-    /// Asks a node about itself, and tells it the address of this one.
+    /// Requests a node's status. The request also announces this node's address.
     pub(super) async fn status(
         &self,
         to: &Recipient,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<NodeStatus, CallError> {
-        self.ask(to, "status", self.status_request(to), within)
+        self.query(to, "status", self.status_request(to), time_limit)
             .await
     }
 
     fn status_request(&self, to: &Recipient) -> Bytes {
-        // The comparison of two clusters needs the whole answer.
+        // Comparing two clusters requires the full status.
         if to.is_foreign {
             return wire::message(&None::<String>);
         }
-        let asker = Asker {
+        let requester = Requester {
             id: self.0.id,
             storage: self.0.me.storage_id.clone(),
             searches: to.identity.is_empty(),
         };
-        [wire::message(&self.0.me.address), wire::message(&asker)]
+        [wire::message(&self.0.me.address), wire::message(&requester)]
             .concat()
             .into()
     }
 
-    /// Sends a message and reads the head of the answer. An unreadable answer counts as lost.
-    pub(super) async fn ask<T: DeserializeOwned>(
+    /// Sends a message and deserializes the head of the response. A malformed response is reported as `CallError::Lost`.
+    pub(super) async fn query<T: DeserializeOwned>(
         &self,
         to: &Recipient,
         name: &str,
         message: Bytes,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<T, CallError> {
-        let frames = self.call_to(to, name, message, within).await?;
+        let frames = self.call_to(to, name, message, time_limit).await?;
         wire::parse_head(&frames).map_err(|error| CallError::Lost(to.address.clone(), error))
     }
 
-    /// Sends a message and returns the frames of the answer.
+    /// Sends a message and returns the response frames.
     pub(super) async fn call_to(
         &self,
         to: &Recipient,
         name: &str,
         message: Bytes,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Bytes>, CallError> {
-        self.send(to, name, wire::full_body(message), within).await
+        self.send(to, name, wire::full_body(message), time_limit)
+            .await
     }
 
     async fn send(
@@ -280,14 +281,14 @@ impl Peers {
         to: &Recipient,
         name: &str,
         body: Body,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Bytes>, CallError> {
         let located = self.address_of(to);
         let address = || located.clone();
         let request = self
             .request(to, name, body)
             .map_err(|error| CallError::Unreachable(address(), error))?;
-        let (status, body) = self.exchange(&located, request, within).await?;
+        let (status, body) = self.exchange(&located, request, time_limit).await?;
         if status != StatusCode::OK {
             let text = String::from_utf8_lossy(&body).into_owned();
             return Err(CallError::Rejected(address(), text));
@@ -299,15 +300,18 @@ impl Peers {
         &self,
         address: &str,
         request: Request<Body>,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<(StatusCode, Bytes), CallError> {
         #[cfg(test)]
         if super::simulation::scheduler::is_running() {
-            return super::simulation::network::exchange(address, request, within).await;
+            return super::simulation::network::exchange(address, request, time_limit).await;
         }
         let lost = |error| CallError::Lost(address.to_owned(), error);
-        let connecting = self.0.connections.get_or_connect(address, self.trust());
-        let connected = timeout(within.max(MIN_CONNECT_TIMEOUT), connecting).await;
+        let connecting = self
+            .0
+            .connections
+            .get_or_connect(address, self.credentials());
+        let connected = timeout(time_limit.max(MIN_CONNECT_TIMEOUT), connecting).await;
         let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let mut connection =
             connected.map_err(|error| CallError::Unreachable(address.to_owned(), error))?;
@@ -320,7 +324,7 @@ impl Peers {
             let body = wire::collect(wire::incoming(response.into_body())).await?;
             Ok((status, body))
         };
-        let response_parts = match timeout(within, response_parts).await {
+        let response_parts = match timeout(time_limit, response_parts).await {
             Ok(response_parts) => response_parts,
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         };
@@ -336,19 +340,19 @@ impl Peers {
         if !to.is_foreign {
             request = request.header(CLUSTER_HEADER, self.cluster_id());
         }
-        if let PeerCredentials::Secret(secret) = &*self.trust() {
+        if let PeerCredentials::Secret(secret) = &*self.credentials() {
             request = request.header(header::AUTHORIZATION, &**secret);
         }
         request.body(body).map_err(io::Error::other)
     }
 
-    /// Waits until the log of this node is durable up to an index. openraft must not count an answer before that.
+    /// Waits until the local log is durable up to `index`. openraft must not count a follower's acknowledgement before then.
     async fn flushed(&self, index: u64) -> Result<(), CallError> {
         let synced = self.0.machine.log_syncer().sync_up_to(index).await;
         synced.map_err(|error| CallError::Lost("the disk".to_owned(), error))
     }
 
-    /// Tells a node that its leader lives. The message says nothing about the log, and openraft does not get the answer.
+    /// Sends a heartbeat that carries no log information. The response is not passed to openraft.
     pub(super) async fn send_heartbeat(&self, to: &Recipient, vote: Vote<u64>) {
         let message = wire::encode_append(&AppendEntriesRequest {
             vote,
@@ -356,12 +360,12 @@ impl Peers {
             leader_commit: None,
             entries: Vec::new(),
         });
-        // The timeout of the call would close the connection, although the node may only be far away.
-        let call = self.call_to(to, "append", message, self.0.timeouts.answer_timeout);
+        // Use a separate timeout, because the call's own timeout would close the connection to a peer that is merely distant.
+        let call = self.call_to(to, "append", message, self.0.timeouts.response_timeout);
         let _ = timeout(2 * self.0.timeouts.heartbeat, call).await;
     }
 
-    /// Sends heartbeats until a long message is answered, because the node would start an election without them.
+    /// Sends heartbeats until a slow call completes, so that the peer does not start an election.
     async fn with_heartbeats<T>(
         &self,
         to: &Recipient,
@@ -377,7 +381,7 @@ impl Peers {
             };
             tokio::select! {
                 biased;
-                answer = &mut sent => return answer,
+                response = &mut sent => return response,
                 () = heartbeat => {}
             }
         }

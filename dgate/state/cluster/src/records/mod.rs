@@ -1,22 +1,21 @@
-//! Reads the entries of the Raft log from the store. Each has a line with its head, and then the encrypted text of its
-//! command. Whatever does not look like that is an error.
+//! Reads Raft log entries from the store. Each record consists of a JSON head on one line, followed by the encrypted command, if any. Malformed records cause an error.
 
 mod sizes;
 
 pub(super) use sizes::EntrySizes;
 
 use crate::types::{EntryHead, LogEntry, LogPosition};
-use dgate_ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_place as place_of};
+use dgate_ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_place as encryption_context};
 use openraft::{EntryPayload, LogId};
 use std::io;
 
-/// What a read does with the texts of commands.
+/// Controls whether a read loads the commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CommandTexts {
-    /// It ends before this many bytes, but has at least one entry.
+pub(super) enum CommandLoading {
+    /// Loads entries up to this total size in bytes, but always at least one entry.
     UpTo(usize),
-    /// The commands are empty.
-    LeftOut,
+    /// Returns entries with empty commands.
+    Omitted,
 }
 
 /// The key of an entry.
@@ -28,7 +27,7 @@ pub(super) fn missing_entry_error(index: u64) -> io::Error {
     io::Error::other(format!("entry {index} of the log is missing"))
 }
 
-/// The head and the encrypted text of a stored entry.
+/// Splits a stored record into its head and its encrypted command.
 fn split<'a>(key: &[u8], value: &'a [u8]) -> io::Result<(EntryHead, Option<&'a str>)> {
     let mut parts = value.splitn(2, |byte| *byte == b'\n');
     let head: EntryHead = serde_json::from_slice(parts.next().unwrap_or_default())?;
@@ -49,17 +48,17 @@ pub(super) fn read(
     ledger: &Ledger,
     from: u64,
     to: u64,
-    texts: CommandTexts,
+    texts: CommandLoading,
 ) -> io::Result<Vec<LogEntry>> {
     let (store, codec) = ledger.storage();
     let mut found = Vec::new();
     let mut size = 0;
     let mut visit = |key: &[u8], value: &[u8]| {
         size += value.len();
-        let fits = !matches!(texts, CommandTexts::UpTo(bytes) if size > bytes);
+        let fits = !matches!(texts, CommandLoading::UpTo(bytes) if size > bytes);
         if fits || found.is_empty() {
             found.push(split(key, value).map(|(head, text)| {
-                if texts == CommandTexts::LeftOut {
+                if texts == CommandLoading::Omitted {
                     return (head, None);
                 }
                 (head, text.map(str::to_owned))
@@ -69,16 +68,16 @@ pub(super) fn read(
     };
     let scanned = store.scan(&entry_key(from), Some(&entry_key(to)), &mut visit);
     scanned.map_err(io::Error::other)?;
-    // Writers wait during a scan, so the texts are decrypted after it.
+    // A scan blocks writers, so decrypt the commands afterwards.
     let open = |found: io::Result<(EntryHead, Option<String>)>| {
         let (head, text) = found?;
-        let text = text.map(|text| codec.open(&place_of(head.place.index), &text));
+        let text = text.map(|text| codec.open(&encryption_context(head.place.index), &text));
         Ok(head.entry(text.transpose().map_err(io::Error::other)?))
     };
     found.into_iter().map(open).collect()
 }
 
-/// The last entry, unless it is before `from`.
+/// Returns the position of the last entry at or after `from`.
 pub(super) fn last(ledger: &Ledger, from: u64) -> io::Result<Option<LogPosition>> {
     let mut last = None;
     let store = ledger.storage().0;
@@ -94,14 +93,14 @@ pub(super) fn last(ledger: &Ledger, from: u64) -> io::Result<Option<LogPosition>
     last.transpose()
 }
 
-/// Whether an entry was read without the text of its command. [`reread`] gets it.
-pub(super) fn is_left_out(entry: &LogEntry) -> bool {
+/// Returns whether an entry was read without its command, which [`reread`] can load.
+pub(super) fn is_command_omitted(entry: &LogEntry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(command) if command.0.is_empty())
 }
 
-/// Reads one entry completely.
+/// Reads one entry, including its command.
 pub(super) fn reread(ledger: &Ledger, id: LogId<u64>) -> io::Result<LogEntry> {
-    let entry = read(ledger, id.index, id.index + 1, CommandTexts::UpTo(0))?.pop();
+    let entry = read(ledger, id.index, id.index + 1, CommandLoading::UpTo(0))?.pop();
     entry
         .filter(|entry| entry.log_id == id)
         .ok_or_else(|| missing_entry_error(id.index))

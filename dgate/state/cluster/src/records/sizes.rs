@@ -1,11 +1,11 @@
-//! The sizes of the entries in the log, so that limits in bytes need no reads.
+//! An in-memory index of Raft log entry sizes, so that size limits can be enforced without disk reads.
 
 use super::entry_key;
 use dgate_ledger::Ledger;
 use dgate_store::StoreError;
 use std::collections::VecDeque;
 
-/// The stored entries as if they were in one file.
+/// The byte offsets that the log entries would have if they were concatenated.
 #[derive(Default)]
 pub(crate) struct EntrySizes {
     /// The index and the offset of each entry.
@@ -32,20 +32,20 @@ impl EntrySizes {
         Ok(sizes)
     }
 
-    /// Notes the new last entry.
+    /// Records an appended entry, replacing any entries at or after `index`.
     pub(crate) fn push(&mut self, index: u64, bytes: usize) {
         self.truncate(index);
         self.entries.push_back((index, self.length));
         self.length += bytes as u64;
     }
 
-    /// Forgets an entry and all later ones.
+    /// Removes the entries at or after `index`.
     pub(crate) fn truncate(&mut self, index: u64) {
         self.length = self.offset(index);
         self.entries.truncate(self.count_before(index));
     }
 
-    /// Forgets an entry and all earlier ones.
+    /// Removes the entries up to and including `index`.
     pub(crate) fn purge(&mut self, index: u64) {
         let count = self.count_before(index + 1);
         self.entries.drain(..count);
@@ -61,7 +61,7 @@ impl EntrySizes {
         self.offset(to).saturating_sub(self.offset(from))
     }
 
-    /// The first of the last entries that fit into `bytes`.
+    /// Returns the first index of the longest log suffix that fits into `bytes`.
     pub(crate) fn start_of_last(&self, bytes: u64) -> u64 {
         self.index_at(self.length.saturating_sub(bytes))
     }

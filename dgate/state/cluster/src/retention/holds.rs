@@ -1,4 +1,4 @@
-//! The entries that other nodes still need from this leader. A hold lasts only as long as its node makes progress.
+//! Prevents the leader from purging log entries that followers still need. Each follower has a *hold*, which expires unless the follower makes progress.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The holds, by the id of their node.
+/// The retention holds, keyed by node ID.
 #[derive(Default)]
 pub(crate) struct LogHolds(Mutex<BTreeMap<u64, Hold>>);
 
@@ -14,9 +14,9 @@ struct Hold {
     /// The first entry that the node needs.
     needed: u64,
     expires: Instant,
-    /// The hold does not expire during this transfer of a snapshot.
+    /// Keeps the hold from expiring while a snapshot transfer is in progress.
     transfer: Weak<()>,
-    /// The size of that snapshot in bytes.
+    /// The size of the transferred snapshot in bytes.
     snapshot_bytes: u64,
 }
 
@@ -32,7 +32,7 @@ impl Hold {
 }
 
 impl LogHolds {
-    /// Holds the entries from `needed` on, until the result is dropped.
+    /// Retains the entries starting at `needed` until the returned guard is dropped.
     pub(crate) fn during_transfer(&self, node: u64, needed: u64) -> Arc<()> {
         let transfer = Arc::new(());
         let hold = Hold::new(needed, Arc::downgrade(&transfer));
@@ -40,14 +40,14 @@ impl LogHolds {
         transfer
     }
 
-    /// Notes the size of the snapshot that a node gets.
+    /// Records the size of the snapshot being sent to a node.
     pub(crate) fn set_snapshot(&self, node: u64, bytes: u64) {
         if let Some(hold) = self.0.lock().get_mut(&node) {
             hold.snapshot_bytes = bytes;
         }
     }
 
-    /// Holds the entries that a node needs for some more time. It has those before `needed`.
+    /// Extends a node's hold on the entries starting at `needed`, so that it expires after `time`.
     pub(crate) fn renew(&self, node: u64, needed: u64, time: Duration) {
         let mut holds = self.0.lock();
         let hold = holds
@@ -57,7 +57,7 @@ impl LogHolds {
         hold.expires = Instant::now() + time;
     }
 
-    /// The first entry that is held. `is_relevant` gets the first entry of each hold and the size of its snapshot.
+    /// Returns the lowest retained index. `is_relevant` filters the holds by their first index and snapshot size.
     pub(super) fn first_needed(&self, is_relevant: impl Fn(u64, u64) -> bool) -> Option<u64> {
         let mut holds = self.0.lock();
         let now = Instant::now();

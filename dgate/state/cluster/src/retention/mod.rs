@@ -1,8 +1,6 @@
-//! How much of the log a node keeps. It removes old entries when the log has too many entries or too many bytes, except
-//! those that a node which is catching up still needs (`holds`).
+//! Raft log retention. Old entries are purged when the log exceeds its entry or size limit, unless a lagging follower still needs them (see `holds`).
 //!
-//! The limits apply to the stored log, so restarts do not matter. openraft's own policy is switched off, because it
-//! counts entries since the start, and knows neither their sizes nor the progress of a snapshot.
+//! The limits apply to the stored log, so they are unaffected by restarts. openraft's own policy is disabled, because it counts entries since startup and considers neither entry sizes nor snapshot progress.
 
 mod holds;
 
@@ -16,20 +14,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of entries that stay in the log behind a snapshot, for nodes that were away for a moment.
+/// The number of entries retained after a snapshot covers them, so that briefly disconnected nodes can catch up from the log.
 pub(super) const ENTRIES_TO_KEEP: u64 = 500;
 
-/// For other nodes, the log grows to this multiple of `max_log`, plus the size of their snapshot.
+/// For a lagging follower, the log may grow to this multiple of `max_log`, plus the size of the follower's snapshot.
 const MAX_GROWTH_FACTOR: u64 = 4;
 
-/// One purge removes about this many bytes, because a leader sends no heartbeats meanwhile.
+/// The approximate size limit for one purge, because a leader sends no heartbeats while it purges.
 const PURGE_BYTES: u64 = 4 << 20;
 
-/// The interval of the checks.
+/// How often the log size is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause between two steps.
-const PURGE_PAUSE: Duration = Duration::from_millis(10);
+/// The delay between consecutive purges.
+const PURGE_DELAY: Duration = Duration::from_millis(10);
 
 pub(super) fn settings(
     config: &ClusterConfig,
@@ -44,7 +42,7 @@ pub(super) fn settings(
         election_timeout_max: millis(longest),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: entries_to_keep,
-        // No log is this long, so openraft purges only when it is told to.
+        // No log reaches this length, so openraft purges only on request.
         purge_batch_size: u64::MAX / 2,
         ..openraft::Config::default()
     };
@@ -56,7 +54,7 @@ pub(super) struct Retention {
     entries_to_keep: u64,
     snapshot_after: u64,
     max_bytes: u64,
-    /// The first entry that stays, while the log is being shortened.
+    /// The first entry to retain once the current series of purges is complete.
     purge_target: u64,
 }
 
@@ -70,8 +68,7 @@ impl Retention {
         }
     }
 
-    /// The entry before which the next purge ends. `first` is the first entry that is not purged, and the entries
-    /// before `snapshot_end` are in a snapshot.
+    /// Returns the exclusive end index of the next purge, if one is due. `first` is the first unpurged entry, and a snapshot covers the entries before `snapshot_end`.
     pub(super) fn next(
         &mut self,
         sizes: &EntrySizes,
@@ -86,7 +83,7 @@ impl Retention {
             let by_size = sizes.start_of_last(self.max_bytes / 2);
             self.purge_target = by_size.max(end.saturating_sub(self.entries_to_keep));
         }
-        // A node that needs more than that is better served by a snapshot, or too slow to ever catch up.
+        // A follower that lags beyond this limit is better served by a snapshot, or is too slow to ever catch up.
         let limit = self.max_bytes.saturating_mul(MAX_GROWTH_FACTOR);
         let needed = holds.first_needed(|needed, snapshot| {
             needed >= first && sizes.bytes(needed, end) <= limit.saturating_add(snapshot)
@@ -124,7 +121,7 @@ impl LogBounds {
 }
 
 impl Cluster {
-    /// Starts the task that shortens the log.
+    /// Spawns the task that purges old log entries.
     pub(super) fn limit_log(self: &Arc<Self>) {
         let raft = self.raft.clone();
         let machine = self.machine.clone();
@@ -142,7 +139,7 @@ impl Cluster {
                     (next, sizes.bytes(0, u64::MAX))
                 };
                 metrics::gauge!("dgate_cluster_log_size_bytes").set(bytes as f64);
-                // A snapshot is only a position. A node gets the entries after it again, so it should be recent.
+                // A snapshot only records a position. Keep it recent, because a follower is resent all entries after it.
                 if applied_end > snapshot_end && raft.trigger().snapshot().await.is_err() {
                     return;
                 }
@@ -155,7 +152,7 @@ impl Cluster {
                 if raft.with_raft_state(|_| ()).await.is_err() {
                     return;
                 }
-                tokio::time::sleep(next.map_or(CHECK_INTERVAL, |_| PURGE_PAUSE)).await;
+                tokio::time::sleep(next.map_or(CHECK_INTERVAL, |_| PURGE_DELAY)).await;
             }
         });
     }

@@ -1,4 +1,4 @@
-//! Simulates a cluster whose nodes get an outside plugin one after another.
+//! Simulates a rolling upgrade that adds a custom plugin to each node.
 
 use super::world::{self, World, until};
 use super::{network, scheduler};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Writes a namespace with the plugin through a node.
+/// Creates a namespace that uses the plugin, through node `id`.
 async fn use_plugin(id: u64) -> Result<(), String> {
     let plugins = json!([{"name": "rate-limit", "config": {"limit": 1, "window": "1s"}}]);
     let fields = Node::from_json(&json!({"name": "a", "plugins": plugins}));
@@ -36,7 +36,7 @@ async fn restart(world: &World, id: u64) {
 }
 
 #[test]
-fn an_outside_plugin_is_refused_until_the_last_node_has_it() {
+fn a_custom_plugin_is_rejected_until_every_node_supports_it() {
     scheduler::run(0, async {
         let world = World::new(3).await;
         let mut plugins = Registry::default();
@@ -45,14 +45,14 @@ fn an_outside_plugin_is_refused_until_the_last_node_has_it() {
         world.plugins.replace(plugins.clone());
         restart(&world, 1).await;
         restart(&world, 2).await;
-        // After this restart, a node with the plugin leads.
+        // After this restart, the leader is a node with the plugin.
         world.plugins.take();
         restart(&world, 3).await;
         for id in [1, 2] {
-            let refusal = use_plugin(id).await.unwrap_err();
+            let rejection = use_plugin(id).await.unwrap_err();
             assert!(
-                refusal.contains("node 3 does not know plugin `rate-limit`"),
-                "{refusal}"
+                rejection.contains("node 3 does not know plugin `rate-limit`"),
+                "{rejection}"
             );
         }
         assert!(use_plugin(3).await.is_err());

@@ -1,4 +1,4 @@
-//! The clients of a simulated cluster. They compete for one document, create namespaces, and record the answers.
+//! Simulated clients. They race to update one document, create namespaces, and record the outcomes for the linearizability check.
 
 use super::history::{self, Call, Outcome};
 use super::scheduler::{self, delay, now, random_below};
@@ -57,7 +57,7 @@ impl Clients {
         clients
     }
 
-    /// Calls arrive in bursts, and do not wait for each other.
+    /// Issues concurrent calls in bursts.
     async fn run(self: Rc<Self>) {
         while !self.stopped.get() {
             scheduler::spawn(scheduler::NO_NODE, self.clone().call());
@@ -116,7 +116,7 @@ impl Clients {
             if_none_match: version == 0,
             ..Options::default()
         };
-        // The schedule can end before the answer arrives.
+        // Record the call first, because the simulation can end before the response arrives.
         let call = Call {
             start,
             end: start,

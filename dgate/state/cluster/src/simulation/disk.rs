@@ -1,5 +1,4 @@
-//! A store that keeps only what [`Store`] promises. A crash cuts the unsynced writes at a random batch, and the torn
-//! batch is discarded, as sled does by its checksum.
+//! A simulated disk that provides only the durability that [`Store`] guarantees. A crash truncates the unsynced writes at a random batch. The torn batch is discarded, as sled does after a checksum mismatch.
 
 use super::Bug;
 use super::scheduler::random_below;
@@ -18,7 +17,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// The disk after a power failure.
+    /// Simulates a power failure, and returns a disk with the surviving data.
     pub(super) fn crash(&self) -> Self {
         let written = self.unsynced.lock().len() as u64;
         self.persist(random_below(written + 1) as usize);
@@ -47,7 +46,7 @@ impl Disk {
         }
     }
 
-    fn operate(&self) -> Result<(), StoreError> {
+    fn inject_failure(&self) -> Result<(), StoreError> {
         if let Some(left) = &mut *self.fails_after.lock() {
             *left = left.checked_sub(1).ok_or_else(|| StoreError::Failed {
                 path: "disk".into(),
@@ -77,13 +76,13 @@ impl Store for Disk {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.operate()?;
+        self.inject_failure()?;
         self.unsynced.lock().push(batch.clone());
         self.visible.write(batch)
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.operate()?;
+        self.inject_failure()?;
         let late = *self.bug.lock() == Some(Bug::AcknowledgesBeforeSync);
         let written = self.unsynced.lock().len();
         self.persist(written.saturating_sub(usize::from(late)));

@@ -2,7 +2,7 @@
 
 use super::clients::Clients;
 use super::disk::Disk;
-use super::membership::{each, formed, learner, settled, voters};
+use super::membership::{for_each_seed, form_cluster, learner, voters, wait_until_settled};
 use super::network;
 use super::scheduler::{self, delay, random_below};
 use super::world::{self, World, until};
@@ -21,7 +21,7 @@ async fn three_nodes() -> (Rc<World>, Rc<Clients>) {
     (world, clients)
 }
 
-/// The leader, and then the two other nodes.
+/// Returns the leader's ID, followed by the two followers' IDs.
 fn by_role() -> [u64; 3] {
     let leader = world::leader().unwrap();
     [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
@@ -39,7 +39,7 @@ fn copies(world: &World, ids: &[u64]) -> Vec<(u64, Disk)> {
     ids.iter().map(|id| (*id, world.copy_disk(*id))).collect()
 }
 
-/// Stops some nodes, and takes from them changes that they have applied.
+/// Stops the given nodes and resets their disks, so that they lose applied changes.
 async fn reset(world: &World, clients: &Clients, ids: &[u64]) {
     let copies = copies(world, ids);
     for id in ids {
@@ -67,7 +67,7 @@ async fn is_not_ready(id: u64, reason: &str) {
 
 #[test]
 fn a_reset_follower_counts_as_missing_and_never_votes_again() {
-    each(4, || async {
+    for_each_seed(4, || async {
         let (world, clients) = three_nodes().await;
         let [leader, follower, other] = by_role();
         reset(&world, &clients, &[follower]).await;
@@ -91,9 +91,9 @@ fn a_reset_follower_counts_as_missing_and_never_votes_again() {
 
 #[test]
 fn among_older_releases_a_reset_node_counts_as_missing_until_another_node_leads() {
-    each(2, || async {
+    for_each_seed(2, || async {
         let (world, clients) = three_nodes().await;
-        // With further writes, the leader would shorten its log, and send a snapshot.
+        // Stop the clients, because further writes would make the leader purge its log and send a snapshot.
         clients.finish().await;
         network::with(|network| network.unknown_message = Some("lost"));
         let [leader, follower, other] = by_role();
@@ -112,14 +112,14 @@ fn among_older_releases_a_reset_node_counts_as_missing_until_another_node_leads(
 
 #[test]
 fn with_expect_any_reset_node_returns_by_itself_and_no_write_is_lost() {
-    each(6, || async {
-        let (world, clients) = formed(3 + random_below(2)).await;
+    for_each_seed(6, || async {
+        let (world, clients) = form_cluster(3 + random_below(2)).await;
         for _ in 0..2 {
             reset(&world, &clients, &[world.any()]).await;
             delay(3000).await;
             world.heal();
             sleep(Duration::from_secs(3)).await;
-            settled(&world).await;
+            wait_until_settled(&world).await;
         }
         clients.finish().await;
     });
@@ -127,7 +127,7 @@ fn with_expect_any_reset_node_returns_by_itself_and_no_write_is_lost() {
 
 #[test]
 fn a_reset_leader_elects_no_node_that_lacks_its_last_commits() {
-    each(12, || async {
+    for_each_seed(12, || async {
         let (world, clients) = three_nodes().await;
         let [leader, _, late] = by_role();
         let copy = world.copy_disk(leader);
@@ -152,7 +152,7 @@ fn a_reset_leader_elects_no_node_that_lacks_its_last_commits() {
 
 #[test]
 fn two_reset_nodes_elect_the_one_that_has_their_changes() {
-    each(12, || async {
+    for_each_seed(12, || async {
         let (world, clients) = three_nodes().await;
         let [leader, follower, _] = by_role();
         reset(&world, &clients, &[leader, follower]).await;
@@ -163,8 +163,8 @@ fn two_reset_nodes_elect_the_one_that_has_their_changes() {
 
 #[test]
 fn two_reset_followers_keep_their_storages_and_the_leader_reports_the_lost_majority() {
-    each(2, || async {
-        let (world, clients) = formed(3).await;
+    for_each_seed(2, || async {
+        let (world, clients) = form_cluster(3).await;
         let [leader, first, second] = by_role();
         reset(&world, &clients, &[first, second]).await;
         world.heal();
@@ -180,8 +180,8 @@ fn two_reset_followers_keep_their_storages_and_the_leader_reports_the_lost_major
 
 #[test]
 fn a_node_that_was_away_while_the_majority_was_reset_mixes_no_histories() {
-    each(4, || async {
-        let (world, clients) = formed(3).await;
+    for_each_seed(4, || async {
+        let (world, clients) = form_cluster(3).await;
         let [away, first, second] = by_role();
         reset(&world, &clients, &[first, second]).await;
         world.crash(away);
@@ -198,8 +198,8 @@ fn a_node_that_was_away_while_the_majority_was_reset_mixes_no_histories() {
 
 #[test]
 fn reset_voters_name_a_learner_that_has_newer_changes_and_elect_nobody() {
-    each(2, || async {
-        let (world, clients) = formed(4).await;
+    for_each_seed(2, || async {
+        let (world, clients) = form_cluster(4).await;
         let hint = format!(
             "node {} has newer changes",
             network::node(learner(&world)).unwrap().id
@@ -216,7 +216,7 @@ fn reset_voters_name_a_learner_that_has_newer_changes_and_elect_nobody() {
 
 #[test]
 fn a_cluster_works_after_all_disks_were_reset_to_different_moments() {
-    each(6, || async {
+    for_each_seed(6, || async {
         let (world, clients) = three_nodes().await;
         let mut all = Vec::new();
         for id in world.ids() {

@@ -1,7 +1,7 @@
-//! Simulates clusters with learners: nodes that are stopped on purpose, large clusters, and other regions.
+//! Simulates clusters with learners: graceful shutdowns, large clusters and remote regions.
 
 use super::clients::Clients;
-use super::membership::{each, formed, learner, settled, voters};
+use super::membership::{for_each_seed, form_cluster, learner, voters, wait_until_settled};
 use super::network;
 use super::scheduler::{self, delay, now, random_below};
 use super::world::{self, World, until, within};
@@ -17,7 +17,7 @@ fn is_ready(id: u64) -> bool {
     network::node(id).is_some_and(|node| node.why_not_ready().is_none())
 }
 
-/// Checks that the status on a node lists this many nodes, and that all are reachable.
+/// Asserts that the cluster status on node `id` lists `count` nodes, all reachable.
 async fn assert_reaches(id: u64, count: u64) {
     let node = network::node(id).unwrap();
     let status = scheduler::spawn_on(id, async move { node.status().await })
@@ -47,9 +47,9 @@ async fn change(id: u64, change: MembershipChange) -> Result<(), MembersError> {
         .unwrap()
 }
 
-/// Three voters, and learners that have all started at once. The seed has the addresses of all nodes.
-async fn grown_to(size: u64) -> Rc<World> {
-    let world = World::sharing_a_file(size);
+/// Starts three voters, and then all learners simultaneously. The seed resolves to all running nodes.
+async fn start_fleet(size: u64) -> Rc<World> {
+    let world = World::with_shared_config(size);
     network::with(|network| network.hides_stopped = true);
     (1..=3).for_each(|id| world.start(id));
     until("the voters", async || (1..=3).all(is_ready)).await;
@@ -76,16 +76,16 @@ async fn idle_traffic(size: u64) -> usize {
     last_node
 }
 
-/// `DGATE_NODES` sets the size.
+/// The `DGATE_NODES` environment variable overrides the cluster size.
 #[test]
 fn a_fleet_grows_and_shrinks_and_its_learners_have_constant_traffic() {
     let size = std::env::var("DGATE_NODES").map_or(25, |text| text.parse().unwrap());
     let small = scheduler::run(0, async {
-        let _world = grown_to(4).await;
+        let _world = start_fleet(4).await;
         idle_traffic(4).await
     });
     scheduler::run(0, async move {
-        let world = grown_to(size).await;
+        let world = start_fleet(size).await;
         let large = idle_traffic(size).await;
         assert!(10 * large < 11 * small, "{small}, {large}");
         assert_reaches(size, size).await;
@@ -95,7 +95,7 @@ fn a_fleet_grows_and_shrinks_and_its_learners_have_constant_traffic() {
         accepts_changes(&clients, size).await;
         world.start(leader);
         until("the return", async || is_ready(leader)).await;
-        // All voters are among those that stop.
+        // The stopped nodes include all voters.
         join_all((1..=size - 3).map(|id| world.stop(id))).await;
         accepts_changes(&clients, size).await;
         assert_reaches(size, 3).await;
@@ -104,22 +104,22 @@ fn a_fleet_grows_and_shrinks_and_its_learners_have_constant_traffic() {
 
 #[test]
 fn more_nodes_than_a_sample_form_a_cluster_and_find_each_other_at_new_addresses() {
-    each(1, || async {
-        let (world, clients) = formed(14).await;
+    for_each_seed(1, || async {
+        let (world, clients) = form_cluster(14).await;
         for id in world.ids() {
             world.crash(id);
             network::with(|network| network.ips.insert(id, 100 + id));
         }
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         clients.finish().await;
     });
 }
 
 #[test]
 fn a_crash_right_after_the_stop_of_a_voter_leaves_a_majority() {
-    each(6, || async {
-        let (world, clients) = formed(4).await;
+    for_each_seed(6, || async {
+        let (world, clients) = form_cluster(4).await;
         let successor = learner(&world);
         let mut others = Vec::from_iter(voters());
         world
@@ -128,15 +128,15 @@ fn a_crash_right_after_the_stop_of_a_voter_leaves_a_majority() {
         world.crash(others[random_below(2) as usize]);
         accepts_changes(&clients, successor).await;
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         clients.finish().await;
     });
 }
 
 #[test]
 fn nodes_return_quickly_from_a_rolling_restart_and_then_scale_down() {
-    each(3, || async {
-        let (world, clients) = formed(5).await;
+    for_each_seed(3, || async {
+        let (world, clients) = form_cluster(5).await;
         for id in world.ids().rev() {
             let identity = network::node(id).unwrap().id;
             world.stop(id).await;
@@ -145,21 +145,21 @@ fn nodes_return_quickly_from_a_rolling_restart_and_then_scale_down() {
             within(4, "the return", async || is_ready(id)).await;
             assert_eq!(network::node(id).unwrap().id, identity);
         }
-        settled(&world).await;
+        wait_until_settled(&world).await;
         join_all([world.stop(4), world.stop(5)]).await;
         accepts_changes(&clients, 1).await;
         assert_eq!(voters(), [1, 2, 3].into());
         assert_reaches(1, 3).await;
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         clients.finish().await;
     });
 }
 
 #[test]
 fn stops_among_crashes_and_lost_messages_lose_no_write() {
-    each(6, || async {
-        let (world, clients) = formed(5).await;
+    for_each_seed(6, || async {
+        let (world, clients) = form_cluster(5).await;
         let loss = random_below(2) * random_below(10);
         network::with(|network| network.loss = loss);
         join_all(world.ids().map(async |id| {
@@ -172,15 +172,15 @@ fn stops_among_crashes_and_lost_messages_lose_no_write() {
         }))
         .await;
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         clients.finish().await;
     });
 }
 
 #[test]
 fn a_learner_that_is_busy_for_a_moment_still_takes_the_vote() {
-    each(2, || async {
-        let world = grown_to(4).await;
+    for_each_seed(2, || async {
+        let world = start_fleet(4).await;
         scheduler::pause(4);
         let resume = async {
             sleep(Duration::from_millis(500)).await;
@@ -193,8 +193,8 @@ fn a_learner_that_is_busy_for_a_moment_still_takes_the_vote() {
 
 #[test]
 fn votes_end_on_the_remaining_nodes_when_each_successor_stops_a_moment_later() {
-    each(3, || async {
-        let world = grown_to(9).await;
+    for_each_seed(3, || async {
+        let world = start_fleet(9).await;
         let pause = Duration::from_millis(10 + random_below(400));
         join_all((1..=6_u64).map(async |id| {
             sleep(pause * id as u32).await;
@@ -209,12 +209,12 @@ fn votes_end_on_the_remaining_nodes_when_each_successor_stops_a_moment_later() {
 
 #[test]
 fn a_voter_that_stops_waits_for_a_busy_leader() {
-    each(1, || async {
-        let world = grown_to(4).await;
+    for_each_seed(1, || async {
+        let world = start_fleet(4).await;
         let leader = world::leader().unwrap();
         let node = network::node(leader).unwrap();
         let other_changes = scheduler::spawn_on(leader, async move {
-            let _turn = node.member_changes.turn().await;
+            let _guard = node.member_changes.lock().await;
             sleep(Duration::from_secs(5)).await;
         });
         sleep(Duration::from_millis(100)).await;
@@ -226,8 +226,8 @@ fn a_voter_that_stops_waits_for_a_busy_leader() {
 
 #[test]
 fn a_stop_is_not_refused_while_an_abandoned_change_is_uncommitted() {
-    each(1, || async {
-        let world = grown_to(5).await;
+    for_each_seed(1, || async {
+        let world = start_fleet(5).await;
         let leader = world::leader().unwrap();
         let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
         followers.into_iter().for_each(scheduler::pause);
@@ -250,8 +250,8 @@ fn a_stop_is_not_refused_while_an_abandoned_change_is_uncommitted() {
 
 #[test]
 fn a_voter_keeps_its_vote_until_a_learner_is_ready() {
-    each(2, || async {
-        let world = grown_to(4).await;
+    for_each_seed(2, || async {
+        let world = start_fleet(4).await;
         world.stop(4).await;
         let stopped = world::leader().unwrap() % 3 + 1;
         world.stop(stopped).await;
@@ -264,7 +264,7 @@ fn a_voter_keeps_its_vote_until_a_learner_is_ready() {
 
 #[test]
 fn a_stopped_learner_has_no_share_of_limits_and_is_ready_again_without_a_leader() {
-    each(2, || async {
+    for_each_seed(2, || async {
         let world = World::new(3).await;
         change(1, MembershipChange::Demote { id: 3 }).await.unwrap();
         sleep(Duration::from_secs(1)).await;
@@ -289,19 +289,22 @@ fn a_stopped_learner_has_no_share_of_limits_and_is_ready_again_without_a_leader(
 
 #[test]
 fn a_distant_learner_is_in_all_reports_and_gets_no_vote_from_a_restart() {
-    each(2, || async {
+    for_each_seed(2, || async {
         network::with(|network| network.distant = Some(4));
-        let world = grown_to(5).await;
+        let world = start_fleet(5).await;
         for id in world.ids() {
             assert_reaches(id, 5).await;
             let node = network::node(id).unwrap();
-            let answers = scheduler::spawn_on(id, async move {
-                node.ask_others::<Value>("figures", wire::message(&()), Duration::ZERO)
+            let responses = scheduler::spawn_on(id, async move {
+                node.query_peers::<Value>("figures", wire::message(&()), Duration::ZERO)
                     .await
             });
-            let answers = answers.await.unwrap();
+            let responses = responses.await.unwrap();
             assert_eq!(
-                answers.into_iter().filter_map(|(_, answer)| answer).count(),
+                responses
+                    .into_iter()
+                    .filter_map(|(_, response)| response)
+                    .count(),
                 4
             );
         }
@@ -319,9 +322,9 @@ fn a_distant_learner_is_in_all_reports_and_gets_no_vote_from_a_restart() {
 }
 
 #[test]
-fn a_node_that_never_votes_founds_nothing_and_replaces_nobody() {
-    each(1, || async {
-        let world = World::sharing_a_file(4);
+fn a_non_voting_node_neither_bootstraps_nor_replaces_a_voter() {
+    for_each_seed(1, || async {
+        let world = World::with_shared_config(4);
         world.never_voting.borrow_mut().insert(1);
         network::with(|network| network.hides_stopped = true);
         (1..=3).for_each(|id| world.start(id));
@@ -329,7 +332,7 @@ fn a_node_that_never_votes_founds_nothing_and_replaces_nobody() {
         let reason = network::node(2).unwrap().why_not_ready().unwrap();
         assert!(reason.contains("2 of 3 expected nodes"), "{reason}");
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         world.stop(2).await;
         sleep(Duration::from_secs(70)).await;
         assert_eq!(voters(), [2, 3, 4].into());
@@ -341,7 +344,7 @@ fn a_voter_that_restarts_with_voter_false_loses_its_vote() {
     for has_expect in [false, true] {
         scheduler::run(0, async move {
             let world = if has_expect {
-                grown_to(4).await
+                start_fleet(4).await
             } else {
                 World::new(4).await
             };
@@ -350,10 +353,13 @@ fn a_voter_that_restarts_with_voter_false_loses_its_vote() {
             world.start(2);
             within(15, "other voters", async || voters() == [1, 3, 4].into()).await;
             if !has_expect {
-                let refusal = change(1, MembershipChange::Promote { id: 2 })
+                let rejection = change(1, MembershipChange::Promote { id: 2 })
                     .await
                     .unwrap_err();
-                assert!(refusal.to_string().contains("voter: false"), "{refusal}");
+                assert!(
+                    rejection.to_string().contains("voter: false"),
+                    "{rejection}"
+                );
             }
         });
     }
@@ -363,7 +369,7 @@ fn a_voter_that_restarts_with_voter_false_loses_its_vote() {
 fn all_nodes_warn_while_only_some_admin_apis_are_open() {
     use AdminAccess::{Authenticated, Open, Unknown};
     scheduler::run(0, async {
-        let world = grown_to(5).await;
+        let world = start_fleet(5).await;
         for (others, last, warns) in [
             (Open, Open, false),
             (Authenticated, Open, true),

@@ -1,8 +1,6 @@
-//! Checks that the reads and conditional writes of one document are linearizable. The tests with real processes use
-//! this file too.
+//! Checks that the reads and conditional writes of one document are linearizable. The multi-process tests also include this file.
 //!
-//! Each write has its own value, and expects a version that its client has seen. The versions give the order of the
-//! writes, so no search is needed: each call limits the time at which a version was created, and these times must ascend.
+//! Each write has a unique value and expects a version that its client has seen. The versions determine the write order, so no search is needed: each call bounds the creation time of a version, and the creation times must be ascending.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +19,7 @@ pub(super) struct Call {
 pub(super) enum Outcome {
     Read,
     Written,
-    /// The document had another version.
+    /// The document's version did not match the expected version.
     Conflict,
     /// The write must never take effect.
     Refused,
@@ -29,14 +27,14 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// What the calls say about one version.
+/// The constraints that the calls place on one document version.
 #[derive(Debug, Default)]
 struct Version<'a> {
-    /// These calls have ended after its creation.
+    /// The calls that finished after the version was created.
     after: Vec<&'a Call>,
-    /// The start of the last read that returned the version before.
+    /// The start time of the last read that returned the previous version.
     not_before: Duration,
-    /// One of these has created it.
+    /// The writes that may have created the version.
     writes: Vec<&'a Call>,
 }
 
@@ -94,7 +92,7 @@ pub(super) fn check(calls: &[Call]) -> Result<usize, String> {
 #[test]
 fn accepts_only_linearizable_histories() {
     use Outcome::{Conflict, Read, Refused, Unknown, Written};
-    // Each call takes two seconds: its start, outcome, version and value.
+    // Each tuple is (start time, outcome, version, value). Every call takes two seconds.
     for (is_valid, calls) in [
         (
             true,

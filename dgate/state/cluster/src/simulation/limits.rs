@@ -1,4 +1,4 @@
-//! The error bound of `rate-limit` with `scope: cluster`, with the real plugin on three nodes.
+//! Tests the accuracy of `rate-limit` with `scope: cluster`, using the real plugin on three simulated nodes.
 
 use super::scheduler::{self, delay, now};
 use super::world::{self, World};
@@ -9,7 +9,7 @@ use serde_json::json;
 use std::time::Duration;
 use tower::{Layer, ServiceExt};
 
-/// Sends far more than 100 requests in 10 seconds to each of these nodes, and returns how many have passed.
+/// Floods the given nodes far beyond their limit of 100 requests per 10 seconds, and returns the number of requests allowed.
 pub(super) async fn flood(ids: &[u64], seconds: u64) -> usize {
     let end = now() + Duration::from_secs(seconds);
     let client = async |id: u64| {

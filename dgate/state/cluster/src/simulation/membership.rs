@@ -1,4 +1,4 @@
-//! Simulates nodes that share one file with `expect: 3`: they form a cluster, replace nodes, and move votes.
+//! Simulates nodes that share a configuration with `expect: 3`, covering bootstrap, node replacement and voter changes.
 
 use super::clients::Clients;
 use super::scheduler::{self, delay, now, random_below};
@@ -11,15 +11,18 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Runs schedules, and names the seed of one that fails.
-pub(super) fn each<F: Future<Output = ()> + 'static>(count: u64, schedule: impl Fn() -> F) {
+/// Runs a scenario with `count` seeds, printing each seed so that a failure can be reproduced.
+pub(super) fn for_each_seed<F: Future<Output = ()> + 'static>(
+    count: u64,
+    schedule: impl Fn() -> F,
+) {
     for seed in seeds(count) {
         println!("DGATE_SEED={seed} DGATE_SCHEDULES=1");
         scheduler::run(seed, schedule());
     }
 }
 
-/// The machines whose nodes vote, according to the leader.
+/// Returns the machine numbers of the voters, according to the leader.
 pub(super) fn voters() -> BTreeSet<u64> {
     let leader = world::leader().and_then(network::node);
     let members = leader.map(|leader| leader.members()).unwrap_or_default();
@@ -31,7 +34,7 @@ pub(super) fn learner(world: &World) -> u64 {
     world.ids().find(|id| !voters().contains(id)).unwrap()
 }
 
-/// Whether all running nodes are ready, agree on three running voters, and are the only members if `alone`.
+/// Returns whether all running nodes are ready and agree on three running voters. If `alone` is set, the cluster must also have no other members.
 fn is_settled(alone: bool) -> bool {
     let nodes = world::nodes();
     let running: BTreeSet<u64> = nodes.iter().map(|node| node.id).collect();
@@ -49,14 +52,14 @@ fn is_settled(alone: bool) -> bool {
     })
 }
 
-pub(super) async fn settled(world: &World) {
+pub(super) async fn wait_until_settled(world: &World) {
     until("one cluster of all nodes", async || {
         world::nodes().len() == world.ids().count() && is_settled(true)
     })
     .await;
 }
 
-/// Fails as soon as a second cluster has committed an entry.
+/// Spawns a watchdog that panics if a second cluster commits an entry.
 fn allow_one_cluster() {
     let first = RefCell::new(None);
     scheduler::spawn(scheduler::NO_NODE, async move {
@@ -79,21 +82,21 @@ fn allow_one_cluster() {
     });
 }
 
-pub(super) async fn formed(size: u64) -> (Rc<World>, Rc<Clients>) {
-    let world = World::sharing_a_file(size);
+pub(super) async fn form_cluster(size: u64) -> (Rc<World>, Rc<Clients>) {
+    let world = World::with_shared_config(size);
     allow_one_cluster();
     world.heal();
-    settled(&world).await;
+    wait_until_settled(&world).await;
     (world.clone(), Clients::start(world, None).await)
 }
 
 #[test]
 fn nodes_with_one_file_form_one_cluster_in_any_order() {
-    each(50, || async {
+    for_each_seed(50, || async {
         let size = if random_below(4) == 0 { 5 } else { 3 };
-        let world = World::sharing_a_file(size);
+        let world = World::with_shared_config(size);
         allow_one_cluster();
-        // With more nodes than `expect`, hidden nodes are the risk that the manual describes.
+        // With more nodes than `expect`, nodes missing from DNS can cause a split cluster, as the manual warns.
         let hides = size == 3 && random_below(2) == 0;
         let loss = random_below(2) * random_below(10);
         network::with(|network| {
@@ -109,7 +112,7 @@ fn nodes_with_one_file_form_one_cluster_in_any_order() {
             world.start(waiting.swap_remove(random_below(waiting.len() as u64) as usize));
             delay(if waiting.is_empty() { 900 } else { 1500 }).await;
         }
-        // The faults hit while the cluster forms.
+        // Inject faults while the cluster forms.
         let lost = world.any();
         for _ in 0..=random_below(3) {
             let id = if random_below(2) == 0 {
@@ -127,15 +130,15 @@ fn nodes_with_one_file_form_one_cluster_in_any_order() {
             delay(300).await;
         }
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         Clients::start(world, None).await.finish().await;
     });
 }
 
 #[test]
 fn nodes_with_new_volumes_and_addresses_lose_no_write() {
-    each(12, || async {
-        let (world, clients) = formed(3 + random_below(2)).await;
+    for_each_seed(12, || async {
+        let (world, clients) = form_cluster(3 + random_below(2)).await;
         for round in 1..=3 {
             delay(1000).await;
             let id = world::leader()
@@ -147,7 +150,7 @@ fn nodes_with_new_volumes_and_addresses_lose_no_write() {
                     world.lose_volume(id);
                     network::with(|network| network.ips.insert(id, 100 * round + id));
                 }
-                // All nodes get new addresses, or those of each other.
+                // All nodes get new addresses or swap addresses.
                 kind => {
                     world.ids().for_each(|id| world.crash(id));
                     let mut ips: Vec<_> = world.ids().map(network::ip).collect();
@@ -158,7 +161,7 @@ fn nodes_with_new_volumes_and_addresses_lose_no_write() {
             }
             delay(2000).await;
             world.heal();
-            settled(&world).await;
+            wait_until_settled(&world).await;
         }
         clients.finish().await;
     });
@@ -166,8 +169,8 @@ fn nodes_with_new_volumes_and_addresses_lose_no_write() {
 
 #[test]
 fn a_learner_takes_the_vote_of_a_node_that_is_dead_for_a_minute() {
-    each(2, || async {
-        let (world, clients) = formed(4).await;
+    for_each_seed(2, || async {
+        let (world, clients) = form_cluster(4).await;
         let before = voters();
         let dead = *before.iter().nth(random_below(3) as usize).unwrap();
         world.crash(dead);
@@ -181,7 +184,7 @@ fn a_learner_takes_the_vote_of_a_node_that_is_dead_for_a_minute() {
         })
         .await;
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         assert!(!voters().contains(&dead));
         clients.finish().await;
     });
@@ -189,16 +192,16 @@ fn a_learner_takes_the_vote_of_a_node_that_is_dead_for_a_minute() {
 
 #[test]
 fn a_dead_learner_is_dropped_and_can_return() {
-    each(1, || async {
-        let world = World::sharing_a_file(4);
+    for_each_seed(1, || async {
+        let world = World::with_shared_config(4);
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         let dead = learner(&world);
         let id = network::node(dead).unwrap().id;
         world.crash(dead);
         within(330, "the end of the learner", async || is_settled(true)).await;
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         assert_eq!(network::node(dead).unwrap().id, id);
         Clients::start(world, None).await.finish().await;
     });
@@ -206,8 +209,8 @@ fn a_dead_learner_is_dropped_and_can_return() {
 
 #[test]
 fn a_node_that_returns_after_all_others_have_moved_is_ready_only_when_it_is_current() {
-    each(4, || async {
-        let (world, clients) = formed(4).await;
+    for_each_seed(4, || async {
+        let (world, clients) = form_cluster(4).await;
         let late = learner(&world);
         world.ids().for_each(|id| world.crash(id));
         for id in world.ids().filter(|id| *id != late) {
@@ -231,8 +234,8 @@ fn a_node_that_returns_after_all_others_have_moved_is_ready_only_when_it_is_curr
 
 #[test]
 fn a_removed_node_does_not_return_with_its_storage() {
-    each(1, || async {
-        let (world, clients) = formed(4).await;
+    for_each_seed(1, || async {
+        let (world, clients) = form_cluster(4).await;
         let removed = learner(&world);
         let id = network::node(removed).unwrap().id;
         world.crash(removed);
@@ -256,15 +259,15 @@ fn a_removed_node_does_not_return_with_its_storage() {
         );
         world.lose_volume(removed);
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         clients.finish().await;
     });
 }
 
 #[test]
 fn scaling_down_keeps_the_majority_whichever_nodes_stop() {
-    each(8, || async {
-        let (world, clients) = formed(5).await;
+    for_each_seed(8, || async {
+        let (world, clients) = form_cluster(5).await;
         let mut stopping = voters();
         stopping.remove(&(1 + random_below(3)));
         let mut ends = Vec::new();
@@ -282,15 +285,15 @@ fn scaling_down_keeps_the_majority_whichever_nodes_stop() {
         })
         .await;
         world.heal();
-        settled(&world).await;
+        wait_until_settled(&world).await;
         clients.finish().await;
     });
 }
 
 #[test]
-fn new_nodes_form_no_cluster_beside_a_survivor() {
-    each(2, || async {
-        let (world, _clients) = formed(4).await;
+fn new_nodes_do_not_bootstrap_while_a_member_survives() {
+    for_each_seed(2, || async {
+        let (world, _clients) = form_cluster(4).await;
         (1..=3).for_each(|id| world.lose_volume(id));
         world.heal();
         sleep(Duration::from_secs(10)).await;
@@ -305,13 +308,13 @@ fn new_nodes_form_no_cluster_beside_a_survivor() {
 
 #[test]
 fn nodes_that_all_have_bootstrap_end_in_one_cluster() {
-    each(10, || async {
+    for_each_seed(10, || async {
         let world = World::all_bootstrapping(3);
         for id in world.ids() {
             world.start(id);
             delay(if random_below(2) == 0 { 5 } else { 500 }).await;
         }
-        settled(&world).await;
+        wait_until_settled(&world).await;
         Clients::start(world, None).await.finish().await;
     });
 }

@@ -34,14 +34,14 @@ use std::rc::Rc;
 use std::time::Duration;
 use world::{World, until};
 
-/// A bug that is planted to test the simulation.
+/// A deliberately injected bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     /// A sync returns before the last write is durable.
     AcknowledgesBeforeSync,
     /// A restart loses the vote.
     ForgetsVote,
-    /// A consistent read does not ask the leader.
+    /// A consistent read does not contact the leader.
     ReadsLocally,
 }
 
@@ -57,7 +57,7 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<(usize, u64), String> {
         for _ in 0..2 {
             for _ in 0..=random_below(3) {
                 delay(1500).await;
-                note(&world.disturb());
+                note(&world.inject_random_fault());
             }
             delay(3500).await;
             note("all faults end");
@@ -76,7 +76,7 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<(usize, u64), String> {
     })
 }
 
-/// The seeds to run. Without variables, they are the same in each run.
+/// Returns the seeds to run, which are fixed unless environment variables override them.
 fn seeds(count: u64) -> std::ops::Range<u64> {
     let number = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().unwrap())
@@ -148,7 +148,7 @@ fn writes_resume_within_three_seconds_after_the_leader_crashes() {
 }
 
 #[test]
-fn a_leader_gives_way_whichever_write_or_sync_fails() {
+fn a_leader_is_replaced_after_any_failed_write_or_sync() {
     for operations in 0..6 {
         scheduler::run(operations, async move {
             let world = World::new(3).await;
@@ -173,13 +173,13 @@ fn a_leader_gives_way_whichever_write_or_sync_fails() {
 #[test]
 fn a_node_that_the_leader_cannot_reach_says_so_and_is_not_ready() {
     scheduler::run(0, async {
-        let world = World::sharing_a_file(4);
+        let world = World::with_shared_config(4);
         world.heal();
         let is_ready = |id| network::node(id).is_some_and(|node| node.why_not_ready().is_none());
         until("all nodes", async || world.ids().all(is_ready)).await;
         let clients = Clients::start(world.clone(), None).await;
-        // The answers to its own messages still arrive.
-        network::with(|network| network.deaf = Some(4));
+        // Node 4 still receives responses to its own requests.
+        network::with(|network| network.refuses_inbound = Some(4));
         until("the reason", async || {
             let reason = network::node(4).unwrap().why_not_ready();
             reason.is_some_and(|reason| reason.contains("the leader cannot reach this node"))

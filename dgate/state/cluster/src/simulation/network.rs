@@ -1,4 +1,4 @@
-//! Carries the encoded messages between nodes, in place of HTTP/2. It delays, reorders and loses them.
+//! A simulated network that replaces HTTP/2 between nodes. It delays, reorders and drops messages.
 
 use super::scheduler::{self, delay, random_below};
 use crate::peers::CallError;
@@ -15,23 +15,23 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Network {
-    /// The nodes that listen, by the number of their machine.
+    /// The listening nodes, keyed by machine number.
     pub(super) nodes: BTreeMap<u64, Arc<Node>>,
     /// The IP address of each machine, as a number. No socket is opened.
     pub(super) ips: BTreeMap<u64, u64>,
-    /// DNS lists only the nodes that run.
+    /// Whether DNS lists only running nodes.
     pub(super) hides_stopped: bool,
-    /// This node accepts no connections.
-    pub(super) deaf: Option<u64>,
-    /// No message with this name arrives, as if the release of the sender or receiver did not know it.
+    /// A node that refuses all inbound connections.
+    pub(super) refuses_inbound: Option<u64>,
+    /// The name of a message that is never delivered, to simulate a release that does not support it.
     pub(super) unknown_message: Option<&'static str>,
-    /// No message gets from the first node to the second.
+    /// One-way partitions, as (sender, receiver) pairs.
     pub(super) cut: BTreeSet<(u64, u64)>,
-    /// This percentage of messages is lost, and as many are up to three seconds late.
+    /// The percentage of messages that are dropped. The same percentage is delayed by up to three seconds.
     pub(super) loss: u64,
-    /// This node has a round trip of 280 ms to all others.
+    /// A node with a round-trip time of 280 ms to all other nodes.
     pub(super) distant: Option<u64>,
-    /// The bytes in the bodies of messages and of their answers, by caller and receiver.
+    /// The total size of request and response bodies, keyed by (caller, receiver).
     pub(super) traffic: BTreeMap<(u64, u64), usize>,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn node(id: u64) -> Option<Arc<Cluster>> {
     with(|network| network.nodes.get(&id).map(|node| node.cluster()))
 }
 
-/// A name with the addresses of all machines.
+/// A DNS name that resolves to all machines.
 pub(super) const ALL: &str = "dgate.test:9090";
 
 pub(super) fn ip(id: u64) -> u64 {
@@ -81,15 +81,15 @@ pub(crate) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
         .collect())
 }
 
-/// A lost message ends its connection after a while.
-async fn travel(from: u64, to: u64) -> io::Result<()> {
+/// Simulates one-way latency. A dropped message causes a connection reset after a delay.
+async fn transmit(from: u64, to: u64) -> io::Result<()> {
     let (cut, loss) = with(|network| (network.cut.contains(&(from, to)), network.loss));
     if with(|network| network.distant == Some(from) || network.distant == Some(to)) {
         tokio::time::sleep(Duration::from_millis(140)).await;
     }
-    let lot = random_below(100);
-    delay(if cut || lot < 2 * loss { 3000 } else { 5 }).await;
-    if cut || lot < loss {
+    let roll = random_below(100);
+    delay(if cut || roll < 2 * loss { 3000 } else { 5 }).await;
+    if cut || roll < loss {
         Err(ErrorKind::ConnectionReset.into())
     } else {
         Ok(())
@@ -102,39 +102,39 @@ pub(crate) async fn exchange(
     within: Duration,
 ) -> Result<(StatusCode, Bytes), CallError> {
     let to = machine_at(address);
-    let to = to.filter(|id| with(|network| network.deaf != Some(*id)));
+    let to = to.filter(|id| with(|network| network.refuses_inbound != Some(*id)));
     let name = request.uri().path().strip_prefix(wire::PATH_PREFIX);
     let to = to.filter(|_| with(|network| network.unknown_message != name));
     let lost = |error: io::Error| CallError::Lost(address.to_owned(), error);
     let (head, body) = request.into_parts();
     let body = wire::collect(body).await.map_err(lost)?;
-    let Some(answer) = to.and_then(|to| deliver(to, Request::from_parts(head, body))) else {
+    let Some(response) = to.and_then(|to| deliver(to, Request::from_parts(head, body))) else {
         delay(5).await;
         return Err(CallError::Unreachable(
             address.to_owned(),
             ErrorKind::ConnectionRefused.into(),
         ));
     };
-    match tokio::time::timeout(within, answer).await {
-        Ok(Ok(answer)) => answer.map_err(lost),
+    match tokio::time::timeout(within, response).await {
+        Ok(Ok(response)) => response.map_err(lost),
         _ => Err(lost(ErrorKind::TimedOut.into())),
     }
 }
 
-type Answer = tokio::sync::oneshot::Receiver<io::Result<(StatusCode, Bytes)>>;
+type PendingResponse = tokio::sync::oneshot::Receiver<io::Result<(StatusCode, Bytes)>>;
 
-/// The message arrives even if its sender gives up or crashes.
-fn deliver(to: u64, request: Request<Bytes>) -> Option<Answer> {
+/// Delivers a message in a task on the receiver, so that it arrives even if the sender times out or crashes.
+fn deliver(to: u64, request: Request<Bytes>) -> Option<PendingResponse> {
     let from = scheduler::node();
     let receiver = node(to)?;
     Some(scheduler::spawn_on(to, async move {
-        travel(from, to).await?;
+        transmit(from, to).await?;
         let size = request.body().len();
-        let answer = match listen::answer(&receiver, request.map(wire::full_body)).await {
+        let response = match listen::handle_message(&receiver, request.map(wire::full_body)).await {
             Ok(body) => (StatusCode::OK, body),
             Err((status, text)) => (status, Bytes::from(text)),
         };
-        with(|network| *network.traffic.entry((from, to)).or_default() += size + answer.1.len());
-        travel(to, from).await.map(|()| answer)
+        with(|network| *network.traffic.entry((from, to)).or_default() += size + response.1.len());
+        transmit(to, from).await.map(|()| response)
     }))
 }

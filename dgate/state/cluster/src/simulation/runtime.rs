@@ -1,7 +1,7 @@
-//! Gives openraft the tasks and the random numbers of the simulation. Other unit tests get those of tokio.
+//! An openraft runtime that uses the simulation's scheduler and random numbers. Outside a simulation, it falls back to tokio and system entropy.
 
 use super::scheduler;
-use crate::host;
+use crate::tasks;
 use openraft::async_runtime::TokioOneShotSender;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::SeedableRng;
@@ -32,7 +32,7 @@ impl AsyncRuntime for Simulated {
     {
         let (sender, receiver) = oneshot::channel();
         let future = Box::pin(future);
-        host::spawn(async move {
+        tasks::spawn(async move {
             let _ = sender.send(future.await);
         });
         receiver

@@ -1,5 +1,4 @@
-//! Runs the tasks of all nodes on one thread, in an order that depends only on the seed. The clock is tokio's paused
-//! one: it jumps to the next timer when no task is ready.
+//! A deterministic scheduler that runs all nodes' tasks on one thread, in an order that depends only on the seed. It uses tokio's paused clock, which advances to the next timer when no task is ready.
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
@@ -20,7 +19,7 @@ thread_local! {
     static SCHEDULER: RefCell<Option<Scheduler>> = const { RefCell::new(None) };
 }
 
-/// The node of a task, and its number.
+/// A task's node and sequence number.
 type Id = (u64, u64);
 
 struct Scheduler {
@@ -33,7 +32,7 @@ struct Scheduler {
     paused: BTreeSet<u64>,
     /// The node of the running task.
     node: u64,
-    /// Covers every random decision with its time and node.
+    /// A hash of every random decision, including its time and node.
     trace: DefaultHasher,
 }
 
@@ -43,9 +42,9 @@ struct Ready {
     scheduler: AtomicWaker,
 }
 
-struct Alarm(Id, Arc<Ready>);
+struct TaskWaker(Id, Arc<Ready>);
 
-impl Wake for Alarm {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.1.tasks.lock().insert(self.0);
         self.1.scheduler.wake();
@@ -93,13 +92,13 @@ pub(crate) fn spawn(node: u64, work: impl Future<Output = ()> + 'static) {
     with(|s| {
         s.spawned += 1;
         let id = (node, s.spawned);
-        let waker = Waker::from(Arc::new(Alarm(id, s.ready.clone())));
+        let waker = Waker::from(Arc::new(TaskWaker(id, s.ready.clone())));
         waker.wake_by_ref();
         s.tasks.insert(id, (work, waker));
     });
 }
 
-/// Starts a task. Its result is an error if the node crashes.
+/// Spawns a task on a node. The receiver yields an error if the node crashes.
 pub(super) fn spawn_on<T: 'static>(
     node: u64,
     work: impl Future<Output = T> + 'static,
@@ -112,7 +111,7 @@ pub(super) fn spawn_on<T: 'static>(
     receiver
 }
 
-/// Like a thread, this takes time and goes on without its caller.
+/// Simulates a blocking thread: `work` runs after a random delay, even if the caller is cancelled.
 pub(crate) fn blocking<T: 'static>(work: impl FnOnce() -> T + 'static) -> oneshot::Receiver<T> {
     spawn_on(node(), async move {
         delay(if random_below(20) == 0 { 150 } else { 4 }).await;
@@ -128,7 +127,7 @@ pub(super) fn resume(node: u64) {
     with(|s| s.paused.remove(&node));
 }
 
-/// Ends all tasks of a node.
+/// Cancels all tasks of a node.
 pub(super) fn kill(node: u64) {
     let ended: Vec<_> = with(|s| s.tasks.extract_if(.., |id, _| id.0 == node).collect());
     drop(ended);
@@ -136,7 +135,7 @@ pub(super) fn kill(node: u64) {
 }
 
 impl Scheduler {
-    /// Chooses by a hash instead of the generator: tokio wakes tasks in a random order, and sometimes without a reason.
+    /// Picks the next task. It uses a hash instead of the shared generator, because tokio's wakeups are unordered and sometimes spurious.
     fn choose(&mut self) -> Option<Id> {
         let salt = self.seed << 40 ^ (self.started.elapsed().as_millis() as u64) << 20;
         let mut ready = self.ready.tasks.lock();
@@ -148,7 +147,7 @@ impl Scheduler {
     }
 }
 
-/// Ends all tasks, also after a panic.
+/// Drops the scheduler and all its tasks, even after a panic.
 struct Stop;
 
 impl Drop for Stop {

@@ -1,8 +1,8 @@
-//! Simulates the shutdown of a node that is left without a majority. The times are simulated.
+//! Simulates the shutdown of a node that has lost its quorum. All durations are in simulated time.
 
 use super::clients::Clients;
 use super::history::Outcome;
-use super::membership::{each, formed, learner};
+use super::membership::{for_each_seed, form_cluster, learner};
 use super::network;
 use super::scheduler::{self, now};
 use super::world::{self, World};
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 #[test]
 fn a_leader_whose_voters_stop_right_after_its_election_gives_up_a_write() {
-    each(4, || async {
+    for_each_seed(4, || async {
         let world = World::new(3).await;
         let clients = Clients::start(world.clone(), None).await;
         world.crash(world::leader().unwrap());
@@ -37,7 +37,7 @@ fn the_last_node_waits_for_no_majority_while_it_stops() {
     for role in ["leader", "follower", "learner"] {
         for others_hang in [false, true] {
             scheduler::run(0, async move {
-                let (world, clients) = formed(4).await;
+                let (world, clients) = form_cluster(4).await;
                 let leader = world::leader().unwrap();
                 let learner = learner(&world);
                 let last = match role {
@@ -65,7 +65,7 @@ fn the_last_node_waits_for_no_majority_while_it_stops() {
                     scheduler::spawn_on(last, async move { stopping.hand_over_roles().await });
                 let began = now();
                 let _ = join3(stop, read(), clients.write(last)).await;
-                // A run or a request can go on after its errors.
+                // A scheduled job or a request may keep retrying after errors.
                 for _ in 0..20 {
                     assert_ne!(clients.write(last).await, Outcome::Written);
                     assert!(read().await.unwrap().is_err());

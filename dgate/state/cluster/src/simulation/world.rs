@@ -1,4 +1,4 @@
-//! The nodes of one simulated cluster, and the faults that hit them.
+//! The nodes of a simulated cluster, with operations that inject faults.
 
 use super::disk::Disk;
 use super::network::{self, Network};
@@ -20,29 +20,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// How the configuration files bring the nodes together.
+/// How the nodes are configured to form a cluster.
 #[derive(Clone, Copy, PartialEq)]
-enum Files {
+enum BootstrapMode {
     FirstBootstraps,
     AllBootstrap,
-    /// One file with `expect: 3`. The ids of nodes differ from the numbers of their machines.
+    /// All nodes share a configuration with `expect: 3`. Node IDs differ from machine numbers.
     Shared,
 }
 
 pub(super) struct World {
-    /// The plugins that nodes get at their next start.
+    /// The plugin registry that nodes use at their next startup.
     pub(super) plugins: RefCell<Arc<dgate_core::Registry>>,
     size: u64,
-    files: Files,
+    bootstrap_mode: BootstrapMode,
     disks: RefCell<BTreeMap<u64, Arc<Disk>>>,
     /// The nodes that run or are starting.
     started: RefCell<BTreeSet<u64>>,
     /// The vote of each node at its last crash.
     votes: RefCell<BTreeMap<u64, LeaderId<u64>>>,
     has_reset_disk: Cell<bool>,
-    /// The machines whose files have `voter: false`.
+    /// The machines configured with `voter: false`.
     pub(super) never_voting: RefCell<BTreeSet<u64>>,
-    /// For the files of snapshots, which no node reads after a restart.
+    /// The directory for snapshot files, which no node reads after a restart.
     folder: TempDir,
 }
 
@@ -67,7 +67,7 @@ pub(super) fn nodes() -> Vec<Arc<Cluster>> {
     network::with(|network| network.nodes.values().map(|node| node.cluster()).collect())
 }
 
-/// The number of the machine of a node.
+/// Returns the number of the machine that a member runs on.
 pub(super) fn machine_of(member: &Member) -> u64 {
     member.host["dgate-".len()..].parse().unwrap()
 }
@@ -91,14 +91,14 @@ fn describe() -> String {
 }
 
 impl World {
-    fn unstarted(size: u64, files: Files) -> Rc<Self> {
+    fn unstarted(size: u64, bootstrap_mode: BootstrapMode) -> Rc<Self> {
         let folder = tempfile::tempdir().unwrap();
-        // The ids of storages, and with them those of nodes, follow from the seed.
+        // Derive storage IDs, and therefore node IDs, from the seed.
         fastrand::seed(random_below(u64::MAX));
         network::with(|network| network.ips = (1..=size).map(|id| (id, id)).collect());
         Rc::new(Self {
             size,
-            files,
+            bootstrap_mode,
             disks: RefCell::default(),
             started: RefCell::default(),
             votes: RefCell::default(),
@@ -109,17 +109,17 @@ impl World {
         })
     }
 
-    pub(super) fn sharing_a_file(size: u64) -> Rc<Self> {
-        Self::unstarted(size, Files::Shared)
+    pub(super) fn with_shared_config(size: u64) -> Rc<Self> {
+        Self::unstarted(size, BootstrapMode::Shared)
     }
 
     pub(super) fn all_bootstrapping(size: u64) -> Rc<Self> {
-        Self::unstarted(size, Files::AllBootstrap)
+        Self::unstarted(size, BootstrapMode::AllBootstrap)
     }
 
-    /// Starts the nodes, and waits until all have a vote.
+    /// Starts the nodes, and waits until all are voters.
     pub(super) async fn new(size: u64) -> Rc<Self> {
-        let world = Self::unstarted(size, Files::FirstBootstraps);
+        let world = Self::unstarted(size, BootstrapMode::FirstBootstraps);
         world.start(1);
         until("the first node", async || leader().is_some()).await;
         world.heal();
@@ -153,11 +153,11 @@ impl World {
         if !self.started.borrow_mut().insert(id) {
             return;
         }
-        let mut config = match self.files {
-            Files::FirstBootstraps if id == 1 => json!({"bootstrap": true}),
-            Files::FirstBootstraps => json!({"seeds": [network::address(1)]}),
-            Files::AllBootstrap => json!({"bootstrap": true, "seeds": [network::ALL]}),
-            Files::Shared => json!({"expect": 3, "seeds": [network::ALL]}),
+        let mut config = match self.bootstrap_mode {
+            BootstrapMode::FirstBootstraps if id == 1 => json!({"bootstrap": true}),
+            BootstrapMode::FirstBootstraps => json!({"seeds": [network::address(1)]}),
+            BootstrapMode::AllBootstrap => json!({"bootstrap": true, "seeds": [network::ALL]}),
+            BootstrapMode::Shared => json!({"expect": 3, "seeds": [network::ALL]}),
         };
         config["listen"] = network::address(id).into();
         config["voter"] = (!self.never_voting.borrow().contains(&id)).into();
@@ -171,9 +171,9 @@ impl World {
         let compiler = Compiler::new(self.plugins.borrow().clone(), Globals::default());
         let control = Arc::new(Control::open(compiler, Arc::new(ledger)).unwrap());
         scheduler::spawn(id, async move {
-            let trust = PeerCredentials::Secret("secret".into());
+            let credentials = PeerCredentials::Secret("secret".into());
             let host = format!("dgate-{id}");
-            let kept = random_below(8);
+            let entries_to_keep = random_below(8);
             match Node::start(
                 Setup {
                     id,
@@ -181,10 +181,10 @@ impl World {
                     host,
                     folder,
                     control,
-                    entries_to_keep: kept,
+                    entries_to_keep,
                     admin_access: Arc::default(),
                 },
-                trust,
+                credentials,
             )
             .await
             {
@@ -229,7 +229,7 @@ impl World {
         self.disks.borrow_mut().insert(id, Arc::new(disk.crash()));
     }
 
-    /// Ends a node as SIGTERM does.
+    /// Shuts a node down gracefully, as SIGTERM does.
     pub(super) async fn stop(&self, id: u64) {
         let node = network::node(id).unwrap();
         let _ = scheduler::spawn_on(id, async move { node.hand_over_roles().await }).await;
@@ -255,12 +255,12 @@ impl World {
         self.has_reset_disk.set(true);
     }
 
-    /// Ends all faults.
+    /// Clears all faults and starts every stopped node.
     pub(super) fn heal(&self) {
         network::with(|network| {
             network.cut = BTreeSet::new();
             network.loss = 0;
-            network.deaf = None;
+            network.refuses_inbound = None;
         });
         for id in self.ids() {
             if self.disk(id).fails_after.lock().is_some() {
@@ -272,7 +272,7 @@ impl World {
     }
 
     /// Causes a random fault, and returns its description.
-    pub(super) fn disturb(&self) -> String {
+    pub(super) fn inject_random_fault(&self) -> String {
         let id = leader()
             .filter(|_| random_below(2) == 0)
             .unwrap_or_else(|| self.any());
@@ -351,13 +351,17 @@ impl World {
 
     /// Checks that an applied entry would survive a power failure of all nodes at this moment.
     pub(super) fn assert_durable(&self, position: &AppliedState) {
-        // A volume with the entry may be lost by now.
-        if self.files == Files::Shared || self.has_reset_disk.get() {
+        // A volume that stored the entry may have been lost since.
+        if self.bootstrap_mode == BootstrapMode::Shared || self.has_reset_disk.get() {
             return;
         }
         let place = position.applied.unwrap();
         let has_majority = |voters: &BTreeSet<u64>| {
-            2 * voters.iter().filter(|id| self.keeps(**id, place)).count() > voters.len()
+            2 * voters
+                .iter()
+                .filter(|id| self.has_durable_entry(**id, place))
+                .count()
+                > voters.len()
         };
         assert!(
             position.roster.voter_groups().iter().any(has_majority),
@@ -365,7 +369,7 @@ impl World {
         );
     }
 
-    fn keeps(&self, id: u64, place: LogPosition) -> bool {
+    fn has_durable_entry(&self, id: u64, place: LogPosition) -> bool {
         let store = &self.disk(id).durable;
         if let Some(entry) = store.get(&crate::records::entry_key(place.index)).unwrap() {
             let head = entry.split(|byte| *byte == b'\n').next().unwrap();

@@ -1,4 +1,4 @@
-//! Tests the size of the Raft log, and the memory that reading and removing it takes.
+//! Tests Raft log retention, and the memory used to read and purge the log.
 
 use super::node::{Node, document, entry};
 use crate::records::{self, EntrySizes};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const MB: usize = 1 << 20;
 
-/// The first entry that stays of a log with these many entries of this size. The limits are 150 entries and 10 MiB.
+/// Returns the first retained index of a log with `count` entries of `bytes` bytes each. The limits are 150 entries and 10 MiB.
 fn first_kept(count: u64, bytes: usize, holds: &LogHolds) -> u64 {
     let config = json!({"listen": "127.0.0.1:1", "snapshot_after": 100, "max_log": "10MiB"});
     let mut retention = Retention::new(&serde_json::from_value(config).unwrap(), 50);
@@ -60,7 +60,7 @@ async fn the_log_grows_for_a_node_up_to_a_limit() {
     assert_eq!(first_kept(56, MB, &holds), 51);
 }
 
-/// A node with the entries 2 to 21 in its log, which have 6 MB and are not applied.
+/// Returns a node whose log contains the unapplied entries 2 to 21, totalling 6 MB.
 async fn with_backlog() -> Node {
     let mut node = Node::with_collection().await;
     for index in 2..22 {
@@ -80,11 +80,11 @@ async fn a_backlog_is_applied_and_purged_without_holding_it_in_memory() {
     let mut node = with_backlog().await.restart().unwrap();
     assert_eq!(node.machine.entry_sizes().bytes(0, 99), stored_bytes(&node));
     let behind_others = node.log.try_get_log_entries(21..22).await.unwrap();
-    assert!(records::is_left_out(&behind_others[0]));
+    assert!(records::is_command_omitted(&behind_others[0]));
     let entries = node.log.try_get_log_entries(2..22).await.unwrap();
-    assert!(entries.iter().all(records::is_left_out));
+    assert!(entries.iter().all(records::is_command_omitted));
     let sent = node.log.limited_get_log_entries(21, 22).await.unwrap();
-    assert!(!records::is_left_out(&sent[0]));
+    assert!(!records::is_command_omitted(&sent[0]));
 
     let purged = entries[18].log_id;
     node.machine.apply(entries).await.unwrap();

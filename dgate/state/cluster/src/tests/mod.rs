@@ -29,7 +29,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(SledStore::open(dir.path(), Duration::from_secs(1)).unwrap());
-        // The suite moves snapshots between stores, so they have no key of their own.
+        // The suite moves snapshots between stores, so they must not use separate encryption keys.
         let ledger = Ledger::open(store, Codec::default(), 10).unwrap();
         let compiler = Compiler::new(Arc::default(), Globals::default());
         let control = Control::open(compiler, Arc::new(ledger)).unwrap();
@@ -65,13 +65,13 @@ fn a_write_waits_while_the_disk_is_full() {
     };
     let written = disk.retry(
         |error| Some(error),
-        || disk.refusal().map(drop).ok_or_else(full),
+        || disk.write_error().map(drop).ok_or_else(full),
     );
-    assert!(written.is_ok() && disk.refusal().is_none());
+    assert!(written.is_ok() && disk.write_error().is_none());
 }
 
 #[test]
-fn a_kind_of_command_needs_every_member() {
+fn a_command_kind_requires_support_from_every_member() {
     let member = |commands: &str| Member {
         commands: commands.to_owned(),
         ..Member::default()
@@ -84,11 +84,11 @@ fn a_kind_of_command_needs_every_member() {
     };
     let command = Command::id_change(&random_id(), IdChange::Retire(3));
     assert_eq!(
-        releases::check_members_know_kind(&with_learner("cr"), &command),
+        releases::check_members_support_kind(&with_learner("cr"), &command),
         Ok(())
     );
     assert!(
-        releases::check_members_know_kind(&with_learner("c"), &command)
+        releases::check_members_support_kind(&with_learner("c"), &command)
             .unwrap_err()
             .contains("node 2")
     );
@@ -116,8 +116,8 @@ fn streams_and_their_services_need_every_member() {
         (ChangeSet::put(service), "`tcp://` URLs"),
     ] {
         let command = Command::change(&random_id(), &Entry::now(change, Options::default()));
-        let refusal = releases::check_members_know_kind(&members, &command).unwrap_err();
-        assert!(refusal.contains(named), "{refusal}");
+        let rejection = releases::check_members_support_kind(&members, &command).unwrap_err();
+        assert!(rejection.contains(named), "{rejection}");
     }
 }
 
@@ -130,7 +130,7 @@ fn a_running_node_keeps_its_time_unless_a_majority_differs() {
 }
 
 #[test]
-fn the_majority_or_else_the_earlier_clock_counts() {
+fn uses_the_majority_clock_or_the_earlier_one_on_a_tie() {
     assert_eq!(clock::correction(vec![], None), 0);
     assert_eq!(clock::correction(vec![60_000], None), 0);
     assert_eq!(clock::correction(vec![-60_000], None), -60_000);

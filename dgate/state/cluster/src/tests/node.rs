@@ -1,4 +1,4 @@
-//! Tests the log and the state machine of one node, on a store that can fail.
+//! A test fixture with one node's log and state machine, backed by a store with fault injection.
 
 use crate::log::LogStore;
 use crate::machine::StateMachine;
@@ -20,25 +20,25 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 #[derive(Default)]
-pub(super) struct Faulty {
+pub(super) struct FaultyStore {
     store: MemoryStore,
     /// The number of reads and writes that succeed before all others fail.
     pub(super) fails_after: Mutex<Option<usize>>,
     /// The number of writes that succeed before one finds the disk full.
     pub(super) full_after: Mutex<Option<usize>>,
-    /// The most bytes that one batch has written and deleted.
+    /// The size of the largest batch, counting both written and deleted bytes.
     pub(super) largest: Mutex<usize>,
 }
 
-impl Faulty {
-    fn operate(&self) -> Result<(), StoreError> {
+impl FaultyStore {
+    fn inject_failure(&self) -> Result<(), StoreError> {
         if let Some(left) = &mut *self.fails_after.lock() {
             *left = left.checked_sub(1).ok_or(StoreError::Closed)?;
         }
         Ok(())
     }
 
-    /// The records with a prefix.
+    /// Returns all records whose key starts with `prefix`.
     pub(super) fn all(&self, prefix: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let mut all = BTreeMap::new();
         let prefix = prefix.as_bytes();
@@ -50,14 +50,14 @@ impl Faulty {
     }
 }
 
-impl Store for Faulty {
+impl Store for FaultyStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.operate()?;
+        self.inject_failure()?;
         self.store.get(key)
     }
 
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.operate()?;
+        self.inject_failure()?;
         self.store.scan(from, to, visit)
     }
 
@@ -67,12 +67,12 @@ impl Store for Faulty {
         to: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> Result<(), StoreError> {
-        self.operate()?;
+        self.inject_failure()?;
         self.store.scan_back(from, to, visit)
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.operate()?;
+        self.inject_failure()?;
         let mut left = self.full_after.lock();
         if left.take().inspect(|now| *left = now.checked_sub(1)) == Some(0) {
             let path = "disk".into();
@@ -89,7 +89,7 @@ impl Store for Faulty {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.operate()
+        self.inject_failure()
     }
 
     fn close(&self) -> Result<(), StoreError> {
@@ -99,7 +99,7 @@ impl Store for Faulty {
 
 pub(super) struct Node {
     pub(super) dir: Arc<TempDir>,
-    pub(super) store: Arc<Faulty>,
+    pub(super) store: Arc<FaultyStore>,
     pub(super) log: LogStore,
     pub(super) machine: StateMachine,
 }
@@ -118,13 +118,13 @@ impl Node {
         node
     }
 
-    /// Starts again, with a store that works.
+    /// Clears `fails_after` and reopens the node.
     pub(super) fn restart(self) -> io::Result<Self> {
         *self.store.fails_after.lock() = None;
         Self::open(self.dir, self.store)
     }
 
-    fn open(dir: Arc<TempDir>, store: Arc<Faulty>) -> io::Result<Self> {
+    fn open(dir: Arc<TempDir>, store: Arc<FaultyStore>) -> io::Result<Self> {
         let ledger = Arc::new(Ledger::open(store.clone(), Codec::default(), 4).unwrap());
         let compiler = Compiler::new(Arc::default(), Globals::default());
         let control = Control::open(compiler, ledger.clone()).unwrap();
@@ -177,7 +177,7 @@ pub(super) fn put(kind: Kind, spec: Value) -> ChangeSet {
     ChangeSet::put(Spec::stored(kind, &config::Node::from_json(&spec)).unwrap())
 }
 
-/// Writes a document of this size that expires in the far future.
+/// Returns a change that writes a document of `bytes` bytes, expiring in the distant future.
 pub(super) fn document(id: u64, bytes: usize) -> ChangeSet {
     let mut document = Document::new("n", "c", id.to_string(), "x".repeat(bytes).into());
     let expires = 4_000_000_000 + bytes as i64;

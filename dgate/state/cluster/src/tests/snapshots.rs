@@ -1,4 +1,4 @@
-//! Tests snapshots from one state machine to another, with failures at each step.
+//! Tests snapshot transfers between state machines, with failures injected at each step.
 
 use super::node::{Node, document, put};
 use crate::snapshot::{self, Incoming};
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 const KB: usize = 1 << 10;
 
-/// The message with the current state of a node.
+/// Encodes a node's current state as a snapshot message.
 async fn message(from: &Node) -> Bytes {
     let file = from.machine.snapshot_file_up_to(None).await.unwrap();
     let body = snapshot::body(Vote::new_committed(1, 1).into(), &file);
@@ -30,7 +30,7 @@ async fn install(to: &mut Node, message: &[u8]) -> Result<(), StorageError> {
     installed.await
 }
 
-/// Everything that two nodes with the same state have in common.
+/// Returns the records that must be identical on nodes with the same state.
 fn state(node: &Node) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut all = node.store.all("");
     all.retain(|key, _| key != b"meta");
@@ -108,7 +108,7 @@ async fn a_node_does_not_start_if_the_file_of_its_installation_is_lost() {
 }
 
 #[tokio::test]
-async fn an_installation_goes_on_after_a_full_disk() {
+async fn an_installation_resumes_after_a_full_disk() {
     let (leader, [_, new]) = two_states().await;
     let mut node = Node::new();
     *node.store.full_after.lock() = Some(2);
@@ -144,23 +144,23 @@ async fn an_incomplete_or_invalid_snapshot_is_rejected_and_leaves_no_file() {
         .map(|frame| String::from_utf8(frame.to_vec()).unwrap())
         .collect();
     let node = Node::new();
-    let is_taken = |lines: &[String]| {
+    let is_accepted = |lines: &[String]| {
         let message: Vec<u8> = lines.iter().flat_map(|line| wire::text(line)).collect();
         let incoming = Incoming::new(&node.machine).unwrap().write(&message);
         incoming.and_then(Incoming::finish).is_ok()
     };
-    assert!(is_taken(&lines));
+    assert!(is_accepted(&lines));
     for at in 0..lines.len() {
-        assert!(!is_taken(&lines[..at]), "ends at {at}");
+        assert!(!is_accepted(&lines[..at]), "ends at {at}");
         let without = [&lines[..at], &lines[at + 1..]].concat();
-        assert!(!is_taken(&without), "lacks {at}");
+        assert!(!is_accepted(&without), "lacks {at}");
     }
     let first = lines.iter().position(|line| line.contains("document/"));
     let mut swapped = lines.clone();
     swapped.swap(first.unwrap(), first.unwrap() + 1);
-    assert!(!is_taken(&swapped));
+    assert!(!is_accepted(&swapped));
     let later = |line: &String| line.replace(r#""kind":"collection""#, r#""kind":"gadget""#);
-    assert!(!is_taken(&lines.iter().map(later).collect::<Vec<_>>()));
+    assert!(!is_accepted(&lines.iter().map(later).collect::<Vec<_>>()));
     assert_eq!(node.files(), 0);
 }
 

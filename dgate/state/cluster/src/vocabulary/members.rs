@@ -1,4 +1,4 @@
-//! Remembers the vocabularies of the members of a cluster, and checks resources against them.
+//! Caches each member's vocabulary (the plugins, fields and enum values that it supports), and validates resources against it.
 
 use super::terms::{Vocabulary, describe};
 use crate::peers::{Peers, Recipient};
@@ -12,20 +12,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Stands between the letters and the digest in [`Member::commands`].
+/// Separates the command kinds from the digest in [`Member::commands`].
 const SEPARATOR: char = '-';
 
-/// The most vocabularies that a node remembers.
+/// The maximum number of cached vocabularies.
 const MAX_BUILDS: usize = 32;
 
-/// How long a change waits for a member to say what it knows.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for compatibility queries to a member.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The vocabulary of this node, and those of members with another build.
+/// The vocabularies of this node and of members that run different builds.
 pub(crate) struct Vocabularies {
     own: Vocabulary,
     /// The part of `own` for the plugins that are not built in.
-    outside_plugins: Vocabulary,
+    custom_plugins: Vocabulary,
     own_digest: u64,
     by_digest: Mutex<BTreeMap<u64, Arc<Vocabulary>>>,
 }
@@ -33,16 +33,16 @@ pub(crate) struct Vocabularies {
 impl Vocabularies {
     pub(crate) fn new(plugins: &Registry) -> Self {
         let own = Vocabulary::new(plugins);
-        let mut outside_plugins = Vocabulary::default();
+        let mut custom_plugins = Vocabulary::default();
         for plugin in plugins.names().filter_map(|name| plugins.get(name)) {
             if !plugin.is_default() {
-                outside_plugins.add_plugin(plugin.name(), plugin.schema());
+                custom_plugins.add_plugin(plugin.name(), plugin.schema());
             }
         }
         Self {
             own_digest: own.digest(),
             own,
-            outside_plugins,
+            custom_plugins,
             by_digest: Mutex::default(),
         }
     }
@@ -51,18 +51,18 @@ impl Vocabularies {
         &self.own
     }
 
-    /// The value of [`Member::commands`] for this node. The digest is decimal, so that it adds no letter.
+    /// Returns this node's value for [`Member::commands`]. The digest is decimal, so that it cannot be mistaken for command kind letters.
     pub(crate) fn own_commands(&self) -> String {
         format!("{}{SEPARATOR}{}", known_command_kinds(), self.own_digest)
     }
 
-    /// Whether a member knows exactly what this node knows.
+    /// Returns whether a member supports exactly the same features as this node.
     pub(crate) fn is_same(&self, member: &Member) -> bool {
         member.commands == self.own_commands()
     }
 
-    /// Asks a member for its vocabulary, unless that is known or the member's release cannot answer.
-    pub(crate) async fn ask(&self, peers: &Peers, id: u64, member: &Member) {
+    /// Fetches a member's vocabulary, unless it is cached or the member's release does not support the query.
+    pub(crate) async fn fetch(&self, peers: &Peers, id: u64, member: &Member) {
         let Some(digest) = digest_of(member) else {
             return;
         };
@@ -70,7 +70,7 @@ impl Vocabularies {
             return;
         }
         let to = Recipient::member(id, member);
-        let request = peers.ask(&to, "vocabulary", wire::message(&()), ANSWER_TIMEOUT);
+        let request = peers.query(&to, "vocabulary", wire::message(&()), RESPONSE_TIMEOUT);
         if let Ok(vocabulary) = request.await {
             self.remember(vocabulary);
         }
@@ -84,7 +84,7 @@ impl Vocabularies {
         known.insert(vocabulary.digest(), Arc::new(vocabulary));
     }
 
-    /// Checks that a member knows all that `resources` use. `accepted` is a state that the member is known to read.
+    /// Checks that a member supports everything that `resources` use. `accepted` is a state that the member is already known to support.
     pub(crate) fn check<'a>(
         &self,
         (id, member): (u64, &Member),
@@ -94,7 +94,7 @@ impl Vocabularies {
         if digest_of(member) == Some(self.own_digest) {
             return Ok(());
         }
-        if let Some(theirs) = self.known_of(member) {
+        if let Some(theirs) = self.cached_vocabulary(member) {
             return match self.first_unknown(&theirs, resources) {
                 Some(unknown) => Err(format!(
                     "{OlderNode} {id} does not know {unknown}: upgrade or remove that node"
@@ -115,13 +115,13 @@ impl Vocabularies {
         }
     }
 
-    fn known_of(&self, member: &Member) -> Option<Arc<Vocabulary>> {
+    fn cached_vocabulary(&self, member: &Member) -> Option<Arc<Vocabulary>> {
         if let Some(digest) = digest_of(member) {
             return self.by_digest.lock().get(&digest).cloned();
         }
-        // Nobody can find out which outside plugins such a node has, and its operator must be able to use them.
+        // Nodes before 3.2 cannot report their custom plugins. Assume that they match this node's, so that the plugins remain usable.
         let mut known = Vocabulary::released(&member.commands);
-        known.0.extend(self.outside_plugins.0.iter().cloned());
+        known.0.extend(self.custom_plugins.0.iter().cloned());
         Some(Arc::new(known))
     }
 
@@ -138,7 +138,7 @@ impl Vocabularies {
     }
 }
 
-/// `None` for a release before 3.2.
+/// Returns a member's vocabulary digest, or `None` for a release before 3.2.
 fn digest_of(member: &Member) -> Option<u64> {
     member.commands.split_once(SEPARATOR)?.1.parse().ok()
 }

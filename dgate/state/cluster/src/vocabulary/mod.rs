@@ -1,9 +1,6 @@
-//! Keeps a cluster from storing a plugin, a field or a choice that one of its nodes does not know.
+//! Prevents a cluster from storing a plugin, field or enum value that one of its nodes does not support.
 //!
-//! Each node derives its [`Vocabulary`] from the JSON Schemas of its resources and plugins, so a new field needs no entry
-//! in any list. The log has a digest of each member's vocabulary. The leader asks the members with another digest for
-//! theirs, once, and refuses a change that uses a term that they lack. The node that gets the change does so too, because
-//! the leader may have an earlier release.
+//! Each node derives its [`Vocabulary`], the set of supported terms, from the JSON Schemas of its resources and plugins, so new fields need no manual registration. The log records a digest of each member's vocabulary. The leader fetches each differing vocabulary once, and rejects changes that use an unsupported term. The node that receives a change runs the same check, because the leader may run an older release.
 
 mod members;
 mod released;
@@ -11,5 +8,5 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use members::{ANSWER_TIMEOUT, Vocabularies};
+pub(crate) use members::{RESPONSE_TIMEOUT, Vocabularies};
 pub use terms::Vocabulary;

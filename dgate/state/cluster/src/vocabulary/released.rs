@@ -1,12 +1,12 @@
-//! The vocabularies of the releases before 3.2, whose nodes cannot be asked for them.
+//! The plugins, fields and enum values supported by releases before 3.2, whose nodes cannot report their own vocabulary.
 
 use super::terms::Vocabulary;
 
-/// The terms that each release added, after a line with a letter that it was the first to know. This file never changes.
+/// One section per release, listing the terms that it added. Each section's heading is a command kind letter that the release introduced. The file never changes.
 const RELEASED: &str = include_str!("released.txt");
 
 impl Vocabulary {
-    /// The built-in terms of the release that knows the kinds of commands with these letters.
+    /// Returns the built-in terms of the release that supports the command kinds in `letters`.
     pub fn released(letters: &str) -> Self {
         let mut known = Self::default();
         for section in RELEASED.split("# ") {

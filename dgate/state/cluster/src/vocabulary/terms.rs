@@ -1,4 +1,4 @@
-//! Lists what the schemas of a program allow, and finds which of it a resource uses.
+//! Extracts the supported plugins, fields and enum values from JSON Schemas, and determines which of them a resource uses.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use dgate_core::Registry;
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The most steps through the schema of one plugin or kind. Shared definitions could multiply them without end.
+/// The maximum number of schema nodes visited per plugin or resource kind. Shared definitions could otherwise cause exponential work.
 const MAX_STEPS: usize = 10_000;
 
-/// Stands for all `module/NAME` entries. Their fields are defined by modules, which all nodes share.
+/// The term for all `module/NAME` plugins. Their fields are defined by modules, which all nodes share.
 const MODULE_PLUGINS: &str = "plugin:module/NAME";
 
-/// The plugins, fields and choices that a node knows. Each is a *term*:
+/// The plugins, fields and enum values that a node supports. Each is a *term*:
 ///
 /// | Term | Meaning |
 /// | --- | --- |
 /// | `plugin:cache` | a plugin |
 /// | `route.timeouts.ping`, `plugin:cache.ttl` | a field |
 /// | `service.urls[].weight`, `module.env.*.json` | a field in the items of a list, or in the values of a map |
-/// | `service.proxy_protocol=v2` | a choice |
+/// | `service.proxy_protocol=v2` | an enum value |
 ///
 /// Nodes of different releases compare terms, so their form must not change.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Vocabulary(pub(super) BTreeSet<String>);
 
 impl Vocabulary {
-    /// The vocabulary of a node of this release with these plugins.
+    /// Builds the vocabulary of this release with the given plugins.
     pub fn new(plugins: &Registry) -> Self {
         let mut all = Self::default();
         for kind in Kind::all() {
@@ -69,7 +69,7 @@ impl Vocabulary {
         u64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default())
     }
 
-    /// The terms of this vocabulary that a resource uses, each before those inside it. A declared default counts too.
+    /// Returns the terms that a resource uses, parents before children. A field that is explicitly set to its default counts as used.
     pub(super) fn used_by(&self, spec: &Spec) -> Vec<&str> {
         let mut used = Vec::new();
         self.collect(spec.key().kind.singular(), &spec.to_json(), &mut used);
@@ -116,7 +116,7 @@ fn plugin_term(name: &str) -> String {
     format!("plugin:{name}")
 }
 
-/// Names a term in a message, for example as "`ttl` of plugin `cache`".
+/// Formats a term for an error message, for example as "`ttl` of plugin `cache`".
 pub(super) fn describe(term: &str) -> String {
     let (subject, field) = term.split_once('.').unwrap_or((term, ""));
     let field = field.replacen('=', ": ", 1);
@@ -131,7 +131,7 @@ pub(super) fn describe(term: &str) -> String {
 struct SchemaReader<'a> {
     root: &'a Value,
     terms: &'a mut BTreeSet<String>,
-    /// A schema that contains itself is read only once.
+    /// The references being expanded, so that a recursive schema is read only once.
     open_references: Vec<&'a str>,
     steps: usize,
 }

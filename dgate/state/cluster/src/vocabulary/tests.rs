@@ -1,4 +1,4 @@
-//! Tests which resources a member with another vocabulary makes a cluster refuse.
+//! Tests that resources are rejected when another member does not support their plugins or fields.
 
 use super::{Vocabularies, Vocabulary};
 use crate::types::Member;
@@ -8,10 +8,10 @@ use dgate_model::resource::{Kind, Spec};
 use dgate_plugin_rate_limit::RateLimitLayer;
 use serde_json::{Value, json};
 
-/// The letters of the releases with the storage formats 2, 3 and 4.
+/// The command kinds of the releases with storage formats 2, 3 and 4.
 const RELEASES: [&str; 3] = ["cr", "ciopuhwgrn", "ciopuhwgfkbrn"];
 
-fn with_outside_plugin() -> Registry {
+fn with_custom_plugin() -> Registry {
     let mut plugins = Registry::default();
     plugins.add::<RateLimitLayer>();
     plugins
@@ -21,7 +21,7 @@ fn limit(config: Value) -> Value {
     json!({"plugins": [{"name": "rate-limit", "config": config}]})
 }
 
-fn refusal(own: &Vocabularies, commands: &str, mut service: Value) -> Option<String> {
+fn rejection(own: &Vocabularies, commands: &str, mut service: Value) -> Option<String> {
     service["name"] = "a".into();
     if service["urls"].is_null() {
         service["urls"] = json!([]);
@@ -37,7 +37,7 @@ fn refusal(own: &Vocabularies, commands: &str, mut service: Value) -> Option<Str
 #[test]
 fn each_release_gets_only_the_fields_that_it_knows() {
     let mut plugins = Registry::default();
-    plugins.add_defaults(with_outside_plugin());
+    plugins.add_defaults(with_custom_plugin());
     let own = Vocabularies::new(&plugins);
     let backup = json!({"url": "http://a", "weight": 1, "backup": true});
     for (service, first_release, named) in [
@@ -61,7 +61,7 @@ fn each_release_gets_only_the_fields_that_it_knows() {
         ),
     ] {
         for (release, letters) in RELEASES.into_iter().enumerate() {
-            let found = refusal(&own, letters, service.clone());
+            let found = rejection(&own, letters, service.clone());
             assert_eq!(
                 found.is_some(),
                 release < first_release,
@@ -73,11 +73,11 @@ fn each_release_gets_only_the_fields_that_it_knows() {
 }
 
 #[test]
-fn an_outside_plugin_needs_the_members_that_can_be_asked() {
-    let own = Vocabularies::new(&with_outside_plugin());
+fn a_custom_plugin_is_checked_against_reported_vocabularies() {
+    let own = Vocabularies::new(&with_custom_plugin());
     let service = limit(json!({"zone": "a", "scope": "cluster"}));
-    assert_eq!(refusal(&own, &own.own_commands(), service.clone()), None);
-    assert_eq!(refusal(&own, RELEASES[0], service.clone()), None);
+    assert_eq!(rejection(&own, &own.own_commands(), service.clone()), None);
+    assert_eq!(rejection(&own, RELEASES[0], service.clone()), None);
     for (missing, named) in [
         ("plugin:rate-limit", Some("know plugin `rate-limit` in")),
         ("plugin:rate-limit.zone", Some("`zone` of plugin")),
@@ -87,10 +87,10 @@ fn an_outside_plugin_needs_the_members_that_can_be_asked() {
         let mut theirs = own.own().clone();
         assert!(theirs.0.remove(missing), "{missing}");
         let commands = format!("c-{}", theirs.digest());
-        let unasked = refusal(&own, &commands, service.clone()).unwrap();
+        let unasked = rejection(&own, &commands, service.clone()).unwrap();
         assert!(unasked.contains("does not respond"), "{unasked}");
         own.remember(theirs);
-        let found = refusal(&own, &commands, service.clone());
+        let found = rejection(&own, &commands, service.clone());
         assert_eq!(found.is_some(), named.is_some(), "{missing}");
         assert!(
             found

@@ -1,15 +1,17 @@
-//! Messages that can take long: entries and snapshots. They time out when they stop making progress, however long they
-//! have taken. As long as they make progress, the log keeps the entries that the node needs next.
+//! Sends log entries and snapshots to one follower.
+//!
+//! These transfers can be slow, so they time out when they stall rather than after a fixed duration. While a transfer makes progress, the log retains the entries that the follower needs next.
 
-use crate::host;
 use crate::peers::{CallError, Peers, Recipient};
 use crate::retention::LogHolds;
 use crate::snapshot::{self, BUSY};
 use crate::spool::Spool;
+use crate::tasks;
 use crate::types::Ballot;
 use crate::wire::SnapshotProgress;
 use crate::wire::{self, Body};
 use bytes::Bytes;
+use dgate_core::internal::backoff::ExponentialBackoff;
 use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
@@ -26,53 +28,53 @@ const LOG_TARGET: &str = "dgate::cluster::peers::raft::link";
 /// A message of up to this many bytes has a fixed timeout.
 const MAX_SMALL_MESSAGE: usize = 4 << 10;
 
-/// A larger message is given to the connection in parts of this size.
-const PART_SIZE: usize = 64 << 10;
+/// The chunk size for streaming larger messages.
+const CHUNK_SIZE: usize = 64 << 10;
 
-/// Up to this many bytes can be in the buffers of a connection, where their progress is not visible.
+/// The amount of data that connection buffers can hold. Progress on buffered data cannot be observed.
 const MAX_BUFFERED: usize = 4 << 20;
 
-/// Those bytes are expected to travel at least this fast, in bytes per second.
+/// The assumed minimum rate at which buffered data drains.
 const MIN_BYTES_PER_SECOND: usize = 16 << 10;
 
-/// The shortest timeout.
+/// The lower bound for message timeouts.
 const MIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A snapshot fails after this time without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the log waits for a node that is catching up.
+/// How long log entries are retained for a follower that is catching up.
 const CATCH_UP_HOLD: Duration = Duration::from_secs(30);
 
-/// A node that lacks more entries than this is catching up.
-const MAX_USUAL_LAG: u64 = 16;
+/// A follower that lags by more entries than this is considered to be catching up.
+const MAX_NORMAL_LAG: u64 = 16;
 
-/// The shortest pause after a failed snapshot.
-const MIN_RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause after a failed snapshot.
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(120);
+/// The minimum backoff after a failed snapshot transfer.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The maximum backoff after a failed snapshot transfer.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(120);
 
-/// The timeout of a message whose progress is watched.
+/// An effectively infinite timeout, for messages that use stall detection instead.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 
-type Answer = Result<Vec<Bytes>, CallError>;
+type CallResult = Result<Vec<Bytes>, CallError>;
 
-/// The connection to one node.
+/// The replication link to one follower.
 #[derive(Clone)]
 pub(super) struct Link {
     pub(super) peers: Peers,
     pub(super) id: u64,
     pub(super) to: Recipient,
-    history: Arc<Mutex<History>>,
+    history: Arc<Mutex<TransferHistory>>,
 }
 
 #[derive(Default)]
-struct History {
-    /// How long the last large message with entries took.
+struct TransferHistory {
+    /// The duration of the last large append.
     last_append_time: Duration,
     /// The first entry that the node has not acknowledged.
     needed: Option<u64>,
-    /// The number of snapshots that have failed in a row.
+    /// The number of consecutive failed snapshot transfers, capped at 4.
     failures: u32,
 }
 
@@ -91,8 +93,15 @@ impl Link {
     }
 
     /// Sends a small message.
-    pub(super) async fn call(&self, name: &str, message: Bytes, within: Duration) -> Answer {
-        self.peers.call_to(&self.to, name, message, within).await
+    pub(super) async fn call(
+        &self,
+        name: &str,
+        message: Bytes,
+        time_limit: Duration,
+    ) -> CallResult {
+        self.peers
+            .call_to(&self.to, name, message, time_limit)
+            .await
     }
 
     pub(super) fn lost_error(&self, error: io::Error) -> CallError {
@@ -104,7 +113,7 @@ impl Link {
         MIN_TIMEOUT.max(10 * self.peers.timeouts().heartbeat)
     }
 
-    /// Notes that the node has the log up to `reached`. A node that only answers heartbeats holds nothing.
+    /// Records that the follower has replicated the log up to `reached`, and retains the entries after it. A lagging follower that only responds to heartbeats does not renew its hold.
     pub(super) fn hold_log_after(&self, reached: u64, advanced: bool) {
         let needed = reached + 1;
         self.history.lock().needed = Some(needed);
@@ -116,7 +125,7 @@ impl Link {
             .end()
             .saturating_sub(needed);
         if advanced || lag == 0 {
-            let time = if lag > MAX_USUAL_LAG {
+            let time = if lag > MAX_NORMAL_LAG {
                 CATCH_UP_HOLD
             } else {
                 self.timeout() * 3 / 2
@@ -125,25 +134,25 @@ impl Link {
         }
     }
 
-    /// Sends a message until it is answered or `stalled` returns. `stalled` gets the number of parts that have left.
+    /// Sends a message, and aborts if the `stalled` future completes first. `stalled` receives a counter of the chunks sent.
     async fn send<F>(
         &self,
         name: &str,
         body: Body,
         stalled: impl FnOnce(Arc<AtomicU64>) -> F,
-    ) -> Answer
+    ) -> CallResult
     where
         F: Future<Output = ()>,
     {
-        let parts = Arc::new(AtomicU64::new(0));
-        let stalled = stalled(parts.clone());
+        let chunks = Arc::new(AtomicU64::new(0));
+        let stalled = stalled(chunks.clone());
         let body = body.map_frame(move |frame| {
-            parts.fetch_add(1, Relaxed);
+            chunks.fetch_add(1, Relaxed);
             frame
         });
         tokio::select! {
             biased;
-            answer = self.peers.send(&self.to, name, body.boxed_unsync(), UNLIMITED) => answer,
+            response = self.peers.send(&self.to, name, body.boxed_unsync(), UNLIMITED) => response,
             () = stalled => {
                 self.peers.disconnect(&self.to);
                 Err(self.lost_error(io::ErrorKind::TimedOut.into()))
@@ -152,81 +161,86 @@ impl Link {
     }
 
     /// Sends a message with entries.
-    pub(super) async fn append(&self, message: Bytes) -> Answer {
+    pub(super) async fn append(&self, message: Bytes) -> CallResult {
         let size = message.len();
         let min_timeout = self.timeout();
         if size <= MAX_SMALL_MESSAGE {
             return self.call("append", message, min_timeout).await;
         }
-        // On a crowded line, even the question whether the node runs takes long.
-        let max_pause = (2 * self.history.lock().last_append_time)
+        // On a congested link, even the liveness probe is slow.
+        let idle_timeout = (2 * self.history.lock().last_append_time)
             .min(STALL_TIMEOUT)
             .max(min_timeout);
-        let parts = (0..size).step_by(PART_SIZE).map(move |at| {
-            Ok::<_, io::Error>(Frame::data(message.slice(at..size.min(at + PART_SIZE))))
+        let chunks = (0..size).step_by(CHUNK_SIZE).map(move |at| {
+            Ok::<_, io::Error>(Frame::data(message.slice(at..size.min(at + CHUNK_SIZE))))
         });
-        let body = StreamBody::new(stream::iter(parts)).boxed_unsync();
+        let body = StreamBody::new(stream::iter(chunks)).boxed_unsync();
         let started = Instant::now();
-        let answer = self
-            .send("append", body, |parts| {
-                self.append_stalls(parts, size, max_pause)
+        let response = self
+            .send("append", body, |chunks| {
+                self.wait_for_append_stall(chunks, size, idle_timeout)
             })
             .await;
         self.history.lock().last_append_time = started.elapsed();
-        answer
+        response
     }
 
-    /// Returns when no part leaves, and either the node is silent or the buffers should have been empty for a while.
-    async fn append_stalls(&self, parts: Arc<AtomicU64>, size: usize, max_pause: Duration) {
-        let drain_timeout =
-            max_pause + Duration::from_secs((size.min(MAX_BUFFERED) / MIN_BYTES_PER_SECOND) as u64);
+    /// Completes when no chunks are being sent, and either the follower is unreachable or the buffers should have drained.
+    async fn wait_for_append_stall(
+        &self,
+        chunks: Arc<AtomicU64>,
+        size: usize,
+        idle_timeout: Duration,
+    ) {
+        let drain_timeout = idle_timeout
+            + Duration::from_secs((size.min(MAX_BUFFERED) / MIN_BYTES_PER_SECOND) as u64);
         let mut last_progress = Instant::now();
-        // The first parts only fill the buffers.
+        // The first chunks only fill the buffers.
         sleep(self.timeout() / 2).await;
-        let mut parts_before = parts.load(Relaxed);
+        let mut chunks_before = chunks.load(Relaxed);
         loop {
             sleep(self.timeout() / 2).await;
-            let parts_sent = parts.load(Relaxed);
-            if parts_sent != parts_before {
-                parts_before = parts_sent;
+            let chunks_sent = chunks.load(Relaxed);
+            if chunks_sent != chunks_before {
+                chunks_before = chunks_sent;
                 last_progress = Instant::now();
             } else if last_progress.elapsed() >= drain_timeout
-                || self.peers.status(&self.to, max_pause).await.is_err()
+                || self.peers.status(&self.to, idle_timeout).await.is_err()
             {
-                if parts.load(Relaxed) == parts_sent {
+                if chunks.load(Relaxed) == chunks_sent {
                     return;
                 }
                 continue;
             }
             if let Some(needed) = self.history.lock().needed {
                 self.holds()
-                    .renew(self.id, needed, CATCH_UP_HOLD.max(2 * max_pause));
+                    .renew(self.id, needed, CATCH_UP_HOLD.max(2 * idle_timeout));
             }
         }
     }
 
-    /// Sends the state with the log at least up to `last`.
-    pub(super) async fn snapshot(&self, vote: Ballot, last: Option<LogId<u64>>) -> Answer {
+    /// Sends a snapshot that covers the log at least up to `last`.
+    pub(super) async fn snapshot(&self, vote: Ballot, last: Option<LogId<u64>>) -> CallResult {
         let needed = last.map_or(0, |id| id.index + 1);
         let transfer = self.holds().during_transfer(self.id, needed);
-        // No file is written for a node that cannot take it.
-        let receipt = self.receipt(self.timeout()).await?;
-        if receipt.is_none_or(|receipt| receipt.busy) {
+        // Avoid writing a file for a follower that cannot accept it.
+        let progress = self.progress(self.timeout()).await?;
+        if progress.is_none_or(|progress| progress.busy) {
             return Err(CallError::Rejected(self.to.address.clone(), BUSY.into()));
         }
         let started = Instant::now();
         let file = self.peers.0.machine.snapshot_file_up_to(last).await;
         let write_time = started.elapsed();
-        let answer = match file {
+        let response = match file {
             Ok(file) => {
-                let answer = self.send_file(vote, &file).await;
+                let response = self.send_file(vote, &file).await;
                 // Deleting a large file takes a while.
-                let _ = host::blocking(move || drop(file)).await;
-                answer
+                let _ = tasks::blocking(move || drop(file)).await;
+                response
             }
-            Err(error) => Err(own_failure(error)),
+            Err(error) => Err(local_file_error(error)),
         };
-        match &answer {
+        match &response {
             Ok(_) => {
                 self.history.lock().failures = 0;
                 self.holds().renew(self.id, needed, CATCH_UP_HOLD);
@@ -234,44 +248,47 @@ impl Link {
             Err(error) => {
                 drop(transfer);
                 tracing::warn!(target: LOG_TARGET, node = self.id, %error, "cannot send a snapshot");
-                sleep(self.pause_after_failure(write_time)).await;
+                sleep(self.next_retry_delay(write_time)).await;
             }
         }
-        answer
+        response
     }
 
-    /// Each attempt writes a new file, which must not keep the leader busy.
-    fn pause_after_failure(&self, write_time: Duration) -> Duration {
+    /// Returns the backoff after a failed transfer. It scales with `write_time`, because each attempt writes a new file and retries must not overload the leader.
+    fn next_retry_delay(&self, write_time: Duration) -> Duration {
         let mut history = self.history.lock();
-        let pause = write_time.max(MIN_RETRY_PAUSE) * (1 << history.failures);
+        let backoff = ExponentialBackoff::new(write_time.max(MIN_RETRY_DELAY), MAX_RETRY_DELAY);
+        let delay = backoff.delay(history.failures);
         history.failures = (history.failures + 1).min(4);
-        pause.min(MAX_RETRY_PAUSE)
+        delay
     }
 
-    async fn send_file(&self, vote: Ballot, file: &Arc<Spool>) -> Answer {
-        let size = file.size().map_err(own_failure)?;
+    async fn send_file(&self, vote: Ballot, file: &Arc<Spool>) -> CallResult {
+        let size = file.size().map_err(local_file_error)?;
         self.holds().set_snapshot(self.id, size);
-        let body = snapshot::body(vote, file).map_err(own_failure)?;
-        self.send("snapshot", body, |parts| self.snapshot_stalls(parts))
-            .await
+        let body = snapshot::body(vote, file).map_err(local_file_error)?;
+        self.send("snapshot", body, |chunks| {
+            self.wait_for_snapshot_stall(chunks)
+        })
+        .await
     }
 
-    /// Returns when no part has left for a long time, and the node has neither received nor installed anything.
-    async fn snapshot_stalls(&self, parts: Arc<AtomicU64>) {
+    /// Completes when, for `STALL_TIMEOUT`, no chunk has been sent and the follower has reported no progress.
+    async fn wait_for_snapshot_stall(&self, chunks: Arc<AtomicU64>) {
         let mut last_progress = Instant::now();
-        let mut parts_before = 0;
+        let mut chunks_before = 0;
         let mut steps = 0;
         while last_progress.elapsed() < STALL_TIMEOUT {
             sleep(STALL_TIMEOUT / 12).await;
-            let parts_sent = parts.load(Relaxed);
-            if parts_sent != parts_before {
-                parts_before = parts_sent;
+            let chunks_sent = chunks.load(Relaxed);
+            if chunks_sent != chunks_before {
+                chunks_before = chunks_sent;
                 last_progress = Instant::now();
                 continue;
             }
-            let node_has_progressed = match self.receipt(STALL_TIMEOUT / 4).await {
-                Ok(Some(receipt)) => {
-                    let steps_before = std::mem::replace(&mut steps, receipt.steps);
+            let node_has_progressed = match self.progress(STALL_TIMEOUT / 4).await {
+                Ok(Some(progress)) => {
+                    let steps_before = std::mem::replace(&mut steps, progress.steps);
                     steps != steps_before
                 }
                 // The node has its own timeout for the transfer.
@@ -284,10 +301,10 @@ impl Link {
         }
     }
 
-    /// Asks the node how far it is. `None` means that it is busy, and its release tells no more.
-    async fn receipt(&self, within: Duration) -> Result<Option<SnapshotProgress>, CallError> {
-        let call = self.call("snapshot", Bytes::new(), within);
-        // A release without receipts takes the question for a snapshot that ends early.
+    /// Queries the follower's snapshot progress. Returns `None` if it is busy and its release does not report progress.
+    async fn progress(&self, time_limit: Duration) -> Result<Option<SnapshotProgress>, CallError> {
+        let call = self.call("snapshot", Bytes::new(), time_limit);
+        // A release without progress reports treats the query as a truncated snapshot.
         let idle = || io::Error::from(io::ErrorKind::UnexpectedEof).to_string();
         match call.await {
             Ok(frames) => wire::parse_head(&frames)
@@ -302,6 +319,6 @@ impl Link {
     }
 }
 
-fn own_failure(error: io::Error) -> CallError {
+fn local_file_error(error: io::Error) -> CallError {
     CallError::Unreachable("the snapshot file of this node".to_owned(), error)
 }

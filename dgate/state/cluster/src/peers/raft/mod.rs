@@ -1,11 +1,11 @@
-//! The messages of openraft to another node: entries, votes and snapshots.
+//! Implements openraft's network traits, which send log entries, vote requests and snapshots to a peer.
 
 mod link;
 
 use super::{Acknowledged, CallError, Peers, Recipient};
-use crate::host::{self, Task};
+use crate::tasks::{self, Task};
 use crate::types::{Ballot, LogPosition, Member, Types};
-use crate::wire::{self, AppendAnswer, SnapshotHead, VoteMessage};
+use crate::wire::{self, AppendResponse, SnapshotHead, VoteMessage};
 use bytes::Bytes;
 use futures_util::future::join;
 use link::Link;
@@ -18,14 +18,13 @@ use openraft::{AnyError, Snapshot, Vote};
 use std::io;
 use std::time::Duration;
 
-/// The connection to one node, for openraft.
+/// openraft's client for one peer.
 pub(crate) struct Peer {
     link: Link,
     pending: Option<PendingAppend>,
 }
 
-/// Entries on their way. openraft gives up after the interval of its signs of life, and sends them again. A large change
-/// takes longer, so the first message goes on, and the next attempt waits for its answer.
+/// An in-flight append. openraft times out after one heartbeat interval and retries. A large change takes longer, so the original request keeps running and the retry waits for its response.
 struct PendingAppend {
     vote: Ballot,
     /// The entry before the first one in the message.
@@ -35,7 +34,7 @@ struct PendingAppend {
 }
 
 impl Peer {
-    /// Sends entries, and signs of life until they are answered.
+    /// Sends entries in a background task, with heartbeats until the peer responds.
     fn send(
         &self,
         request: AppendEntriesRequest<Types>,
@@ -44,11 +43,11 @@ impl Peer {
         let link = self.link.clone();
         let vote = request.vote;
         let message = wire::encode_append(&request);
-        host::spawn_owned(async move {
+        tasks::spawn_owned(async move {
             let peers = &link.peers;
             let sent = peers.with_heartbeats(&link.to, vote, link.append(message));
-            let (answer, flushed) = join(sent, peers.flushed(last)).await;
-            flushed.and(answer)
+            let (response, flushed) = join(sent, peers.flushed(last)).await;
+            flushed.and(response)
         })
     }
 
@@ -75,13 +74,13 @@ impl Peer {
         }
     }
 
-    /// Notes that the node has lost acknowledged entries, and tells it so. An older release rejects the message.
-    async fn report_loss(&self, within: Duration) {
+    /// Records that the peer has lost acknowledged entries, and notifies it. Older releases reject the notification.
+    async fn report_loss(&self, time_limit: Duration) {
         let link = &self.link;
         if let Some(last) = link.peers.0.acknowledged.lock().get_mut(&link.to.identity) {
             last.is_lost = true;
         }
-        let _ = link.call("lost", wire::message(&()), within).await;
+        let _ = link.call("lost", wire::message(&()), time_limit).await;
     }
 
     async fn append(
@@ -99,10 +98,10 @@ impl Peer {
                 .flushed(request.prev_log_id.map_or(0, |id| id.index));
             flushed.await.map_err(unreachable)?;
             let message = wire::encode_append(&request);
-            // openraft gives up after one heartbeat. That must not close the connection to a distant node.
-            let time_limit = self.link.peers.timeouts().answer_timeout;
-            let answer = self.link.call("append", message, time_limit);
-            let frames = answer.await.map_err(unreachable)?;
+            // openraft times out after one heartbeat interval. Use a longer timeout here, so that the connection to a distant peer stays open.
+            let time_limit = self.link.peers.timeouts().response_timeout;
+            let response = self.link.call("append", message, time_limit);
+            let frames = response.await.map_err(unreachable)?;
             return to_raft_response(wire::parse_head(&frames));
         };
         let vote = request.vote.into();
@@ -121,23 +120,23 @@ impl Peer {
         };
         let last_sent = pending.last;
         let pending = self.pending.insert(pending);
-        let answer = (&mut pending.task).await;
+        let response = (&mut pending.task).await;
         self.pending = None;
-        let answer = answer.unwrap_or_else(|e| Err(self.link.lost_error(io::Error::other(e))));
-        let frames = answer.map_err(unreachable)?;
+        let response = response.unwrap_or_else(|e| Err(self.link.lost_error(io::Error::other(e))));
+        let frames = response.map_err(unreachable)?;
         match wire::parse_head(&frames) {
-            Ok(AppendAnswer::All) if last_sent != last => {
-                to_raft_response(Ok(AppendAnswer::Until(Some(last_sent))))
+            Ok(AppendResponse::All) if last_sent != last => {
+                to_raft_response(Ok(AppendResponse::Until(Some(last_sent))))
             }
-            answer => to_raft_response(answer),
+            response => to_raft_response(response),
         }
     }
 }
 
 fn to_raft_response(
-    answer: io::Result<AppendAnswer>,
+    response: io::Result<AppendResponse>,
 ) -> Result<AppendEntriesResponse<u64>, Failure> {
-    answer.map(Into::into).map_err(unreachable)
+    response.map(Into::into).map_err(unreachable)
 }
 
 type Failure = RPCError<u64, Member, RaftError<u64>>;
@@ -172,26 +171,26 @@ impl RaftNetwork<Types> for Peer {
             .or(previous);
         let acknowledged = self.acknowledged(vote);
         let time_limit = option.hard_ttl();
-        let answer = self.append(request).await?;
-        match &answer {
+        let response = self.append(request).await?;
+        match &response {
             AppendEntriesResponse::Success => self.acknowledge(vote, last),
             AppendEntriesResponse::PartialSuccess(last) => {
                 self.acknowledge(vote, last.map(|id| id.index))
             }
-            // openraft relies on acknowledged entries, and this answer would break the leader.
+            // openraft assumes that acknowledged entries are never lost, so this response would break the leader.
             AppendEntriesResponse::Conflict if previous <= acknowledged => {
                 self.report_loss(time_limit).await;
                 return to_raft_response(Err(io::Error::other("the node has lost entries")));
             }
             _ => {}
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// The first pauses are short, because one late answer must not cost the leader its majority.
+    /// The first delays are short, so that one slow response does not cost the leader its quorum.
     fn backoff(&self) -> Backoff {
-        let pauses = [20, 50, 100, 200].into_iter().chain(std::iter::repeat(500));
-        Backoff::new(pauses.map(Duration::from_millis))
+        let delays = [20, 50, 100, 200].into_iter().chain(std::iter::repeat(500));
+        Backoff::new(delays.map(Duration::from_millis))
     }
 
     async fn vote(
@@ -199,12 +198,17 @@ impl RaftNetwork<Types> for Peer {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, Failure> {
-        let request = self.link.peers.known_commit().screen(request).await;
+        let request = self
+            .link
+            .peers
+            .known_commit()
+            .filter_vote_request(request)
+            .await;
         let message = wire::message(&VoteMessage::from(request));
-        let answer = self.link.call("vote", message, option.hard_ttl()).await;
-        let frames = answer.map_err(unreachable)?;
-        let answer: io::Result<VoteMessage> = wire::parse_head(&frames);
-        answer.map(Into::into).map_err(unreachable)
+        let response = self.link.call("vote", message, option.hard_ttl()).await;
+        let frames = response.map_err(unreachable)?;
+        let response: io::Result<VoteMessage> = wire::parse_head(&frames);
+        response.map(Into::into).map_err(unreachable)
     }
 
     async fn full_snapshot(
@@ -216,15 +220,15 @@ impl RaftNetwork<Types> for Peer {
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         let sent = self.link.snapshot(vote.into(), snapshot.meta.last_log_id);
         let sent = self.link.peers.with_heartbeats(&self.link.to, vote, sent);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = sent => answer,
+            response = sent => response,
             closed = cancel => return Err(closed.into()),
         };
         let failed = |error: &(dyn std::error::Error + 'static)| {
             StreamingError::Unreachable(Unreachable::from(AnyError::error(error.to_string())))
         };
-        let frames = answer.map_err(|error| failed(&error))?;
+        let frames = response.map_err(|error| failed(&error))?;
         let vote: SnapshotHead = wire::parse_head(&frames).map_err(|error| failed(&error))?;
         Ok(SnapshotResponse {
             vote: vote.vote.into(),

@@ -1,4 +1,4 @@
-//! Tasks and blocking work of a node. They run on tokio, or on the scheduler of the simulation.
+//! Spawns a node's tasks and blocking work: on tokio in production, and on the deterministic scheduler in simulation tests.
 
 #[cfg(test)]
 use super::simulation::scheduler;
@@ -12,20 +12,20 @@ pub(super) type Runtime = openraft::TokioRuntime;
 #[cfg(test)]
 pub(super) type Runtime = super::simulation::runtime::Simulated;
 
-/// The result of a task. Dropping it ends the task.
+/// A handle that resolves to a task's result. Dropping it cancels the task.
 pub(super) type Task<T> = oneshot::Receiver<T>;
 
-/// Starts a task that ends with the node at the latest.
+/// Spawns a detached task, which is cancelled when the node's runtime shuts down.
 pub(super) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
     #[cfg(test)]
     if scheduler::is_running() {
         return scheduler::spawn(scheduler::node(), work);
     }
-    // Boxed, so that tokio compiles one type of task.
+    // Boxing avoids monomorphizing tokio's task code for each future.
     tokio::spawn(work.boxed());
 }
 
-/// Starts a task that ends with its owner.
+/// Spawns a task that is cancelled when the returned handle is dropped.
 pub(super) fn spawn_owned<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> Task<T> {
@@ -41,7 +41,7 @@ pub(super) fn spawn_owned<T: Send + 'static>(
     receiver
 }
 
-/// Does something that takes CPU time or waits for the disk.
+/// Runs CPU-bound work or disk I/O on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
@@ -52,10 +52,10 @@ pub(super) async fn blocking<T: Send + 'static>(
     Ok(dgate_model::blocking::spawn_blocking(work).await?)
 }
 
-/// A command with more bytes takes so long to read or write that heartbeats must not wait for it.
+/// Processing a command above this size on the async runtime would delay heartbeats.
 pub(super) const LARGE_COMMAND_BYTES: usize = 1 << 20;
 
-/// Does work whose time grows with `bytes`. Only for a large command is it worth the change to another thread.
+/// Runs `work` on a blocking thread if its input of `bytes` bytes is large enough to justify the thread switch, and inline otherwise.
 pub(super) async fn blocking_if_large<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,

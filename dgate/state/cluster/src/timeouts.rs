@@ -1,21 +1,20 @@
-//! How long a node waits for the others. All times follow `heartbeat` and `election_timeout`, so that these two settings
-//! are enough for a slow line or a busy machine.
+//! Timeouts for calls to other nodes. All are derived from `heartbeat` and `election_timeout`, so these two settings are enough to tune a cluster for a slow network or busy machines.
 
 use dgate_model::config::ClusterConfig;
 use std::time::Duration;
 
-/// The pause between two rounds of status requests.
+/// The interval between rounds of status requests.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
     pub(super) heartbeat: Duration,
-    /// For a report that a person waits for, in addition to the time on the line.
+    /// The timeout for reports that a user is waiting for, in addition to network latency.
     pub(super) interactive_timeout: Duration,
-    /// For the regular requests, and for the heartbeats of a consistent read.
+    /// The timeout for periodic status requests and for the heartbeats of a consistent read.
     pub(super) poll_timeout: Duration,
-    /// For a connection with its handshake, and for an answer on which a decision depends.
-    pub(super) answer_timeout: Duration,
+    /// The timeout for connecting, including the handshake, and for responses on which a decision depends.
+    pub(super) response_timeout: Duration,
 }
 
 impl Timeouts {
@@ -27,11 +26,11 @@ impl Timeouts {
             heartbeat,
             interactive_timeout: (heartbeat.saturating_mul(5) / 2).max(Duration::from_millis(250)),
             poll_timeout: poll,
-            answer_timeout: poll.saturating_mul(2),
+            response_timeout: poll.saturating_mul(2),
         }
     }
 
-    /// The time in which a node that has returned is asked again, with some room.
+    /// Returns how long a failure is tolerated: long enough to poll a recovered node again, with a safety margin.
     pub(super) fn grace_period(&self) -> Duration {
         2 * (POLL_INTERVAL + self.poll_timeout)
     }
