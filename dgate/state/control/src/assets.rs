@@ -1,18 +1,17 @@
-//! Keeps the assets that a module has already out of the log of a cluster. Most deployments change few files, and a large
-//! entry delays all others.
+//! Omits a module's unchanged static assets from the cluster's log. Most deployments change only a few files, and a large entry delays all other entries.
 
 use dgate_ledger::{Applied, Entry, Log, Op, Rejection};
 use dgate_model::resource::State;
 
-/// Proposes an entry without the contents of assets that `state` has for the same module.
+/// Proposes an entry without the contents of assets that `state` already stores for the same module. Falls back to the full entry if the contents turn out to be missing.
 pub(super) fn propose(log: &dyn Log, entry: Entry, state: &State) -> Result<Applied, Rejection> {
     let has_assets = |op: &Op| matches!(op, Op::Put(spec, _) if spec.assets().is_some());
     if !entry.change.ops.iter().any(has_assets) {
         return log.propose(entry);
     }
     match log.propose(without_stored_contents(entry.clone(), state)) {
-        // This node was behind, or another change came first.
-        Err(rejection) if is_about_contents(&rejection) => log.propose(entry),
+        // This node's state was outdated, or a concurrent change replaced the assets.
+        Err(rejection) if is_missing_asset_error(&rejection) => log.propose(entry),
         outcome => outcome,
     }
 }
@@ -30,7 +29,7 @@ fn without_stored_contents(mut entry: Entry, state: &State) -> Entry {
     entry
 }
 
-fn is_about_contents(rejection: &Rejection) -> bool {
+fn is_missing_asset_error(rejection: &Rejection) -> bool {
     let Rejection::Invalid(errors) = rejection else {
         return false;
     };

@@ -3,7 +3,7 @@
 //! Reloads and restarts keep changes that were made through the Admin API, so the file alone does not show what is
 //! running. Credentials, secret values and documents are expected to change, and are not compared.
 
-use super::item::{FileResource, list_for_log, put_spec};
+use super::file_resource::{FileResource, list_for_log, put_spec};
 use super::{Control, Op};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
@@ -94,7 +94,7 @@ pub(super) struct Declarations {
     /// The stored versions that matched the file. They share their memory with the state.
     matching: Vec<Arc<Stored>>,
     drifted: Vec<Spec>,
-    /// The last result, with its revision.
+    /// The most recently computed drift, and the revision it applies to.
     cached: Option<(u64, Arc<[Drift]>)>,
 }
 
@@ -121,7 +121,8 @@ impl Declarations {
 }
 
 impl Control {
-    /// The resources that differ from this node's configuration file, as it was last applied.
+    /// Returns the resources that differ from the last applied configuration file of this node.
+    // Internal API for `dgate-admin`.
     #[doc(hidden)]
     pub fn drift(&self) -> Arc<[Drift]> {
         self.declarations.lock().drift(&self.committed())

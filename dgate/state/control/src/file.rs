@@ -1,12 +1,11 @@
-//! Applies the resources of the configuration file. The file controls only what it has declared.
+//! Reconciles the state with the resources in the configuration file. The file manages only the resources that it declares.
 //!
-//! The digests of the last declarations are stored with the resources. A reload compares them and writes only what has
-//! changed in the file, so changes over the Admin API are kept. Resources that the file no longer declares are deleted,
-//! unless something else needs them. In a cluster, [`outdated`](super::outdated) holds back what an old file would undo.
-//! [`withheld`](super::withheld) holds back what belongs to a rollout.
+//! Each resource is stored with a digest of its last declaration. A reload writes only the resources whose digest has changed, so changes made through the Admin API are preserved. Resources that the file no longer declares are deleted unless others depend on them.
+//!
+//! Two kinds of edits are skipped: [`outdated`](super::outdated) finds edits by which an old file would undo newer changes in a cluster, and [`withheld`](super::withheld) finds edits that belong to a rollout.
 
 use super::drift::FileComparison;
-use super::item::{AUTHOR, FileResource, put_spec};
+use super::file_resource::{AUTHOR, FileResource, put_spec};
 use super::outdated::{Outdated, OutdatedParts};
 use super::withheld::WithheldEdits;
 use super::{Applied, ChangeSet, Control, LedgerError, Op, Options, Rejection};
@@ -36,7 +35,7 @@ struct FileContent {
     is_empty: bool,
 }
 
-// For inner crates only.
+// Internal API for `dgate-admin`, `dgate-gateway` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
     /// Whether a configuration file has declared resources before.
@@ -47,7 +46,7 @@ impl Control {
     /// Applies the resources of a configuration file together with the global settings of the same file.
     ///
     /// # Errors
-    /// A [`Rejection`] with pointers from the root of the bundle, and nothing has changed.
+    /// Returns a [`Rejection`] with JSON pointers relative to the bundle, and leaves the state unchanged.
     pub fn apply_file(
         &self,
         bundle: &Node,
@@ -64,7 +63,7 @@ impl Control {
         self.reconcile_file(bundle, globals, true)
     }
 
-    /// Whether a file is valid without anything that is stored.
+    /// Returns whether a file compiles against an empty state.
     pub fn compiles_alone(&self, bundle: &Node) -> bool {
         let Ok(resources) = read_bundle(bundle) else {
             return false;
@@ -74,7 +73,7 @@ impl Control {
         };
         ledger.begin(dgate_ledger::clock::now());
         let entry = Entry::now(ChangeSet::bundle(resources), Options::default());
-        // A copy, because other changes must not wait for the modules of the file.
+        // Clone the writer, so that other changes do not wait while the file's modules load.
         let writer = self.writer.lock().clone();
         let compiled = ledger
             .plan(entry)
@@ -90,7 +89,7 @@ impl Control {
         let mut items = Vec::with_capacity(resources.len());
         for (mut spec, pointer) in resources {
             let key = spec.key();
-            // Comparisons need the stored values. Other masks stay for the write, which reports them.
+            // Comparisons need the stored values. Masks without one are left in place, so that the write reports them.
             if let Ok(Some(filled)) = self.without_masks(&spec, &pointer, state)
                 && filled.missing.is_empty()
             {
@@ -112,8 +111,7 @@ impl Control {
         })
     }
 
-    /// The digest of an item of the file. After a restore, earlier declarations may have digests under other keys. An
-    /// unchanged part then keeps its digest, so that it does not count as an edit.
+    /// Returns the digest of a resource in the file. After a restore, stored digests may have been computed with a different key. An unchanged part then keeps its old digest, so that it does not count as an edit.
     fn comparable_digest(
         &self,
         state: &State,
@@ -131,7 +129,7 @@ impl Control {
             .collect();
         let listed = self.ledger.file().get(key).cloned();
         let stored = self.stored_digest(state, key)?.flatten();
-        // The stored digest comes last and so wins, because all nodes have it.
+        // The stored digest comes last and takes precedence, because it is the same on all nodes.
         for known in listed.into_iter().chain(stored) {
             if forms.iter().any(|form| form.fields == known.fields) {
                 result.fields = known.fields;
@@ -143,7 +141,7 @@ impl Control {
         Ok(result)
     }
 
-    /// Turns the changes of a file into an entry, and applies it. It starts again if another writer comes first.
+    /// Applies a file's changes as one entry, retrying if a concurrent write conflicts.
     fn reconcile_file(
         &self,
         bundle: &Node,
@@ -157,7 +155,7 @@ impl Control {
         let mut attempts = 1;
         loop {
             let current = self.committed();
-            // A retry reads the bundle again. A copy for it would stay in memory while the change is compiled.
+            // Each attempt rereads the bundle, because a copy for retries would stay in memory during compilation.
             let FileContent {
                 items, withheld, ..
             } = self.read_file(bundle, &current)?;
@@ -194,7 +192,7 @@ impl Control {
             };
             let options = Options {
                 dry_run,
-                // With many other writers, the last try takes the state as it is then.
+                // The last attempt drops the precondition, so that concurrent writers cannot starve it.
                 expected_revision: (attempts < MAX_ATTEMPTS).then_some(current.revision()),
                 ..Options::default()
             };
@@ -203,7 +201,7 @@ impl Control {
                 completes_rollouts: false,
             };
             let entry = Entry::with_command(command, change, options);
-            // In a cluster, the list of the file and the global settings belong to this node, and follow the change.
+            // In a cluster, the file's resource list and the global settings are node-local, so they are updated after the change is committed.
             let proposes = log.is_some() && !dry_run;
             let entry_globals = if proposes { None } else { globals.clone() };
             let mut applied = match self.apply_entry(entry, entry_globals) {
@@ -247,7 +245,7 @@ impl Control {
         }
     }
 
-    /// Gets the newest state of the cluster, because a lagging one lacks the revisions that show a file to be outdated.
+    /// Catches up with the cluster, because a lagging node may be missing the revisions that show its file to be outdated.
     fn catch_up_with_cluster(
         &self,
         bundle: &Node,
@@ -266,13 +264,13 @@ impl Control {
         if has_file_changed {
             log.catch_up()?;
         } else if globals.is_none() && !is_empty {
-            // The start with an unchanged file needs no majority. Only the warning depends on this.
+            // Starting with an unchanged file must not require a quorum. Only a warning depends on catching up.
             let _ = log.catch_up();
         }
         Ok(())
     }
 
-    /// The changes since the last version of the file: the operations, and the resources that it no longer declares.
+    /// Compares the file with its last applied version. Returns the write operations and the keys that are no longer declared.
     fn changes_since_last_file(
         &self,
         current: &State,
@@ -286,11 +284,11 @@ impl Control {
         for item in items {
             let key = item.key.clone();
             let listed = before.get(&key);
-            let held = outdated.parts(&key);
+            let outdated_parts = outdated.parts(&key);
             let unchanged = listed == Some(&item.digest);
             match self.stored_digest(current, &key)? {
-                // Deleted over the Admin API, or by a newer file.
-                None if unchanged || held.fields => {
+                // Deleted through the Admin API or by a newer file.
+                None if unchanged || outdated_parts.fields => {
                     deleted.insert(key, item);
                 }
                 None => ops.push(item.put_operation(item.spec.clone())),
@@ -298,11 +296,11 @@ impl Control {
                 Some(stored_digest) => {
                     let stored = current.get(&key).map(|stored| &stored.spec);
                     let last_applied: Vec<_> = stored_digest.iter().chain(listed).collect();
-                    ops.extend(item.changed_since(&last_applied, held, stored));
+                    ops.extend(item.changed_since(&last_applied, outdated_parts, stored));
                 }
             }
         }
-        // Restores deleted resources that others in the file need now.
+        // Recreate deleted resources that the written resources depend on.
         let mut needed: Vec<Key> = ops
             .iter()
             .filter_map(put_spec)
@@ -326,8 +324,7 @@ impl Control {
         Ok((ops, dropped.cloned().collect()))
     }
 
-    /// The changes of the first file after an upgrade from format 1, which stored no digests of single resources.
-    /// Stored credentials, secrets and documents are kept, because they may be newer than the file.
+    /// Returns the operations for the first file after an upgrade from storage format 1, which had no per-resource digests. Stored credentials, secrets and documents are preserved, because they may be newer than the file.
     fn after_upgrade(
         &self,
         current: &State,
@@ -349,14 +346,14 @@ impl Control {
         Ok(ops)
     }
 
-    /// The stored digest of a resource or document. `None` if it does not exist.
+    /// Returns the stored digest of a resource or document: `None` if it does not exist, and `Some(None)` if no file declared it.
     fn stored_digest(
         &self,
         current: &State,
         key: &Key,
     ) -> Result<Option<Option<FileDigest>>, LedgerError> {
         if key.kind == Kind::Document {
-            // The second part of its digest belongs to `outdated`.
+            // For documents, the `outdated` module stores history in the `sensitive` field.
             let without_sensitive = |digest| FileDigest {
                 sensitive: None,
                 ..digest
@@ -383,20 +380,20 @@ impl FileResource {
         Op::Put(Box::new(spec), self.pointer.clone())
     }
 
-    /// Writes the resource if its declaration has changed. Credentials and the data of secrets are compared separately,
-    /// so that an edit of a consumer's groups does not restore a key that was rotated. `last_applied` has the declarations that
-    /// were applied last: by any node, and by this one. The `held` parts are not written.
+    /// Returns a write operation if the declaration has changed.
+    ///
+    /// Credentials and secret data are compared separately, so that editing a consumer's groups does not restore a rotated key. `last_applied` contains the digests last applied by any node and by this node. The parts in `outdated_parts` are not written.
     fn changed_since(
         &self,
         last_applied: &[&FileDigest],
-        held: OutdatedParts,
+        outdated_parts: OutdatedParts,
         stored: Option<&Spec>,
     ) -> Option<Op> {
-        let fields = !held.fields
+        let fields = !outdated_parts.fields
             && last_applied
                 .iter()
                 .all(|old| old.fields != self.digest.fields);
-        let sensitive = !held.sensitive
+        let sensitive = !outdated_parts.sensitive
             && last_applied
                 .iter()
                 .all(|old| old.sensitive != self.digest.sensitive);
@@ -446,8 +443,7 @@ fn digest(state_key: &StateKey, kind: Kind, item: Option<&Node>) -> FileDigest {
     }
 }
 
-/// Logs the resources in the namespaces of the file that it does not declare. The first start after an upgrade does not
-/// delete them.
+/// Logs undeclared resources in the file's namespaces. The first startup after an upgrade does not delete them.
 fn log_undeclared(state: &State, former: &FormerFile, declares: &BTreeMap<Key, FileDigest>) {
     let is_in_file_namespace = |key: &Key| {
         former.namespaces.contains(&key.namespace)
@@ -464,7 +460,7 @@ fn log_undeclared(state: &State, former: &FormerFile, declares: &BTreeMap<Key, F
     tracing::warn!(
         target: LOG_TARGET,
         resources = undeclared.len(),
-        named = super::item::list_for_log(undeclared.iter().copied()),
+        named = super::file_resource::list_for_log(undeclared.iter().copied()),
         "the configuration file does not declare these resources: they are kept, and managed over the Admin API"
     );
 }

@@ -16,12 +16,16 @@ impl Control {
             return;
         }
         let state = self.committed();
-        let specs = entry.change.ops.iter().filter_map(super::item::put_spec);
+        let specs = entry
+            .change
+            .ops
+            .iter()
+            .filter_map(super::file_resource::put_spec);
         let has_only_changes = entry.options.part == Some(Part::Changes);
         let digests = specs.filter_map(|spec| {
             let mut digest = state.declared_credentials(spec)?;
             if has_only_changes && undoes_rotation(&state, spec, &digest) {
-                // No value has this digest, so the plan takes the data as new.
+                // The empty digest matches no value, so the planner treats the data as new.
                 digest = Box::default();
             }
             Some((spec.key().to_string(), digest))
@@ -39,15 +43,14 @@ impl Control {
         }
     }
 
-    /// Notes for a restore whether this gateway has documents that its configuration file has not written.
+    /// For a restore, records whether this gateway contains data that did not come from its configuration file.
     pub(super) fn find_own_documents(&self, entry: &mut Entry) {
         if entry.options.identity.is_some() {
             entry.options.findings.has_own_documents = has_own_writes(&self.ledger);
         }
     }
 
-    /// Notes the resources that an entry creates, if they have been missing since the revision in `unchanged_since`. The
-    /// plan checks the other resources.
+    /// Checks that the resources that an entry creates have been absent since revision `unchanged_since`, and records them. The planner checks existing resources.
     pub(super) fn find_missing(&self, entry: &mut Entry) -> Result<(), Rejection> {
         let Some(since) = entry.options.unchanged_since else {
             return Ok(());
@@ -109,14 +112,14 @@ impl Control {
         let stored = current.get(key);
         let current_holder = stored.map(|stored| stored.holder()).unwrap_or_default();
         let mut earlier_holder = match earlier_holder {
-            // The file would never delete it again.
+            // The file no longer declares the resource, so it would never prune it.
             Ownership::File(_) if !self.ledger.file().contains_key(key) => Ownership::Nobody,
             earlier_holder => earlier_holder,
         };
         if key.kind == Kind::Secret
             && let Ownership::Pipeline(owner) = &mut earlier_holder
         {
-            // A secret keeps its data, and so the digest of that data.
+            // A secret's data is not restored, so its digest must not be either.
             owner.declared = current_holder.declared(key.kind).map(Box::from);
         }
         let restores = match (&earlier_holder, &current_holder) {
@@ -142,8 +145,7 @@ impl Control {
     }
 }
 
-/// Whether a gateway with at most two revisions contains something that neither its configuration file nor `--domain`
-/// has written. With more revisions, a restore treats the gateway as in use anyway. Blocks.
+/// Returns whether a gateway with at most two revisions contains data from a source other than its configuration file or `--domain`. With more revisions, a restore treats the gateway as in use anyway. Blocks the thread.
 pub fn has_own_writes(ledger: &Ledger) -> bool {
     let newest = ledger.committed().revision();
     if !(1..=2).contains(&newest) {

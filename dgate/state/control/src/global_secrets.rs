@@ -1,10 +1,8 @@
-//! Keeps the secrets of global plugins for admins. They are in the namespace `default`, and affect the routes of all teams.
+//! Allows only admins to change the secrets of global plugins. These secrets are in the `default` namespace but affect every team's routes.
 //!
-//! Global plugins are a setting of each node. The node that receives a change therefore decides before the change reaches
-//! the log of a cluster, and all nodes apply what is in the log alike, whatever their release and settings.
+//! Global plugins are configured per node. The check therefore runs on the node that receives a change, before replication, so that all nodes apply the log identically regardless of their release and settings.
 //!
-//! Only an operation that names a secret can change it: `prune` and owners keep undeclared secrets, rollouts have none,
-//! and only admins delete namespaces.
+//! Only explicit operations on a secret need checking: `prune` and owners keep undeclared secrets, rollouts contain no secrets, and only admins can delete namespaces.
 
 use super::{Control, Op, Options, Rejection};
 use dgate_ledger::{Entry, secrets};
@@ -14,16 +12,16 @@ use std::collections::BTreeSet;
 const NAMESPACE: &str = "default";
 
 impl Control {
-    /// Refuses an entry that changes a secret of a global plugin, unless its author is an admin.
+    /// Rejects an entry that changes a global plugin's secret, unless its author is an admin.
     pub(super) fn protect_global_secrets(&self, entry: &mut Entry) -> Result<(), Rejection> {
         let options = &entry.options;
         let Some(scope) = &options.scope else {
             return Ok(());
         };
-        // The plan refuses other teams, without telling them what a secret is for.
+        // The planner rejects other teams without revealing what the secret is used for.
         let is_other_team = scope.may_name(&Key::namespace(NAMESPACE)).is_err();
-        let reviews_admins = scope.writes_namespace(NAMESPACE);
-        if is_other_team || reviews_admins {
+        let has_admin_rights = scope.writes_namespace(NAMESPACE);
+        if is_other_team || has_admin_rights {
             return Ok(());
         }
         let protected = self.global_secrets();
@@ -34,17 +32,17 @@ impl Control {
                 continue;
             }
             match op {
-                // Without its data, the operation also keeps a value that an admin writes in the meantime.
+                // Omit the data, so that the operation cannot overwrite an admin's concurrent update.
                 Op::Put(spec, _) if changes_nothing(spec, &state, options) => {
                     spec.leave_out_credentials()
                 }
-                _ => return Err(refusal(&key)),
+                _ => return Err(admin_only_error(&key)),
             }
         }
         Ok(())
     }
 
-    /// The secrets that global plugins name, whether they exist or not.
+    /// Returns the secrets that global plugins reference, including nonexistent ones.
     fn global_secrets(&self) -> BTreeSet<Key> {
         let writer = self.writer.lock();
         let mut keys = BTreeSet::new();
@@ -56,15 +54,15 @@ impl Control {
     }
 }
 
-/// Whether a secret keeps its fields and its owner. The files of a team may go on declaring such a secret.
+/// Returns whether a write leaves a secret's fields and owner unchanged. A team's files may keep declaring such a secret.
 fn changes_nothing(spec: &Spec, state: &State, options: &Options) -> bool {
     let key = spec.key();
     let Some(stored) = state.get(&key) else {
         return false;
     };
-    // The configuration file could no longer change a secret that a team has taken.
-    let is_taken = options.owner.is_some() && options.owner.as_deref() != stored.owner();
-    if is_taken || options.identity.is_some() {
+    // If a team took ownership, the configuration file could no longer change the secret.
+    let changes_owner = options.owner.is_some() && options.owner.as_deref() != stored.owner();
+    if changes_owner || options.identity.is_some() {
         return false;
     }
     let mut spec = spec.clone();
@@ -76,7 +74,7 @@ fn changes_nothing(spec: &Spec, state: &State, options: &Options) -> bool {
     spec == stored.spec
 }
 
-fn refusal(key: &Key) -> Rejection {
+fn admin_only_error(key: &Key) -> Rejection {
     Rejection::Forbidden(format!(
         "only the role `admin` changes {key}, because a global plugin (proxy.plugins) uses it for the routes of all \
          namespaces: ask an admin"

@@ -1,15 +1,13 @@
-//! Tells the imports of a module from paths in its comments and strings. The ledger finds only candidates, because it has no
-//! parser.
+//! Resolves dependencies between modules by parsing their imports. The ledger has no JavaScript parser, so its own search also matches paths in comments and strings.
 
 use super::Control;
-use super::item::put_spec;
+use super::file_resource::put_spec;
 use dgate_ledger::{Entry, NewValue, references, references_with};
 use dgate_model::resource::{Key, Kind, Spec};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The resources that `spec` needs, among those that `is_wanted` accepts. A module is parsed only if its source contains the
-/// path of a wanted module. Blocks.
+/// Returns the dependencies of `spec` that satisfy `is_wanted`. A module is parsed only if its source contains the path of a wanted module. Blocks the thread.
 pub fn references_among(spec: &Spec, is_wanted: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
     let imports = LazyCell::new(|| imported_names(spec));
     let mut found = references_with(spec, |module| {
@@ -37,7 +35,7 @@ fn imported_names(_: &Spec) -> Vec<String> {
     Vec::new()
 }
 
-/// The import or other feature in a module's code that needs the latest release. Blocks.
+/// Returns the feature in a module's code that requires the newest release. Blocks the thread.
 #[cfg(feature = "js")]
 pub fn newest_value_in_code(spec: &Spec) -> Option<NewValue> {
     let Spec::Module(module) = spec else {
@@ -61,12 +59,12 @@ pub fn newest_value_in_code(_: &Spec) -> Option<NewValue> {
 }
 
 impl Control {
-    /// Records which of the modules that an entry may prune are only mentioned by others, and therefore not needed.
+    /// Records the prunable modules that other modules mention but do not import, so that they can be deleted.
     pub(super) fn find_unimported(&self, entry: &mut Entry) {
         let Some(owner) = entry.running_owner() else {
             return;
         };
-        // An earlier release would keep such a module, and all nodes must decide alike.
+        // An older release would keep such a module, and all nodes must reach the same result.
         let log = self.ledger.log();
         if log.is_some_and(|log| !log.all_know(Entry::RELEASE_3_3)) {
             return;

@@ -39,25 +39,26 @@
 mod assets;
 mod budgets;
 mod drift;
+mod exposure;
 mod file;
+mod file_resource;
 mod findings;
-mod follow;
 mod global_secrets;
 mod imports;
-mod item;
 mod log;
 mod masks;
 #[cfg(feature = "js")]
 mod modules;
 mod open_admin;
-mod openings;
 mod outdated;
 mod overlap;
+mod ownership_transfer;
 #[cfg(feature = "seal")]
 pub(crate) mod passwords;
 pub mod pipeline;
 mod plugins;
 mod preload;
+mod replication;
 mod revoked_credentials;
 mod rollback;
 mod rollout;
@@ -67,7 +68,6 @@ mod service_load;
 mod site;
 mod stale;
 mod stream_ports;
-mod taken;
 #[cfg(test)]
 mod tests;
 mod trace_samples;
@@ -227,7 +227,7 @@ impl Control {
         writer.check_outdated_fields(&planned, &outcome)?;
         writer.check_module_plugins(&planned, &self.committed(), &outcome)?;
         self.check_admin_routes(&writer, &mut planned, &outcome)?;
-        openings::warn(&writer, &mut planned, &outcome);
+        exposure::warn(&writer, &mut planned, &outcome);
         budgets::warn(&writer, &mut planned, &outcome);
         self.warn_of_stream_ports(&mut planned);
         self.warn_of_trace_samples(&mut planned);
@@ -240,7 +240,7 @@ impl Control {
             return Ok(applied);
         }
         let next = writer.advance(applied.state.clone(), outcome);
-        // Releases the lock before the sync, so that the next writer can go on and share a sync.
+        // Release the lock before syncing, so that the next writer can proceed and share the sync.
         drop(writer);
 
         self.ledger.sync()?;
@@ -334,6 +334,7 @@ impl Control {
     }
 
     /// The live traces of this node.
+    // Internal API for `dgate-admin`, `dgate-cluster` and `dgate-gateway`.
     #[doc(hidden)]
     #[inline]
     pub fn traces(&self) -> &Traces {
@@ -341,10 +342,10 @@ impl Control {
     }
 }
 
-// For inner crates only.
+// Internal API for `dgate-admin`, `dgate-cluster`, `dgate-gateway` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// Like [`Self::apply`]. A dry run that succeeds passes its snapshot to `inspect`, unless it has only documents.
+    /// Like [`Self::apply`], but a successful dry run passes its snapshot to `inspect`, unless the change contains only documents.
     pub fn apply_and_inspect(
         &self,
         change: ChangeSet,
@@ -355,13 +356,13 @@ impl Control {
         if entry.only_documents() {
             return write_documents(&self.ledger, entry);
         }
-        let named = self.named_during_rollouts(&entry.change);
+        let named = self.keys_if_rollout_active(&entry.change);
         let mut applied = self.apply_entry_and_inspect(entry, None, inspect)?;
         overlap::warn_of_rollouts(&mut applied, &named, options.prune);
         Ok(applied)
     }
 
-    /// Adds to the counter in a document. Blocks.
+    /// Increments a counter document. Blocks the thread.
     pub fn increment_by(
         &self,
         author: String,
@@ -435,7 +436,7 @@ impl Control {
     pub fn warn_of_stored(&self, revision: u64) {
         let snapshot = self.snapshot().load_full();
         log::stored(&snapshot, &self.state(), revision);
-        openings::log_side_doors(&snapshot);
+        exposure::log_auth_bypasses(&snapshot);
     }
 
     /// The state after the last commit, which may not be durable yet. Read-modify-write operations start from it. Their

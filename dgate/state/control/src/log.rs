@@ -1,4 +1,4 @@
-//! The log records of a change, and of the stored resources at the start.
+//! Logs applied changes and their warnings, and warnings about stored resources at startup.
 
 use super::{Applied, LedgerError};
 use dgate_model::problem::Warning;
@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "dgate::control::log";
 
-/// Maximum number of warnings about stored resources in the log.
+/// The maximum number of logged warnings about stored resources.
 const MAX_STORED_WARNINGS: usize = 100;
 
-/// Maximum number of resources whose reverted changes one run logs.
+/// The maximum number of reverted resources logged per change.
 const MAX_REVERTED: usize = 100;
 
-/// Logs a change of the configuration and its warnings.
+/// Logs a configuration change and its warnings.
 pub(super) fn applied(applied: &Applied, author: &str) {
     if applied.changes.iter().any(|c| c.key.kind != Kind::Document) {
         tracing::info!(
@@ -36,7 +36,7 @@ pub(super) fn applied(applied: &Applied, author: &str) {
     possible_errors(compiler_warnings);
 }
 
-/// Logs the changes by hand that a run has reverted. A reload and a controller have no other output.
+/// Logs the manual changes that an owner's apply has reverted. For reloads and controllers, the log is the only output.
 pub(super) fn reverted(applied: &Applied) {
     for (key, changes) in applied.reverted.iter().take(MAX_REVERTED) {
         for change in changes {
@@ -54,10 +54,10 @@ pub(super) fn reverted(applied: &Applied) {
 }
 
 pub(super) fn unreadable_history(error: &LedgerError) {
-    tracing::warn!(target: LOG_TARGET, %error, "cannot search the history for deletions by hand");
+    tracing::warn!(target: LOG_TARGET, %error, "cannot search the history for manual deletions");
 }
 
-/// Logs the warnings about the resources that were written up to a revision.
+/// Logs warnings about the resources last written at or before `revision`.
 pub(super) fn stored(snapshot: &Snapshot, state: &State, revision: u64) {
     // The writer logs these for its first snapshot.
     let modules_without_hooks = snapshot.modules_without_hooks(None).iter();
@@ -81,7 +81,7 @@ pub(super) fn stored(snapshot: &Snapshot, state: &State, revision: u64) {
     }
 }
 
-/// Logs the warnings about `proxy.plugins` that the previous snapshot did not have. No changeset names that list.
+/// Logs new warnings about `proxy.plugins`. They need separate handling, because global plugins are not part of any changeset.
 pub(super) fn new_global_warnings(previous: &Snapshot, next: &Snapshot) {
     let global = next.warnings().filter(|warning| warning.key.is_globals());
     for Warning { detail, .. } in global {

@@ -1,7 +1,6 @@
-//! Replaces the [masks](dgate_model::resource::masks) in a change with the stored values. This happens before the change
-//! is recorded, so no storage and no node of a cluster gets a mask, whatever its release and its plugins.
+//! Replaces the [masks](dgate_model::resource::masks) (placeholders for redacted values) in a change with the stored values. This happens before the change is recorded, so a mask is never stored or replicated, regardless of other nodes' releases and plugins.
 
-use super::{Applied, Control, Op, Rejection, item, log};
+use super::{Applied, Control, Op, Rejection, file_resource, log};
 use dgate_ledger::Entry;
 use dgate_model::config::Diagnostic;
 use dgate_model::problem::Warning;
@@ -9,12 +8,13 @@ use dgate_model::resource::masks::{Filled, fill, has_masks};
 use dgate_model::resource::{Key, Spec, State};
 use dgate_snapshot::PluginSchemas;
 
-/// The masks of a change that have no stored value. Pointers start at the input.
+/// The masks in a change that have no stored value. JSON pointers are relative to the input's root.
 #[derive(Default)]
 pub(super) struct MissingValues(Vec<(Key, Diagnostic)>);
 
 impl Control {
-    /// The schemas that decide which fields of plugins are masked.
+    /// Returns the schemas that determine which plugin fields are masked.
+    // Internal API for `dgate-admin`.
     #[doc(hidden)]
     pub fn plugin_schemas(&self) -> PluginSchemas {
         PluginSchemas::new(self.registry.clone(), &self.snapshot.load_full())
@@ -23,11 +23,11 @@ impl Control {
     /// Replaces the masks in the resources of an entry.
     pub(super) fn fill_masks(&self, entry: &mut Entry) -> Result<MissingValues, Rejection> {
         let mut all = MissingValues::default();
-        let mut specs = entry.change.ops.iter().filter_map(item::put_spec);
+        let mut specs = entry.change.ops.iter().filter_map(file_resource::put_spec);
         if !specs.any(has_masks) {
             return Ok(all);
         }
-        // A node that is behind would bring back a value that has been replaced.
+        // A lagging node could restore a value that has since been replaced.
         if let Some(log) = self.ledger.log()
             && log.has_state()
             && !entry.options.dry_run
@@ -39,7 +39,7 @@ impl Control {
         for op in &mut entry.change.ops {
             let Op::Put(spec, pointer) = op else { continue };
             let key = spec.key();
-            // The plan refuses other teams, without telling them what is stored.
+            // The planner rejects other teams without revealing what is stored.
             if scope.is_some_and(|scope| scope.may_name(&key).is_err()) {
                 continue;
             }
@@ -54,7 +54,7 @@ impl Control {
         Ok(all)
     }
 
-    /// The resource at `pointer` of the input with its stored values. `None` if it has no mask.
+    /// Returns `spec` with its masks replaced, or `None` if it has no masks. `pointer` is its location in the input.
     pub(super) fn without_masks(
         &self,
         spec: &Spec,
@@ -69,7 +69,7 @@ impl Control {
         let filled = fill(spec, stored, &self.plugin_schemas()).map_err(|errors| {
             let errors = errors
                 .into_iter()
-                .map(|error| named(&key, error.below(pointer)));
+                .map(|error| with_resource_name(&key, error.below(pointer)));
             Rejection::Invalid(errors.collect())
         })?;
         Ok(Some(filled))
@@ -77,7 +77,7 @@ impl Control {
 }
 
 impl MissingValues {
-    /// Adds a warning for each value to the result of the change.
+    /// Adds a warning for each missing value to the change's result.
     pub(super) fn warn(self, applied: &mut Applied, is_dry_run: bool) {
         let warning = |(key, missing): (Key, Diagnostic)| Warning {
             key,
@@ -90,13 +90,13 @@ impl MissingValues {
         applied.warnings.extend(warnings);
     }
 
-    /// Adds the cause to the errors of plugins that cannot do without a value.
+    /// Adds an explanation to the errors that a missing value caused.
     pub(super) fn explain(&self, mut rejection: Rejection) -> Rejection {
         if let Rejection::Invalid(errors) = &mut rejection {
             for (key, missing) in &self.0 {
                 let is_effect = |error: &Diagnostic| missing.pointer.starts_with(&error.pointer);
                 if errors.iter().any(is_effect) {
-                    errors.push(named(key, missing.clone()));
+                    errors.push(with_resource_name(key, missing.clone()));
                 }
             }
         }
@@ -104,7 +104,7 @@ impl MissingValues {
     }
 }
 
-fn named(key: &Key, mut error: Diagnostic) -> Diagnostic {
+fn with_resource_name(key: &Key, mut error: Diagnostic) -> Diagnostic {
     error.detail = format!("{key}: {}", error.detail);
     error
 }

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Maximum number of consistent reads that ask the leader concurrently. The others wait.
+/// The maximum number of concurrent consistent reads, each of which queries the leader. Further reads wait.
 const MAX_CONSISTENT_READS: usize = 256;
 
-/// The documents and secrets of a ledger.
+/// Implements the modules' document and secret stores on top of a ledger.
 #[derive(Clone)]
 pub struct ModuleStores {
     ledger: Arc<Ledger>,
@@ -78,7 +78,7 @@ impl ModuleStores {
         Ok(resource::Document::new(namespace, collection, id, json))
     }
 
-    /// Validates the write of a document, and changes nothing.
+    /// Validates a document write without applying it.
     pub async fn check(&self, key: &Key, data: &str) -> Result<(), StoreError> {
         let (collection, id) = key.place();
         let document = self.document(&key.namespace, collection, id, data)?;

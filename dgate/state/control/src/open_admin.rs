@@ -1,20 +1,19 @@
-//! Keeps new writes from opening an Admin API without authentication to the clients of the proxy.
+//! Rejects changes that would expose an unauthenticated Admin API through a proxy route.
 //!
-//! The address belongs to this node. So a cluster refuses a write only before its log has it, and every node applies what
-//! the log contains.
+//! The Admin API's address is node-local. In a cluster, a change is therefore rejected only before it is replicated; every node applies a committed entry.
 
 use super::writer::{CompileOutcome, Writer, located_rejection};
-use super::{Control, Rejection, item, log};
+use super::{Control, Rejection, file_resource, log};
 use dgate_ledger::{Entry, Planned};
 use dgate_model::problem::{Problem, Warning};
 use dgate_model::resource::Spec;
 use dgate_snapshot::AdminRoute;
 use std::net::SocketAddr;
 
-// For inner crates only.
+// Internal API for `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// Sets the address of the Admin API while it has no authentication, and logs the routes that lead there.
+    /// Sets the Admin API's address if it is unauthenticated, and logs the routes that proxy to it.
     pub fn set_open_admin(&self, address: Option<SocketAddr>) {
         let before = std::mem::replace(&mut *self.open_admin.lock(), address);
         if before != address {
@@ -26,7 +25,7 @@ impl Control {
         *self.open_admin.lock()
     }
 
-    /// One warning for each route that lets everybody use the Admin API.
+    /// Returns a warning for each route that exposes the Admin API publicly.
     pub fn admin_route_warnings(&self) -> Vec<Warning> {
         let Some(admin) = self.open_admin() else {
             return Vec::new();
@@ -38,7 +37,7 @@ impl Control {
         warnings
     }
 
-    /// Adds the warnings about the routes to the Admin API that a change opens or names. Returns those that it opens.
+    /// Warns about routes to the Admin API that a change newly exposes or includes in its input. Returns the newly exposed routes.
     pub(super) fn warn_of_admin_routes(
         &self,
         writer: &Writer,
@@ -64,7 +63,7 @@ impl Control {
             if is_new || is_named {
                 planned.warnings.push(route.warning.clone());
             }
-            // A stale snapshot may lack a route that is stored.
+            // A stale snapshot may be missing a stored route, which then only appears to be new.
             if is_new && (is_named || self.stale().is_none()) {
                 opened.push(route);
             }
@@ -72,7 +71,7 @@ impl Control {
         opened
     }
 
-    /// Like [`Self::warn_of_admin_routes`], but refuses a new write that opens one.
+    /// Like [`Self::warn_of_admin_routes`], but rejects a new write that exposes the Admin API.
     pub(super) fn check_admin_routes(
         &self,
         writer: &Writer,
@@ -91,8 +90,8 @@ impl Control {
         Err(located_rejection(planned, problems.collect()))
     }
 
-    /// Whether this node has to check an entry too, because the leader may have another address or authentication.
-    pub(super) fn may_open_admin(&self, entry: &Entry) -> bool {
+    /// Returns whether an entry might expose this node's Admin API. This node must then check the entry itself, because the leader's address and authentication may differ.
+    pub(super) fn may_expose_admin(&self, entry: &Entry) -> bool {
         let Some(admin) = self.open_admin() else {
             return false;
         };
@@ -107,7 +106,7 @@ impl Control {
                 .any(|endpoint| endpoint.url().contains(&port)),
             _ => false,
         };
-        let mut written = entry.change.ops.iter().filter_map(item::put_spec);
+        let mut written = entry.change.ops.iter().filter_map(file_resource::put_spec);
         written.any(has_port) || self.snapshot.load().has_service_at(admin)
     }
 }

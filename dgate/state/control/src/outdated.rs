@@ -1,14 +1,14 @@
-//! Keeps an outdated configuration file of one node from undoing what newer files have changed in the cluster.
+//! Prevents one node's outdated configuration file from undoing changes that newer files have made to the cluster.
 //!
-//! Files have no age, so the history decides. A file may write any value that no file has declared before. It may
-//! restore a replaced value only if the previous file of the same node had the present value, and the node was running
-//! after the replacement. That is true for a revert that is deployed to the members, and not for a new or a late node.
-//! A missing resource counts as a value too. To restore a removed consumer or secret, the previous file must have arrived
-//! after the removal.
+//! Files are not versioned, so the revision history determines what is outdated:
 //!
-//! The proposing node decides, and the entry has only the result. Nodes of every release therefore apply it alike.
+//! - A file may write any value that no file has declared before.
+//! - It may restore a replaced value only if the same node's previous file declared the current value, and the node was running after the replacement. This holds for a deliberate revert, but not for a new node or one that missed a deployment.
+//! - A resource's absence counts as a value. To restore a removed consumer or secret, the previous file must have been applied after the removal.
+//!
+//! The proposing node makes the decision and the entry contains only the result, so nodes of every release apply it identically.
 
-use super::item::{AUTHOR, FileResource};
+use super::file_resource::{AUTHOR, FileResource};
 use super::{Control, LedgerError, Op};
 use dgate_ledger::{DeclarationHistory, FileDeclarations, LastFileChange};
 use dgate_model::problem::Warning;
@@ -18,8 +18,9 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::outdated";
 
-/// Number of replaced declarations that a document remembers, and the length of the digest of each.
+/// The maximum number of replaced declarations recorded per document.
 const MAX_REPLACED: usize = 32;
+/// The length to which the digests of replaced declarations are truncated.
 const SHORT_DIGEST_LENGTH: usize = 16;
 
 /// The parts of a declaration that must not be written.
@@ -36,27 +37,27 @@ impl OutdatedParts {
     };
 }
 
-/// What is outdated in a file. For a single gateway, nothing is.
+/// The outdated parts of a file. Always empty on a standalone gateway.
 #[derive(Default)]
 pub(super) struct Outdated {
     /// Declarations that are not written.
     parts: BTreeMap<Key, OutdatedParts>,
     /// Resources that are not deleted, although the file no longer declares them.
     not_deleted: BTreeSet<Key>,
-    /// The resources that get a warning.
+    /// The resources to warn about.
     warned: BTreeSet<Key>,
 }
 
-/// The previous file of this node.
+/// The configuration file that this node applied last.
 struct PreviousFile {
     listed: Arc<BTreeMap<Key, FileDigest>>,
     mark: LastFileChange,
-    /// The last revision that this node had while it ran with that file.
+    /// The last revision that this node applied while running with that file.
     last_revision: u64,
 }
 
 impl PreviousFile {
-    /// Whether the file was in effect after this revision.
+    /// Returns whether the file was still in effect when `revision` was applied.
     fn was_in_effect_after(&self, revision: u64) -> bool {
         revision <= self.mark.revision.max(self.last_revision)
     }
@@ -84,7 +85,7 @@ impl PreviousFile {
             }
             let had_present = match (listed, present) {
                 (Some(listed), Some(present)) => same(listed, present),
-                // Files lack a resource both before it is added and after it is removed.
+                // A file without the resource may either predate its creation or follow its removal.
                 (None, None) => self.mark.was_up_to_date,
                 _ => false,
             };
@@ -104,7 +105,7 @@ impl PreviousFile {
 }
 
 impl Control {
-    /// Compares the file of this node with the history. `current` must have all acknowledged changes.
+    /// Finds the outdated parts of this node's file. `current` must include all acknowledged changes.
     pub(super) fn outdated(
         &self,
         current: &State,
@@ -164,7 +165,7 @@ impl Control {
         Ok(outdated)
     }
 
-    /// Whether the Admin API has deleted this very declaration. The file is not outdated then.
+    /// Returns whether exactly this declaration was deleted through the Admin API, in which case the file is not outdated.
     fn was_deleted_by_api(
         &self,
         item: &FileResource,
@@ -180,7 +181,7 @@ impl Control {
             .is_some_and(|revision| revision.author != AUTHOR))
     }
 
-    /// Documents have no revisions. Each one remembers its replaced declarations instead: see [`with_replaced`].
+    /// Finds outdated documents. Documents have no revision history, so each records its replaced declarations instead (see [`with_replaced`]).
     fn check_documents(
         &self,
         previous: &PreviousFile,
@@ -203,7 +204,7 @@ impl Control {
                 _ => {}
             }
         }
-        // Nothing tells whether a missing document was deleted, so the rest of the file decides.
+        // Document deletions leave no record, so infer the result from the rest of the file.
         let file_is_outdated = !outdated.is_current();
         for key in missing {
             let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
@@ -217,8 +218,7 @@ impl Control {
         Ok(())
     }
 
-    /// Reduces the declarations of a file to its edits. For the other parts, the file of another node may be newer, so
-    /// their replicated digests stay.
+    /// Reduces a file's declarations to the parts that were edited. Unedited parts keep their replicated digests, because another node's file may be newer.
     pub(super) fn reduce_to_edits(
         &self,
         current: &State,
@@ -227,19 +227,22 @@ impl Control {
         outdated: &Outdated,
     ) -> Result<FileDeclarations, LedgerError> {
         let list = self.ledger.file();
-        let written = super::item::written(ops);
+        let written = super::file_resource::written(ops);
         let mut declares = BTreeMap::new();
         for (key, digest) in file.declares.iter() {
             let listed = list.get(key);
-            let held = outdated.parts(key);
+            let outdated_parts = outdated.parts(key);
             let mut digest = digest.clone();
             let stored = current.get(key);
             match stored.and_then(|stored| stored.file.as_ref()) {
                 Some(present) => {
-                    if held.fields || listed.is_some_and(|old| old.fields == digest.fields) {
+                    if outdated_parts.fields
+                        || listed.is_some_and(|old| old.fields == digest.fields)
+                    {
                         digest.fields.clone_from(&present.fields);
                     }
-                    if held.sensitive || listed.is_some_and(|old| old.sensitive == digest.sensitive)
+                    if outdated_parts.sensitive
+                        || listed.is_some_and(|old| old.sensitive == digest.sensitive)
                     {
                         digest.sensitive.clone_from(&present.sensitive);
                     }
@@ -253,7 +256,7 @@ impl Control {
             declares.insert(key.clone(), digest);
         }
         let mut dropped = file.dropped;
-        // Without a digest, another node has dropped the resource already, and it belongs to the Admin API.
+        // A resource without a digest was already dropped by another node's file, and is now managed through the Admin API.
         dropped.retain(|key| current.get(key).is_some_and(|stored| stored.file.is_some()));
         dropped.retain(|key| !outdated.not_deleted.contains(key));
         let declares = Arc::new(declares);
@@ -273,7 +276,7 @@ impl Outdated {
         self.parts.get(key).copied().unwrap_or_default()
     }
 
-    /// Takes back the decision about a deleted resource, because a new declaration needs it.
+    /// Allows a deleted resource to be recreated, because a new declaration depends on it.
     pub(super) fn release(&mut self, key: &Key) {
         self.parts.remove(key);
         self.warned.remove(key);
@@ -300,7 +303,7 @@ impl Outdated {
         tracing::warn!(
             target: LOG_TARGET,
             resources = self.warned.len(),
-            named = super::item::list_for_log(&self.warned),
+            named = super::file_resource::list_for_log(&self.warned),
             "the configuration file of this node is older than the state of the cluster, so these resources were not \
              restored or deleted: give this node the current file; if this file is the right one, apply it with `dgate \
              apply -f`"
@@ -308,7 +311,7 @@ impl Outdated {
     }
 }
 
-/// The shortened digests of the replaced declarations of a document, newest first.
+/// Returns the truncated digests of a document's replaced declarations, newest first.
 fn replaced(digest: &FileDigest) -> impl Iterator<Item = &str> {
     digest
         .sensitive
@@ -316,8 +319,7 @@ fn replaced(digest: &FileDigest) -> impl Iterator<Item = &str> {
         .flat_map(|all| all.split_whitespace())
 }
 
-/// Adds the replaced declarations to the new digest of a document. They take the place of the sensitive part, which
-/// documents do not have, and which every release stores and copies without looking at it.
+/// Adds the replaced declarations to a document's new digest. They are stored in the `sensitive` field, which documents do not otherwise use and which every release treats as opaque.
 fn with_replaced(mut new: FileDigest, present: Option<FileDigest>) -> FileDigest {
     if let Some(present) = present {
         let all = present

@@ -1,4 +1,4 @@
-//! Ordinary changes that name the resources of a rollout in progress.
+//! Handles direct changes to resources that are also part of an active rollout.
 
 use super::{Applied, ChangeSet, Control, Op};
 use dgate_ledger::{Command, Entry};
@@ -7,8 +7,8 @@ use dgate_model::resource::Key;
 use std::collections::BTreeSet;
 
 impl Control {
-    /// The resources that a changeset names. Empty while no rollout is in progress.
-    pub(super) fn named_during_rollouts(&self, change: &ChangeSet) -> BTreeSet<Key> {
+    /// Returns the keys in a changeset, or an empty set if no rollout is active.
+    pub(super) fn keys_if_rollout_active(&self, change: &ChangeSet) -> BTreeSet<Key> {
         if self.committed().active_rollouts().next().is_none() {
             return BTreeSet::new();
         }
@@ -23,7 +23,7 @@ impl Control {
     /// Lets an entry complete the rollouts whose candidates it applies, unless an older node of the cluster would
     /// report them as rolled back.
     pub(super) fn allow_completion(&self, entry: &mut Entry) {
-        let named = self.named_during_rollouts(&entry.change);
+        let named = self.keys_if_rollout_active(&entry.change);
         let prune = entry.options.prune;
         let state = self.committed();
         let mut rollouts = state.active_rollouts();
@@ -37,11 +37,11 @@ impl Control {
     }
 }
 
-/// Adds a warning for each rollout that will later replace what a changeset has just confirmed.
+/// Warns about each active rollout that will later overwrite a resource that the changeset declared unchanged.
 pub(super) fn warn_of_rollouts(applied: &mut Applied, named: &BTreeSet<Key>, prune: bool) {
     let changed = |key: Key| applied.changes.iter().any(|change| change.key == key);
     for rollout in applied.state.active_rollouts() {
-        // After a dry run, the state still has the rollouts that the change would end.
+        // After a dry run, the state still contains the rollouts that the change would end.
         if let Some(key) = rollout.first_among(named, prune)
             && !rollout.keys().any(changed)
         {

@@ -1,5 +1,4 @@
-//! Prepares the credentials in a changeset: passwords are replaced with their hashes, and new credentials get their time of
-//! creation. This happens before the changeset is recorded, so that all copies of the ledger are equal.
+//! Hashes the passwords in a changeset, and sets the creation time of new credentials. This happens before the changeset is recorded, so that all replicas store identical values.
 
 use super::{ChangeSet, Op, Rejection};
 use dgate_core::consumer::{BasicCredential, Credential};
@@ -9,10 +8,10 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use time::OffsetDateTime;
 
-/// Maximum number of cached passwords: 2 MiB. Further passwords are verified again, which is slow.
+/// The maximum number of cached verifications (2 MiB). Passwords beyond the limit are verified every time, which is slow.
 const MAX_CACHED: usize = 65_536;
 
-/// Hashes passwords. It caches them, because each reload of a configuration file applies all of its passwords again.
+/// Hashes passwords. Successful verifications are cached, because every reload reapplies all passwords in the configuration file.
 #[derive(Default)]
 pub(super) struct Hasher {
     digests: Digests,
@@ -23,7 +22,7 @@ impl Hasher {
     /// Hashes the passwords of a changeset and sets the creation times of its credentials.
     ///
     /// # Errors
-    /// The system has no random numbers or no memory.
+    /// Fails if the system cannot provide random numbers or enough memory.
     pub(super) fn hash(&self, change: &mut ChangeSet, current: &State) -> Result<(), Rejection> {
         self.hash_all(change, current)?;
         let now = dgate_ledger::clock::now();
@@ -31,7 +30,7 @@ impl Hasher {
         Ok(())
     }
 
-    /// Each password takes 20 ms of CPU time, so all cores are used. Unchanged passwords keep their hashes.
+    /// Hashes on all cores, because each password takes 20 ms of CPU time. Unchanged passwords keep their hashes.
     fn hash_all(&self, change: &mut ChangeSet, current: &State) -> Result<(), Rejection> {
         let mut work = Vec::new();
         for op in &mut change.ops {

@@ -1,4 +1,4 @@
-//! Gives plugins access to their records, which are [documents](dgate_model::resource::PLUGIN_RECORDS) of the ledger.
+//! Persistent storage for plugins. Plugin records are stored as [documents](dgate_model::resource::PLUGIN_RECORDS) in the ledger.
 
 use super::{ChangeSet, Ledger, Options, Rejection, write_documents};
 use dgate_core::BoxError;
@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
-/// The records in a ledger.
+/// A plugin record store backed by a ledger.
 pub struct PluginRecords(pub Arc<Ledger>);
 
 impl PluginRecords {
@@ -66,13 +66,13 @@ impl RecordStore for PluginRecords {
     }
 }
 
-/// The change that writes a record.
+/// Validates a record, and returns the changeset that writes it.
 fn put_record(plugin: &str, record: Record) -> Result<ChangeSet, BoxError> {
     if let Some(problem) = id_problem(&record.id) {
         let detail = format!("the id of a record {problem}");
         return Err(dgate_core::FieldError::new("", detail).into());
     }
-    // Other nodes and a restore check the name of the plugin as that of a collection.
+    // Replication and restores validate the plugin name as a collection name.
     let names = json!({"collection": plugin, "id": "id", "data": 0});
     Spec::stored(Kind::Document, &Node::from_json(&names)).map_err(|_| {
         format!("plugin `{plugin}` cannot have records: name it in lower case with dashes")
@@ -85,7 +85,7 @@ fn put_record(plugin: &str, record: Record) -> Result<ChangeSet, BoxError> {
     Ok(ChangeSet::put(Spec::Document(Box::new(document))))
 }
 
-/// `None` after the year 9999.
+/// Converts a time to millisecond precision. Returns `None` outside the years 1970 to 9999.
 fn stored_time(at: SystemTime) -> Option<OffsetDateTime> {
     let millis = at.duration_since(UNIX_EPOCH).ok()?.as_millis();
     OffsetDateTime::from_unix_timestamp_nanos(i128::try_from(millis).ok()? * 1_000_000).ok()

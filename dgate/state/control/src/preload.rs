@@ -9,7 +9,7 @@ use dgate_ledger::Entry;
 use dgate_model::resource::{Key, Kind};
 use dgate_snapshot::Preloaded;
 
-// For inner crates only.
+// Internal API for `dgate-cluster`.
 #[doc(hidden)]
 impl Control {
     /// Whether an entry writes a module, or a secret that a module may have in its `env`.
@@ -26,7 +26,7 @@ impl Control {
         })
     }
 
-    /// Loads the modules of an entry, and blocks meanwhile. Keep the result until the entry is applied or rejected.
+    /// Loads an entry's modules, blocking the thread. Keep the result alive until the entry is applied or rejected.
     ///
     /// Modules that the entry writes are run even if they recently timed out, because the cause may
     /// have been fixed.

@@ -1,9 +1,7 @@
 //! Prevents backups and bundles from silently reactivating credentials. Diffs cannot show that, because credentials are
 //! write-only.
 //!
-//! Like a rollback, a restore leaves out the credentials that were revoked individually. Every other credential that
-//! works again is named in a warning. Only the node that receives the request searches its history, so all nodes of a
-//! cluster apply the same entry.
+//! Like a rollback, a restore omits credentials that were revoked individually. Any other reactivated credential produces a warning. Only the node that receives the request searches its history, so all cluster nodes apply the same entry.
 
 use super::{Applied, Ledger, Op, Rejection, log};
 use dgate_core::consumer::CredentialId;
@@ -162,7 +160,7 @@ impl<'a> CredentialCheck<'a> {
                     continue;
                 };
                 let id = credential.id();
-                // If the same username or ID has a new secret by now, it keeps that secret.
+                // If the same username or ID has since been given a new secret, keep that secret.
                 let current = consumer_in(&self.before, &key)
                     .into_iter()
                     .flat_map(Consumer::entries);
@@ -215,7 +213,7 @@ impl<'a> CredentialCheck<'a> {
     }
 }
 
-/// The consumer that an operation takes from a bundle. A write of a single resource has no pointer.
+/// Returns the consumer that an operation writes, if it comes from a bundle. Single-resource writes have an empty pointer.
 fn bundled_consumer(op: &Op) -> Option<(Key, &Consumer)> {
     if let Op::Put(spec, pointer) = op
         && let Spec::Consumer(consumer) = &**spec

@@ -1,7 +1,6 @@
-//! Rolls back to the resources of an earlier revision, or undoes the changes of one. The result is a new revision.
+//! Rolls back to an earlier revision, or undoes a single revision. Either creates a new revision.
 //!
-//! Both compute their operations from the current state and the history. The changeset has a precondition, so that a
-//! writer in between makes it fail, on every node of a cluster. They then compute it again.
+//! The operations are computed from the current state and the history. A precondition makes the changeset fail on every node if a concurrent write conflicts, in which case the operations are recomputed.
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::Ownership;
@@ -12,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of attempts if other writers change the state at the same time.
 const MAX_ATTEMPTS: usize = 8;
 
-/// What to take back.
+/// The changes to revert.
 #[derive(Clone, Copy)]
 enum Target {
     /// All changes after this revision.
@@ -21,7 +20,7 @@ enum Target {
     Undo(u64),
 }
 
-/// The form and the owner that resources get back. `None` deletes a resource.
+/// The spec and owner to restore for each resource. `None` deletes the resource.
 type Restored = BTreeMap<Key, Option<(Spec, Ownership)>>;
 
 impl Control {
@@ -50,7 +49,8 @@ impl Control {
         self.rollback_with(to, "", "", &options)
     }
 
-    /// Like [`Self::rollback`], with conditions or as a dry run.
+    /// Like [`Self::rollback`], but supports preconditions and dry runs.
+    // Internal API for `dgate-admin`.
     #[doc(hidden)]
     pub fn rollback_with(
         &self,
@@ -63,6 +63,7 @@ impl Control {
     }
 
     /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`]. Blocks.
+    // Internal API for `dgate-admin`.
     #[doc(hidden)]
     pub fn undo(
         &self,
@@ -96,7 +97,7 @@ impl Control {
                     (earlier.resources, earlier.revoked)
                 }
                 Target::Undo(id) => {
-                    // Unlike `expected_revision`, this lets others change other resources all the time.
+                    // Unlike `expected_revision`, this allows concurrent changes to unrelated resources.
                     let expected = *options.unchanged_since.get_or_insert(base_revision);
                     if expected > base_revision {
                         return Err(Rejection::Revision {
@@ -122,7 +123,7 @@ impl Control {
                     attempts += 1;
                 }
                 Ok(mut applied) if matches!(target, Target::Undo(_)) => {
-                    // Otherwise the undo of a new secret or a removed key would look like a success.
+                    // Without the warnings, undoing a secret change or a key removal would appear to succeed.
                     applied.warnings.extend(warnings);
                     return Ok(applied);
                 }
@@ -131,28 +132,27 @@ impl Control {
         }
     }
 
-    /// The resources of revision `id` as they were before it, and the credentials that were removed since.
+    /// Returns the previous versions of the resources that revision `id` changed, and the credentials revoked since.
     ///
     /// # Errors
-    /// One of them has changed again. One that is back at what the revision made of it does not count, so that
-    /// revisions can be undone one by one from the newest.
+    /// Fails if one of the resources has changed again. A resource that has returned to its state in revision `id` counts as unchanged, so that revisions can be undone one at a time, newest first.
     fn resources_before(
         &self,
         current: &State,
         id: u64,
     ) -> Result<(Restored, BTreeSet<String>), Rejection> {
-        let aftermath = self.ledger().undo_history(id)?;
-        let aftermath = aftermath.ok_or(Rejection::NoRevision(id))?;
+        let history = self.ledger().undo_history(id)?;
+        let history = history.ok_or(Rejection::NoRevision(id))?;
         let mut restored = Restored::new();
-        for changed in aftermath.changes {
+        for changed in history.changes {
             let key = changed.change.key;
-            let (held_before, held_after) = changed.holders;
+            let (owner_before, owner_after) = changed.holders;
             let stored = current.get(&key);
-            let has_same_owner = stored.is_none_or(|stored| stored.owner() == held_after.name());
+            let has_same_owner = stored.is_none_or(|stored| stored.owner() == owner_after.name());
             let is_same =
                 has_same_owner && stored.map(|stored| &stored.spec) == changed.after.as_ref();
-            match aftermath.later.get(&key) {
-                // Only the owner of a secret would be restored, and a newer one stays.
+            match history.later.get(&key) {
+                // Only a secret's owner can be restored, and a newer owner takes precedence.
                 Some(_) if key.kind == Kind::Secret && !has_same_owner => continue,
                 Some(&revision) if key.kind != Kind::Secret && !is_same => {
                     return Err(Rejection::Changed {
@@ -168,12 +168,12 @@ impl Control {
             let before = changed
                 .before
                 .or_else(|| is_initial.then(|| Stored::placeholder("default").spec));
-            restored.insert(key, before.map(|spec| (spec, held_before)));
+            restored.insert(key, before.map(|spec| (spec, owner_before)));
         }
-        Ok((restored, aftermath.revoked))
+        Ok((restored, history.revoked))
     }
 
-    /// The operations that restore resources. Adds their owners to the options.
+    /// Returns the operations that restore resources, and records their owners in `options`.
     fn restoring_ops(&self, current: &State, restored: Restored, options: &mut Options) -> Vec<Op> {
         let mut puts = Vec::new();
         let mut deletes = Vec::new();
@@ -189,14 +189,13 @@ impl Control {
                 (None, None) => {}
             }
         }
-        // Resources are deleted before the ones that they refer to. The order of the kinds ensures this, with
-        // namespaces first.
+        // Keys sort dependencies first, starting with namespaces, so delete in reverse order.
         puts.extend(deletes.into_iter().rev());
         puts
     }
 }
 
-/// Takes out what never comes back: earlier secrets and removed credentials. Returns a warning for each resource.
+/// Removes old secret values and revoked credentials, which are never restored. Returns a warning for each affected resource.
 fn remove_sensitive(
     restored: &mut Restored,
     revoked: &BTreeSet<String>,
@@ -221,7 +220,7 @@ fn remove_sensitive(
         }
         warn("an undo does not change secrets: write or delete this one yourself");
         match (earlier, current.get(key)) {
-            // Only its owner is restored.
+            // Restore only the secret's owner.
             (Some((spec, _)), Some(stored)) => {
                 spec.clone_from(&stored.spec);
                 true

@@ -1,8 +1,6 @@
-//! Starts the scheduled runs of modules. Its thread exists only while a module has a `schedule`.
+//! Runs modules on their cron schedules. The scheduler thread exists only while a module has a `schedule`.
 //!
-//! In a cluster, a node first claims a run with a record that can be created only once. The leader claims at once, and
-//! the others a little later, so a run also happens while the leader changes.
-//! A node that has applied its claim is up to date, so only then does it look up the module.
+//! In a cluster, a node claims a run by creating a unique record. The leader claims immediately and the other nodes after a delay, so runs also happen during a leader change. A node looks up the module only after applying its claim, because it is then up to date.
 //!
 //! With `overlap: skip`, a node that is still running the module claims the next run before the
 //! leader, and discards it. Unlike a lock, this leaves nothing behind when the node fails.
@@ -23,24 +21,24 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "dgate::control::schedule";
 
-/// The most runs of one module at a time. Further ones are skipped.
+/// The maximum number of concurrent runs per module. Further runs are skipped.
 const MAX_RUNS_PER_MODULE: usize = 8;
-/// The most runs of all modules at a time. Further ones wait.
+/// The maximum number of concurrent runs across all modules. Further runs are queued.
 const MAX_THREADS: usize = 64;
-/// The longest delay of a run, after the machine has slept or while a cluster has no leader.
+/// How late a run may be, for example after a system suspend or while a cluster has no leader.
 const MAX_DELAY: Duration = Duration::from_secs(60);
-/// How long other nodes leave a run to the leader, and the pause between attempts to claim it.
-const CLAIM_PAUSE: Duration = Duration::from_secs(1);
-/// With `overlap: skip`, how long an idle leader leaves a run to a node that is still busy.
+/// The leader's head start for claiming a run, and the delay between claim attempts.
+const CLAIM_DELAY: Duration = Duration::from_secs(1);
+/// With `overlap: skip`, the head start that a busy node has over an idle leader.
 const BUSY_NODE_HEAD_START: Duration = Duration::from_millis(250);
-/// How often waiting is checked.
+/// How often to poll while waiting for runs to finish.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CLAIM_COLLECTION: &str = "dgate.runs";
 
 /// How long a claim is kept. A run starts in the first half of that time.
 const CLAIM_TTL: time::Duration = time::Duration::minutes(10);
 
-/// The state of the scheduler of a gateway.
+/// A gateway's scheduler state.
 #[derive(Default)]
 pub(super) struct Scheduler {
     thread: Mutex<SchedulerThread>,
@@ -57,11 +55,11 @@ struct SchedulerThread {
 #[derive(Default)]
 struct Shared {
     stopped: AtomicBool,
-    /// The number of threads for runs.
+    /// The number of active run threads.
     running: AtomicUsize,
-    /// The number of waiting and running runs of each module.
+    /// The number of queued and active runs per module.
     due: Mutex<HashMap<Key, usize>>,
-    /// The module of each run whose code is executing, including requested runs.
+    /// The module of each executing run, including manually triggered runs.
     executing: Mutex<Vec<Key>>,
 }
 
@@ -123,16 +121,16 @@ impl Drop for Run {
     }
 }
 
-// For inner crates only.
+// Internal API for `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// From now on, schedules run. A node of a cluster calls this after it has its log.
+    /// Enables the scheduler. A cluster node must attach its log first.
     pub fn run_schedules(self: &Arc<Self>) {
         self.scheduler.thread.lock().control = Arc::downgrade(self);
         self.wake_scheduler();
     }
 
-    /// Starts no further runs. The future is ready when the running ones have ended.
+    /// Stops starting new runs. The returned future completes when all active runs have finished.
     pub fn end_schedules(&self) -> impl Future<Output = ()> + use<> {
         let shared = self.scheduler.shared.clone();
         shared.stopped.store(true, SeqCst);
@@ -149,7 +147,7 @@ impl Control {
         Running(self.scheduler.shared.clone())
     }
 
-    /// Begins a requested run. `None` if it would overlap a run on this node, and must not.
+    /// Begins a manually triggered run. Returns `None` if `overlap` is `Skip` and the module is already running on this node.
     pub fn begin_execution(&self, key: &Key, overlap: Overlap) -> Option<Execution> {
         Execution::begin(&self.scheduler.shared, key, overlap)
     }
@@ -174,7 +172,7 @@ impl Control {
             && self.snapshot.load().triggers().next().is_some()
     }
 
-    /// The runs that are due after the second `last` until `now`. Each expression has one at most.
+    /// Returns the runs due after Unix time `last`, up to and including `now`, with at most one per cron expression.
     fn due(&self, last: i64, now: i64) -> Vec<Run> {
         let shared = &self.scheduler.shared;
         let snapshot = self.snapshot.load_full();
@@ -219,7 +217,7 @@ fn skip(key: &Key, reason: &str) {
     tracing::warn!(target: LOG_TARGET, namespace, module = name, reason, "skipped a scheduled run");
 }
 
-/// The thread. It reads the clock every second, because a timer would be late after the machine has slept.
+/// The scheduler thread's main loop. It reads the clock every second, because a timer would fire late after a system suspend.
 fn run_scheduler(control: &Weak<Control>) {
     let mut last = dgate_ledger::clock::now().unix_timestamp();
     let mut waiting = VecDeque::<Run>::new();
@@ -233,7 +231,7 @@ fn run_scheduler(control: &Weak<Control>) {
         let now = dgate_ledger::clock::now();
         let second = now.unix_timestamp();
         waiting.extend(control.due(last, second));
-        // A clock that is set back a little repeats no runs. After a large step, it was wrong before.
+        // A small backward clock step must not repeat runs. A large step means that the previous time was wrong.
         last = if last - second > CLAIM_TTL.whole_seconds() {
             second
         } else {
@@ -302,7 +300,7 @@ impl Run {
         let _ = job.module.run_scheduled(&self.cron, self.second * 1000);
     }
 
-    /// How long this node leaves the run to other nodes.
+    /// Returns how long this node waits before claiming the run.
     fn claim_delay(&self, ledger: &Ledger, overlap: Overlap) -> Duration {
         let Some(log) = ledger.log() else {
             return Duration::ZERO;
@@ -314,7 +312,7 @@ impl Run {
         match log.leadership() {
             Some(true) if skips => BUSY_NODE_HEAD_START,
             Some(true) => Duration::ZERO,
-            _ => CLAIM_PAUSE,
+            _ => CLAIM_DELAY,
         }
     }
 
@@ -347,7 +345,7 @@ impl Run {
         Ok(None)
     }
 
-    /// Whether this node has won the run.
+    /// Tries to claim the run, and returns whether this node succeeded.
     fn claim(&self, ledger: &Ledger) -> Result<bool, Rejection> {
         if ledger.log().is_none() {
             return Ok(true);
@@ -356,7 +354,7 @@ impl Run {
             namespace, name, ..
         } = &self.key;
         let id = format!("{namespace}/{name}/{}/{}", self.index, self.second);
-        // A write can succeed although its response is lost, so the record says whose it is.
+        // A write can succeed although its response is lost, so a random token identifies the claimant.
         let token = serde_json::Value::from(format!("{:032x}", fastrand::u128(..)));
         let deadline = Instant::now() + MAX_DELAY;
         loop {
@@ -376,7 +374,7 @@ impl Run {
             match write_documents(ledger, Entry::now(change, options)) {
                 Ok(_) => return Ok(true),
                 Err(error) if Instant::now() > deadline => return Err(error),
-                Err(_) => sleep(CLAIM_PAUSE),
+                Err(_) => sleep(CLAIM_DELAY),
             }
         }
     }

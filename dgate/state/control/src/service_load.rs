@@ -14,7 +14,7 @@ pub struct ServiceLoad {
     pub requests: BTreeMap<String, u64>,
 }
 
-// For inner crates only.
+// Internal API for `dgate-admin` and `dgate-cluster`.
 #[doc(hidden)]
 impl Control {
     /// Returns the service's requests in flight, including requests of earlier revisions.

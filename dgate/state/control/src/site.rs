@@ -1,12 +1,11 @@
-//! Warns of changes that seem to be meant for the site of `dgate serve --domain`, and miss it. A login there would leave
-//! the site open.
+//! Warns about changes that appear to target the site created by `dgate serve --domain` but do not affect it. An authentication plugin added to the wrong resource would leave the site unprotected.
 
 use dgate_ledger::Planned;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, State};
 use dgate_model::site::{self, DEFAULT, KINDS, NAME};
 
-/// Adds the warnings to a plan. `deleted` is the resource that it deletes, if that is all that it does.
+/// Adds the warnings to a plan. `deleted` is set if the change consists of a single deletion.
 pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, deleted: Option<&Key>) {
     let Some(next) = planned.configuration() else {
         return;

@@ -1,8 +1,6 @@
-//! Chooses a snapshot if the stored state does not compile: the newest revision that does, with the current
-//! credentials.
+//! Finds a fallback when the stored state does not compile: the newest revision that does, combined with the current credentials.
 //!
-//! The plugins of the configuration file apply to every route. If they cause the error, the start fails instead: an
-//! older revision would restore resources that were removed since, and the file can be corrected.
+//! If the configuration file's global plugins cause the error, startup fails instead, because the file can be corrected and an older revision would bring back deleted resources.
 
 use super::{Ledger, Rejection};
 use dgate_model::config::{Diagnostic, Span};
@@ -34,14 +32,14 @@ pub struct Stale {
 /// be repaired through the Admin API.
 ///
 /// # Errors
-/// The global plugins do not compile, or not even the empty state does.
+/// Fails if the global plugins cause the error, or if even the empty state does not compile.
 pub(super) fn last_good(
     compiler: &Compiler,
     ledger: &Ledger,
     state: &State,
     problems: Vec<Problem>,
 ) -> Result<(Stale, Snapshot), Rejection> {
-    // Without the plugins of the file, the result shows whether they cause the error.
+    // Compile without the global plugins to determine whether they cause the error.
     let without_plugins = compiler.with_globals(Globals {
         plugins: Vec::new(),
         ..compiler.globals().clone()
@@ -100,8 +98,7 @@ pub(super) fn last_good(
     Ok((stale, snapshot))
 }
 
-/// Replaces the credentials and secrets of an older state by those of `current`, so that nobody gets access who does not
-/// have it today. Deleted consumers keep their names, which plugins may refer to, but have no credentials.
+/// Combines an older state with the current credentials and secrets, so that revoked access is not restored. Deleted consumers are kept without credentials, because plugins may refer to them.
 fn with_credentials_of(current: &State, older: &State) -> State {
     let mut state = older.clone();
     for (key, stored) in older.of_kind(Kind::Consumer) {
@@ -128,7 +125,7 @@ fn with_credentials_of(current: &State, older: &State) -> State {
     state
 }
 
-/// The error for global plugins that do not match the state, with their place in the configuration file.
+/// Returns the error for global plugins that conflict with the stored state, pointing at `proxy.plugins`.
 fn plugin_conflict(problems: Vec<Problem>) -> Rejection {
     let at_plugins = |found: Diagnostic| {
         let detail = format!(

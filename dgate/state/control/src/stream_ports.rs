@@ -1,4 +1,4 @@
-//! Warns of streams that no listener of this node leads to. They are valid, because other nodes may have the listener.
+//! Warns about streams that no listener on this node serves. Such streams are valid, because other nodes may have a matching listener.
 
 use super::{Control, log};
 use dgate_ledger::Planned;
@@ -6,16 +6,16 @@ use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stream};
 use std::collections::BTreeSet;
 
-/// The ports of this node that can lead to streams. Port 0 may become any port.
+/// The ports on which this node can serve streams. Port 0 is assigned dynamically, so it matches any port.
 pub struct StreamPorts {
-    /// Those of `proxy.streams.listen`, and of the program's streams.
+    /// The ports of `proxy.streams.listen` and of streams defined in code.
     pub plain: BTreeSet<u16>,
-    /// Those of `proxy.tls.listen`.
+    /// The ports of `proxy.tls.listen`.
     pub tls: BTreeSet<u16>,
 }
 
 impl StreamPorts {
-    /// Why some connections cannot reach a stream.
+    /// Returns a warning message if a listener that the stream needs is missing.
     fn missing_for(&self, stream: &Stream) -> Option<String> {
         if stream.hosts.is_empty()
             && let Some(port) = stream.ports.iter().find(|port| self.tls.contains(port))
@@ -61,10 +61,10 @@ fn list<'a>(ports: impl IntoIterator<Item = &'a u16>) -> String {
     texts.join(", ")
 }
 
-// For inner crates only.
+// Internal API for `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// Sets the ports, and logs the streams that they do not lead to. Only a restart changes listeners.
+    /// Sets the listener ports, and logs unreachable streams. Later calls are ignored, because listeners change only on restart.
     pub fn set_stream_ports(&self, ports: StreamPorts) {
         if self.stream_ports.set(ports).is_ok() {
             log::possible_errors(&self.stream_port_warnings());

@@ -1,5 +1,4 @@
-//! Tests of the ledger as a state machine: the same changesets lead to the same state and storage, and each is applied
-//! once.
+//! Tests the ledger as a deterministic state machine: identical changesets produce identical state and storage, and each is applied exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,19 +11,19 @@ use dgate_snapshot::{Compiler, Globals};
 use dgate_store::{Batch, MemoryStore, Store, StoreError, Visit};
 use serde_json::{Value, json};
 
-type At = std::time::SystemTime;
+type Timestamp = std::time::SystemTime;
 
-/// Minute `n` of a day.
-fn at(n: u64) -> At {
+/// Returns the time `n` minutes after a fixed start.
+fn at(n: u64) -> Timestamp {
     std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_700_000_000 + 60 * n)
 }
 
-struct Copy {
+struct Replica {
     store: Arc<MemoryStore>,
     ledger: Ledger,
 }
 
-impl Copy {
+impl Replica {
     fn new() -> Self {
         let store = Arc::new(MemoryStore::new());
         Self::from_store(store)
@@ -45,7 +44,7 @@ impl Copy {
             .apply(index, at(index).into(), change.clone(), options)
     }
 
-    /// The content of the store without the key for digests.
+    /// Returns the store's contents, excluding the random digest key.
     fn all(&self) -> Vec<(String, Value)> {
         let mut all = Vec::new();
         let mut visit = |key: &[u8], value: &[u8]| {
@@ -92,7 +91,7 @@ fn changes() -> Vec<(ChangeSet, Options)> {
         (document("a", json!({"n": 1})), none()),
         (document("b", json!([1, 2])), none()),
         (document("a", json!({"n": 1})), none()),
-        // This one is rejected on all machines.
+        // Every replica rejects this change.
         (document("a", json!(1)), {
             let mut o = none();
             o.if_match = Some(7);
@@ -110,13 +109,13 @@ fn changes() -> Vec<(ChangeSet, Options)> {
 
 #[test]
 fn equal_changesets_lead_to_equal_state_and_storage() {
-    let a = Copy::new();
-    let b = Copy::new();
+    let a = Replica::new();
+    let b = Replica::new();
     let empty = a.ledger.published().hash();
-    for copy in [&a, &b] {
+    for replica in [&a, &b] {
         for (index, (change, options)) in (1..).zip(&changes()) {
-            let refused = copy.apply(index, change, options).is_err();
-            assert_eq!(refused, index == 5, "{index}");
+            let rejected = replica.apply(index, change, options).is_err();
+            assert_eq!(rejected, index == 5, "{index}");
         }
     }
     let one = a.ledger.published();
@@ -142,28 +141,28 @@ fn equal_changesets_lead_to_equal_state_and_storage() {
         .collect();
     assert_eq!(kept, [8, 7, 6]);
 
-    // Applying a changeset again has no effect, also after a restart.
+    // Reapplying a changeset has no effect, even after a restart.
     let before = a.all();
-    for copy in [&a, &Copy::from_store(a.store.clone())] {
+    for replica in [&a, &Replica::from_store(a.store.clone())] {
         for (index, (change, options)) in (1..).zip(&changes()) {
-            let again = copy.apply(index, change, options).unwrap();
+            let again = replica.apply(index, change, options).unwrap();
             assert!(again.changes.is_empty() && again.revision == 8, "{index}");
         }
-        assert_eq!(copy.all(), before);
-        assert_eq!(copy.ledger.published().hash(), one.hash());
+        assert_eq!(replica.all(), before);
+        assert_eq!(replica.ledger.published().hash(), one.hash());
     }
 
-    // Both machines continue in the same way.
+    // The replicas stay identical after further changes.
     let gone = ChangeSet::delete(Key::namespace("n"));
-    for copy in [&a, &b] {
-        copy.apply(16, &gone, &cascade()).unwrap();
+    for replica in [&a, &b] {
+        replica.apply(16, &gone, &cascade()).unwrap();
     }
     assert_eq!(a.all(), b.all());
     assert_eq!(a.ledger.published().hash(), empty);
 
     // A rejected changeset also counts as applied.
-    let refused = a.apply(17, &gone, &cascade());
-    assert!(matches!(refused, Err(Rejection::NotFound(_))));
+    let rejected = a.apply(17, &gone, &cascade());
+    assert!(matches!(rejected, Err(Rejection::NotFound(_))));
     assert_eq!(
         (a.ledger.last_applied(), a.ledger.published().revision()),
         (17, 9)
@@ -239,19 +238,19 @@ fn rejects_changesets_with_operations_on_deleted_resources() {
     };
     let mut whole = document("a", json!(1));
     whole.ops.extend(change.ops);
-    let refused = control.apply(whole, &Options::default()).unwrap_err();
-    assert!(matches!(refused, Rejection::Invalid(_)), "{refused}");
+    let rejected = control.apply(whole, &Options::default()).unwrap_err();
+    assert!(matches!(rejected, Rejection::Invalid(_)), "{rejected}");
     assert_eq!(control.state().hash(), before);
 }
 
 /// A store whose disk can become read-only or fail.
-struct Moody {
+struct FaultyStore {
     store: MemoryStore,
     read_only: AtomicBool,
     broken: AtomicBool,
 }
 
-impl Store for Moody {
+impl Store for FaultyStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.store.get(key)
     }
@@ -290,7 +289,7 @@ impl Store for Moody {
 
 #[test]
 fn failed_writes_change_nothing_and_are_never_served() {
-    let store = Arc::new(Moody {
+    let store = Arc::new(FaultyStore {
         store: MemoryStore::new(),
         read_only: AtomicBool::new(false),
         broken: AtomicBool::new(false),
@@ -308,9 +307,9 @@ fn failed_writes_change_nothing_and_are_never_served() {
 
     store.read_only.store(true, Relaxed);
     for change in [other(), document("a", json!(1))] {
-        let refused = control.apply(change, &options).unwrap_err();
-        let read_only = matches!(refused, Rejection::Storage(StoreError::ReadOnly { .. }));
-        assert!(read_only, "{refused}");
+        let rejected = control.apply(change, &options).unwrap_err();
+        let read_only = matches!(rejected, Rejection::Storage(StoreError::ReadOnly { .. }));
+        assert!(read_only, "{rejected}");
         assert_eq!(
             (control.state().hash(), control.ledger().last_applied()),
             (hash.clone(), applied)
@@ -318,10 +317,10 @@ fn failed_writes_change_nothing_and_are_never_served() {
     }
     store.read_only.store(false, Relaxed);
     store.broken.store(true, Relaxed);
-    let refused = control.apply(other(), &options).unwrap_err();
+    let rejected = control.apply(other(), &options).unwrap_err();
     assert!(
-        matches!(refused, Rejection::Storage(StoreError::Failed { .. })),
-        "{refused}"
+        matches!(rejected, Rejection::Storage(StoreError::Failed { .. })),
+        "{rejected}"
     );
     assert_eq!(
         (

@@ -1,4 +1,4 @@
-//! Warns of routes with `trace_sample` on a node that exports no traces. They are valid, because other nodes may export.
+//! Warns about routes that set `trace_sample` on a node that does not export traces. Such routes are valid, because other nodes may export traces.
 
 use super::{Control, log};
 use dgate_ledger::Planned;
@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 const NO_EXPORT: &str = "`trace_sample` has no effect, because this gateway exports no traces: \
                          add `telemetry` with the signal `traces` to its configuration";
 
-// For inner crates only.
+// Internal API for `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// Sets whether this node exports traces. If the export ends, logs the routes that need it.
+    /// Sets whether this node exports traces, and logs the affected routes when exporting becomes disabled.
     pub fn set_exports_traces(&self, exports: bool) {
         let has_lacked_export = self.lacks_trace_export.swap(!exports, Relaxed);
         if !has_lacked_export {

@@ -1,10 +1,8 @@
-//! Keeps a reload or a restart from giving everyone a version that belongs to a rollout.
+//! Prevents a reload or restart from deploying a rollout's changes to all traffic.
 //!
-//! People edit the configuration file, and roll it out. The gateway has not applied that edit, so the next reload would.
-//! Instead, the file counts as unchanged for the resources of that rollout. This holds for all of them together, because
-//! a part of a change may not work alone. Each reload decides again, until the file and the live version agree.
+//! If a user edits the configuration file and rolls it out, the next reload would normally apply the same edit directly. Instead, the rollout's resources are treated as unchanged in the file. They are withheld together, because a partial change may not work. Every reload repeats the check until the file matches the live configuration.
 
-use super::item::{AUTHOR, FileResource};
+use super::file_resource::{AUTHOR, FileResource};
 use super::{Control, LedgerError};
 use crate::imports::references_among;
 use dgate_model::problem::Warning;
@@ -15,15 +13,15 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::withheld";
 
-/// The rollouts by id, each with the resources that are not changed because of it.
+/// Each rollout and the resources withheld because of it, keyed by rollout ID.
 #[derive(Default)]
 pub(super) struct WithheldEdits(BTreeMap<u64, (Arc<Rollout>, BTreeSet<Key>)>);
 
-/// What a file would change: the new declaration of each resource, or `None` to delete it.
+/// A file's pending edits: each resource's new declaration, or `None` for a deletion.
 type Edits<'a> = BTreeMap<&'a Key, Option<&'a FileResource>>;
 
 impl Control {
-    /// Takes the edits that belong to rollouts out of a file.
+    /// Removes the edits that belong to rollouts from `items`, and returns them.
     pub(super) fn withhold(
         &self,
         current: &State,
@@ -57,7 +55,7 @@ impl Control {
         }
         let keys: BTreeSet<_> = withheld.0.values().flat_map(|(_, keys)| keys).collect();
         items.retain(|item| !keys.contains(&item.key));
-        // The previous declaration stays, so that the resource still belongs to the file.
+        // Keep the previous declaration, so that the file still owns the resource.
         items.extend(keys.into_iter().filter_map(|key| {
             let stored = current.get(key)?;
             Some(FileResource {
@@ -70,7 +68,7 @@ impl Control {
         Ok(withheld)
     }
 
-    /// The rollouts that have had one of the edits.
+    /// Returns the current or past rollouts that contain any of the edits.
     fn rollouts_with_edits(
         &self,
         current: &State,
@@ -79,7 +77,7 @@ impl Control {
         if edits.is_empty() {
             return Ok(Vec::new());
         }
-        // The newest rollout of a version counts.
+        // If several rollouts contain the same version, the newest one wins.
         let mut versions = BTreeMap::new();
         let mut deletions = BTreeMap::new();
         for rollout in current.rollouts().values() {
@@ -97,7 +95,7 @@ impl Control {
         for (key, item) in edits {
             match item {
                 Some(item) => {
-                    // A restored rollout has its versions under the key of its backup.
+                    // A restored rollout's digests were computed with the backup's key.
                     let spec = item.complete(current);
                     let found = current
                         .keys()
@@ -115,7 +113,7 @@ impl Control {
         {
             let written = self.written_by_files(since)?;
             for (key, rollout) in dropped {
-                // A resource that a file has written after the rollout is another one than the rollout deleted.
+                // If a file wrote the resource after the rollout, this deletion is unrelated to the rollout's.
                 if written
                     .get(key)
                     .is_none_or(|at| *at <= last_revision(rollout))
@@ -127,7 +125,7 @@ impl Control {
         let keys = declared.iter().map(|(item, _)| &item.key).collect();
         let histories = self.ledger.declarations(&keys)?;
         for (item, rollout) in declared {
-            // A declaration that has been in effect after the rollout is an ordinary one again.
+            // A declaration that was in effect after the rollout is no longer withheld.
             let mut history = histories
                 .get(&item.key)
                 .into_iter()
@@ -143,7 +141,7 @@ impl Control {
         Ok(rollouts)
     }
 
-    /// The last revision in which a configuration file has changed each resource. Those up to `since` may be missing.
+    /// Returns the last revision in which a configuration file changed each resource. Revisions up to `since` may be omitted.
     fn written_by_files(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
         let mut written = BTreeMap::new();
         let mut before = None;
@@ -162,12 +160,12 @@ impl Control {
     }
 }
 
-/// The revision that a rollout has created, or else the one at its start.
+/// Returns the revision that a rollout created, or its base revision if it created none.
 fn last_revision(rollout: &Rollout) -> u64 {
     rollout.revision.unwrap_or(rollout.base_revision)
 }
 
-/// The edits of the resources of a rollout, and the deletions of what their live versions need.
+/// Returns the rollout's edited resources, plus any deleted resources that their live versions depend on.
 fn keys_to_withhold(current: &State, rollout: &Rollout, edits: &Edits<'_>) -> BTreeSet<Key> {
     let mut pending: Vec<_> = rollout.keys().filter(|k| edits.contains_key(k)).collect();
     let mut all = BTreeSet::new();
@@ -200,7 +198,7 @@ impl WithheldEdits {
                 target: LOG_TARGET,
                 rollout = id,
                 resources = keys.len(),
-                named = super::item::list_for_log(keys),
+                named = super::file_resource::list_for_log(keys),
                 "these resources of the configuration file were not applied, because {}",
                 reason(rollout)
             );
@@ -211,7 +209,7 @@ impl WithheldEdits {
 fn reason(rollout: &Rollout) -> String {
     let again = "correct the file, or roll it out again with `dgate apply --rollout -f FILE`";
     let (state, advice) = match rollout.status {
-        Status::Running | Status::Paused => ("is in progress", "wait for its end"),
+        Status::Running | Status::Paused => ("is in progress", "wait until it ends"),
         Status::Completed => ("a later change has undone", again),
         Status::RolledBack => ("was rolled back", again),
         Status::Aborted => ("was aborted", again),
@@ -219,8 +217,8 @@ fn reason(rollout: &Rollout) -> String {
     let has_deletions = rollout.deletes().next().is_some();
     let prune = if has_deletions { " --prune" } else { "" };
     format!(
-        "the file has a change of rollout {}, which {state}: {advice}; `dgate apply{prune} -f FILE` gives it to \
-         everyone at once",
+        "the file has a change of rollout {}, which {state}: {advice}; `dgate apply{prune} -f FILE` deploys it to \
+         all traffic immediately",
         rollout.id
     )
 }

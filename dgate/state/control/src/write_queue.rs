@@ -1,4 +1,4 @@
-//! Bounds the document writes of modules.
+//! A bounded queue for document writes from modules.
 //!
 //! A write uses a blocking thread only for the local disk, never to wait for a quorum. A slow disk
 //! or a lost quorum therefore cannot exhaust the pool, which password checks and DNS also need.

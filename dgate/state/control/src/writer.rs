@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::writer";
 
-/// The starting point of the next change. A copy compiles without the lock, but cannot activate its results.
+/// The compiler state on which the next change builds. A clone can compile without the lock, but cannot activate its results.
 #[derive(Clone)]
 pub(super) struct Writer {
     pub(super) compiler: Compiler,
@@ -41,7 +41,7 @@ pub(super) enum CompileOutcome {
 /// A state with the snapshot that serves it.
 #[must_use = "nothing serves it before `Control::activate`"]
 pub(super) struct Activation {
-    /// Counts the activations, so that an older one never replaces a newer one.
+    /// A sequence number that prevents an older activation from replacing a newer one.
     pub(super) sequence: u64,
     pub(super) state: Arc<State>,
     pub(super) snapshot: Arc<Snapshot>,
@@ -166,7 +166,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Rejects a team's change that makes a plugin open another file, which could be the one with the admin keys.
+    /// Rejects a team's change that makes a plugin open a new local path, which could expose files such as the admin keys.
     pub(super) fn check_local_paths(
         &self,
         planned: &Planned,
@@ -189,7 +189,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Compiles a state, with other global settings if there are some.
+    /// Compiles a state, optionally with new global settings.
     pub(super) fn compile_state(
         &self,
         state: &State,
@@ -207,8 +207,7 @@ impl Writer {
         ))
     }
 
-    /// Makes a committed state the starting point of the next change. [`Control::activate`](super::Control::activate)
-    /// takes the result.
+    /// Makes a committed state the base of the next change. Pass the result to [`Control::activate`](super::Control::activate).
     pub(super) fn advance(&mut self, state: Arc<State>, outcome: CompileOutcome) -> Activation {
         match outcome {
             CompileOutcome::Unchanged => {}
@@ -256,19 +255,19 @@ impl Writer {
             return;
         }
         self.has_compiled = true;
-        // No changeset names the stored routes.
+        // Stored routes are not part of any changeset, so log their warnings here.
         let modules = self.compiled.modules_without_hooks(None);
         super::log::possible_errors(modules.iter().map(|module| &module.warning));
     }
 
-    /// The rollouts of a stale snapshot may have ended, so their candidates get no requests.
+    /// Marks the snapshot as stale, and suspends its candidates because their rollouts may have ended.
     fn set_stale(&mut self, stale: Stale) {
         self.compiled.splits().for_each(|split| split.suspend());
         self.stale = Some(Arc::new(stale));
     }
 }
 
-/// The rejection for problems, each with its position in the input.
+/// Converts problems to a rejection that includes their positions in the input.
 pub(super) fn located_rejection(planned: &Planned, mut problems: Vec<Problem>) -> Rejection {
     // An owner may be an automated client, which needs to know which resource to omit.
     if planned.has_owner() {
@@ -305,7 +304,7 @@ fn indirect_cause(planned: &Planned, problem: &Problem) -> Option<Key> {
     None
 }
 
-/// The rejection for a state that does not compile. If only a deletion is the cause, it names the referrers.
+/// Returns the rejection for a state that does not compile. If a deletion is the only cause, the rejection lists the referring resources.
 fn compile_rejection(planned: &Planned, deleted: Option<Key>, problems: Vec<Problem>) -> Rejection {
     let Some(key) = deleted.filter(|_| !planned.has_owner()) else {
         return located_rejection(planned, problems);
@@ -315,7 +314,7 @@ fn compile_rejection(planned: &Planned, deleted: Option<Key>, problems: Vec<Prob
         let by = vec![Key::globals()];
         return Rejection::Referenced { key, by };
     }
-    // Only the compiler knows the references of plugins.
+    // Only the compiler can detect references from plugin configurations.
     if problems
         .iter()
         .all(|problem| problem.other.as_ref() == Some(&key))
@@ -334,7 +333,7 @@ fn check_before_compiling(
 ) -> Result<(), Rejection> {
     check_reserved_namespace(planned, current, next)?;
     #[cfg(feature = "js")]
-    check_sizes_of_modules(planned, current, next)?;
+    check_module_sizes(planned, current, next)?;
     Ok(())
 }
 
@@ -346,7 +345,7 @@ fn check_reserved_namespace(
     let reserved = Key::namespace(PLUGIN_RECORDS);
     let is_created = current.get(&reserved).is_none() && next.get(&reserved).is_some();
     if is_created && planned.is_strict_about(&reserved) {
-        let detail = "this namespace has the records of plugins: choose another name";
+        let detail = "this namespace is reserved for the records of plugins: choose another name";
         let problem = Problem::invalid(&reserved, "/name", detail);
         return Err(located_rejection(planned, vec![problem]));
     }
@@ -355,11 +354,7 @@ fn check_reserved_namespace(
 
 /// Rejects a new write of a module that would take too much memory to compile. Stored modules only get a warning.
 #[cfg(feature = "js")]
-fn check_sizes_of_modules(
-    planned: &Planned,
-    current: &State,
-    next: &State,
-) -> Result<(), Rejection> {
+fn check_module_sizes(planned: &Planned, current: &State, next: &State) -> Result<(), Rejection> {
     let written_keys = planned
         .input_pointers
         .keys()
@@ -404,7 +399,7 @@ fn check_modules_have_hooks(
     Ok(())
 }
 
-/// Adds the warnings of the compiler that concern the resources in the input.
+/// Adds the compiler warnings that concern the input's resources.
 fn add_warnings(planned: &mut Planned, snapshot: &Snapshot, new_rollout: Option<u64>) {
     let is_in_input = |key: &Key| planned.input_pointers.contains_key(key);
     for warning in snapshot.warnings_of(new_rollout) {

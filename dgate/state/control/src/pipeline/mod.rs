@@ -1,9 +1,6 @@
-//! Applies files through rollouts, as `dgate apply --rollout` does. The newest files win, and a repetition changes
-//! nothing.
+//! Implements `dgate apply --rollout`, which deploys files through rollouts. The operation is idempotent, and newer files supersede the rollouts of older ones.
 //!
-//! A dry run finds the changes. Those that cannot have two versions are committed first, because a candidate may need
-//! them. Then each namespace with other changes gets a rollout. All starts are checked before the first write. This node
-//! decides, and the entries have only the result.
+//! A dry run computes the changes. Resources that cannot be rolled out gradually are committed first, because a candidate may depend on them. Then one rollout starts per namespace with remaining changes. All rollouts are validated before the first write. This node makes the decisions, and the entries contain only the results.
 
 mod outcome;
 
@@ -21,48 +18,48 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of attempts if other writers change the state at the same time.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Files with the settings of their rollouts.
+/// The resources to deploy, with the rollout options.
 pub struct Files {
     pub bundle: Bundle,
-    /// Each rollout gets its own `namespace`.
+    /// The rollout settings. `namespace` is overridden for each rollout.
     pub settings: Settings,
     pub prune: bool,
     pub author: String,
-    /// What the author may change, unless that is everything.
+    /// The author's permissions, or `None` if they are unrestricted.
     pub scope: Option<Scope>,
 }
 
-/// The changes of routes, services and modules in one namespace.
+/// The changes to routes, services and modules in one namespace.
 #[derive(Default)]
-struct Edit {
+struct NamespaceChanges {
     puts: Bundle,
     deletes: BTreeSet<Key>,
 }
 
-/// A new rollout.
-struct Start<'a> {
+/// A rollout that is about to start.
+struct PlannedRollout<'a> {
     namespace: String,
     ops: Vec<Op>,
     command: RolloutCommand,
-    /// The rollout that it replaces.
+    /// The active rollout to replace.
     older: Option<&'a Rollout>,
 }
 
-/// One attempt.
+/// One attempt to deploy the files.
 struct Attempt<'a> {
     control: &'a Control,
     files: &'a Files,
     outcome: &'a mut Outcome,
-    /// Whether a revision of another writer fails the attempt.
+    /// Whether the attempt fails if another writer commits a revision concurrently.
     is_exclusive: bool,
 }
 
 impl Control {
-    /// Rolls out what differs between files and the live version. Blocks.
+    /// Rolls out the differences between `files` and the live configuration. Blocks the thread.
     ///
     /// # Errors
-    /// A [`Rejection`]. Invalid files change nothing. After other errors, `outcome` has what was done, and a repetition
-    /// does the rest.
+    /// Returns a [`Rejection`]. Invalid files change nothing. After other errors, `outcome` describes the partial progress, and a retry completes the rest.
+    // Internal API for `dgate-admin`.
     #[doc(hidden)]
     pub fn roll_out(&self, files: &Files, outcome: &mut Outcome) -> Result<(), Rejection> {
         let mut attempts = 1;
@@ -74,7 +71,7 @@ impl Control {
                 control: self,
                 files,
                 outcome: &mut *outcome,
-                // With many other writers, the last try takes the state as it is then.
+                // The last attempt drops the precondition, so that concurrent writers cannot starve it.
                 is_exclusive: attempts < MAX_ATTEMPTS,
             };
             match attempt.run() {
@@ -89,7 +86,7 @@ impl Control {
     }
 }
 
-/// The services that are for streams according to a bundle.
+/// Returns the bundle's TCP services and the services that its streams reference.
 fn services_for_streams(bundle: &Bundle) -> BTreeSet<Key> {
     let service = |spec: &Spec| match spec {
         Spec::Stream(stream) => Some(Key::new(
@@ -122,7 +119,7 @@ impl Attempt<'_> {
         self.outcome.applied.warnings.clone_from(&dry_run.warnings);
         self.outcome.applied.openings.clone_from(&dry_run.openings);
 
-        let (direct, edits) = self.divide(&dry_run)?;
+        let (direct, edits) = self.partition_changes(&dry_run)?;
         let mut running: BTreeMap<_, _> = current
             .active_rollouts()
             .map(|rollout| (&rollout.settings.namespace, &**rollout))
@@ -148,8 +145,13 @@ impl Attempt<'_> {
         running.values().try_for_each(|older| self.abort(older))
     }
 
-    /// Finds what would stop a start after the direct changes, and what the dry run of the files cannot find.
-    fn check(&self, current: &State, direct: &[Op], starts: &[Start<'_>]) -> Result<(), Rejection> {
+    /// Checks that every rollout can start once the direct changes are committed. The dry run does not cover this.
+    fn check(
+        &self,
+        current: &State,
+        direct: &[Op],
+        starts: &[PlannedRollout<'_>],
+    ) -> Result<(), Rejection> {
         if starts.is_empty() {
             return Ok(());
         }
@@ -168,11 +170,11 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Divides the changes of a dry run into those for everyone at once, and those for rollouts by namespace.
-    fn divide(
+    /// Splits a dry run's changes into direct changes, which take effect immediately, and per-namespace rollouts.
+    fn partition_changes(
         &mut self,
         dry_run: &Applied,
-    ) -> Result<(Vec<Op>, BTreeMap<String, Edit>), Rejection> {
+    ) -> Result<(Vec<Op>, BTreeMap<String, NamespaceChanges>), Rejection> {
         let current = &dry_run.state;
         let new_for_streams = services_for_streams(&self.files.bundle);
         let is_gradual = |key: &Key| {
@@ -183,7 +185,7 @@ impl Attempt<'_> {
         };
         let changed: BTreeSet<_> = dry_run.changes.iter().map(|change| &change.key).collect();
         let mut direct = Vec::new();
-        let mut edits = BTreeMap::<_, Edit>::new();
+        let mut edits = BTreeMap::<_, NamespaceChanges>::new();
         for (spec, pointer) in &self.files.bundle {
             let key = spec.key();
             if !changed.contains(&key) {
@@ -226,13 +228,18 @@ impl Attempt<'_> {
         Ok((direct, edits))
     }
 
-    fn prepare<'r>(&self, namespace: String, edit: Edit, older: Option<&'r Rollout>) -> Start<'r> {
+    fn prepare<'r>(
+        &self,
+        namespace: String,
+        edit: NamespaceChanges,
+        older: Option<&'r Rollout>,
+    ) -> PlannedRollout<'r> {
         let settings = Settings {
             namespace: namespace.clone(),
             ..self.files.settings.clone()
         };
         let command = match older {
-            // Every release knows this command.
+            // Prefer `Start`, which every release supports.
             None if edit.deletes.is_empty() => RolloutCommand::Start(settings),
             _ => RolloutCommand::Replace {
                 settings,
@@ -241,7 +248,7 @@ impl Attempt<'_> {
         };
         let mut ops = ChangeSet::bundle(edit.puts).ops;
         ops.extend(edit.deletes.into_iter().map(Op::Delete));
-        Start {
+        PlannedRollout {
             namespace,
             ops,
             command,
@@ -249,8 +256,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Starts a rollout in the place of an older one. Changes that affect no route are committed instead.
-    fn start(&mut self, start: Start<'_>) -> Result<(), Rejection> {
+    /// Starts a rollout, replacing any older one. Changes that affect no route are committed directly instead.
+    fn start(&mut self, start: PlannedRollout<'_>) -> Result<(), Rejection> {
         let namespace = start.namespace;
         let older = start.older;
         match self.send(start.ops, Some(start.command), false) {
@@ -276,7 +283,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Adds a rollout to those that the client follows.
+    /// Adds a rollout to the outcome, so that the client follows its progress.
     fn follow(&mut self, state: &State, id: u64) {
         if let Some(rollout) = state.rollouts().get(&id) {
             self.outcome.rollouts.insert(id, rollout.clone());
@@ -326,7 +333,7 @@ impl Attempt<'_> {
             figures: self.figures(older),
         };
         let change = ChangeSet {
-            // The reason is `aborted by AUTHOR`. An action with its own reason would exclude older nodes.
+            // The reason becomes `aborted by AUTHOR`. Older nodes do not support an action with a custom reason.
             author: format!("{}, whose files do not have this change", files.author),
             ..ChangeSet::default()
         };
@@ -337,7 +344,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Commits changes for everyone.
+    /// Commits changes directly, without a rollout.
     fn commit(&mut self, ops: Vec<Op>, prune: bool) -> Result<(), Rejection> {
         let applied = self.send(ops, None, prune)?;
         self.outcome.applied.revision = applied.revision;
@@ -381,7 +388,7 @@ impl Attempt<'_> {
     }
 }
 
-/// The entry for a command of a rollout, or else for a change for everyone.
+/// Creates an entry for a rollout command, or for a direct change if `command` is `None`.
 fn new_entry(command: Option<RolloutCommand>, change: ChangeSet, options: Options) -> Entry {
     Entry::with_command(
         command.map_or(Command::CHANGE, Command::from),
@@ -390,7 +397,7 @@ fn new_entry(command: Option<RolloutCommand>, change: ChangeSet, options: Option
     )
 }
 
-impl Edit {
+impl NamespaceChanges {
     fn is_candidate_of(&self, rollout: &Rollout) -> bool {
         let in_files = self.puts.iter().map(|(spec, _)| (spec.key(), spec));
         let in_rollout = rollout.candidate.0.iter().map(|spec| (spec.key(), spec));
@@ -399,7 +406,7 @@ impl Edit {
     }
 }
 
-/// Rejects new plugins for a namespace with routes. They would change every response at once, and without a guard.
+/// Rejects plugin changes on a namespace that has routes, because they would affect all traffic immediately and without a guard.
 fn check_plugins(current: &State, spec: &Spec, pointer: &str) -> Result<(), Rejection> {
     let key = spec.key();
     let stored = current.get(&key).map(|stored| &stored.spec);

@@ -1,25 +1,25 @@
-//! The result of `dgate apply --rollout`, also after an error.
+//! The result of `dgate apply --rollout`, including partial progress after an error.
 
 use crate::Applied;
 use dgate_model::resource::rollout::Rollout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the files have caused.
+/// The changes and rollouts that resulted from deploying a set of files.
 #[derive(Default)]
 pub struct Outcome {
     /// The changes that were committed without a rollout, and all warnings.
     pub applied: Applied,
-    /// The rollouts of the files, whether they are new or not.
+    /// The rollouts that deploy the files, whether newly started or already running.
     pub rollouts: BTreeMap<u64, Arc<Rollout>>,
-    /// The ids of the new ones.
+    /// The IDs of the newly started rollouts.
     pub started: Vec<u64>,
-    /// The rollouts of older files.
+    /// The superseded rollouts that were aborted.
     pub aborted: Vec<Arc<Rollout>>,
 }
 
 impl Outcome {
-    /// What has taken effect, in words. `None` if nothing has.
+    /// Describes what has taken effect, or returns `None` if nothing has.
     pub fn effects(&self) -> Option<String> {
         let Applied {
             changes, revision, ..

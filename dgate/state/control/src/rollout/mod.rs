@@ -1,5 +1,4 @@
-//! Starts and steers rollouts. Each action is an entry of the ledger, and takes the same steps as any other change.
-//! [`supervisor`] decides when a rollout moves on by itself, and [`guard`] compares the two versions.
+//! Starts and controls rollouts (canary releases). Each action is a ledger entry, applied like any other change. [`supervisor`] advances or rolls back rollouts automatically, based on the analysis in [`guard`].
 
 mod guard;
 mod notify;
@@ -18,14 +17,14 @@ use std::sync::Weak;
 
 const LOG_TARGET: &str = "dgate::control::rollout";
 
-/// What a [`Control`] needs to start a thread that runs only while it has work.
+/// The state of a background thread that a [`Control`] runs only while there is work.
 #[derive(Default)]
 pub(super) struct OnDemandThread {
     control: Weak<Control>,
     running: bool,
 }
 
-/// The figures of running rollouts, by their id and round.
+/// The statistics of active rollouts, keyed by rollout ID and round.
 #[derive(Default)]
 pub struct AllFigures(BTreeMap<(u64, u64), Figures>);
 
@@ -35,7 +34,7 @@ impl AllFigures {
         found.cloned().unwrap_or_default()
     }
 
-    /// The rollout as in the Admin API.
+    /// Returns a rollout's Admin API representation.
     pub fn report(&self, rollout: &Rollout) -> serde_json::Value {
         let figures = self.for_rollout(rollout);
         let mut json = rollout.to_json(figures.to_json());
@@ -45,17 +44,17 @@ impl AllFigures {
     }
 }
 
-// For inner crates only.
+// Internal API for `dgate-admin` and `dgate-cluster`.
 #[doc(hidden)]
 impl Control {
-    /// Starts a rollout of a changeset. It is the last rollout in the state of the result.
+    /// Starts a rollout of a changeset. The new rollout is the last one in the resulting state.
     pub fn start_rollout(
         &self,
         change: ChangeSet,
         settings: Settings,
         options: Options,
     ) -> Result<Applied, Rejection> {
-        // A node that knows only `Start` would complete the rollout without its deletions.
+        // A node that supports only `Start` would complete the rollout without its deletions.
         let command = if change.ops.iter().any(|op| matches!(op, Op::Delete(_))) {
             RolloutCommand::Replace {
                 settings,
@@ -67,7 +66,7 @@ impl Control {
         self.command(change, command, options)
     }
 
-    /// `figures` are kept if the action ends the rollout. If it ends a step, they become the baseline.
+    /// Applies an action to a rollout. If the action ends the rollout, `figures` is stored with it. If it ends a step, `figures` becomes the new baseline.
     pub(crate) fn steer_rollout(
         &self,
         id: u64,
@@ -82,7 +81,7 @@ impl Control {
         self.steer_rollout_with(id, action, change, figures, Options::default())
     }
 
-    /// Like `Self::steer_rollout`. `change` has the author, and may have a message for the revision or the abort.
+    /// Like `Self::steer_rollout`, but `change` supplies the author and an optional message for the revision or abort.
     pub fn steer_rollout_with(
         &self,
         id: u64,
@@ -117,12 +116,12 @@ impl Control {
         self.apply_entry(Entry::with_command(command.into(), change, options), None)
     }
 
-    /// Whether all nodes can apply the commands that the first release with rollouts did not have.
-    fn all_know_new_rollouts(&self) -> bool {
+    /// Returns whether all nodes support the rollout commands added after the first release with rollouts.
+    fn all_support_new_rollout_commands(&self) -> bool {
         self.ledger.log().is_none_or(|log| log.all_know('o'))
     }
 
-    /// The figures of this node.
+    /// Returns this node's rollout statistics, keyed by rollout ID and round.
     pub fn own_figures(&self) -> Vec<((u64, u64), Figures)> {
         let snapshot = self.snapshot.load();
         let splits = snapshot.splits();
@@ -136,7 +135,7 @@ impl Control {
             .collect()
     }
 
-    /// The sums of the figures of all nodes that can be reached. Blocks.
+    /// Returns the rollout statistics aggregated over all reachable nodes. Blocks the thread.
     pub fn figures(&self) -> AllFigures {
         let mut all: BTreeMap<_, _> = self.own_figures().into_iter().collect();
         if !all.is_empty()

@@ -1,23 +1,23 @@
-//! Translates between the record of a rollout and the [`guard`].
+//! Converts between a stored rollout and the input of the [`guard`].
 
-use super::guard::{self, Baseline, Stage, StepEnding};
+use super::guard::{self, Baseline, StepContext, StepEnding};
 use dgate_model::figures::Figures;
 use dgate_model::resource::rollout::{Rollout, Status, Step};
 use std::sync::Arc;
 
-/// The rollout at this moment.
+/// Describes the rollout's current step for the guard.
 pub(super) fn current<'a>(
     rollout: &'a Rollout,
     baseline: &'a Baseline,
     has_new_endpoints: bool,
-) -> Stage<'a> {
+) -> StepContext<'a> {
     let settings = &rollout.settings;
     let elapsed = dgate_ledger::clock::now() - rollout.round_at;
     let elapsed = elapsed.try_into().unwrap_or_default();
     let is_last = settings.steps.len() <= rollout.step + 1;
-    Stage {
+    StepContext {
         guard: &settings.guard,
-        // Routes are deleted because nobody uses them.
+        // A rollout that only deletes resources needs no traffic, because deleted routes are typically unused.
         needs_requests: !rollout.candidate.0.is_empty(),
         is_shadow: rollout.serving_step() == Step::Shadow,
         interval: settings.interval.get(),
@@ -34,7 +34,7 @@ pub(super) fn current<'a>(
     }
 }
 
-/// The stored figures of the live version.
+/// Returns the live version's stored statistics from earlier steps.
 pub(super) fn baseline(rollout: &Rollout) -> Baseline {
     let stored = rollout.baseline.as_ref();
     stored
@@ -43,7 +43,7 @@ pub(super) fn baseline(rollout: &Rollout) -> Baseline {
 }
 
 /// The value of [`Rollout::baseline`] after the current step.
-pub(super) fn next_baseline(rollout: &Rollout, figures: &Figures) -> Option<Arc<str>> {
-    let next = guard::next_baseline(figures, &baseline(rollout));
+pub(super) fn next_baseline(rollout: &Rollout, stats: &Figures) -> Option<Arc<str>> {
+    let next = guard::next_baseline(stats, &baseline(rollout));
     serde_json::to_string(&next).ok().map(Arc::from)
 }

@@ -1,8 +1,8 @@
-//! The thread that moves rollouts on or takes them back. It runs only while there is a rollout, and ends with its
-//! [`Control`]. In a cluster, only the leader decides. A node without a leader judges its own figures, and stops
-//! serving a candidate that fails there.
+//! The background thread that advances or rolls back rollouts. It runs only while a rollout is active, and exits with its [`Control`].
+//!
+//! In a cluster, only the leader makes decisions. A node without a leader evaluates its local statistics, and stops serving a candidate that fails.
 
-use super::guard::{Baseline, RoundMemory, Stage, Verdict};
+use super::guard::{Baseline, RoundAnalysis, StepContext, Verdict};
 use super::stage;
 use crate::{Control, Rejection};
 use dgate_ledger::rollouts::Action;
@@ -19,34 +19,35 @@ const LOG_TARGET: &str = "dgate::control::rollout::supervisor";
 
 const TICK: Duration = Duration::from_millis(100);
 
-/// How long a node is without a leader before it judges by itself, and with one before it trusts the leader again.
+/// How long a node waits before switching to local evaluation after losing its leader, and before switching back.
 const LEADER_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// The pause after a decision could not be stored.
-const RETRY: Duration = Duration::from_secs(2);
+/// The retry delay after a decision could not be stored.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct Supervisor {
-    /// Whether the cluster had a leader at the last check, and since when that is so.
+    /// Whether the cluster had a leader at the last check, and when that last changed.
     leader_presence: Option<(bool, Instant)>,
-    /// By the id and the round of the rollout.
+    /// The monitors, keyed by rollout ID and round.
     monitors: BTreeMap<(u64, u64), RoundMonitor>,
-    /// The routes that have paused each rollout, in a cluster with nodes that cannot store them.
+    /// The routes that have paused each rollout, tracked in memory while older nodes prevent storing them.
     questioned: BTreeMap<u64, Vec<String>>,
 }
 
-/// What the supervisor remembers during a round of a rollout.
+/// The supervisor's state for one round of a rollout.
 struct RoundMonitor {
     baseline: Baseline,
-    memory: RoundMemory,
-    /// Those of the rollout, and those that could not be stored.
+    analysis: RoundAnalysis,
+    /// The routes that have already paused the rollout, whether stored or tracked in memory.
     questioned: Vec<String>,
-    /// This node has stopped serving the candidate while it had no leader.
+    /// Whether this node stopped serving the candidate while it had no leader.
     stopped: bool,
 }
 
 impl Control {
-    /// From now on, rollouts move by themselves. A node of a cluster calls this after it has its log.
+    /// Enables automatic rollout progression. A cluster node must attach its log first.
+    // Internal API for `dgate-gateway` and `dgate-program`.
     #[doc(hidden)]
     pub fn supervise_rollouts(self: &Arc<Self>) {
         self.supervision.lock().control = Arc::downgrade(self);
@@ -84,10 +85,10 @@ impl Supervisor {
             }
             drop(supervision);
             let started = Instant::now();
-            let pause = self.tick(&control);
+            let delay = self.tick(&control);
             drop(control);
-            // The figures of many routes take longer to collect and compare.
-            std::thread::sleep(pause.max(4 * started.elapsed()).min(RETRY));
+            // Check less often when statistics are expensive to collect and compare, as with many routes.
+            std::thread::sleep(delay.max(4 * started.elapsed()).min(RETRY_DELAY));
         }
     }
 
@@ -107,14 +108,14 @@ impl Supervisor {
                 return TICK;
             }
         }
-        let mut pause = TICK;
-        let mut store_decision = |rollout, action, figures: &Figures| {
-            match control.steer_rollout(rollout, action, "dgate", figures) {
-                // These errors mean that somebody else was faster.
+        let mut delay = TICK;
+        let mut store_decision = |rollout, action, stats: &Figures| {
+            match control.steer_rollout(rollout, action, "dgate", stats) {
+                // These errors mean that a concurrent action took effect first.
                 Ok(_) | Err(Rejection::Precondition(_) | Rejection::RolloutEnded(_)) => true,
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, rollout, %error, "cannot store a decision about a rollout");
-                    pause = RETRY;
+                    delay = RETRY_DELAY;
                     false
                 }
             }
@@ -125,12 +126,14 @@ impl Supervisor {
         }
         let all = control.figures();
         for split in snapshot.splits() {
-            let figures = all.for_rollout(&split.rollout);
-            if let Some(action) = self.monitor(&split.rollout).decide(split, &figures) {
+            let stats = all.for_rollout(&split.rollout);
+            if let Some(action) = self.monitor(&split.rollout).decide(split, &stats) {
                 let failed = matches!(action, Action::Fail { .. });
                 let action = match action {
-                    // Nodes of the previous release cannot note the route.
-                    Action::Question { route, reason, .. } if !control.all_know_new_rollouts() => {
+                    // Older releases cannot record the route.
+                    Action::Question { route, reason, .. }
+                        if !control.all_support_new_rollout_commands() =>
+                    {
                         tracing::warn!(target: LOG_TARGET, namespace = &*split.rollout.settings.namespace, rollout = split.rollout.id, reason, "pausing a rollout");
                         self.questioned
                             .entry(split.rollout.id)
@@ -140,16 +143,16 @@ impl Supervisor {
                     }
                     action => action,
                 };
-                if !store_decision(split.rollout.id, action, &figures) && failed {
+                if !store_decision(split.rollout.id, action, &stats) && failed {
                     // A full disk must not keep a broken candidate in service.
                     split.suspend();
                 }
             }
         }
-        pause
+        delay
     }
 
-    /// Protects the clients of this node while the cluster has no leader.
+    /// Evaluates candidates locally while the cluster has no leader, to protect this node's clients.
     fn guard_locally(&mut self, snapshot: &Snapshot, has_leader: bool) {
         let since = match self.leader_presence {
             Some((had_leader, since)) if had_leader == has_leader => since,
@@ -161,11 +164,11 @@ impl Supervisor {
             let rollout = split.rollout.id;
             let monitor = self.monitor(&split.rollout);
             if monitor.stopped && has_leader && is_settled {
-                // The leader has seen these figures by now, together with those of the other nodes.
+                // By now, the leader has evaluated this node's statistics along with the other nodes'.
                 monitor.stopped = false;
                 split.stop(false);
             } else if monitor.stopped {
-                // Each new snapshot serves the candidate again.
+                // Repeat the stop, because every new snapshot re-enables the candidate.
                 split.stop(true);
             } else if has_leader
                 || !is_settled
@@ -191,7 +194,7 @@ impl Supervisor {
             .entry((rollout.id, rollout.round))
             .or_insert_with(|| RoundMonitor {
                 baseline: stage::baseline(rollout),
-                memory: RoundMemory::default(),
+                analysis: RoundAnalysis::default(),
                 questioned: [
                     &rollout.questioned[..],
                     self.questioned.get(&rollout.id).map_or(&[], Vec::as_slice),
@@ -203,19 +206,19 @@ impl Supervisor {
 }
 
 impl RoundMonitor {
-    fn judge(&mut self, split: &Split, figures: &Figures) -> Verdict {
-        let stage = Stage {
+    fn judge(&mut self, split: &Split, stats: &Figures) -> Verdict {
+        let stage = StepContext {
             observed: split.counters.age(),
             questioned: &self.questioned,
             ..stage::current(&split.rollout, &self.baseline, split.has_new_endpoints())
         };
-        self.memory.judge(&stage, figures)
+        self.analysis.judge(&stage, stats)
     }
 
-    fn decide(&mut self, split: &Split, figures: &Figures) -> Option<Action> {
+    fn decide(&mut self, split: &Split, stats: &Figures) -> Option<Action> {
         let rollout = &split.rollout;
         let round = split.rollout.round;
-        let verdict = self.judge(split, figures);
+        let verdict = self.judge(split, stats);
         // A failure that only pauses the rollout is reported once.
         let is_reported = rollout.failed_round == Some(round);
         let is_late = rollout

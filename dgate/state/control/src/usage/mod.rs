@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-/// Makes the ledger the storage of a gateway's quotas. Nothing is read or started until a quota is configured.
+/// Registers the ledger as the storage for quota usage. Nothing is read or started until a quota is configured.
 pub(crate) fn connect(metering: &Metering, ledger: &Arc<Ledger>) {
     let ledger = Arc::downgrade(ledger);
     metering.set_storage(move |metering| writer::start(metering, &ledger));
@@ -23,7 +23,7 @@ pub(crate) fn connect(metering: &Metering, ledger: &Arc<Ledger>) {
 /// Reads one partition of a period, with one row per account and writer. Blocks.
 ///
 /// # Errors
-/// The store cannot be read.
+/// Fails if the store cannot be read.
 pub fn stored_usage(
     ledger: &Ledger,
     period: CalendarPeriod,

@@ -1,8 +1,6 @@
-//! The stored format of usage. A segment is a record with a list of rows and the id
-//! `END.UNIT.PARTITION.WRITER.PROCESS.NUMBER`. Ids sort by the end of their period, so current periods come last.
+//! The storage format for quota usage. A segment is a record that contains a list of rows and has the ID `END.UNIT.PARTITION.WRITER.PROCESS.NUMBER`. IDs sort by the end of their period, so current periods come last.
 //!
-//! Release 3.3 stores its node ID as `WRITER`. Both releases read each other's segments as those of
-//! additional writers, so stored usage needs no conversion.
+//! Release 3.3 stores its node ID as `WRITER`. Each release treats the other's segments as coming from additional writers, so stored usage needs no migration.
 
 use dgate_core::internal::quota::{CalendarPeriod, PARTITIONS, UsageRow};
 use dgate_ledger::inventory::USAGE_RECORDS;
@@ -14,7 +12,7 @@ use time::OffsetDateTime;
 
 const LOG_TARGET: &str = "dgate::usage";
 
-/// Keeps a segment below the size limit of a record, even with the longest names.
+/// The maximum number of rows per segment, which keeps it below the record size limit even with the longest names.
 pub(super) const MAX_ROWS: usize = 128;
 
 /// The segments that are compacted together.
@@ -43,7 +41,7 @@ pub(super) fn partition_prefix(period: CalendarPeriod, partition: usize) -> Stri
     )
 }
 
-/// Newer segments of a series sort later, so a scan that overlaps a compaction still finds the replacements.
+/// A segment's record ID. Newer segments of a series sort later, so a scan that overlaps a compaction still finds the replacements.
 #[derive(Clone, Copy)]
 pub(super) struct SegmentId {
     pub(super) series: Series,

@@ -26,13 +26,13 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 /// The target size of one ledger entry. All sizes in this file are in rows.
 const BATCH_SIZE: usize = 4096;
 
-/// The cost of a record without its rows.
+/// The fixed cost of a segment, in rows.
 const SEGMENT_OVERHEAD: usize = 4;
 
 /// A series is compacted when it exceeds twice the number of its accounts by this much.
 const COMPACTION_SLACK: usize = 128;
 
-/// Loads the current periods, and starts a thread that ends with the ledger.
+/// Loads the current periods, and starts a writer thread that exits when the ledger is dropped.
 pub(super) fn start(metering: &Arc<Metering>, ledger: &Weak<Ledger>) -> Result<(), BoxError> {
     let open_ledger = ledger.upgrade().ok_or("the gateway has stopped")?;
     let replica = Arc::new(Replica {
@@ -136,7 +136,7 @@ impl Batches {
         self.last_size += size;
     }
 
-    /// Keeps the entries that it could not commit.
+    /// Commits the entries in order. On failure, the remaining entries stay queued.
     fn commit(&mut self, ledger: &Ledger) -> Result<(), Rejection> {
         while let Some(ops) = self.entries.front() {
             let change = ChangeSet {
@@ -167,7 +167,7 @@ impl UsageWriter {
             let result = self.save(&ledger);
             drop(ledger);
             if !is_failing && let Err(error) = &result {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot save quota usage: this node counts alone and retries");
+                tracing::warn!(target: LOG_TARGET, %error, "cannot save quota usage: this node counts locally and retries");
             }
             is_failing = result.is_err();
             thread::sleep(WRITE_INTERVAL.saturating_sub(started.elapsed()));
@@ -177,7 +177,7 @@ impl UsageWriter {
     fn save(&mut self, ledger: &Ledger) -> Result<(), BoxError> {
         let metering = self.replica.metering.clone();
         let is_replicated = ledger.log().is_some();
-        // Before anything that can fail, because closed periods would otherwise use up the account limit.
+        // Do this before any fallible step, because closed periods would otherwise exhaust the account limit.
         let now = metering.calendar.now();
         metering.table.drop_closed(now);
         self.replica
@@ -262,7 +262,7 @@ impl UsageWriter {
                 continue;
             }
             let mut replaced = Vec::new();
-            // The event of a restored segment may still be on its way.
+            // Merge again, because the event for a restored segment may not have arrived yet.
             segment::scan(ledger, &series.prefix(), None, |id, rows| {
                 replica.merge(id, &rows);
                 replaced.push(id);

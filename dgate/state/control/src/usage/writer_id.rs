@@ -18,16 +18,16 @@ use std::os::unix::fs::MetadataExt;
 use std::time::SystemTime;
 use time::OffsetDateTime;
 
-/// The number of reboots in a month after which a storage keeps its ID.
+/// The maximum number of reboots per month that cause a new writer ID. After that, the ID is reused.
 const MAX_REBOOTS: u32 = 3;
 
 /// The writer of one node in one month. Backups do not contain this record.
 #[derive(Serialize, Deserialize)]
 struct WriterRecord {
     id: u64,
-    /// Differs in a file-level copy of the storage.
+    /// Detects a file-level copy of the storage.
     directory: Option<DirectoryId>,
-    /// Differs in a disk image that runs on another machine, but also after a reboot.
+    /// The kernel's boot ID. It detects a disk image running on another machine, but also changes on reboot.
     boot: Option<String>,
     reboots: u32,
 }

@@ -1,11 +1,11 @@
-//! Tests how a rollout judges a cached route, also in a cluster with nodes that do not count misses.
+//! Tests the rollout guard on a cached route, including in a cluster whose older nodes do not count misses.
 
-use super::{Baseline, RoundMemory, Stage, StepEnding, Verdict};
+use super::{Baseline, RoundAnalysis, StepContext, StepEnding, Verdict};
 use dgate_model::figures::{Event, Fault, Figures, RouteKey, Status, Version};
 use dgate_model::resource::rollout::Guard;
 use std::time::Duration;
 
-/// What the candidate does with 100 requests. The rest are hits.
+/// The candidate's misses and errors per 100 requests. The remaining requests are hits.
 #[derive(Clone, Copy, Debug)]
 struct Candidate {
     misses: u16,
@@ -19,10 +19,10 @@ const HARMLESS: Candidate = Candidate {
     errors: 0,
 };
 
-/// The figures of a node. The live version has only hits. Its last 200 misses took 100 ms.
-fn figures(candidate: Candidate, live_failures: u64, seconds: u16) -> Figures {
+/// Builds one node's statistics. The live version has only hits, and its last 200 misses took 100 ms each.
+fn stats(candidate: Candidate, live_failures: u64, seconds: u16) -> Figures {
     let route = RouteKey::from("all".to_owned());
-    let mut figures = Figures::default();
+    let mut stats = Figures::default();
     let hit = Event {
         counts: true,
         latency: Some(Duration::from_millis(1)),
@@ -38,27 +38,27 @@ fn figures(candidate: Candidate, live_failures: u64, seconds: u16) -> Figures {
             event.latency = None;
             event.fault = Some(Fault::Error);
         }
-        figures.record(&route, Version::Live, 250 + request % 249, &hit);
-        figures.record(&route, Version::Candidate, request % 249, &event);
+        stats.record(&route, Version::Live, 250 + request % 249, &hit);
+        stats.record(&route, Version::Candidate, request % 249, &event);
     }
-    let sample = figures.live_misses.entry(route).or_default();
+    let sample = stats.live_misses.entry(route).or_default();
     sample.latency.record_many(Duration::from_millis(100), 200);
     sample.after_failure = live_failures;
-    figures
+    stats
 }
 
-fn as_older_release(figures: &Figures) -> Figures {
-    let text = serde_json::to_string(figures).unwrap();
+fn as_older_release(stats: &Figures) -> Figures {
+    let text = serde_json::to_string(stats).unwrap();
     serde_json::from_str(&text.replace("misses", "unknown")).unwrap()
 }
 
 fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool {
-    let mut memory = RoundMemory::default();
+    let mut analysis = RoundAnalysis::default();
     for second in 1..=10 {
-        let mut sum = figures(candidate, live_failures, second);
+        let mut sum = stats(candidate, live_failures, second);
         let older = as_older_release(&sum);
         (0..older_nodes).for_each(|_| sum.add(&older));
-        let stage = Stage {
+        let stage = StepContext {
             guard: &Guard::default(),
             needs_requests: true,
             is_shadow: false,
@@ -70,7 +70,7 @@ fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool 
             baseline: &Baseline::new(),
             questioned: &[],
         };
-        match memory.judge(&stage, &sum) {
+        match analysis.judge(&stage, &sum) {
             Verdict::Advance => return true,
             Verdict::Fail(_) => return false,
             _ => {}

@@ -1,4 +1,4 @@
-//! Arranges the figures by which a rollout is judged: each route beside its live version, and all known routes together.
+//! Pairs a rollout candidate's statistics with the live version's, both per route and pooled across routes.
 
 use super::cold_cache::with_equal_misses;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
@@ -7,41 +7,41 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Fewer requests are too few for a comparison.
+/// The minimum number of requests for a comparison.
 pub(super) const MIN_SAMPLE: u64 = 20;
 
-/// With fewer clients on the live version, a ranking can show nothing.
+/// The minimum number of live clients for a meaningful ranking.
 const FEW_CLIENTS: usize = 5;
 
-/// The figures of the live version in earlier steps.
+/// The live version's statistics from earlier steps.
 pub(in crate::rollout) type Baseline = BTreeMap<RouteKey, Counts>;
 
-/// The two versions of one route, or of several together.
+/// The live and candidate statistics of one route or a pool of routes.
 pub(super) struct ComparedRoutes<'a> {
-    /// For several routes, one that stands for them.
+    /// The route, or the pool's representative route.
     pub(super) route: &'a RouteKey,
     pub(super) routes: usize,
     pub(super) live: Cow<'a, Counts>,
     pub(super) candidate: Cow<'a, Counts>,
-    /// The live version in earlier steps.
+    /// The live version's statistics from earlier steps.
     earlier: Option<Cow<'a, Counts>>,
-    /// Whether `live` contains `earlier`.
-    is_replaced: bool,
-    /// Whether `live` has more cache misses than were measured.
+    /// Whether `live` includes `earlier`.
+    includes_baseline: bool,
+    /// Whether `live` was adjusted to the candidate's cache miss rate.
     is_estimated: bool,
 }
 
 pub(super) struct Comparison<'a> {
     pub(super) totals: &'a Figures,
     pub(super) routes: Vec<ComparedRoutes<'a>>,
-    /// Whether the interval of the step is over.
+    /// Whether the step's interval has elapsed.
     is_due: bool,
 }
 
 /// The baseline for the next step.
-pub(in crate::rollout) fn next_baseline(figures: &Figures, baseline: &Baseline) -> Baseline {
+pub(in crate::rollout) fn next_baseline(stats: &Figures, baseline: &Baseline) -> Baseline {
     let mut next = baseline.clone();
-    for (route, [live, _]) in figures.routes.iter().filter(|(route, _)| !route.new) {
+    for (route, [live, _]) in stats.routes.iter().filter(|(route, _)| !route.new) {
         let known = next.entry(route.clone()).or_default();
         if live.requests < MIN_SAMPLE {
             known.add(live)
@@ -52,7 +52,7 @@ pub(in crate::rollout) fn next_baseline(figures: &Figures, baseline: &Baseline) 
     next
 }
 
-/// Whether the live version has next to none of the requests.
+/// Returns whether the live version receives almost none of the traffic.
 pub(super) fn is_idle(live: &Counts, candidate: &Counts) -> bool {
     live.requests < MIN_SAMPLE
         && candidate.requests.max(candidate.latency.total()) >= MIN_SAMPLE + 10 * live.requests
@@ -63,7 +63,7 @@ impl<'a> Comparison<'a> {
         let all_idle = is_idle(&totals.live, &totals.candidate);
         let subject = |(route, [live, candidate]): (&'a RouteKey, &'a [Counts; 2])| {
             let earlier = baseline.get(route);
-            // Only requests of the same time show trouble that both versions have, so earlier ones are the last resort.
+            // Only concurrent traffic reveals incidents that affect both versions, so the baseline is a last resort.
             let lacks_live_requests = all_idle || is_idle(live, candidate);
             let replacement = if lacks_live_requests { earlier } else { None };
             let mut live = if route.new {
@@ -83,7 +83,7 @@ impl<'a> Comparison<'a> {
                 live: estimate.map_or(live, Cow::Owned),
                 candidate: Cow::Borrowed(candidate),
                 earlier: earlier.map(Cow::Borrowed),
-                is_replaced: replacement.is_some(),
+                includes_baseline: replacement.is_some(),
             }
         };
         let routes = totals.routes.iter().map(subject).collect();
@@ -94,8 +94,9 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// The sum of the chosen routes, if there are several. It shows a difference that is spread thinly. The route with
-    /// the greatest `weight` stands for it. Clients take long to add, so `matters` first judges the sum without them.
+    /// Pools the `chosen` routes, which reveals a small regression spread over many routes. Returns `None` for fewer than two routes.
+    ///
+    /// The route with the greatest `weight` represents the pool. Merging per-client statistics is expensive, so `matters` first filters the pool by its totals.
     pub(super) fn pool(
         &self,
         chosen: impl Fn(&ComparedRoutes<'_>) -> bool,
@@ -106,7 +107,7 @@ impl<'a> Comparison<'a> {
         let alike = self
             .routes
             .iter()
-            .filter(|subject| all_idle || !subject.is_replaced);
+            .filter(|subject| all_idle || !subject.includes_baseline);
         let mut parts: Vec<_> = alike.filter(|subject| chosen(subject)).collect();
         // The examples come from the route that is added last.
         parts.sort_by_key(|subject| weight(&subject.candidate));
@@ -119,7 +120,7 @@ impl<'a> Comparison<'a> {
             live: Cow::default(),
             candidate: Cow::default(),
             earlier: None,
-            is_replaced: all_idle,
+            includes_baseline: all_idle,
             is_estimated: parts.iter().any(|part| part.is_estimated),
         };
         for part in &parts {
@@ -142,14 +143,13 @@ impl<'a> Comparison<'a> {
         Some(sum)
     }
 
-    /// The evidence for a verdict. Each further route is another chance of a false alarm.
+    /// Returns the evidence threshold for a verdict, with a Bonferroni correction because each route is another chance of a false positive.
     pub(super) fn required_evidence(&self) -> f64 {
         CERTAIN + (self.routes.len().max(1) as f64).ln()
     }
 
-    /// Whether a difference holds for the clients. A few clients cannot give much evidence, so it can be enough that all of
-    /// them are worse off: if the difference `is_severe`, or if they were better off in an earlier step.
-    pub(super) fn clients_agree(
+    /// Returns whether the per-client ranking confirms a regression. A few clients cannot provide much evidence, so it can suffice that all candidate clients are worse off, if the regression `is_severe` or they did better in an earlier step.
+    pub(super) fn clients_confirm(
         &self,
         subject: &ComparedRoutes<'_>,
         ranking: &Ranking,
@@ -158,7 +158,7 @@ impl<'a> Comparison<'a> {
         let live = &subject.live.clients;
         let mut slots = subject.candidate.clients.keys();
         match (slots.next(), slots.next()) {
-            // The figures are from nodes of the previous release.
+            // Older releases report no per-client statistics.
             (None, _) => true,
             _ if ranking.evidence > self.required_evidence() => true,
             _ if !ranking.separated || live.is_empty() => false,
@@ -172,12 +172,12 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Whether the live version has next to none of the requests of the step.
+    /// Returns whether the live version receives almost none of the step's traffic.
     pub(super) fn is_idle(&self) -> bool {
         is_idle(&self.totals.live, &self.totals.candidate)
     }
 
-    /// Whether the whole rollout has so few clients that the requests have to decide alone.
+    /// Returns whether the rollout has so few clients that only the request-level test can be used.
     pub(super) fn has_few_clients(&self) -> bool {
         let fewer = |limit: usize, version: fn(&'_ ComparedRoutes<'a>) -> Vec<u16>| {
             let slots = self.routes.iter().flat_map(version);
@@ -192,7 +192,7 @@ impl<'a> Comparison<'a> {
 }
 
 impl ComparedRoutes<'_> {
-    /// The source of `live`, for a reason.
+    /// Describes the source of `live` for a verdict message.
     pub(super) fn live_label(&self) -> &'static str {
         if self.is_estimated {
             "the live version with as many cache misses"
@@ -201,7 +201,7 @@ impl ComparedRoutes<'_> {
         }
     }
 
-    /// The same subject with other figures.
+    /// Returns the same routes with different statistics.
     pub(super) fn with_counts(&self, live: Counts, candidate: Counts) -> Self {
         Self {
             live: Cow::Owned(live),
@@ -211,14 +211,15 @@ impl ComparedRoutes<'_> {
         }
     }
 
-    /// The candidate's clients as they were on the live version in earlier steps.
+    /// Returns the statistics that the candidate's clients had on the live version in earlier steps.
     pub(super) fn former_clients(&self) -> impl Iterator<Item = &Client> {
         let slots = self.candidate.clients.keys();
         slots.filter_map(|slot| self.earlier.as_ref()?.clients.get(slot))
     }
 
-    /// Ranks the clients of both versions by their scores. Each one is also compared with itself in earlier steps:
-    /// `change` gets its score now and then. That shows a difference among few clients that differ a lot.
+    /// Ranks the clients of both versions by `score`, after applying `allowance` to the candidate's scores.
+    ///
+    /// Clients are also ranked by `change(current_score, earlier_score)`. This paired comparison detects a regression even among a few very different clients.
     pub(super) fn rank(
         &self,
         score: impl Fn(&Client) -> Option<f64>,
@@ -234,7 +235,7 @@ impl ComparedRoutes<'_> {
             Ranking::new(&live.collect::<Vec<_>>(), &candidate.collect::<Vec<_>>())
         };
         let mut plain = ranking(&|_, now| Some(now));
-        if !self.is_replaced
+        if !self.includes_baseline
             && let Some(earlier) = &self.earlier
         {
             let changed =
@@ -252,8 +253,8 @@ impl fmt::Display for ComparedRoutes<'_> {
         match (self.routes, self.route.new) {
             (1, false) => write!(f, "route {name}"),
             (1, true) => write!(f, "new route {name}"),
-            (routes, false) => write!(f, "{routes} routes, above all {name}"),
-            (routes, true) => write!(f, "{routes} new routes, above all {name}"),
+            (routes, false) => write!(f, "{routes} routes, especially {name}"),
+            (routes, true) => write!(f, "{routes} new routes, especially {name}"),
         }
     }
 }

@@ -1,7 +1,6 @@
-//! The two statistical tests that tell whether the candidate of a rollout is worse: one counts requests, and one ranks
-//! clients.
+//! The two statistical tests that detect a worse rollout candidate: a likelihood-ratio test on requests, and a rank test on clients.
 //!
-//! Evidence is the negative logarithm of the probability that chance gives such a result.
+//! *Evidence* is the negative natural logarithm of the p-value.
 
 use std::f64::consts::LN_10;
 
@@ -11,7 +10,7 @@ pub(super) const CERTAIN: f64 = 3.0 * LN_10;
 /// About ln 20, for a confidence of 95 %.
 pub(super) const LIKELY: f64 = 3.0;
 
-/// A number of events among a number of requests.
+/// An event count relative to a request count.
 #[derive(Clone, Copy)]
 pub(super) struct Rate {
     pub(super) events: f64,
@@ -30,8 +29,7 @@ impl Rate {
         self.events / self.requests.max(1.0)
     }
 
-    /// The logarithm of the likelihood ratio against a true ratio of `expected`. As evidence it is conservative
-    /// (Chernoff), which leaves room for repeating a test several times a second.
+    /// Returns the log-likelihood ratio against a true ratio of `expected`. It understates the evidence (Chernoff bound), which allows the test to be repeated several times per second.
     fn log_likelihood_ratio(self, expected: f64) -> f64 {
         let term = |count: f64, ratio: f64| {
             if count > 0.0 {
@@ -52,7 +50,7 @@ impl Rate {
         }
     }
 
-    /// The evidence that this rate is above that of `live` by more than `allowed` events.
+    /// Returns the evidence that this rate exceeds the `live` rate by more than `allowed` events.
     pub(super) fn evidence_above(self, live: Self, allowed: f64) -> f64 {
         let events = self.events - allowed;
         let excess = Self { events, ..self };
@@ -64,18 +62,18 @@ impl Rate {
     }
 }
 
-/// How the clients of the two versions rank when the worst come first.
+/// The result of ranking both versions' clients from worst to best.
 pub(super) struct Ranking {
-    /// The evidence that the candidate has more of the worst clients than chance explains. It needs at least two.
+    /// The evidence that candidate clients are overrepresented among the worst clients. At least two must be affected.
     pub(super) evidence: f64,
-    /// Each client of the candidate is worse off than each client of the live version.
+    /// Whether every candidate client is worse off than every live client.
     pub(super) separated: bool,
-    /// Each client of the candidate is worse off than it was on the live version.
+    /// Whether every candidate client is worse off than it was on the live version.
     pub(super) worsened: bool,
 }
 
 impl Ranking {
-    /// Each client has a score. 0 or less means that nothing is wrong.
+    /// Ranks clients by their scores. Higher is worse, and a score of 0 or less means that the client is unaffected.
     pub(super) fn new(live: &[f64], candidate: &[f64]) -> Self {
         let marked = |scores: &[f64], is_candidate| {
             scores
@@ -86,7 +84,7 @@ impl Ranking {
         let mut all = [marked(live, false), marked(candidate, true)].concat();
         all.retain(|(score, _)| *score > 0.0);
         all.sort_by(|a, b| b.0.total_cmp(&a.0));
-        let draw = Draw::new(live.len(), candidate.len());
+        let draw = Hypergeometric::new(live.len(), candidate.len());
         let mut ranking = Self {
             evidence: 0.0,
             separated: false,
@@ -105,30 +103,30 @@ impl Ranking {
                 ranking.evidence = ranking.evidence.max(draw.evidence(worst, drawn));
             }
         }
-        // More clients have more places at which the worst can be cut off.
+        // Correct for multiple comparisons, because more clients give more possible cutoffs.
         ranking.evidence -= (1.0 + all.len() as f64 / 20.0).ln();
         ranking
     }
 }
 
-/// The random draw of the candidate's clients from all clients.
-struct Draw {
+/// The hypergeometric distribution, which models the random assignment of clients to the candidate.
+struct Hypergeometric {
     live: usize,
     candidate: usize,
     /// The logarithms of the factorials.
-    factorials: Vec<f64>,
+    log_factorials: Vec<f64>,
 }
 
-impl Draw {
+impl Hypergeometric {
     fn new(live: usize, candidate: usize) -> Self {
-        let factorials = (0..=live + candidate).scan(0.0, |sum, n| {
+        let log_factorials = (0..=live + candidate).scan(0.0, |sum, n| {
             *sum += (n.max(1) as f64).ln();
             Some(*sum)
         });
         Self {
             live,
             candidate,
-            factorials: factorials.collect(),
+            log_factorials: log_factorials.collect(),
         }
     }
 
@@ -138,8 +136,9 @@ impl Draw {
         if drawn * all <= worst * self.candidate {
             return 0.0;
         }
-        let ways =
-            |n: usize, k: usize| self.factorials[n] - self.factorials[k] - self.factorials[n - k];
+        let ways = |n: usize, k: usize| {
+            self.log_factorials[n] - self.log_factorials[k] - self.log_factorials[n - k]
+        };
         let exactly = |k| ways(self.candidate, k) + ways(self.live, worst - k) - ways(all, worst);
         let first = exactly(drawn);
         let others = (drawn..=worst.min(self.candidate)).map(|k| (exactly(k) - first).exp());

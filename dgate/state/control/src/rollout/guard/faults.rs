@@ -1,42 +1,42 @@
-//! Compares how often requests go wrong in the two versions of a rollout: errors, exceeded limits of modules, and 4xx
-//! responses.
+//! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module limits and 4xx responses.
 
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Rate};
 use dgate_model::figures::{Client, Counts, Fault};
 use dgate_model::resource::rollout::{Guard, Percent};
 
-/// A route that fails nearly always is judged after this many failures, even below `min_requests`.
+/// A route that almost always fails gets a verdict after this many failures, even below `min_requests`.
 pub(super) const EARLY_FAILURES: u64 = 50;
 
-/// Fewer failures than these hold up no step for good, because a rare route may never get another request.
+/// The minimum number of failures that can block a step indefinitely. A rarely used route may never receive another request.
 const MIN_FAILURES: u64 = 3;
 
-/// The ratio of faults that is assumed for a live version without figures.
+/// The fault ratio assumed for a live version without statistics.
 const ASSUMED_FAULT_RATIO: f64 = 0.001;
 
-/// The allowed rise of 4xx responses, in percentage points.
-const CLIENT_ERRORS: Percent = Percent(500);
+/// The allowed increase in 4xx responses, in percentage points.
+const MAX_CLIENT_ERROR_INCREASE: Percent = Percent(500);
 
-/// How sure the guard is that the candidate is worse.
+/// The guard's confidence that the candidate is worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Confidence {
-    /// More requests will tell.
+    /// The evidence is weak, and more requests are needed.
     Likely,
-    /// Everything that was seen speaks against the candidate, but it is too little for a verdict.
+    /// All observations indicate a regression, but there are too few for a verdict.
     Unrefuted,
     Certain,
 }
 
+/// A suspected or confirmed regression on a route.
 pub(super) struct Finding {
     pub(super) level: Confidence,
-    /// Whether it counts before the candidate has had `min_requests`.
+    /// Whether the finding applies even before the candidate reaches `min_requests`.
     pub(super) is_early: bool,
     pub(super) route: String,
     pub(super) reason: String,
 }
 
-/// One limit of the guard.
+/// A type of fault to compare, with its allowed increase.
 #[derive(Clone, Copy)]
 enum Check {
     Errors(Percent),
@@ -46,7 +46,7 @@ enum Check {
     Unsuccessful,
 }
 
-/// The strongest finding about errors and the limits of modules.
+/// Returns the strongest finding about errors or exceeded module limits.
 pub(super) fn failures(guard: &Guard, comparison: &Comparison<'_>) -> Option<Finding> {
     let errors = guard.error_ratio.get().map(Check::Errors);
     let checks = [errors, guard.module_limits.get().map(Check::ModuleLimits)];
@@ -66,7 +66,7 @@ pub(super) fn failures(guard: &Guard, comparison: &Comparison<'_>) -> Option<Fin
                 matters,
             ),
         ];
-        // Of equal findings the last one is taken, so a route comes after the pools.
+        // `max_by_key` returns the last maximum, so a single route wins a tie with a pool.
         let subjects = pools.iter().flatten().chain(&comparison.routes);
         found.extend(subjects.filter_map(|subject| check.judge(subject, comparison)));
     }
@@ -75,7 +75,7 @@ pub(super) fn failures(guard: &Guard, comparison: &Comparison<'_>) -> Option<Fin
         .max_by_key(|finding| (finding.level, finding.is_early))
 }
 
-/// A route with more 4xx responses, except for those in `questioned`.
+/// Returns the strongest finding about increased 4xx responses, ignoring the routes in `questioned`.
 pub(super) fn rejections(
     guard: &Guard,
     comparison: &Comparison<'_>,
@@ -87,7 +87,7 @@ pub(super) fn rejections(
     });
     let found = open.filter_map(|subject| {
         let mut finding = Check::ClientErrors.judge(subject, comparison)?;
-        // A fix may turn a 500 into a 400, so the sum of both must rise too, and by more than chance.
+        // A bug fix may turn a 500 into a 400, so the combined rate must also increase significantly.
         let sum = Check::Unsuccessful.judge(subject, comparison)?;
         finding.level = finding.level.min(sum.level);
         Some(finding)
@@ -95,7 +95,7 @@ pub(super) fn rejections(
     found.max_by_key(|finding| finding.level)
 }
 
-/// A route on which most requests fail although the comparison shows nothing, or the candidate as a whole.
+/// Describes an outage that comparing the versions would miss: most requests fail on both versions, or on the candidate as a whole.
 pub(super) fn outage(
     guard: &Guard,
     comparison: &Comparison<'_>,
@@ -151,7 +151,7 @@ impl Check {
         }
     }
 
-    /// The number of faults that this check is about, given the number of each kind.
+    /// Counts the faults relevant to this check, given the count for each fault type.
     fn count(self, count_for: impl Fn(Fault) -> u64) -> u64 {
         match self {
             Self::Unsuccessful => count_for(Fault::Error) + count_for(Fault::ClientError),
@@ -167,12 +167,12 @@ impl Check {
         Rate::new(self.count(|fault| counts.count(fault)), counts.requests)
     }
 
-    /// The number of additional faults that are allowed among so many requests.
+    /// Returns the number of additional faults allowed in `requests` requests.
     fn allowed(self, requests: f64) -> f64 {
         match self {
             Self::Errors(allowed) => allowed.ratio() * requests,
             Self::ModuleLimits(allowed) => allowed as f64,
-            Self::ClientErrors | Self::Unsuccessful => CLIENT_ERRORS.ratio() * requests,
+            Self::ClientErrors | Self::Unsuccessful => MAX_CLIENT_ERROR_INCREASE.ratio() * requests,
         }
     }
 
@@ -202,7 +202,10 @@ impl Check {
         } else {
             (
                 above(new, self.rate(live)),
-                above(self.usual_rate(candidate), self.usual_rate(live)),
+                above(
+                    self.rate_without_outliers(candidate),
+                    self.rate_without_outliers(live),
+                ),
             )
         };
         let evidence = overall_evidence.max(usual_evidence);
@@ -227,8 +230,8 @@ impl Check {
         let failed_before = subject
             .former_clients()
             .any(|client| ratio(client) > Some(0.5));
-        let clients_agree =
-            comparison.clients_agree(subject, &ranking, nearly_always && !failed_before)
+        let clients_confirm =
+            comparison.clients_confirm(subject, &ranking, nearly_always && !failed_before)
                 || has_no_live_version && affected >= 3
                 || (nearly_always || has_no_live_version)
                     && !failed_before
@@ -243,7 +246,7 @@ impl Check {
         let all_clients_worse = is_certain && ranking.separated && live.requests > 0;
         let is_new_failure = (never_works || all_clients_worse) && !failed_before;
         let clients_suggest = is_certain && ranking.evidence > LIKELY + 1.0;
-        let level = if is_certain && clients_agree {
+        let level = if is_certain && clients_confirm {
             Confidence::Certain
         } else if is_new_failure || clients_suggest {
             Confidence::Unrefuted
@@ -260,8 +263,8 @@ impl Check {
         })
     }
 
-    /// The rate without the few clients that fail far more often. On the live version, they hide a difference.
-    fn usual_rate(self, counts: &Counts) -> Rate {
+    /// Returns the fault rate without outlier clients that fail far more often. On the live version, they could mask a regression.
+    fn rate_without_outliers(self, counts: &Counts) -> Rate {
         let mut rates: Vec<_> = counts
             .clients
             .values()
@@ -269,19 +272,19 @@ impl Check {
             .filter(|rate| rate.events > 2.0)
             .collect();
         rates.sort_by(|a, b| b.ratio().total_cmp(&a.ratio()));
-        let mut usual = self.rate(counts);
+        let mut trimmed = self.rate(counts);
         for client in rates.into_iter().take(counts.clients.len().div_ceil(10)) {
             let rest = Rate {
-                events: (usual.events - client.events).max(0.0),
-                requests: usual.requests - client.requests,
+                events: (trimmed.events - client.events).max(0.0),
+                requests: trimmed.requests - client.requests,
             };
             if rest.requests >= MIN_SAMPLE as f64
                 && client.evidence_above(rest, 0.0) > 2.0 * CERTAIN
             {
-                usual = rest;
+                trimmed = rest;
             }
         }
-        usual
+        trimmed
     }
 
     fn reason(self, subject: &ComparedRoutes<'_>) -> String {
@@ -290,9 +293,11 @@ impl Check {
             Self::ModuleLimits(allowed) => {
                 ("module_limits", "exceeded a limit", allowed.to_string())
             }
-            Self::ClientErrors | Self::Unsuccessful => {
-                ("4xx", "were rejected", CLIENT_ERRORS.to_string())
-            }
+            Self::ClientErrors | Self::Unsuccessful => (
+                "4xx",
+                "were rejected",
+                MAX_CLIENT_ERROR_INCREASE.to_string(),
+            ),
         };
         let [new, old] = [&subject.candidate, &subject.live].map(|counts| {
             let rate = self.rate(counts);

@@ -1,8 +1,6 @@
-//! Decides what becomes of a candidate, from the figures of one step. It has no clock and does no I/O, so that
-//! a simulation can drive it.
+//! Automated canary analysis: decides from one step's statistics whether a rollout advances, waits, pauses or fails. The guard reads no clock and does no I/O, so a simulation can drive it.
 //!
-//! Each route is compared with itself. A difference must exceed its limit, and must hold twice: for the requests, and for
-//! the clients. Clients are what a rollout draws, and one of them can send any number of failing requests.
+//! Each route's candidate is compared with its live version. A regression must exceed the configured limit and be significant across both requests and clients, because a rollout assigns whole clients to a version and one client can send any number of failing requests.
 
 mod cold_cache;
 #[cfg(test)]
@@ -10,9 +8,9 @@ mod cold_cache_tests;
 mod comparison;
 mod evidence;
 mod faults;
+mod latency;
 #[cfg(test)]
 mod simulation;
-mod slowness;
 
 pub(super) use comparison::{Baseline, next_baseline};
 
@@ -20,23 +18,23 @@ use comparison::Comparison;
 use dgate_model::figures::Figures;
 use dgate_model::resource::rollout::{Guard, Percent};
 use faults::{Confidence, Finding};
-use slowness::{LatencyVerdict, Recoveries};
+use latency::{LatencyVerdict, WarmUps};
 use std::time::Duration;
 
-/// The largest share of a step that ends without enough traffic. Few clients may have none within it.
+/// Steps up to this traffic share can end without `min_requests`, because with few clients the candidate may receive none.
 const SMALL_SHARE: Percent = Percent(1000);
 
-/// The warm-up of engines and connections.
+/// The warm-up time for JavaScript engines and connections.
 const MIN_WARM_UP: Duration = Duration::from_secs(1);
 
-/// The longest warm-up of new endpoints.
+/// The maximum warm-up time for new endpoints.
 const MAX_WARM_UP: Duration = Duration::from_secs(60);
 
-/// After a restart, a step lasts at least this much longer, or its interval if that is shorter.
+/// The minimum observation time after a restart, unless the step's interval is shorter.
 const MIN_OBSERVATION: Duration = Duration::from_secs(60);
 
-/// What the guard needs to know about a rollout.
-pub(super) struct Stage<'a> {
+/// The settings and progress of a rollout's current step.
+pub(super) struct StepContext<'a> {
     pub(super) guard: &'a Guard,
     /// Whether a step needs `min_requests` to end.
     pub(super) needs_requests: bool,
@@ -44,22 +42,25 @@ pub(super) struct Stage<'a> {
     pub(super) interval: Duration,
     /// The time since the start of the round.
     pub(super) elapsed: Duration,
-    /// The time for which this node has had its figures. It is shorter after a restart.
+    /// How long this node has been collecting statistics. It is shorter than `elapsed` after a restart.
     pub(super) observed: Duration,
     pub(super) ending: StepEnding,
     pub(super) warm_up: Duration,
     pub(super) baseline: &'a Baseline,
-    /// The routes whose 4xx responses a person has seen.
+    /// The routes whose 4xx responses an operator has already reviewed.
     pub(super) questioned: &'a [String],
 }
 
-/// What ends a step.
+/// The condition that ends a step.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepEnding {
+    /// The interval has elapsed.
     Interval,
-    /// The interval, and enough requests that speak for the candidate.
+    /// The interval has elapsed, and enough requests show that the candidate is healthy.
     Evidence,
+    /// An operator runs `dgate rollout next`.
     Next,
+    /// An operator resumes the paused rollout.
     Resume,
 }
 
@@ -67,27 +68,31 @@ pub(super) enum StepEnding {
 pub(super) enum Verdict {
     Wait(Wait),
     Advance,
-    Question { route: String, reason: String },
+    /// Pause, so that an operator can review a route's increased 4xx responses.
+    Question {
+        route: String,
+        reason: String,
+    },
     Fail(String),
 }
 
-/// What a step waits for: `waiting_for` in the Admin API.
+/// The reason a step cannot end yet, exposed as `waiting_for` in the Admin API.
 #[derive(Debug, PartialEq, Eq, serde::Serialize)]
 pub(super) struct Wait {
     code: &'static str,
     pub(super) detail: String,
 }
 
-/// What the guard remembers during one round.
+/// The guard's state across evaluations within one round.
 #[derive(Default)]
-pub(super) struct RoundMemory {
-    recoveries: Recoveries,
-    /// The time in the step since which only doubts keep it from ending.
-    in_doubt: Option<Duration>,
+pub(super) struct RoundAnalysis {
+    warm_ups: WarmUps,
+    /// The elapsed time since which only inconclusive findings have blocked the step.
+    inconclusive_since: Option<Duration>,
 }
 
 impl StepEnding {
-    /// For a running step with a share.
+    /// Returns the end condition for a running step with the given traffic share.
     pub(super) fn new(share: Percent, is_last: bool) -> Self {
         if share > Percent(0) && share <= SMALL_SHARE && !is_last {
             Self::Interval
@@ -97,7 +102,7 @@ impl StepEnding {
     }
 }
 
-/// The time that a slow candidate gets to recover.
+/// Returns the warm-up time that a slow candidate is given to recover.
 pub(super) fn warm_up(interval: Duration, has_new_endpoints: bool) -> Duration {
     if has_new_endpoints {
         (interval / 5).clamp(MIN_WARM_UP, MAX_WARM_UP)
@@ -106,18 +111,18 @@ pub(super) fn warm_up(interval: Duration, has_new_endpoints: bool) -> Duration {
     }
 }
 
-impl RoundMemory {
-    pub(super) fn judge(&mut self, stage: &Stage<'_>, figures: &Figures) -> Verdict {
-        let comparison = stage.compare(figures);
+impl RoundAnalysis {
+    pub(super) fn judge(&mut self, stage: &StepContext<'_>, stats: &Figures) -> Verdict {
+        let comparison = stage.compare(stats);
         let is_conclusive = |finding: &Finding| {
             finding.level == Confidence::Certain
-                && (finding.is_early || stage.has_enough(figures.candidate.requests))
+                && (finding.is_early || stage.has_enough_requests(stats.candidate.requests))
         };
         let failure = match faults::failures(stage.guard, &comparison) {
             Some(finding) if is_conclusive(&finding) => return Verdict::Fail(finding.reason),
             other => other,
         };
-        let latency_verdict = self.recoveries.check(stage, &comparison);
+        let latency_verdict = self.warm_ups.check(stage, &comparison);
         if let LatencyVerdict::TooSlow(reason) = latency_verdict {
             return Verdict::Fail(reason);
         }
@@ -141,24 +146,24 @@ impl RoundMemory {
             return Verdict::Wait(wait);
         }
         // A weak doubt delays the step by one interval at most, because more evidence may never come.
-        let since = *self.in_doubt.get_or_insert(stage.elapsed);
+        let since = *self.inconclusive_since.get_or_insert(stage.elapsed);
         let within_extension = stage.elapsed < since + stage.interval.max(2 * stage.warm_up);
         let mut findings = [failure, rejection].into_iter().flatten();
         let finding =
             findings.find(|finding| within_extension || finding.level > Confidence::Likely);
         let recovering = within_extension && matches!(latency_verdict, LatencyVerdict::Recovering);
         stage
-            .doubt(&comparison, finding, recovering)
+            .wait_for_evidence(&comparison, finding, recovering)
             .map_or(Verdict::Advance, Verdict::Wait)
     }
 }
 
-impl Stage<'_> {
-    /// What the step waits for, as any node can tell.
-    pub(super) fn waits_for(&self, figures: &Figures) -> Option<Wait> {
-        let comparison = self.compare(figures);
+impl StepContext<'_> {
+    /// Returns what the step is waiting for. This needs no `RoundAnalysis`, so any node can report it.
+    pub(super) fn waits_for(&self, stats: &Figures) -> Option<Wait> {
+        let comparison = self.compare(stats);
         self.unmet_requirement(&comparison).or_else(|| {
-            self.doubt(
+            self.wait_for_evidence(
                 &comparison,
                 faults::failures(self.guard, &comparison)
                     .or_else(|| faults::rejections(self.guard, &comparison, self.questioned)),
@@ -167,18 +172,18 @@ impl Stage<'_> {
         })
     }
 
-    fn compare<'a>(&'a self, figures: &'a Figures) -> Comparison<'a> {
-        Comparison::new(figures, self.baseline, self.elapsed >= self.interval)
+    fn compare<'a>(&'a self, stats: &'a Figures) -> Comparison<'a> {
+        Comparison::new(stats, self.baseline, self.elapsed >= self.interval)
     }
 
-    /// Whether the guard may fire after so many requests. It may before a step ends without `min_requests`.
-    fn has_enough(&self, requests: u64) -> bool {
+    /// Returns whether `requests` is a large enough sample for a verdict. Any sample suffices once the step could end without `min_requests`.
+    fn has_enough_requests(&self, requests: u64) -> bool {
         requests >= self.guard.min_requests
             || (self.ending == StepEnding::Interval || !self.needs_requests)
                 && self.elapsed >= self.interval
     }
 
-    /// What the step needs before it can end: a person, time, or requests that succeed.
+    /// Returns the first unmet requirement for ending the step: an operator's action, time, or successful requests.
     fn unmet_requirement(&self, comparison: &Comparison<'_>) -> Option<Wait> {
         match self.ending {
             StepEnding::Resume => {
@@ -189,7 +194,7 @@ impl Stage<'_> {
                 return wait("interval", "the end of the interval");
             }
             _ if self.observed < self.interval.min(MIN_OBSERVATION) => {
-                return wait("interval", "new figures after a restart");
+                return wait("interval", "new statistics after a restart");
             }
             StepEnding::Interval | StepEnding::Evidence => {}
         }
@@ -218,9 +223,8 @@ impl Stage<'_> {
         wait("requests", detail)
     }
 
-    /// What speaks against the candidate without being a verdict. A small step leaves faults to the next one, which has
-    /// more clients.
-    fn doubt(
+    /// Returns a reason to wait for more evidence. A small step defers inconclusive faults to the next step, which has more clients.
+    fn wait_for_evidence(
         &self,
         comparison: &Comparison<'_>,
         finding: Option<Finding>,
@@ -237,7 +241,7 @@ impl Stage<'_> {
         if !recovering {
             return None;
         }
-        let slow = slowness::suspect(self.guard, comparison)?;
+        let slow = latency::describe_slow_route(self.guard, comparison)?;
         wait("evidence", format!("the end of the warm-up of {slow}"))
     }
 }

@@ -5,7 +5,7 @@
 //! cargo test --release -p dgate-control --lib guard::simulation::table -- --ignored --nocapture
 //! ```
 
-use super::{Baseline, RoundMemory, Stage, StepEnding, Verdict, next_baseline, warm_up};
+use super::{Baseline, RoundAnalysis, StepContext, StepEnding, Verdict, next_baseline, warm_up};
 use dgate_core::fuzz::sample_size;
 use dgate_model::figures::{ClientPoint, Event, Fault, Figures, RouteKey, Status, Version};
 use dgate_model::resource::rollout::{Guard, Percent};
@@ -17,29 +17,28 @@ const INTERVAL: Duration = Duration::from_secs(300);
 const RATE: usize = 100;
 
 /// A step that has not ended after this many seconds counts as waiting.
-const PATIENCE: u64 = 1200;
+const MAX_STEP_SECONDS: u64 = 1200;
 
-/// The share of the requests that the smallest route has.
-const SMALLEST: f64 = 0.005;
+/// The traffic share of the least used route.
+const SMALLEST_ROUTE_SHARE: f64 = 0.005;
 
 #[derive(Clone, Copy)]
-struct Model {
+struct TrafficModel {
     name: &'static str,
     clients: usize,
-    /// The client of rank n sends 1/n of the requests of the first. Each has its own usual latency, and all requests of
-    /// one of the ten busiest fail.
+    /// Zipf-distributed clients: the nth client sends 1/n as many requests as the first. Each has its own typical latency, and one of the ten busiest always fails.
     skewed: bool,
-    /// Clients send 20 requests at once. Every two minutes, both versions fail half of them and are slow for 3 s.
+    /// Clients send bursts of 20 requests. Every two minutes, both versions are slow and fail half of their requests for 3 s.
     bursts: bool,
-    /// One request in 20 has a latency from a Pareto distribution without a variance.
+    /// One request in 20 has a Pareto-distributed latency with infinite variance.
     heavy_tails: bool,
-    /// Besides the smallest one. They differ in traffic, errors and latency.
+    /// The number of routes in addition to the least used one. They differ in traffic, error rate and latency.
     routes: usize,
     /// The candidate is up to ten times slower in the first 45 s of its use in each step.
     warm_up: bool,
 }
 
-const EVEN: Model = Model {
+const EVEN: TrafficModel = TrafficModel {
     name: "1,000 equal clients",
     clients: 1000,
     skewed: false,
@@ -50,15 +49,15 @@ const EVEN: Model = Model {
 };
 
 #[rustfmt::skip]
-const MODELS: [Model; 8] = [
+const MODELS: [TrafficModel; 8] = [
     EVEN,
-    Model { name: "1,000 skewed clients", skewed: true, ..EVEN },
-    Model { name: "20 skewed clients", clients: 20, skewed: true, ..EVEN },
-    Model { name: "bursts", bursts: true, ..EVEN },
-    Model { name: "heavy tails", heavy_tails: true, ..EVEN },
-    Model { name: "20 routes", routes: 19, ..EVEN },
-    Model { name: "warm-up", warm_up: true, ..EVEN },
-    Model { name: "all of these, 1,000 clients", clients: 1000, skewed: true, bursts: true, heavy_tails: true, routes: 19, warm_up: true },
+    TrafficModel { name: "1,000 skewed clients", skewed: true, ..EVEN },
+    TrafficModel { name: "20 skewed clients", clients: 20, skewed: true, ..EVEN },
+    TrafficModel { name: "bursts", bursts: true, ..EVEN },
+    TrafficModel { name: "heavy tails", heavy_tails: true, ..EVEN },
+    TrafficModel { name: "20 routes", routes: 19, ..EVEN },
+    TrafficModel { name: "warm-up", warm_up: true, ..EVEN },
+    TrafficModel { name: "all of these, 1,000 clients", clients: 1000, skewed: true, bursts: true, heavy_tails: true, routes: 19, warm_up: true },
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -72,13 +71,13 @@ enum Change {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum End {
+enum RolloutOutcome {
     Committed,
     RolledBack,
     Waiting,
 }
 
-/// Draws an index by the weights.
+/// Cumulative weights for sampling a random index.
 struct Weights(Vec<f64>);
 
 impl Weights {
@@ -97,47 +96,47 @@ impl Weights {
 }
 
 struct Traffic {
-    model: Model,
+    model: TrafficModel,
     change: Change,
     random: Rng,
-    /// The position and the factor of the latency.
+    /// Each client's position in the traffic split and its latency factor.
     clients: Vec<(ClientPoint, f64)>,
     senders: Weights,
     failing: Option<usize>,
-    /// The ratio of errors and the usual latency in milliseconds.
+    /// Each route's key, error ratio and median latency in milliseconds.
     routes: Vec<(RouteKey, f64, f64)>,
     targets: Weights,
     /// The second in which the candidate got the first request of this step.
     first_use: Option<u64>,
-    /// The second within two minutes at which the upstreams have trouble.
-    trouble: u64,
+    /// The phase of the two-minute cycle of upstream incidents, in seconds.
+    incident_phase: u64,
 }
 
 /// A log-normal factor with the median 1.
-fn spread(random: &mut Rng, sigma: f64) -> f64 {
+fn log_normal(random: &mut Rng, sigma: f64) -> f64 {
     let normal =
         (-2.0 * (1.0 - random.f64()).ln()).sqrt() * (std::f64::consts::TAU * random.f64()).cos();
     (sigma * normal).exp()
 }
 
 impl Traffic {
-    fn new(model: Model, change: Change, seed: u64) -> Self {
+    fn new(model: TrafficModel, change: Change, seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         let sigma = if model.skewed { 0.5 } else { 0.0 };
-        let clients =
-            (0..model.clients).map(|_| (ClientPoint(random.u32(..)), spread(&mut random, sigma)));
+        let clients = (0..model.clients)
+            .map(|_| (ClientPoint(random.u32(..)), log_normal(&mut random, sigma)));
         let clients = clients.collect();
         let routes = (0..=model.routes).map(|n| {
             (
                 n.to_string().into(),
                 0.01 * random.f64(),
-                20.0 * spread(&mut random, 1.0),
+                20.0 * log_normal(&mut random, 1.0),
             )
         });
         let routes = routes.collect();
         let by_rank = |n: usize| 1.0 / (n + 1) as f64;
         let others: f64 = (0..model.routes).map(by_rank).sum();
-        let targets = (0..model.routes).map(|n| by_rank(n) / others * (1.0 - SMALLEST));
+        let targets = (0..model.routes).map(|n| by_rank(n) / others * (1.0 - SMALLEST_ROUTE_SHARE));
         Self {
             model,
             change,
@@ -147,34 +146,34 @@ impl Traffic {
             ),
             failing: model.skewed.then(|| random.usize(..10)),
             routes,
-            targets: Weights::new(targets.chain([SMALLEST])),
+            targets: Weights::new(targets.chain([SMALLEST_ROUTE_SHARE])),
             first_use: None,
-            trouble: random.u64(..120),
+            incident_phase: random.u64(..120),
             random,
         }
     }
 
     /// Adds the requests of one second.
-    fn send(&mut self, second: u64, share: Percent, figures: &mut Figures) {
-        let at_once = if self.model.bursts { 20 } else { 1 };
-        for _ in 0..RATE / at_once {
+    fn send(&mut self, second: u64, share: Percent, stats: &mut Figures) {
+        let burst_size = if self.model.bursts { 20 } else { 1 };
+        for _ in 0..RATE / burst_size {
             let client = self.senders.draw(&mut self.random);
-            (0..at_once).for_each(|_| self.request(second, share, client, figures));
+            (0..burst_size).for_each(|_| self.request(second, share, client, stats));
         }
     }
 
-    fn request(&mut self, second: u64, share: Percent, client: usize, figures: &mut Figures) {
+    fn request(&mut self, second: u64, share: Percent, client: usize, stats: &mut Figures) {
         let model = self.model;
         let random = &mut self.random;
         let (point, factor) = self.clients[client];
         let target = self.targets.draw(random);
-        let (route, usual_errors, usual_millis) = &self.routes[target];
-        let mut errors = *usual_errors;
-        let mut millis = usual_millis * factor * spread(random, 0.5);
+        let (route, base_errors, median_millis) = &self.routes[target];
+        let mut errors = *base_errors;
+        let mut millis = median_millis * factor * log_normal(random, 0.5);
         if model.heavy_tails && random.f64() < 0.05 {
             millis = (2.0 * millis / (1.0 - random.f64()).powf(1.0 / 1.2)).min(30_000.0);
         }
-        if model.bursts && (second + self.trouble) % 120 < 3 {
+        if model.bursts && (second + self.incident_phase) % 120 < 3 {
             errors = 0.5;
             millis *= 5.0;
         }
@@ -211,25 +210,25 @@ impl Traffic {
             fault: failed.then_some(fault),
             ..Event::new("id", Status::Http(if failed { status } else { 200 }))
         };
-        figures.record(route, version, point.slot(share), &event);
+        stats.record(route, version, point.slot(share), &event);
     }
 }
 
-/// The guard looks at the figures after every `tick` seconds.
-fn roll_out(model: Model, change: Change, seed: u64, tick: u64) -> End {
+/// Simulates one rollout, evaluating the guard every `tick` seconds.
+fn roll_out(model: TrafficModel, change: Change, seed: u64, tick: u64) -> RolloutOutcome {
     let mut traffic = Traffic::new(model, change, seed);
     let guard = Guard::default();
     let mut baseline = Baseline::new();
     'steps: for share in STEPS {
-        let mut figures = Figures::default();
-        let mut memory = RoundMemory::default();
+        let mut stats = Figures::default();
+        let mut analysis = RoundAnalysis::default();
         traffic.first_use = None;
-        for second in 1..=PATIENCE {
-            traffic.send(second, share, &mut figures);
+        for second in 1..=MAX_STEP_SECONDS {
+            traffic.send(second, share, &mut stats);
             if second % tick != 0 {
                 continue;
             }
-            let stage = Stage {
+            let stage = StepContext {
                 guard: &guard,
                 needs_requests: true,
                 is_shadow: false,
@@ -241,28 +240,28 @@ fn roll_out(model: Model, change: Change, seed: u64, tick: u64) -> End {
                 baseline: &baseline,
                 questioned: &[],
             };
-            match memory.judge(&stage, &figures) {
+            match analysis.judge(&stage, &stats) {
                 Verdict::Wait(_) => {}
                 Verdict::Advance => {
-                    baseline = next_baseline(&figures, &baseline);
+                    baseline = next_baseline(&stats, &baseline);
                     continue 'steps;
                 }
-                Verdict::Question { .. } => return End::Waiting,
-                Verdict::Fail(_) => return End::RolledBack,
+                Verdict::Question { .. } => return RolloutOutcome::Waiting,
+                Verdict::Fail(_) => return RolloutOutcome::RolledBack,
             }
         }
-        return End::Waiting;
+        return RolloutOutcome::Waiting;
     }
-    End::Committed
+    RolloutOutcome::Committed
 }
 
-/// The share of the rollouts that end in each of these ways.
+/// Returns the fraction of simulated rollouts that has each of the outcomes in `ends`.
 fn shares<const N: usize>(
-    model: Model,
+    model: TrafficModel,
     change: Change,
     runs: u64,
     tick: u64,
-    ends: [End; N],
+    ends: [RolloutOutcome; N],
 ) -> [f64; N] {
     let all: Vec<_> = (0..runs)
         .map(|seed| roll_out(model, change, seed, tick))
@@ -275,14 +274,14 @@ fn shares<const N: usize>(
 fn table() {
     let runs = 200;
     let mut worst = 0.0_f64;
-    // Each look at the figures is a chance of a verdict, so few looks are the harder test for a bad version.
+    // Each evaluation can produce a verdict, so infrequent evaluations are the stricter test for a bad candidate.
     for model in MODELS {
         let [undone, waiting] = shares(
             model,
             Change::Identical,
             runs,
             2,
-            [End::RolledBack, End::Waiting],
+            [RolloutOutcome::RolledBack, RolloutOutcome::Waiting],
         );
         let bad = [
             Change::SmallestRouteFails,
@@ -290,7 +289,7 @@ fn table() {
             Change::TwiceAsSlow,
         ];
         let [route, errors, slow] =
-            bad.map(|change| shares(model, change, runs, 10, [End::Committed])[0]);
+            bad.map(|change| shares(model, change, runs, 10, [RolloutOutcome::Committed])[0]);
         let cells =
             [undone, waiting, route, errors, slow].map(|share| format!("{:.1}%", 100.0 * share));
         println!("| {} | {} |", model.name, cells.join(" | "));
@@ -299,8 +298,8 @@ fn table() {
     assert!(worst <= 0.02);
 }
 
-/// A few runs of each cell of [`table`].
-fn sample(change: Change, wrong: End) {
+/// Runs a small sample of one [`table`] column, and asserts that the outcome is never `wrong`.
+fn sample(change: Change, wrong: RolloutOutcome) {
     for model in MODELS {
         assert_eq!(
             shares(model, change, sample_size(4), 10, [wrong]),
@@ -313,34 +312,37 @@ fn sample(change: Change, wrong: End) {
 
 #[test]
 fn an_identical_version_is_not_rolled_back() {
-    sample(Change::Identical, End::RolledBack);
+    sample(Change::Identical, RolloutOutcome::RolledBack);
 }
 
 #[test]
 fn a_small_route_that_always_fails_is_not_committed() {
-    sample(Change::SmallestRouteFails, End::Committed);
+    sample(Change::SmallestRouteFails, RolloutOutcome::Committed);
 }
 
 #[test]
 fn two_more_points_of_errors_are_not_committed() {
-    sample(Change::TwoPointsOfErrors, End::Committed);
+    sample(Change::TwoPointsOfErrors, RolloutOutcome::Committed);
 }
 
 #[test]
 fn rejections_that_replace_errors_do_not_pause() {
     let change = Change::ErrorsBecomeRejections;
     let runs = sample_size(6);
-    assert_eq!(shares(MODELS[5], change, runs, 10, [End::Committed]), [1.0]);
+    assert_eq!(
+        shares(MODELS[5], change, runs, 10, [RolloutOutcome::Committed]),
+        [1.0]
+    );
 }
 
 #[test]
 fn an_identical_version_is_committed_and_a_slow_one_is_not() {
     assert_eq!(
         roll_out(MODELS[6], Change::Identical, 0, 10),
-        End::Committed
+        RolloutOutcome::Committed
     );
     assert_eq!(
         roll_out(MODELS[6], Change::TwiceAsSlow, 0, 10),
-        End::RolledBack
+        RolloutOutcome::RolledBack
     );
 }

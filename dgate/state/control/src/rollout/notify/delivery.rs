@@ -1,5 +1,6 @@
-//! Posts one event to a webhook, with the headers of Standard Webhooks, and retries it. No part of the URL is logged.
+//! Delivers one rollout event to a webhook, with Standard Webhooks headers and retries. No part of the URL is logged.
 
+use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_core::internal::retry_after;
 use dgate_core::{Body, Error, ErrorKind, Response, Upstream};
 use dgate_model::resource::rollout::{Event, Notify, Rollout};
@@ -9,30 +10,30 @@ use time::OffsetDateTime;
 
 const LOG_TARGET: &str = "dgate::control::rollout::notify::delivery";
 
-/// Time limit of an attempt, until the response head.
+/// The per-attempt timeout for receiving the response headers.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The pause doubles from one second, so the attempts cover more than eight minutes.
+/// With exponential backoff from one second, these attempts span more than eight minutes.
 const MAX_ATTEMPTS: u32 = 10;
 
-/// Number of attempts if the receiver refuses the request. That rarely passes, and later events wait.
-const MAX_REFUSALS: u32 = 3;
+/// The maximum number of attempts that the receiver may reject. Rejections are rarely transient, and retries delay later events.
+const MAX_REJECTIONS: u32 = 3;
 
-/// The longest `Retry-After` that is followed.
-const MAX_PAUSE: Duration = Duration::from_secs(600);
+/// The maximum delay between attempts, which also caps `Retry-After`.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 pub(super) struct Delivery {
     rollout: u64,
     namespace: String,
     webhook: Notify,
-    /// The same in each attempt and on each node.
+    /// The `webhook-id`, which is the same for every attempt and on every node.
     id: String,
     event: Event,
 }
 
 impl Delivery {
     pub(super) fn new(rollout: &Rollout, webhook: &Notify, event: &Event) -> Self {
-        // The time distinguishes the rollouts of several gateways.
+        // The start time keeps IDs unique across gateways.
         let started = rollout.created_at.unix_timestamp_nanos() / 1_000_000;
         Self {
             rollout: rollout.id,
@@ -52,16 +53,16 @@ impl Delivery {
             metrics::counter!("dgate_rollout_notifications_total", "result" => result).increment(1);
         };
         let mut attempt = 0;
-        let mut refusals = 0;
+        let mut rejections = 0;
         loop {
             attempt += 1;
             let mut status = None;
-            let mut requested_pause = None;
+            let mut requested_delay = None;
             let mut kind = None;
             match self.post(&client).await {
                 Ok(response) => {
                     status = Some(response.status());
-                    requested_pause = retry_after(response.headers());
+                    requested_delay = retry_after(response.headers());
                 }
                 Err(error) => kind = Some(error.code()),
             }
@@ -69,11 +70,11 @@ impl Delivery {
                 count("delivered");
                 return true;
             }
-            if status.is_some_and(is_refusal) {
-                refusals += 1;
+            if status.is_some_and(is_permanent_failure) {
+                rejections += 1;
             }
             let status = status.map(|status| status.as_u16());
-            if attempt == MAX_ATTEMPTS || refusals == MAX_REFUSALS {
+            if attempt == MAX_ATTEMPTS || rejections == MAX_REJECTIONS {
                 count("failed");
                 tracing::error!(
                     target: LOG_TARGET,
@@ -98,7 +99,7 @@ impl Delivery {
                 error.kind = kind,
                 "notification failed"
             );
-            tokio::time::sleep(pause(attempt, requested_pause)).await;
+            tokio::time::sleep(retry_delay(attempt, requested_delay)).await;
         }
     }
 
@@ -124,14 +125,16 @@ impl Delivery {
     }
 }
 
-/// Whether a failed request will probably fail again with this status. Redirects are not followed.
-fn is_refusal(status: StatusCode) -> bool {
+/// Returns whether a failure status is likely to be permanent. This includes redirects, which are not followed.
+fn is_permanent_failure(status: StatusCode) -> bool {
     let busy = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
     !status.is_server_error() && !busy.contains(&status)
 }
 
-/// The time after a failed attempt. `requested_pause` is the `Retry-After` of its response.
-fn pause(attempt: u32, requested_pause: Option<Duration>) -> Duration {
-    let backoff = Duration::from_secs(1 << (attempt - 1)).mul_f64(1.0 + fastrand::f64() / 4.0);
-    backoff.max(requested_pause.unwrap_or_default().min(MAX_PAUSE))
+/// Returns the jittered delay after a failed attempt. `requested_delay` is the response's `Retry-After` value.
+fn retry_delay(attempt: u32, requested_delay: Option<Duration>) -> Duration {
+    let backoff = ExponentialBackoff::new(Duration::from_secs(1), MAX_RETRY_DELAY)
+        .delay(attempt - 1)
+        .mul_f64(1.0 + fastrand::f64() / 4.0);
+    backoff.max(requested_delay.unwrap_or_default().min(MAX_RETRY_DELAY))
 }

@@ -1,7 +1,6 @@
-//! The thread that sends the notifications of rollouts. It runs only while one waits, and ends with its [`Control`].
-//! Nothing waits for it. In a cluster, only the leader sends.
+//! The background thread that sends rollout notifications. It runs only while notifications are pending, exits with its [`Control`], and never blocks a rollout. In a cluster, only the leader sends notifications.
 //!
-//! An event leaves its outbox after the delivery. If the process ends in between, the event is sent again.
+//! Delivery is at least once: an event is removed from its outbox after delivery, so it is resent if the process exits in between.
 
 mod delivery;
 
@@ -22,32 +21,32 @@ const LOG_TARGET: &str = "dgate::control::rollout::notify";
 
 const TICK: Duration = Duration::from_millis(50);
 
-/// The pause after a receipt could not be stored.
-const RETRY: Duration = Duration::from_secs(2);
+/// The retry delay after a delivery receipt could not be stored.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 struct Notifier {
-    /// The deliveries run there, so that they go on while this thread waits for the disk.
+    /// Runs the deliveries, so that they continue while this thread waits for the disk.
     runtime: Runtime,
     client: Upstream,
     /// Whether this node leads its cluster, and has applied what earlier leaders have committed.
     leads: bool,
-    /// By URL. Each gets one event at a time, so that they arrive in order, and none holds up another URL.
+    /// The active delivery for each URL. Sending one event at a time per URL preserves order without blocking other URLs.
     deliveries: BTreeMap<String, RunningDelivery>,
 }
 
-/// A delivery. It is cancelled on drop.
+/// A delivery task, which is cancelled on drop.
 struct RunningDelivery {
     rollout: u64,
     sequence: u64,
     task: JoinHandle<bool>,
     /// The result of the task, until it is stored.
     delivered: Option<bool>,
-    /// Whether the log says that the result cannot be stored.
+    /// Whether a failure to store the result has been logged.
     warned: bool,
 }
 
 impl Control {
-    /// From now on, notifications are sent.
+    /// Enables the delivery of notifications.
     pub(super) fn send_notifications(self: &Arc<Self>) {
         self.notifying.lock().control = Arc::downgrade(self);
         self.wake_notifier();
@@ -56,7 +55,7 @@ impl Control {
     pub(crate) fn wake_notifier(&self) {
         let mut notifying = self.notifying.lock();
         let idle = !notifying.running && notifying.control.strong_count() > 0;
-        if !idle || due(&self.state()).is_empty() {
+        if !idle || oldest_pending(&self.state()).is_empty() {
             return;
         }
         let control = notifying.control.clone();
@@ -79,22 +78,22 @@ impl Control {
     }
 }
 
-/// The oldest waiting event for each URL.
-fn due(state: &State) -> BTreeMap<&str, (&Rollout, &Notify, &Event)> {
-    let mut due = BTreeMap::new();
+/// Returns the oldest pending event for each URL.
+fn oldest_pending(state: &State) -> BTreeMap<&str, (&Rollout, &Notify, &Event)> {
+    let mut oldest_pending = BTreeMap::new();
     for rollout in state.rollouts().values() {
         if let Some(outbox) = &rollout.outbox
             && let Some(webhook) = &outbox.webhook
             && let Some(event) = outbox.pending.first()
         {
             let own = (&**rollout, webhook, event);
-            let oldest = due.entry(&*webhook.url).or_insert(own);
+            let oldest = oldest_pending.entry(&*webhook.url).or_insert(own);
             if event.at < oldest.2.at {
                 *oldest = own;
             }
         }
     }
-    due
+    oldest_pending
 }
 
 impl Notifier {
@@ -112,14 +111,14 @@ impl Notifier {
     fn run(mut self, control: &Weak<Control>) {
         while let Some(control) = control.upgrade() {
             let mut notifying = control.notifying.lock();
-            if due(&control.state()).is_empty() {
+            if oldest_pending(&control.state()).is_empty() {
                 notifying.running = false;
                 return;
             }
             drop(notifying);
-            let pause = self.tick(&control);
+            let delay = self.tick(&control);
             drop(control);
-            std::thread::sleep(pause);
+            std::thread::sleep(delay);
         }
     }
 
@@ -129,9 +128,9 @@ impl Notifier {
             self.deliveries.clear();
             return TICK;
         }
-        let mut pause = TICK;
-        self.deliveries.retain(|_, flight| {
-            let Some(receipt) = flight.receipt() else {
+        let mut delay = TICK;
+        self.deliveries.retain(|_, running| {
+            let Some(receipt) = running.receipt() else {
                 return true;
             };
             let change = ChangeSet {
@@ -142,17 +141,17 @@ impl Notifier {
                 // These errors mean that the event has been removed in the meantime.
                 Ok(_) | Err(Rejection::Precondition(_) | Rejection::NoRollout(_)) => false,
                 Err(error) => {
-                    if !std::mem::replace(&mut flight.warned, true) {
-                        let rollout = flight.rollout;
+                    if !std::mem::replace(&mut running.warned, true) {
+                        let rollout = running.rollout;
                         tracing::warn!(target: LOG_TARGET, rollout, %error, "cannot store the result of a notification");
                     }
-                    pause = RETRY;
+                    delay = RETRY_DELAY;
                     true
                 }
             }
         });
         let state = control.state();
-        for (url, (rollout, webhook, event)) in due(&state) {
+        for (url, (rollout, webhook, event)) in oldest_pending(&state) {
             self.deliveries.entry(url.to_owned()).or_insert_with(|| {
                 let delivery = Delivery::new(rollout, webhook, event);
                 RunningDelivery {
@@ -164,10 +163,10 @@ impl Notifier {
                 }
             });
         }
-        pause
+        delay
     }
 
-    /// Whether this node sends. A new leader first applies the receipts of the previous one.
+    /// Returns whether this node is responsible for sending. A new leader first applies its predecessor's receipts.
     fn leads(&mut self, control: &Control) -> bool {
         let Some(log) = control.ledger.log() else {
             return true;
@@ -179,7 +178,7 @@ impl Notifier {
 }
 
 impl RunningDelivery {
-    /// `None` while the attempts go on.
+    /// Returns the delivery's result, or `None` while it is still in progress.
     fn receipt(&mut self) -> Option<DeliveryReceipt> {
         if self.delivered.is_none() {
             self.delivered = Some((&mut self.task).now_or_never()?.unwrap_or(false));

@@ -1,9 +1,8 @@
-//! Compares the latencies of the two versions of a rollout.
+//! Compares the latency of a rollout's candidate and live versions.
 //!
-//! A candidate starts cold, and any server can stall for a moment. So a route that is too slow gets time to recover,
-//! once in each step. It fails if the requests after that time are too slow as well.
+//! A candidate starts cold, and any server can stall briefly, so a slow route gets one warm-up period per step. The rollout fails if the route is still too slow afterwards.
 
-use super::Stage;
+use super::StepContext;
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE};
 use super::evidence::{CERTAIN, Rate};
 use super::faults::EARLY_FAILURES;
@@ -13,33 +12,33 @@ use std::collections::BTreeMap;
 use std::f64::consts::{LN_2, LN_10};
 use std::time::Duration;
 
-/// Smaller differences do not count, in microseconds.
+/// The minimum latency increase that counts as a regression, in microseconds.
 const MIN_DIFFERENCE: f64 = 5000.0;
 
-/// The routes that have been too slow in this step. `None` stands for all routes together.
+/// The warm-up state of each route that has been slow in this step. The key `None` represents the pooled routes.
 #[derive(Default)]
-pub(super) struct Recoveries(BTreeMap<Option<RouteKey>, Recovery>);
+pub(super) struct WarmUps(BTreeMap<Option<RouteKey>, WarmUp>);
 
-struct Recovery {
-    /// The time in the step at which the warm-up ends.
+struct WarmUp {
+    /// The end of the warm-up, relative to the start of the step.
     until: Duration,
-    /// The figures of the live version and of the candidate at that time.
+    /// The live and candidate statistics at the end of the warm-up.
     cold: Option<[Counts; 2]>,
 }
 
 pub(super) enum LatencyVerdict {
     Fine,
-    /// A route was too slow, and its later requests have not shown yet whether it still is.
+    /// A route was too slow, and there is not yet enough data from after its warm-up.
     Recovering,
     TooSlow(String),
 }
 
-/// The allowed increase.
+/// The allowed relative latency increase.
 #[derive(Clone, Copy)]
 struct Margin(Percent);
 
-/// A route that has been too slow in this step as a whole, for people who ask what the step waits for.
-pub(super) fn suspect(guard: &Guard, comparison: &Comparison<'_>) -> Option<String> {
+/// Describes a route that is too slow over the whole step, for the rollout's `waiting_for` field.
+pub(super) fn describe_slow_route(guard: &Guard, comparison: &Comparison<'_>) -> Option<String> {
     let margin = Margin(guard.latency_p99.get()?);
     let route = comparison
         .routes
@@ -50,10 +49,10 @@ pub(super) fn suspect(guard: &Guard, comparison: &Comparison<'_>) -> Option<Stri
         .or_else(|| Some(margin.slow_pool(comparison)?.to_string()))
 }
 
-impl Recoveries {
+impl WarmUps {
     pub(super) fn check(
         &mut self,
-        stage: &Stage<'_>,
+        stage: &StepContext<'_>,
         comparison: &Comparison<'_>,
     ) -> LatencyVerdict {
         let Some(margin) = stage.guard.latency_p99.get().map(Margin) else {
@@ -71,7 +70,7 @@ impl Recoveries {
             let live = &*subject.live;
             let candidate = &*subject.candidate;
             let key = (subject.routes == 1).then(|| subject.route.clone());
-            let recovery = self.0.entry(key).or_insert(Recovery {
+            let recovery = self.0.entry(key).or_insert(WarmUp {
                 until: stage.elapsed + stage.warm_up,
                 cold: None,
             });
@@ -94,15 +93,15 @@ impl Recoveries {
             }
             let warm = subject.with_counts(warm_live, warm);
             let hangs = timed >= EARLY_FAILURES && 4 * candidate.answered() < timed;
-            if (hangs || stage.has_enough(begun))
+            if (hangs || stage.has_enough_requests(begun))
                 && stage.elapsed >= recovery.until + stage.warm_up / 2
                 && margin.evidence(&warm.live.latency, &warm.candidate.latency) > CERTAIN
-                && (margin.clients_agree(comparison, &warm, hangs)
+                && (margin.clients_confirm(comparison, &warm, hangs)
                     || hangs && comparison.has_few_clients())
             {
                 return LatencyVerdict::TooSlow(margin.reason(&warm));
             }
-            // An idle live version holds up nothing, because all its requests stand in for the later ones.
+            // An idle live version does not block the step, because its earlier requests were substituted above.
             if warm.candidate.latency.total() < MIN_SAMPLE
                 || warm.live.latency.total() < MIN_SAMPLE
                 || stage.elapsed < recovery.until + stage.warm_up
@@ -115,18 +114,18 @@ impl Recoveries {
 }
 
 impl Margin {
-    /// The latency of the live version for which this latency of the candidate is just acceptable.
+    /// Returns the lowest live latency for which a candidate latency of `micros` is acceptable.
     fn live_equivalent(self, micros: f64) -> f64 {
         (micros / (1.0 + self.0.ratio())).min(micros - MIN_DIFFERENCE)
     }
 
     fn is_slow(self, subject: &ComparedRoutes<'_>, comparison: &Comparison<'_>) -> bool {
-        // Several times are tested, so each needs ten times the evidence.
+        // Several latency thresholds are tested, so require a ten times smaller p-value.
         self.evidence(&subject.live.latency, &subject.candidate.latency)
             > comparison.required_evidence() + LN_10
     }
 
-    /// An acceptable candidate exceeds a time no more often than the live version exceeds [`Self::live_equivalent`] than that.
+    /// Returns the evidence that the candidate is too slow. An acceptable candidate exceeds any latency threshold no more often than the live version exceeds that threshold's [`Self::live_equivalent`].
     fn evidence(self, live: &Latencies, candidate: &Latencies) -> f64 {
         let live_total = live.total();
         let candidate_total = candidate.total();
@@ -139,7 +138,7 @@ impl Margin {
         if live_total < MIN_SAMPLE || self.live_equivalent(new) <= old {
             return 0.0;
         }
-        // Shorter times count as evidence too, because the tail alone has few requests.
+        // Test thresholds below the p99 too, because the tail alone contains few requests.
         let mut live_tail = live.tail().peekable();
         let mut as_slow = 0;
         let evidence = candidate.tail().map(|(time, slow)| {
@@ -153,7 +152,7 @@ impl Margin {
         evidence.fold(0.0, f64::max)
     }
 
-    /// All routes together, if they are too slow. A route on which the live version mostly fails is left out.
+    /// Returns the pooled routes if they are too slow. Routes that mostly fail on the live version are excluded.
     fn slow_pool<'a>(self, comparison: &Comparison<'a>) -> Option<ComparedRoutes<'a>> {
         comparison.pool(
             |subject| 2 * subject.live.latency.total() > subject.live.requests,
@@ -162,8 +161,8 @@ impl Margin {
         )
     }
 
-    /// Ranks the clients by their mean and by their longest wait.
-    fn clients_agree(
+    /// Returns whether ranking the clients by mean or maximum latency confirms the regression.
+    fn clients_confirm(
         self,
         comparison: &Comparison<'_>,
         subject: &ComparedRoutes<'_>,
@@ -178,7 +177,7 @@ impl Margin {
                 |now, then| now / then.max(1.0) - 1.0,
             );
             ranking.evidence -= LN_2;
-            comparison.clients_agree(subject, &ranking, hangs)
+            comparison.clients_confirm(subject, &ranking, hangs)
         })
     }
 
@@ -200,20 +199,20 @@ impl Margin {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Baseline, RoundMemory, StepEnding, Verdict};
+    use super::super::{Baseline, RoundAnalysis, StepEnding, Verdict};
     use super::*;
     use dgate_model::figures::{Event, Figures, Status, Version};
 
-    /// A step of 10 seconds whose candidate is always too slow. Each request has a client of its own.
+    /// A 10-second step whose candidate is always too slow. Each request comes from a different client.
     #[derive(Default)]
     struct Step {
-        figures: Figures,
-        memory: RoundMemory,
+        stats: Figures,
+        analysis: RoundAnalysis,
         clients: u16,
     }
 
     impl Step {
-        /// Adds requests of both versions, and judges the step at this second.
+        /// Records requests for both versions, and evaluates the guard at `second`.
         fn at(&mut self, second: u64, live: usize, candidate: usize) -> Verdict {
             let route = RouteKey::from("all".to_owned());
             for (version, count, millis) in [
@@ -227,10 +226,10 @@ mod tests {
                 };
                 for _ in 0..count {
                     self.clients += 1;
-                    self.figures.record(&route, version, self.clients, &event);
+                    self.stats.record(&route, version, self.clients, &event);
                 }
             }
-            let stage = Stage {
+            let stage = StepContext {
                 guard: &Guard {
                     min_requests: 40,
                     ..Guard::default()
@@ -245,7 +244,7 @@ mod tests {
                 baseline: &Baseline::new(),
                 questioned: &[],
             };
-            self.memory.judge(&stage, &self.figures)
+            self.analysis.judge(&stage, &self.stats)
         }
 
         fn warmed_up() -> Self {

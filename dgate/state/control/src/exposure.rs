@@ -8,7 +8,7 @@ use dgate_model::problem::Warning;
 use dgate_snapshot::{Openings, Snapshot};
 
 /// The maximum number of exposure warnings in a change's result or in the startup log.
-const MAX_OPENINGS: usize = 100;
+const MAX_EXPOSURE_WARNINGS: usize = 100;
 
 /// Adds the warnings for a compiled change.
 pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutcome) {
@@ -29,26 +29,26 @@ pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutc
             .notes
             .retain(|note| planned.may_name(&note.key.namespace));
         planned.warnings.extend(first_warnings(&openings));
-        openings.all.truncate(MAX_OPENINGS);
+        openings.all.truncate(MAX_EXPOSURE_WARNINGS);
         planned.openings = openings.all;
     }
 }
 
-pub(super) fn log_side_doors(snapshot: &Snapshot) {
+pub(super) fn log_auth_bypasses(snapshot: &Snapshot) {
     log::possible_errors(&first_warnings(snapshot.side_doors()));
 }
 
-/// The warnings for the first openings, one that counts the rest, and the notes.
+/// Returns warnings for the first findings, a summary of the remaining findings, and the analysis notes.
 fn first_warnings(openings: &Openings) -> Vec<Warning> {
-    let first = openings.all.iter().take(MAX_OPENINGS);
+    let first = openings.all.iter().take(MAX_EXPOSURE_WARNINGS);
     let mut warnings: Vec<_> = first.map(|opening| opening.warning.clone()).collect();
-    if let Some(next) = openings.all.get(MAX_OPENINGS) {
+    if let Some(next) = openings.all.get(MAX_EXPOSURE_WARNINGS) {
         let bound = if openings.is_complete {
             ""
         } else {
             "at least "
         };
-        let count = openings.all.len() - MAX_OPENINGS;
+        let count = openings.all.len() - MAX_EXPOSURE_WARNINGS;
         warnings.push(Warning {
             key: next.warning.key.clone(),
             detail: format!(

@@ -1,4 +1,4 @@
-//! A resource as the configuration file declares it, with what decides whether a reload writes it.
+//! A resource declared in the configuration file, and functions shared by the code that applies the file.
 
 use super::Op;
 use dgate_model::resource::{FileDigest, Key, Ownership, Spec, State};
@@ -7,17 +7,17 @@ use std::collections::BTreeSet;
 /// The author of the revisions that a file creates.
 pub(super) const AUTHOR: &str = Ownership::FILE;
 
-/// A resource in the file.
+/// A declared resource, with the digest that a reload uses to detect edits.
 pub(super) struct FileResource {
     pub(super) key: Key,
     pub(super) spec: Spec,
-    /// Its JSON pointer in the file.
+    /// The resource's JSON pointer within the file.
     pub(super) pointer: String,
     pub(super) digest: FileDigest,
 }
 
 impl FileResource {
-    /// The resource as it would be stored, with the sensitive field that the file leaves out.
+    /// Returns the resource as it would be stored, keeping the stored credentials or secret data if the file omits them.
     pub(super) fn complete(&self, current: &State) -> Spec {
         let mut spec = self.spec.clone();
         if let Some(stored) = current.get(&self.key) {
@@ -27,7 +27,7 @@ impl FileResource {
     }
 }
 
-/// The resources and documents that operations write.
+/// Returns the keys of all `Put` operations.
 pub(super) fn written(ops: &[Op]) -> BTreeSet<Key> {
     ops.iter().filter_map(put_spec).map(Spec::key).collect()
 }
@@ -39,9 +39,9 @@ pub(super) fn put_spec(op: &Op) -> Option<&Spec> {
     }
 }
 
-/// The first resources of a list, for a warning in the log.
+/// Formats the first few keys as a comma-separated list for a log record.
 pub(super) fn list_for_log<'a>(keys: impl IntoIterator<Item = &'a Key>) -> String {
-    /// Maximum number of resources that a log record names.
+    /// The maximum number of resources listed in a log record.
     const MAX_NAMES: usize = 20;
     let names: Vec<_> = keys
         .into_iter()

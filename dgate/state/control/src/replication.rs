@@ -1,11 +1,11 @@
-//! Changes in a cluster. The leader compiles a change before it proposes it, and every node applies what the log contains.
+//! Proposes and applies replicated changes in a cluster. The leader compiles a change before proposing it, and every node applies the committed log entries.
 
 use super::writer::CompileOutcome;
-use super::{Applied, Control, Globals, Rejection, log, openings};
+use super::{Applied, Control, Globals, Rejection, exposure, log};
 use dgate_ledger::{Command, Entry, Log, pieces};
 use std::sync::Arc;
 
-// For inner crates only.
+// Internal API for `dgate-cluster` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
     /// Proposes a change to the cluster, then replaces the global settings, which are local to this
@@ -22,12 +22,12 @@ impl Control {
             // This node then applies the entry without loading its modules again.
             let modules = self.preload(&entry);
             // Check locally, because the leader would take just as long to reject a slow module.
-            if self.may_open_admin(&entry) || modules.is_out_of_time() {
+            if self.may_expose_admin(&entry) || modules.is_out_of_time() {
                 log.catch_up()?;
                 self.check(entry.clone())?;
             }
             self.ledger.admit(&entry)?;
-            if may_go_in_pieces(&**log, &entry) {
+            if may_split_entry(&**log, &entry) {
                 pieces::propose(&self.ledger, &**log, entry)?
             } else {
                 super::assets::propose(&**log, entry, &self.committed())?
@@ -39,7 +39,7 @@ impl Control {
         Ok(applied)
     }
 
-    /// Whether an entry cannot change the replicated state, so that it needs no majority.
+    /// Returns whether an entry leaves the replicated state unchanged, and therefore needs no quorum.
     fn changes_nothing(&self, entry: &Entry) -> bool {
         if !entry.change.ops.is_empty() || entry.options.owner.is_some() {
             return false;
@@ -62,7 +62,7 @@ impl Control {
         file.dropped.is_empty() && file.declares.iter().all(needs_no_new_digest)
     }
 
-    /// What the gateway provides for its plugins. `None` while a change is being compiled.
+    /// Returns the host services available to plugins, or `None` while a change is being compiled.
     pub fn plugin_host(&self) -> Option<dgate_core::internal::plugin::PluginHost> {
         Some(self.writer.try_lock()?.compiler.plugin_host.clone())
     }
@@ -86,17 +86,17 @@ impl Control {
         &self.conditions
     }
 
-    /// The token buckets of the plugins.
+    /// Returns the token buckets shared by plugins.
     pub fn quota(&self) -> dgate_core::quota::Quota {
         self.quota.clone()
     }
 
-    /// The DNS servers of the services.
+    /// Returns the DNS resolvers used by services.
     pub fn resolvers(&self) -> Arc<dgate_core::internal::upstream::Resolvers> {
         self.writer.lock().compiler.resolvers.clone()
     }
 
-    /// Compiles the committed state with other global settings, and activates it.
+    /// Recompiles the committed state with new global settings, and activates the result.
     pub(super) fn compile_with(&self, globals: Globals) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();
         if globals != *writer.compiler.globals() {
@@ -127,7 +127,7 @@ impl Control {
     /// Applies an entry of the cluster's log. It is durable after [`Ledger::sync`](super::Ledger::sync).
     ///
     /// # Errors
-    /// The same [`Rejection`] on every node, or an error of the store.
+    /// Returns a storage error, or a [`Rejection`] that is identical on every node.
     pub fn apply_log_entry(&self, mut entry: Entry) -> Result<Applied, Rejection> {
         let index = self.ledger.last_applied() + 1;
         entry.index = Some(index);
@@ -143,15 +143,15 @@ impl Control {
             let outcome = writer.compile(&mut planned, None, &self.committed(), None);
             if let Ok(outcome) = &outcome {
                 self.warn_of_admin_routes(&writer, &mut planned, outcome);
-                openings::warn(&writer, &mut planned, outcome);
+                exposure::warn(&writer, &mut planned, outcome);
                 super::budgets::warn(&writer, &mut planned, outcome);
             }
             self.warn_of_stream_ports(&mut planned);
             self.warn_of_trace_samples(&mut planned);
             Ok((self.ledger.commit(planned)?, outcome))
         });
-        let (applied, outcome) =
-            committed.map_err(|refused| self.ledger.record_rejection(index, position, refused))?;
+        let (applied, outcome) = committed
+            .map_err(|rejection| self.ledger.record_rejection(index, position, rejection))?;
         let outcome = outcome.unwrap_or_else(CompileOutcome::from);
         self.activate(writer.advance(applied.state.clone(), outcome));
         drop(writer);
@@ -180,7 +180,7 @@ impl Control {
 }
 
 /// Returns whether this is an admin's restore that every member can reassemble from pieces.
-fn may_go_in_pieces(log: &dyn Log, entry: &Entry) -> bool {
+fn may_split_entry(log: &dyn Log, entry: &Entry) -> bool {
     entry.options.bypass_document_validation
         && entry.options.scope.is_none()
         && log.all_know(Entry::FULL_RESTORE)

@@ -1,6 +1,6 @@
-//! Keeps the configuration file from changing what a pipeline has taken with `dgate apply --owner`.
+//! Reports configuration file edits that are skipped because a pipeline has taken ownership of the resource with `dgate apply --owner`.
 
-use super::item::{list_for_log, put_spec};
+use super::file_resource::{list_for_log, put_spec};
 use super::{Control, LedgerError, Op};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Ownership, State};
@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 const LOG_TARGET: &str = "dgate::control::taken";
 
-/// The resources that have changed in the file and are not written, with the names of their owners.
+/// Maps each skipped resource to its owner's name.
 #[derive(Default)]
 pub(super) struct OwnedByPipelines(BTreeMap<Key, String>);
 
 impl Control {
-    /// Finds the operations of a file that the plan skips, because a pipeline owns their resources.
+    /// Finds the file's operations that the planner skips because a pipeline owns their resources.
     pub(super) fn find_owned_by_pipelines(
         &self,
         current: &State,
