@@ -11,19 +11,18 @@ use std::path::Path;
 /// The permission bits for users that are neither the owner nor in the group.
 pub(super) const OTHERS_MASK: u32 = 0o007;
 
-/// The file that marks a directory which has had a store.
+/// The marker file that shows that a store was created in a directory.
 #[cfg(feature = "sled")]
 pub(super) const CREATED_MARK: &str = "state.created";
 
-/// The folder of a file. For a bare name, that is the working directory.
+/// Returns a file's parent directory, or `.` for a bare file name.
 pub(super) fn parent(path: &Path) -> &Path {
     let parent = path.parent().filter(|parent| *parent != Path::new(""));
     parent.unwrap_or(Path::new("."))
 }
 
-/// Gives a file to the owner of its folder, if this process may do that. For root it is necessary. A folder of root,
-/// such as a volume, does not show who runs the gateway, so its files keep their owner.
-pub(super) fn give_to_owner(path: &Path) {
+/// Changes a file's owner to its directory's owner if permitted, which is necessary when running as root. Files in a root-owned directory, such as a volume, keep their owner because the gateway's user is unknown.
+pub(super) fn chown_to_directory_owner(path: &Path) {
     if let Ok(folder) = fs::metadata(parent(path))
         && let Ok(file) = fs::symlink_metadata(path)
         && ![0, file.uid()].contains(&folder.uid())
@@ -39,7 +38,7 @@ pub(super) fn copy_owner_and_mode(new: &File, old: &Metadata) -> io::Result<()> 
         let group_can_read = old.mode() & 0o040 != 0;
         fchown(new, Some(old.uid()), Some(old.gid())).or_else(|error| {
             if group_can_read {
-                // For processes that are in the group but do not run as root.
+                // A non-root member of the group can change only the group.
                 fchown(new, None, Some(old.gid()))
             } else {
                 Err(error)
@@ -52,7 +51,7 @@ pub(super) fn copy_owner_and_mode(new: &File, old: &Metadata) -> io::Result<()> 
 /// Removes the permissions of other users from a folder. The group keeps its permissions, because Kubernetes uses them
 /// to give a pod access to its volumes (`fsGroup`).
 #[cfg(feature = "sled")]
-pub(super) fn close_to_others(path: &Path) -> io::Result<()> {
+pub(super) fn remove_world_access(path: &Path) -> io::Result<()> {
     let folder = fs::metadata(path)?;
     let mode = folder.mode() & 0o7777;
     let has_other_owner =
@@ -66,9 +65,9 @@ pub(super) fn close_to_others(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Lists the names explicitly, because the folder may contain other files.
+/// The generated `.gitignore`. It lists names explicitly, because the directory may contain unrelated files.
 #[cfg(feature = "sled")]
-const IGNORED: &str = "# Made by DGate: what it stores, and the key that opens it.\n\
+const GITIGNORE: &str = "# Made by DGate: what it stores, and the key that opens it.\n\
                        /.gitignore\n/DAMAGED\n/lock\n/next\n/secret.key*\n/snapshot\n/snapshot.*\n/state/\n/state.damaged-*\n";
 
 /// Adds a file to the `.gitignore` that this or an earlier release has written.
@@ -80,27 +79,27 @@ pub(super) fn add_to_gitignore(path: &Path, name: &str) -> io::Result<()> {
         .open(path.join(".gitignore"))?;
     let content = io::read_to_string(&file)?;
     let line = format!("/{name}\n");
-    let is_generated = content.lines().next() == IGNORED.lines().next();
+    let is_generated = content.lines().next() == GITIGNORE.lines().next();
     if is_generated && content.ends_with('\n') && !content.contains(&line) {
         io::Write::write_all(&mut file, line.as_bytes())?;
     }
     Ok(())
 }
 
-/// Gives all files of a storage to the owner of its folder, and excludes them from git, because the key is one of them.
+/// Changes the owner of all storage files to the directory's owner, and excludes them from Git because they include the key file.
 #[cfg(feature = "sled")]
 pub(super) fn set_owner_and_gitignore(path: &Path) {
     let ignore = path.join(".gitignore");
     if let Ok(mut file) = File::create_new(&ignore) {
-        let _ = io::Write::write_all(&mut file, IGNORED.as_bytes());
+        let _ = io::Write::write_all(&mut file, GITIGNORE.as_bytes());
     }
     for name in [".gitignore", "lock", "next", "state", CREATED_MARK] {
-        give_to_owner(&path.join(name));
+        chown_to_directory_owner(&path.join(name));
     }
     let mut folders = vec![path.join("state")];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            give_to_owner(&entry.path());
+            chown_to_directory_owner(&entry.path());
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 folders.push(entry.path());
             }

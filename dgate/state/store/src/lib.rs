@@ -95,28 +95,32 @@ pub trait Store: Send + Sync + 'static {
     /// nothing, because the kernel drops pages that it could not write.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// The state of the disk. `None` for a store that has none.
+    /// Returns the disk status, or `None` for an in-memory store.
+    // Internal API for `dgate-admin`, `dgate-control` and `dgate-ledger`.
     #[doc(hidden)]
     fn disk(&self) -> Option<DiskStatus> {
         None
     }
 
-    /// Checks that there is room for about this many bytes, before they are written. It reports nothing.
+    /// Checks that a write of about `bytes` bytes would fit, without logging or updating metrics.
     ///
     /// # Errors
-    /// [`StoreError::Full`] and [`StoreError::Quota`], and the errors of a disk that is not writable.
+    /// Returns [`StoreError::Full`], [`StoreError::Quota`], or the error of an unwritable disk.
+    // Internal API for `dgate-cluster` and `dgate-ledger`.
     #[doc(hidden)]
     fn check_room(&self, _bytes: u64, _priority: Priority) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Makes some space of deleted data reusable. Returns whether it has found any.
+    /// Reclaims space from deleted data, and returns whether any was freed.
+    // Internal API for `dgate-ledger`.
     #[doc(hidden)]
     fn reclaim(&self) -> bool {
         false
     }
 
-    /// Adds a write that was refused after [`check_room`](Store::check_room) to the metrics and the log.
+    /// Logs and counts a write that the caller rejected because [`check_room`](Store::check_room) failed.
+    // Internal API for `dgate-ledger`.
     #[doc(hidden)]
     fn report_refusal(&self, _error: &StoreError) {}
 
@@ -133,32 +137,34 @@ pub trait Store: Send + Sync + 'static {
     fn close(&self) -> Result<(), StoreError>;
 }
 
-/// The state of a store on disk, for the metrics of the gateway.
+/// The disk usage of a store, for the gateway's metrics.
+// Internal API for `dgate-admin`, `dgate-control` and `dgate-ledger`.
 #[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DiskStatus {
     /// The directory that contains the database files.
     pub directory: PathBuf,
-    /// The size of its files in bytes.
+    /// The total size of the database files in bytes.
     pub size: u64,
-    /// The part of that size which is in use. New data overwrites the rest.
+    /// The bytes in use. New data overwrites the remainder of `size`.
     pub used: u64,
-    /// The free space of its file system in bytes.
+    /// The file system's free space in bytes.
     pub free: u64,
-    /// The error that even the smallest new document would get.
+    /// The error with which even the smallest new document would be rejected.
     pub refusal: Option<StoreError>,
 }
 
 /// How much of the disk a write may use.
+// Internal API for `dgate-cluster` and `dgate-ledger`.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// New documents. They leave room for other changes, and keep to the quota.
+    /// New documents, which are subject to the quota and must leave space for other changes.
     Low,
-    /// Other changes. They leave the reserve.
+    /// Other changes, which must not use the reserved space.
     Normal,
-    /// Writes that free space or end an emergency. They may use the reserve.
+    /// Writes that free space or resolve an emergency, which may use the reserved space.
     Urgent,
 }
 
@@ -186,7 +192,8 @@ impl Batch {
         self.set(key.into(), None)
     }
 
-    /// Lets the batch use the reserve of a full disk. A batch that only deletes may always use it.
+    /// Allows the batch to use a full disk's reserved space. A batch that contains only deletions may always use it.
+    // Internal API for `dgate-cluster` and `dgate-ledger`.
     #[doc(hidden)]
     pub fn set_urgent(&mut self) -> &mut Self {
         self.is_urgent = true;
@@ -335,6 +342,7 @@ pub enum StoreError {
     #[error("the storage has been closed")]
     Closed,
     /// The storage has reached `storage.quota`. Nothing has changed.
+    // Internal API for `dgate-ledger`.
     #[doc(hidden)]
     #[error(
         "storage {path} uses {used} bytes, and has no room for new documents below its quota of {quota}: delete \
@@ -351,7 +359,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Whether a full or read-only disk has refused a write. Nothing has changed then.
+    /// Returns whether a write was rejected, without any effect, because the disk is full or read-only.
+    // Internal API for `dgate-cluster`, `dgate-gateway`, `dgate-ledger` and `dgate-program`.
     #[doc(hidden)]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::ReadOnly { .. })

@@ -1,5 +1,4 @@
-//! [`MemoryStore`]: a [`Store`] that loses its content when the process ends. For gateways without `storage` and for
-//! tests.
+//! [`MemoryStore`], a non-persistent [`Store`] for tests and for gateways without `storage`.
 
 use super::{Batch, Store, StoreError, Visit};
 use parking_lot::RwLock;
@@ -9,13 +8,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Default for the maximum size of all keys and values in bytes, so that writes of modules cannot use up the memory.
+/// The default limit for the total size of keys and values in bytes, so that modules cannot exhaust memory.
 const LIMIT: usize = 1 << 30;
 
 /// An in-memory store, backed by a sorted map behind a lock. `sync` does nothing.
 #[derive(Debug)]
 pub struct MemoryStore {
-    /// `None` after it was closed.
+    /// The data, or `None` after the store is closed.
     map: RwLock<Option<Map>>,
     limit: usize,
     /// Size of all keys and values in bytes. Written under the lock.
@@ -114,7 +113,7 @@ impl Store for MemoryStore {
     }
 }
 
-/// A range that ends before its start is empty. `BTreeMap::range` would panic.
+/// Like `BTreeMap::range`, but returns an empty range instead of panicking if `to` precedes `from`.
 fn range<'a>(
     map: &'a Map,
     from: &[u8],

@@ -1,7 +1,7 @@
 //! Reads and writes the keys of a [`Sealer`](super::Sealer), in text form and in a file with mode 0600.
 
 use super::SealError;
-use crate::folder::{OTHERS_MASK, copy_owner_and_mode, give_to_owner, parent};
+use crate::folder::{OTHERS_MASK, chown_to_directory_owner, copy_owner_and_mode, parent};
 use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD, HEXLOWER_PERMISSIVE};
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write};
@@ -17,7 +17,7 @@ pub(super) fn random() -> MasterKey {
     key
 }
 
-/// Parses the keys in a text. White space and commas separate them, and `#` starts a comment.
+/// Parses keys separated by whitespace or commas, where `#` starts a comment. `place` describes their source in errors.
 pub(super) fn parse(text: &str, place: &str) -> Result<Vec<MasterKey>, SealError> {
     let mut keys = Vec::new();
     let lines = text.lines().enumerate();
@@ -68,7 +68,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<MasterKey>, SealError> {
 }
 
 /// Creates a key file with a random key unless the file exists. Returns whether it was created.
-pub(super) fn make_if_absent(path: &Path, make_dir: Option<&Path>) -> Result<bool, SealError> {
+pub(super) fn create_if_absent(path: &Path, make_dir: Option<&Path>) -> Result<bool, SealError> {
     if path.try_exists().map_err(|source| error(path, source))? {
         return Ok(false);
     }
@@ -87,12 +87,12 @@ pub(super) fn make_if_absent(path: &Path, make_dir: Option<&Path>) -> Result<boo
         Err(source) => return Err(error(path, source)),
     }
     removed.map_err(|source| error(&new, source))?;
-    give_to_owner(path);
+    chown_to_directory_owner(path);
     sync_directory(path)?;
     Ok(true)
 }
 
-/// Replaces a key file. Concurrent readers see either the old or the new keys. The owner and permissions stay.
+/// Atomically replaces a key file, preserving its owner and permissions.
 pub(super) fn replace(path: &Path, keys: &[MasterKey]) -> Result<(), SealError> {
     let old = fs::metadata(path).map_err(|source| error(path, source))?;
     let new = write_temporary(path, keys, Some(&old))?;
@@ -121,7 +121,7 @@ fn write_temporary(
         let mut text = Zeroizing::new(String::from(
             "# Keys of DGate: the first one encrypts, all of them decrypt. Keep this file secret.\n",
         ));
-        // Reserved once, so that no shorter copy of the keys remains in memory.
+        // Reserve the capacity up front, so that reallocation leaves no copy of the keys in memory.
         text.reserve(keys.len() * 48);
         for key in keys {
             data_encoding::BASE64.encode_append(&key[..], &mut text);

@@ -1,10 +1,7 @@
 //! Encryption at rest. [`Sealer`] encrypts the sensitive fields of resources before they reach a
 //! [`Store`](super::Store), with AES-256-GCM and a random nonce per value. Only the key of this gateway decrypts them.
 //!
-//! The master key comes from `DGATE_SECRET_KEY`, or from a file that is created at the first start (`keys.rs`). There
-//! may be several keys: the first one encrypts, and all of them decrypt. To rotate the key, add a new first one
-//! ([`Sealer::rotate_file`]), restart, write all values again for which [`Sealer::needs_reseal`] is true, and remove
-//! the old key ([`Sealer::retire_file`]).
+//! The master key comes from `DGATE_SECRET_KEY`, or from a file created at first startup (`keys.rs`). If there are several keys, the first encrypts and all of them decrypt. To rotate the key, prepend a new one ([`Sealer::rotate_file`]), restart, rewrite all values for which [`Sealer::needs_reseal`] is true, and remove the old key ([`Sealer::retire_file`]).
 
 mod keys;
 mod passphrase;
@@ -29,7 +26,7 @@ pub const KEY_FILE: &str = "secret.key";
 
 /// Encrypts and decrypts sensitive values. Can be used from many threads.
 pub struct Sealer {
-    /// The first one encrypts.
+    /// The first key encrypts, and all keys decrypt.
     keys: Vec<CipherKey>,
     created_file: Option<PathBuf>,
 }
@@ -47,7 +44,7 @@ impl Sealer {
     /// In the variable, white space or commas separate several keys. In the file, each key has its own line.
     ///
     /// # Errors
-    /// A key is not 32 bytes in hex or base64, or other users may read the file.
+    /// Fails if a key is not 32 bytes in hex or base64, or if other users can read the file.
     pub fn load(
         key_file: Option<&Path>,
         variable: Option<&str>,
@@ -61,7 +58,7 @@ impl Sealer {
         }
         let default = storage_dir.join(KEY_FILE);
         let path = key_file.unwrap_or(&default);
-        let is_created = keys::make_if_absent(path, key_file.is_none().then_some(storage_dir))?;
+        let is_created = keys::create_if_absent(path, key_file.is_none().then_some(storage_dir))?;
         Ok(Self::from_keys(
             &keys::read(path)?,
             is_created.then(|| path.into()),
@@ -77,7 +74,7 @@ impl Sealer {
     /// decrypt their values.
     ///
     /// # Errors
-    /// The file cannot be read or replaced.
+    /// Fails if the file cannot be read or replaced.
     pub fn rotate_file(path: &Path) -> Result<String, SealError> {
         let mut keys = keys::read(path)?;
         keys.insert(0, keys::random());
@@ -90,7 +87,7 @@ impl Sealer {
     /// recovered.
     ///
     /// # Errors
-    /// The file cannot be read or replaced.
+    /// Fails if the file cannot be read or replaced.
     pub fn retire_file(path: &Path) -> Result<usize, SealError> {
         let mut keys = keys::read(path)?;
         let old = keys.split_off(1);
@@ -102,7 +99,7 @@ impl Sealer {
 
     fn from_keys(keys: &[MasterKey], created_file: Option<PathBuf>) -> Self {
         let keys = keys.iter().map(|master| {
-            // The master key itself encrypts nothing, so that its other uses cannot weaken this one.
+            // Derive a separate encryption key, so that other uses of the master key cannot weaken it.
             let key = Zeroizing::new(derive(master, "dgate seal v1"));
             CipherKey {
                 id: id(master),
@@ -117,6 +114,7 @@ impl Sealer {
 
     /// The path of the key file, if [`load`](Self::load) has just created it. If there are stored values already, this
     /// means that the old file was lost.
+    #[doc(alias = "created_key_file")]
     pub fn made(&self) -> Option<&Path> {
         self.created_file.as_deref()
     }
@@ -158,7 +156,8 @@ impl Sealer {
         split_id_and_data(text).is_none_or(|(id, _)| id != self.key_id())
     }
 
-    /// Whether it has further keys, which only open values.
+    /// Returns whether any decryption-only keys remain from a rotation.
+    // Internal API for `dgate-ledger`.
     #[doc(hidden)]
     pub fn has_old_keys(&self) -> bool {
         self.keys.len() > 1
@@ -210,11 +209,10 @@ fn aead(key: &[u8]) -> Option<LessSafeKey> {
 
 /// Returns the nonce, the ciphertext and the tag.
 fn seal_with(key: &LessSafeKey, aad: &str, plain: &[u8]) -> Vec<u8> {
-    // From the operating system: the first random bytes of the library may take 50 ms, and a new storage encrypts its
-    // first value during the start.
+    // Use the operating system's generator, because seeding aws-lc's can take 50 ms and a new store encrypts its first value during startup.
     let mut nonce = [0; NONCE_LEN];
     getrandom::fill(&mut nonce).expect("the system gives random numbers");
-    // With capacity for the tag, so that no copy of the plain text remains in a smaller buffer.
+    // Reserve space for the tag, so that reallocation leaves no copy of the plaintext in memory.
     let mut data = Vec::with_capacity(plain.len() + AES_256_GCM.tag_len());
     data.extend_from_slice(plain);
     let unique = Nonce::assume_unique_for_key(nonce);

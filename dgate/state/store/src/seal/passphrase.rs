@@ -1,5 +1,4 @@
-//! Encrypts backups with a passphrase: Argon2id derives the key, and AES-256-GCM encrypts. The text contains the
-//! parameters of Argon2id, so later releases can increase them and still decrypt old backups.
+//! Encrypts backups with a passphrase, using Argon2id for key derivation and AES-256-GCM for encryption. The output includes the Argon2id parameters, so later releases can increase them and still decrypt old backups.
 //!
 //! `dgate-backup.v1.<memory in KiB>-<passes>-<lanes>.<salt>.<nonce, ciphertext, tag>`
 
@@ -15,23 +14,22 @@ const FORMAT: &str = "dgate-backup.v1";
 /// lanes.
 pub(super) const ARGON2_COST: [u32; 3] = [64 << 10, 3, 4];
 
-/// Maximum accepted parameters: 1 GiB, 32 passes, 64 lanes. A backup with higher ones would only serve to block the
-/// reader.
+/// The maximum accepted parameters: 1 GiB, 32 passes, 64 lanes. This prevents denial of service through a crafted backup.
 const MAX_ARGON2_COST: [u32; 3] = [1 << 20, 32, 64];
 
 /// Encrypts a backup with a passphrase. Key derivation deliberately takes a few hundred
 /// milliseconds and 64 MiB of memory.
 pub fn seal_with_passphrase(passphrase: &[u8], plain: &[u8]) -> String {
-    seal_with_work(ARGON2_COST, passphrase, plain)
+    seal_with_cost(ARGON2_COST, passphrase, plain)
 }
 
-pub(super) fn seal_with_work(cost: [u32; 3], passphrase: &[u8], plain: &[u8]) -> String {
+pub(super) fn seal_with_cost(cost: [u32; 3], passphrase: &[u8], plain: &[u8]) -> String {
     let (head, key) = new_key(FORMAT, cost, passphrase);
     let sealed = seal_with(&key, &head, plain);
     format!("{head}.{}", BASE64URL_NOPAD.encode(&sealed))
 }
 
-/// Derives a key with a random salt. Returns it with the head of the backup, from which [`key_of`] derives it again.
+/// Derives a key with a random salt. Also returns the backup header, from which [`key_from_header`] can derive the same key.
 pub(super) fn new_key(format: &str, cost: [u32; 3], passphrase: &[u8]) -> (String, LessSafeKey) {
     let mut salt = [0; 16];
     getrandom::fill(&mut salt).expect("the system gives random numbers");
@@ -45,8 +43,8 @@ pub(super) fn new_key(format: &str, cost: [u32; 3], passphrase: &[u8]) -> (Strin
     (head, key)
 }
 
-/// The key for the head of a backup. `None` if the head is invalid.
-pub(super) fn key_of(format: &str, head: &str, passphrase: &[u8]) -> Option<LessSafeKey> {
+/// Derives the key from a backup header. Returns `None` if the header is invalid.
+pub(super) fn key_from_header(format: &str, head: &str, passphrase: &[u8]) -> Option<LessSafeKey> {
     let (cost, salt) = head
         .strip_prefix(format)?
         .strip_prefix('.')?
@@ -81,7 +79,7 @@ pub fn open_with_passphrase(
     let parts = || {
         let (head, data) = text.trim().rsplit_once('.')?;
         let data = BASE64URL_NOPAD.decode(data.as_bytes()).ok()?;
-        Some((head, data, key_of(FORMAT, head, passphrase)?))
+        Some((head, data, key_from_header(FORMAT, head, passphrase)?))
     };
     let format_error = || {
         if is_backup(text.as_bytes()) {

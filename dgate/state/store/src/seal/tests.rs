@@ -119,7 +119,7 @@ fn creates_a_private_key_file_once() {
         let message = Sealer::load(None, None, &storage).unwrap_err().to_string();
         assert!(message.contains("chmod 600"), "{message}");
     }
-    // A group may keep its access, also to the replaced file.
+    // Group access is allowed, and is preserved when the file is replaced.
     fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();
     assert!(Sealer::load(None, None, &storage).is_ok());
     Sealer::rotate_file(&path).unwrap();
@@ -164,7 +164,7 @@ fn reports_invalid_key_files() {
 #[test]
 fn decrypts_backups_only_with_their_passphrase() {
     // Low parameters, because a debug build is much slower than a release build.
-    let text = passphrase::seal_with_work([64, 3, 4], b"correct horse", b"everything");
+    let text = passphrase::seal_with_cost([64, 3, 4], b"correct horse", b"everything");
     assert!(text.starts_with("dgate-backup.v1.64-3-4."), "{text}");
     assert!(is_backup(text.as_bytes()) && !is_backup(b"routes: []"));
     let open = |pass: &[u8], text: &str| open_with_passphrase(pass, text);
@@ -174,7 +174,7 @@ fn decrypts_backups_only_with_their_passphrase() {
     );
     let wrong = open(b"battery staple", &text);
     assert!(matches!(wrong, Err(SealError::Passphrase)));
-    // With lower parameters than it was created with, and with excessive ones.
+    // Tampered parameters are rejected, whether lowered or excessive.
     let weaker = text.replace("64-3-4", "64-2-4");
     assert!(matches!(
         open(b"correct horse", &weaker),

@@ -22,7 +22,7 @@ pub(super) struct Barrier {
     /// Syncing any handle of a file syncs the writes of all its handles.
     log: File,
     durable_position: AtomicU64,
-    /// The first error. The kernel reports a lost write only once, so syncs take turns, and none succeeds after a failure.
+    /// The first sync error. The kernel reports a lost write only once, so syncs are serialized and all fail after an error.
     failure: Mutex<Option<io::Error>>,
 }
 

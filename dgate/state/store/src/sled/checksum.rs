@@ -6,7 +6,7 @@
 
 use super::failure::OpenFailure;
 use super::record;
-use super::synced::Synced;
+use super::synced::SyncPoint;
 
 /// The wrapping sum of one hash per record, so records can be added and removed in any order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl StoredChecksum {
     }
 
     /// Compares this checksum, which was computed from all records, with the stored one.
-    pub(super) fn verify(self, stored: Option<Self>, synced: Synced) -> Result<(), OpenFailure> {
+    pub(super) fn verify(self, stored: Option<Self>, synced: SyncPoint) -> Result<(), OpenFailure> {
         let is_valid = match stored {
             Some(stored) if stored.batch >= self.batch => stored == self,
             // Either an earlier release has written since, or the newest checksum is itself lost.

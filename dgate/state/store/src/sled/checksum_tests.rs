@@ -1,7 +1,7 @@
 //! Tests of the checksum of all entries. They write to sled directly, as damage or an earlier release would.
 
 use super::checksum::Checksum;
-use super::synced::{Synced, SyncedFile};
+use super::synced::{SyncPoint, SyncedFile};
 use super::*;
 use tempfile::TempDir;
 
@@ -9,7 +9,7 @@ fn open(dir: &TempDir) -> Result<SledStore, StoreError> {
     SledStore::open(dir.path(), Duration::from_secs(30))
 }
 
-/// Writes one batch, passes sled to `edit`, and ends without a clean shutdown.
+/// Writes one batch, passes the database to `edit`, and drops the store without a clean shutdown.
 fn write_and_edit(dir: &TempDir, edit: impl FnOnce(&engine::Db)) {
     let store = open(dir).unwrap();
     let mut batch = Batch::new();
@@ -60,7 +60,7 @@ fn recomputes_the_checksum_after_an_earlier_release_has_written() {
             if !was_upgraded_before {
                 db.remove(record::CHECKSUM_KEY).unwrap();
                 let file = SyncedFile::open(&dir.path().join("state")).unwrap();
-                file.write(Synced::default()).unwrap();
+                file.write(SyncPoint::default()).unwrap();
             }
         });
         assert_eq!(
@@ -85,7 +85,7 @@ fn the_checksum_format_is_stable() {
     assert_eq!(stored, Some(StoredChecksum { batch: 7, checksum }));
 }
 
-/// Such a mark would skip the recomputation of the checksum.
+/// Accepting that marker would skip recomputing the checksum.
 #[test]
 fn the_clean_mark_of_an_earlier_release_is_ignored() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,9 +1,6 @@
-//! The file `clean` says that the last process has closed the store without an error. The next start then skips the
-//! check of all entries. Each read still checks what it returns.
+//! The clean shutdown marker. The file `clean` records that the store was closed without errors, so the next startup can skip verifying all entries. Each read still verifies its own data.
 //!
-//! The file describes the log as it was closed. It does not match a copy of the log, or a log that an older release or
-//! another program has changed. Its second line lists the segments that were in use, because the check is still
-//! needed if recovery skips one of them.
+//! The first line is a fingerprint of the closed log, which does not match a copy or a log that an older release or another program has modified. The second line lists the live segments, because verification is still needed if recovery skips one of them.
 
 use super::files::{if_exists, read_whole};
 use std::fs::{self, File};
@@ -14,25 +11,27 @@ use std::time::Duration;
 
 const FILE: &str = "clean";
 
-/// The longest step of the clock that the kernel uses for the times of files.
+/// The coarsest resolution of the kernel's file timestamps.
 const CLOCK_STEP: Duration = Duration::from_millis(10);
 
-/// Marks a store whose log is durable. The mark is not synced, because its loss only causes a check.
+/// Writes the marker. The log must be durable. The marker is not synced, because losing it only causes a full verification.
 pub(super) fn mark(state: &Path, log: &File, live_segments: &[u64]) -> io::Result<()> {
     let positions: Vec<_> = live_segments.iter().map(u64::to_string).collect();
-    let mark = format!("{}{}\n", describe(log)?, positions.join(" "));
+    let mark = format!("{}{}\n", fingerprint(log)?, positions.join(" "));
     fs::write(state.join(FILE), mark)?;
-    // The next change of the log must get another time.
+    // Ensure that the next write to the log changes its modification time.
     std::thread::sleep(CLOCK_STEP);
     Ok(())
 }
 
-/// Removes the mark. If it matches the log, returns the positions of the segments that were in use.
+/// Removes the marker, and returns the positions of the live segments if it matches the log.
 pub(super) fn take_mark(state: &Path, log: &File) -> io::Result<Option<Vec<u64>>> {
     let mark = read_whole(&state.join(FILE)).unwrap_or_default();
     if_exists(fs::remove_file(state.join(FILE)))?;
     let mark = String::from_utf8_lossy(&mark);
-    Ok(mark.strip_prefix(&describe(log)?).and_then(parse_positions))
+    Ok(mark
+        .strip_prefix(&fingerprint(log)?)
+        .and_then(parse_positions))
 }
 
 fn parse_positions(line: &str) -> Option<Vec<u64>> {
@@ -40,7 +39,7 @@ fn parse_positions(line: &str) -> Option<Vec<u64>> {
     positions.map(|position| position.parse().ok()).collect()
 }
 
-fn describe(log: &File) -> io::Result<String> {
+fn fingerprint(log: &File) -> io::Result<String> {
     let log = log.metadata()?;
     let inode = log.ino();
     let length = log.len();

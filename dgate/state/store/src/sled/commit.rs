@@ -1,14 +1,13 @@
-//! Group commit: a thread that finds no running flush starts one for all writes so far. Other threads wait for a flush
-//! that covers their writes. Also handles failed flushes.
+//! Group commit. If no flush is running, the syncing thread starts one that covers all writes so far. Other threads wait for a flush that covers their writes. After a failed flush, all further syncs fail.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const LOG_TARGET: &str = "dgate::store::sled::commit";
 
-/// Counts batches. A batch is durable when the count of durable batches has reached its number.
+/// Tracks the sequence numbers of the last written batch and the last durable batch.
 #[derive(Default)]
-pub(super) struct Commit {
+pub(super) struct GroupCommit {
     written: AtomicU64,
     progress: Mutex<FlushProgress>,
     changed: Condvar,
@@ -24,13 +23,13 @@ struct FlushProgress {
 /// Why a sync failed.
 #[derive(Debug)]
 pub(super) enum Failure<E> {
-    /// The flush of this call failed.
+    /// This call's own flush failed.
     Now(E),
-    /// An earlier flush, or that of another thread, failed.
+    /// An earlier flush or another thread's flush failed.
     Before(String),
 }
 
-impl Commit {
+impl GroupCommit {
     pub(super) fn starting_at(durable: u64) -> Self {
         let commit = Self::default();
         commit.written.store(durable, Ordering::Release);
@@ -47,12 +46,12 @@ impl Commit {
         self.written.store(sequence, Ordering::Release);
     }
 
-    /// The reason why no more writes are allowed, if so.
+    /// Returns the error that disabled writes, if any.
     pub(super) fn failed(&self) -> Option<String> {
         self.progress.lock().failed.clone()
     }
 
-    /// Forbids further writes. The first reason is kept and logged.
+    /// Disables further writes. Only the first reason is recorded and logged.
     pub(super) fn fail(&self, reason: String) {
         let mut progress = self.progress.lock();
         if progress.failed.is_none() {
@@ -66,7 +65,7 @@ impl Commit {
         self.changed.notify_all();
     }
 
-    /// Returns when all writes before the call are durable. `flush` gets the number of batches that it covers.
+    /// Blocks until all earlier writes are durable. `flush` receives the last sequence number that it must cover.
     pub(super) fn sync<E: std::fmt::Display>(
         &self,
         flush: impl FnOnce(u64) -> Result<(), E>,
@@ -90,7 +89,7 @@ impl Commit {
 
         // Read again, to include writes of other threads during the wait.
         let covers = self.written();
-        let flushing = Flushing(self);
+        let flushing = FlushGuard(self);
         let result = flush(covers);
         match &result {
             Ok(()) => self.progress.lock().durable = covers,
@@ -102,9 +101,9 @@ impl Commit {
 }
 
 /// Lets the waiting threads continue, even if a flush panics.
-struct Flushing<'a>(&'a Commit);
+struct FlushGuard<'a>(&'a GroupCommit);
 
-impl Drop for Flushing<'_> {
+impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
         self.0.progress.lock().flushing = false;
         self.0.changed.notify_all();
@@ -120,11 +119,11 @@ mod tests {
 
     #[test]
     fn writers_share_a_flush() {
-        let commit = &Commit::default();
+        let commit = &GroupCommit::default();
         let flushes = &AtomicU64::new(0);
         let all = &Barrier::new(8);
         let (started, in_flush) = mpsc::channel();
-        let (go_on, wait) = mpsc::channel::<()>();
+        let (resume, wait) = mpsc::channel::<()>();
         commit.set_written(1);
         std::thread::scope(|scope| {
             scope.spawn(move || {
@@ -150,7 +149,7 @@ mod tests {
                     assert_eq!(flushes.load(Ordering::Relaxed), 1);
                 });
             }
-            go_on.send(()).unwrap();
+            resume.send(()).unwrap();
         });
         assert_eq!(flushes.load(Ordering::Relaxed), 1);
         // Without new writes, no flush is needed.
@@ -161,7 +160,7 @@ mod tests {
 
     #[test]
     fn no_flush_after_a_failed_one() {
-        let commit = Commit::default();
+        let commit = GroupCommit::default();
         commit.set_written(1);
         let failed = commit.sync(|_| Err("no disk"));
         assert!(matches!(failed, Err(Failure::Now("no disk"))));
@@ -172,7 +171,7 @@ mod tests {
 
     #[test]
     fn waiting_threads_continue_after_a_panicking_flush() {
-        let commit = Commit::default();
+        let commit = GroupCommit::default();
         commit.set_written(1);
         let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             let _ = commit.sync(|_| -> Result<(), Never> { panic!("sled") });

@@ -1,17 +1,17 @@
-//! Gives unused space back to the file system, by copying the pages that are in use to a new log.
+//! Offline compaction: returns unused space to the file system by copying sled's live pages to a new log.
 //!
-//! The positions of the new log follow those of the old one. The old table of pages therefore stays valid: a replay of
-//! the new log replaces every page in it. So one rename switches the logs, and a crash leaves the old or the new one.
-//! Copying the entries through sled instead would write each of them three times, and leave most of that in the file.
+//! The new log's positions continue after the old log's. The old page table therefore stays valid, because replaying the new log replaces every page in it. A single rename switches logs, so a crash leaves either one intact. Copying the entries through sled instead would write each of them three times and leave most of that garbage in the file.
 
 use super::failure::OpenFailure;
-use super::files::{UNFINISHED, create_like, size_of_folder, sync_folder};
-use super::log::{HEAD, Head, Log, MESSAGE_HEAD, Message, SEGMENT, kind, segment_of};
-use super::open::{self, ROOM_TO_OPEN, ReadAll, failure, lock_log};
-use super::pages::{Page, Pages};
+use super::files::{TEMPORARY_FILE, create_like, size_of_folder, sync_folder};
+use super::log::{
+    HEADER_SIZE, Log, MAX_MESSAGE_HEADER, Message, SEGMENT, SegmentHeader, kind, segment_of,
+};
+use super::open::{self, ReadAll, SPACE_TO_OPEN, failure, lock_log};
+use super::pages::{Page, PageTable};
 use super::recover::{recover, replay};
 use super::reserve;
-use super::space::Space;
+use super::space::SpaceProbe;
 use crate::StoreError;
 use crate::folder::set_owner_and_gitignore;
 use std::collections::HashSet;
@@ -20,18 +20,18 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::Duration;
 
-/// The size of a store in bytes.
+/// A store's size in bytes before and after compaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Compacted {
     pub before: u64,
     pub after: u64,
 }
 
-/// Compacts the store in a directory. It holds one segment and the table of pages in memory.
+/// Compacts the store in a directory, holding only one segment and the page table in memory.
 pub(super) fn compact(
     path: &Path,
     lock_timeout: Duration,
-    space: &Space,
+    space: &SpaceProbe,
 ) -> Result<Compacted, StoreError> {
     let state = path.join("state");
     let lock = open::lock(path, lock_timeout, space)?;
@@ -48,30 +48,31 @@ pub(super) fn compact(
     reserve::release(&log).map_err(|error| failed(error.into()))?;
     let pages = recover(&state, &log).map_err(failed)?;
     let parts = pages.all.iter().flat_map(Page::parts);
-    let used: u64 = parts.map(|part| part.place.size + MESSAGE_HEAD).sum();
+    let used: u64 = parts
+        .map(|part| part.location.size + MAX_MESSAGE_HEADER)
+        .sum();
     // A page that does not fit into the rest of a segment starts the next one.
-    make_room(path, &log, &pages, used + used / 8 + ROOM_TO_OPEN, space)?;
+    make_room(path, &log, &pages, used + used / 8 + SPACE_TO_OPEN, space)?;
     let replaced = replace_log(&state, &log, &pages);
-    // The next start would delete it too.
-    let _ = fs::remove_file(state.join(UNFINISHED));
+    // Ignore errors, because the next startup also deletes this file.
+    let _ = fs::remove_file(state.join(TEMPORARY_FILE));
     replaced.map_err(failed)?;
     drop((log, pages));
 
-    // The store is complete without the mark.
+    // The clean shutdown marker is optional, so ignore a failure to write it.
     let _ = check()?.close_cleanly(path);
     set_owner_and_gitignore(path);
     let after = size_of_folder(&state);
     Ok(Compacted { before, after })
 }
 
-/// Checks that the disk has room for the copy. If necessary, the unused segments of the log give their blocks back. sled
-/// would overwrite them with zeros at its next start.
+/// Checks that the disk has space for the copy, deallocating the log's unused segments if necessary. This is safe because sled would zero them at its next startup anyway.
 fn make_room(
     path: &Path,
     log: &File,
-    pages: &Pages,
+    pages: &PageTable,
     needed: u64,
-    space: &Space,
+    space: &SpaceProbe,
 ) -> Result<(), StoreError> {
     let free = space.usable(path)?;
     if free >= needed {
@@ -82,7 +83,7 @@ fn make_room(
         .map_err(|error| open::io_error(path, error, space))?
         .len();
     let parts = pages.all.iter().flat_map(Page::parts);
-    let offsets = parts.map(|part| part.place.offset).chain(pages.active);
+    let offsets = parts.map(|part| part.location.offset).chain(pages.active);
     let in_use: HashSet<u64> = offsets.map(segment_of).collect();
     let segments = (0..length / SEGMENT).map(|index| index * SEGMENT);
     let unused: Vec<u64> = segments.filter(|offset| !in_use.contains(offset)).collect();
@@ -94,9 +95,9 @@ fn make_room(
     space.check_room(path, needed)
 }
 
-fn replace_log(state: &Path, old: &File, pages: &Pages) -> Result<(), OpenFailure> {
+fn replace_log(state: &Path, old: &File, pages: &PageTable) -> Result<(), OpenFailure> {
     let old_metadata = old.metadata()?;
-    let new = create_like(&state.join(UNFINISHED), &old_metadata)?;
+    let new = create_like(&state.join(TEMPORARY_FILE), &old_metadata)?;
     let start = pages.end.next_multiple_of(SEGMENT);
     let end = copy(&Log::scan(old, pages.end)?, pages, &new, start)?;
     if end - start >= old_metadata.len() {
@@ -104,19 +105,19 @@ fn replace_log(state: &Path, old: &File, pages: &Pages) -> Result<(), OpenFailur
     }
     new.sync_all()?;
 
-    let mut copied = Pages::default();
+    let mut copied = PageTable::default();
     replay(state, &Log::scan(&new, start)?, &mut copied, start, end)?;
     let part_counts =
-        |pages: &Pages| Vec::from_iter(pages.all.iter().map(|page| page.parts().len()));
+        |pages: &PageTable| Vec::from_iter(pages.all.iter().map(|page| page.parts().len()));
     if part_counts(&copied) != part_counts(pages) {
         return Err(io::Error::other("the new log differs from what was written").into());
     }
-    fs::rename(state.join(UNFINISHED), state.join("db"))?;
+    fs::rename(state.join(TEMPORARY_FILE), state.join("db"))?;
     Ok(sync_folder(state)?)
 }
 
 /// Writes a log that begins at position `start`, and returns the position of its end.
-fn copy(old: &Log<'_>, pages: &Pages, new: &File, start: u64) -> io::Result<u64> {
+fn copy(old: &Log<'_>, pages: &PageTable, new: &File, start: u64) -> io::Result<u64> {
     let mut writer = Writer {
         file: BufWriter::with_capacity(SEGMENT as usize, new),
         position: start,
@@ -131,8 +132,11 @@ fn copy(old: &Log<'_>, pages: &Pages, new: &File, start: u64) -> io::Result<u64>
             continue;
         };
         for part in parts {
-            let bytes = old.read(part.place.offset, part.place.size.max(MESSAGE_HEAD))?;
-            let found = Message::decode(&bytes, part.place.position);
+            let bytes = old.read(
+                part.location.offset,
+                part.location.size.max(MAX_MESSAGE_HEADER),
+            )?;
+            let found = Message::decode(&bytes, part.location.position);
             let Some((message, _)) = found.filter(|(message, _)| message.page == number) else {
                 return Err(io::Error::other(format!("page {number} cannot be read")));
             };
@@ -143,7 +147,7 @@ fn copy(old: &Log<'_>, pages: &Pages, new: &File, start: u64) -> io::Result<u64>
     Ok(writer.position)
 }
 
-/// Fills one segment after the other.
+/// Writes messages to consecutive log segments.
 struct Writer<'a> {
     file: BufWriter<&'a File>,
     position: u64,
@@ -152,7 +156,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn append(&mut self, message: &Message<'_>) -> io::Result<()> {
         let remaining = self.position.next_multiple_of(SEGMENT) - self.position;
-        if remaining < MESSAGE_HEAD + message.payload.len() as u64 {
+        if remaining < MAX_MESSAGE_HEADER + message.payload.len() as u64 {
             self.next_segment(remaining)?;
         }
         self.write(&message.encode(self.position))
@@ -160,7 +164,7 @@ impl Writer<'_> {
 
     fn next_segment(&mut self, remaining: u64) -> io::Result<()> {
         let mut rest = Vec::new();
-        if let Some(empty) = remaining.checked_sub(MESSAGE_HEAD) {
+        if let Some(empty) = remaining.checked_sub(MAX_MESSAGE_HEADER) {
             let cap = Message {
                 kind: kind::CAP,
                 page: u64::MAX,
@@ -170,13 +174,13 @@ impl Writer<'_> {
         }
         rest.resize(remaining as usize, 0);
         self.write(&rest)?;
-        // The log is complete before it is used. This makes the gap after the old log a harmless one.
-        let head = Head {
+        // The new log is used only once it is complete. Declaring it complete makes recovery ignore the gap after the old log.
+        let head = SegmentHeader {
             position: self.position,
             complete: self.position,
         };
         self.write(&head.encode())?;
-        debug_assert_eq!(self.position % SEGMENT, HEAD);
+        debug_assert_eq!(self.position % SEGMENT, HEADER_SIZE);
         Ok(())
     }
 

@@ -1,11 +1,10 @@
-//! The file `state.created` records that a directory has had a store, so that a lost store is not mistaken for a new one.
+//! The marker file `state.created` records that a store was created in a directory, so that a lost store is not mistaken for a new one.
 //!
-//! Only its existence counts, so it also works if all files were truncated. No other file can tell: a key may be installed
-//! before the first startup, and a crash during that startup leaves the rest.
+//! Only the file's existence matters, so it works even if all files were truncated. No other file is a reliable marker: a key may be installed before the first startup, and a crash during that startup leaves the other files behind.
 
 use super::failure::OpenFailure;
 use super::files::if_exists;
-use super::pages::Pages;
+use super::pages::PageTable;
 use crate::folder::{CREATED_MARK, add_to_gitignore, parent};
 use std::fs::{self, File};
 use std::io;
@@ -40,8 +39,8 @@ pub(super) fn check_files(path: &Path) -> io::Result<()> {
     )))
 }
 
-/// Fails if the files of a marked store contain nothing.
-pub(super) fn check_content(state: &Path, pages: &Pages) -> Result<(), OpenFailure> {
+/// Fails if a marked store's files contain no pages.
+pub(super) fn check_content(state: &Path, pages: &PageTable) -> Result<(), OpenFailure> {
     if pages.all.is_empty() && parent(state).join(CREATED_MARK).try_exists()? {
         return Err(OpenFailure::Damaged(
             "the database files have lost their content".to_owned(),

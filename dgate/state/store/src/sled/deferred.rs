@@ -1,11 +1,11 @@
-//! The store of a gateway that starts on a full or read-only disk. A [`ReadOnlyStore`] serves the reads, and writes are refused.
-//! The first write that finds a writable disk opens the [`SledStore`], with all checks of a start. An urgent write
-//! releases the reserve for that.
+//! Lets a gateway start on a full or read-only disk by deferring the opening of sled.
+//!
+//! Until then, a [`ReadOnlyStore`] serves reads and writes are rejected. The first write after the disk becomes writable opens the [`SledStore`] with all startup checks. An urgent write releases the reserved space to do so.
 
 use super::failure::OpenFailure;
 use super::read_only::ReadOnlyStore;
-use super::space::{MARGIN, Space};
-use super::{SledStore, files, open, record, refusals::Refusals};
+use super::space::{MARGIN, SpaceProbe};
+use super::{SledStore, files, open, record, rejections::RejectionReporter};
 use crate::{Batch, DiskStatus, Priority, Store, StoreError, Visit};
 use parking_lot::{Mutex, RwLock};
 use std::fs::File;
@@ -16,25 +16,25 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "dgate::store::sled::deferred";
 
-/// The pause after an attempt to open the store has failed. Each attempt makes the readers wait.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// The delay between attempts to open the store, each of which blocks readers.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Opens a store like [`SledStore::open`], and an existing one also if its disk is full or read-only. Above
-/// `quota` bytes, it has no room for writes of [`Priority::Low`].
+/// Like [`SledStore::open`], but opens an existing store even if its disk is full or read-only. Once `quota` bytes are in use, [`Priority::Low`] writes are rejected.
 pub fn open_or_defer(
     path: &Path,
     lock_timeout: Duration,
     quota: Option<u64>,
 ) -> Result<Arc<dyn Store>, StoreError> {
-    let space = Space::from_file_system();
+    let space = SpaceProbe::from_file_system();
     let lock = open::lock(path, lock_timeout, &space)?;
-    let error = match SledStore::open_locked(path, &lock, lock_timeout, Space::from_file_system()) {
-        Ok(store) => return Ok(Arc::new(store.with_quota(quota))),
-        Err(error) => error,
-    };
+    let error =
+        match SledStore::open_locked(path, &lock, lock_timeout, SpaceProbe::from_file_system()) {
+            Ok(store) => return Ok(Arc::new(store.with_quota(quota))),
+            Err(error) => error,
+        };
     let is_disk_problem = match error {
         StoreError::Full { .. } => true,
-        // Wrong permissions are a mistake in the setup, which a start should report.
+        // Wrong permissions are a configuration error, which should fail startup.
         StoreError::ReadOnly { .. } => is_read_only(path, &space),
         _ => false,
     };
@@ -42,7 +42,7 @@ pub fn open_or_defer(
         return Err(error);
     }
     let reader = read(path, &space)?;
-    // A disk can have free bytes and still refuse files: because of a quota, or without free inodes.
+    // Writes can fail despite free space, because of a disk quota or exhausted inodes.
     let is_unexplained = space.check_room(path, MARGIN).is_ok();
     Ok(Arc::new(DeferredStore {
         path: path.into(),
@@ -50,15 +50,15 @@ pub fn open_or_defer(
         attempt: Mutex::new(is_unexplained.then(|| FailedAttempt::new(&error))),
         space,
         quota,
-        refusals: Refusals::default(),
+        rejections: RejectionReporter::default(),
     }))
 }
 
-fn is_read_only(path: &Path, space: &Space) -> bool {
+fn is_read_only(path: &Path, space: &SpaceProbe) -> bool {
     matches!(space.usable(path), Err(StoreError::ReadOnly { .. }))
 }
 
-fn read(path: &Path, space: &Space) -> Result<ReadOnlyStore, StoreError> {
+fn read(path: &Path, space: &SpaceProbe) -> Result<ReadOnlyStore, StoreError> {
     let reader = ReadOnlyStore::open(&path.join("state"), is_read_only(path, space));
     reader.map_err(|cause| open::failure(path, cause, Duration::ZERO, space))
 }
@@ -68,21 +68,21 @@ struct DeferredStore {
     mode: RwLock<Mode>,
     /// The last attempt to open the store, if it has failed.
     attempt: Mutex<Option<FailedAttempt>>,
-    space: Space,
+    space: SpaceProbe,
     quota: Option<u64>,
-    refusals: Refusals,
+    rejections: RejectionReporter,
 }
 
 enum Mode {
-    /// With the lock of the directory.
+    /// Serving reads only, while holding the directory lock.
     Reading(Box<ReadOnlyStore>, File),
     Open(Arc<SledStore>),
-    /// With the reason, and the lock of the directory.
+    /// Permanently failed for the given reason, while holding the directory lock.
     Failed(String, #[allow(dead_code, reason = "it is only held")] File),
     Closed,
 }
 
-/// What serves a read.
+/// The store that currently serves reads.
 enum Source<'a> {
     ReadOnly(&'a ReadOnlyStore),
     Store(&'a SledStore),
@@ -121,7 +121,7 @@ impl DeferredStore {
         }
     }
 
-    /// The store, if it is open. Its writes and syncs run without the lock of `mode`.
+    /// Returns the store if it is open, so that writes and syncs can run without holding the `mode` lock.
     fn opened(&self) -> Result<Option<Arc<SledStore>>, StoreError> {
         match &*self.mode.read() {
             Mode::Reading(..) => Ok(None),
@@ -141,9 +141,9 @@ impl DeferredStore {
         open::failure(&self.path, cause, Duration::ZERO, &self.space)
     }
 
-    /// Why the store cannot be opened. A failed attempt counts for the time `max_age`.
+    /// Checks whether opening the store is worth attempting. A failed attempt's error is cached for `max_age`.
     fn check_disk(&self, max_age: Duration, priority: Priority) -> Result<(), StoreError> {
-        // An urgent write tries with whatever the reserve has.
+        // An urgent write skips this check, because it may use the reserved space.
         if priority != Priority::Urgent {
             self.space.check_room(&self.path, MARGIN)?;
         }
@@ -155,36 +155,35 @@ impl DeferredStore {
         Err(open::io_error(&self.path, source, &self.space))
     }
 
-    /// Replaces the reader with the store. Readers wait in the meantime, because sled changes the files.
+    /// Replaces the read-only store with sled. Readers are blocked meanwhile, because sled modifies the files.
     fn open(&self, priority: Priority) -> Result<Arc<SledStore>, StoreError> {
-        self.check_disk(RETRY_PAUSE, priority)?;
+        self.check_disk(RETRY_DELAY, priority)?;
         let mut mode = self.mode.write();
         let Mode::Reading(reader, lock) = &mut *mode else {
             drop(mode);
             return self.opened()?.ok_or(StoreError::Closed);
         };
         // Another writer may have tried during the wait.
-        self.check_disk(RETRY_PAUSE, priority)?;
+        self.check_disk(RETRY_DELAY, priority)?;
         open::make_room_to_open(&self.path, &self.space)?;
-        self.space.check_room(&self.path, open::ROOM_TO_OPEN)?;
+        self.space.check_room(&self.path, open::SPACE_TO_OPEN)?;
         let lock_copy = lock.try_clone().map_err(|e| self.read_error(e.into()))?;
         let reason = match SledStore::open_locked(
             &self.path,
             lock,
-            RETRY_PAUSE,
-            Space::from_file_system(),
+            RETRY_DELAY,
+            SpaceProbe::from_file_system(),
         ) {
             Ok(store) if store.commit.written() == reader.sequence => {
                 let store = Arc::new(store.with_quota(self.quota));
                 *mode = Mode::Open(store.clone());
-                self.refusals.note_recovery(&self.path);
+                self.rejections.log_recovery(&self.path);
                 return Ok(store);
             }
             Ok(_) => "its content has changed since the start".to_owned(),
             Err(error @ StoreError::Damaged { .. }) => error.to_string(),
             Err(error) => {
-                // sled may have moved pages before it failed. If they cannot be read now, for example without a free
-                // file descriptor, the old reader stays: it rejects a place that has another message by now.
+                // sled may have moved pages before it failed, so reopen the reader. If that fails, for example without a free file descriptor, keeping the old reader is safe because it detects overwritten messages.
                 if let Ok(reopened) = read(&self.path, &self.space)
                     && reopened.sequence == reader.sequence
                 {
@@ -244,7 +243,7 @@ impl Store for DeferredStore {
             None if batch.is_empty() => return Ok(()),
             None => self
                 .open(batch.priority())
-                .inspect_err(|error| self.refusals.count(error))?,
+                .inspect_err(|error| self.rejections.count(error))?,
         };
         store.write(batch)
     }
@@ -255,13 +254,13 @@ impl Store for DeferredStore {
     }
 
     fn disk(&self) -> Option<DiskStatus> {
-        // A check must not wait until the store is open.
+        // A status check must not block while the store is being opened.
         let refusal = match self.mode.try_read().as_deref() {
             Some(Mode::Open(store)) => return store.disk(),
             Some(Mode::Failed(reason, _)) => Some(self.failed(reason)),
             _ => {
                 let refusal = self.check_disk(Duration::MAX, Priority::Low).err();
-                self.refusals.observe(&self.path, refusal.as_ref());
+                self.rejections.observe(&self.path, refusal.as_ref());
                 refusal
             }
         };
@@ -278,7 +277,7 @@ impl Store for DeferredStore {
     fn check_room(&self, bytes: u64, priority: Priority) -> Result<(), StoreError> {
         match self.opened()? {
             Some(store) => store.check_room(bytes, priority),
-            None => self.check_disk(RETRY_PAUSE, priority),
+            None => self.check_disk(RETRY_DELAY, priority),
         }
     }
 
@@ -289,7 +288,7 @@ impl Store for DeferredStore {
     fn report_refusal(&self, error: &StoreError) {
         match self.opened() {
             Ok(Some(store)) => store.report_refusal(error),
-            _ => self.refusals.count(error),
+            _ => self.rejections.count(error),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Why a store does not open. It separates damaged data from a disk that has failed for the moment.
+//! Errors from opening a store. They distinguish corrupt data from transient I/O failures.
 
 use super::engine;
 use std::io::{self, ErrorKind};
@@ -6,13 +6,13 @@ use std::io::{self, ErrorKind};
 /// The failure of one attempt to open or compact a store.
 #[derive(Debug)]
 pub(super) enum OpenFailure {
-    /// The files were read without an error, and their content is wrong.
+    /// The files are readable, but their content is corrupt.
     Damaged(String),
-    /// The format that was found.
+    /// The store has this unsupported format version.
     Version(String),
     /// Another process has sled's log open.
     Locked,
-    /// Says nothing about the data.
+    /// An I/O error, which does not imply corruption.
     Io(io::Error),
 }
 
@@ -42,7 +42,7 @@ impl From<engine::Error> for OpenFailure {
     }
 }
 
-/// The message names the key of the entry, which is not secret. Its value may be.
+/// Formats a checksum error. It includes only the entry's key, because the value may be secret.
 pub(super) fn mismatch(stored: &[u8]) -> String {
     let key = stored.get(1..).unwrap_or_default().escape_ascii();
     format!("the checksum of `{key}` does not match")

@@ -1,4 +1,4 @@
-//! File operations that never take an error or a short read for missing data.
+//! File operations for the store. They never mistake an I/O error or a short read for missing data.
 
 use crate::folder::{copy_owner_and_mode, parent};
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -6,10 +6,10 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// The name of a file in `state` while it is written. Every start deletes it.
-pub(super) const UNFINISHED: &str = "unfinished";
+/// The name of the temporary file in `state` that is used for atomic writes. Every startup deletes it.
+pub(super) const TEMPORARY_FILE: &str = "unfinished";
 
-/// Reads as many bytes as the file has.
+/// Reads a whole file, and fails on a short read.
 pub(super) fn read_whole(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     let mut bytes = vec![0; file.metadata()?.len() as usize];
@@ -32,12 +32,12 @@ pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Creates a file with the owner and the permissions of another one.
+/// Creates a file with the owner and permissions in `other`.
 pub(super) fn create_like(path: &Path, other: &Metadata) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.create_new(true).read(true).write(true).mode(0o600);
     let file = options.open(path)?;
-    // Only root can give a file away, and some file systems have neither owners nor permissions.
+    // Ignore errors, because only root can change the owner and some file systems support neither owners nor permissions.
     let _ = copy_owner_and_mode(&file, other);
     let _ = file.set_permissions(other.permissions());
     Ok(file)
@@ -45,7 +45,7 @@ pub(super) fn create_like(path: &Path, other: &Metadata) -> io::Result<File> {
 
 /// Creates or replaces a file atomically and durably.
 pub(super) fn replace(path: &Path, bytes: &[u8], like: &Metadata) -> io::Result<()> {
-    let unfinished = path.with_file_name(UNFINISHED);
+    let unfinished = path.with_file_name(TEMPORARY_FILE);
     let mut file = create_like(&unfinished, like)?;
     file.write_all(bytes)?;
     file.sync_all()?;
@@ -57,7 +57,7 @@ pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// The size of the files in a folder and below it. Files that cannot be examined count as empty.
+/// Returns the total size of a directory tree. Files with unreadable metadata count as empty.
 pub(super) fn size_of_folder(path: &Path) -> u64 {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let size = |entry: fs::DirEntry| match entry.metadata() {

@@ -1,13 +1,12 @@
 //! The format of sled's log, the file `db`. [`recover`](super::recover) reads it, and `compact`
 //! writes it.
 //!
-//! The file consists of segments. A *position* counts all bytes ever written, and an *offset* is a place in the file.
-//! The two differ, because sled reuses a segment when all its pages have been written again elsewhere.
+//! The file consists of segments. A *position* is a log sequence number that counts all bytes ever written, and an *offset* is a location in the file. They differ because sled reuses a segment once all its pages have been rewritten elsewhere.
 //!
 //! | part | layout |
 //! | --- | --- |
-//! | head of a segment | checksum (4 bytes), its position (8), the position up to which the log was complete (8) |
-//! | message | checksum (4), kind (1), then length, number of the segment and page as variable integers, and the payload |
+//! | segment header | checksum (4 bytes), segment position (8), position up to which the log was complete (8) |
+//! | message | checksum (4), kind (1), then length, segment number and page ID as varints, and the payload |
 
 use super::engine::Serialize;
 use super::failure::OpenFailure;
@@ -20,11 +19,11 @@ use std::os::unix::fs::FileExt;
 /// The size of a segment.
 pub(super) const SEGMENT: u64 = record::SEGMENT as u64;
 
-/// The size of the head of a segment.
-pub(super) const HEAD: u64 = 20;
+/// The size of a segment header.
+pub(super) const HEADER_SIZE: u64 = 20;
 
-/// The maximum size of a message without its payload. No message starts closer to the end of a segment.
-pub(super) const MESSAGE_HEAD: u64 = 32;
+/// The maximum size of a message header. No message starts within this distance of a segment's end.
+pub(super) const MAX_MESSAGE_HEADER: u64 = 32;
 
 /// The kinds of messages.
 pub(super) mod kind {
@@ -38,13 +37,13 @@ pub(super) mod kind {
     pub(in super::super) const FREE: u8 = 4;
     /// A whole page.
     pub(in super::super) const WHOLE: [u8; 5] = [5, 6, 7, 8, 9];
-    /// A change of a page.
+    /// An incremental update to a page.
     pub(in super::super) const CHANGE: [u8; 2] = [10, 11];
     /// The payload is the name of a file in `blobs`.
     pub(in super::super) const BLOB: [u8; 3] = [7, 9, 11];
 }
 
-/// The page of the message that starts a batch.
+/// The page ID of the message that starts a batch.
 pub(super) const BATCH_PAGE: u64 = u64::MAX - 666;
 
 /// One record of the log.
@@ -55,9 +54,9 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// The message at the start of `bytes`, and its size. `None` unless it is complete and was written at `position`.
+    /// Decodes the message at the start of `bytes`, and returns it with its size. Returns `None` if it is invalid or was not written at `position`.
     pub(super) fn decode(bytes: &'a [u8], position: u64) -> Option<(Self, u64)> {
-        let head = bytes.first_chunk::<{ MESSAGE_HEAD as usize }>()?;
+        let head = bytes.first_chunk::<{ MAX_MESSAGE_HEADER as usize }>()?;
         let mut rest = &head[5..];
         let mut number = || u64::deserialize(&mut rest).ok();
         let length = number()?;
@@ -77,7 +76,7 @@ impl<'a> Message<'a> {
         is_valid.then_some((message, head.len() as u64 + length))
     }
 
-    /// The bytes of the message, for the segment that contains `position`.
+    /// Encodes the message for the segment that contains `position`.
     pub(super) fn encode(&self, position: u64) -> Vec<u8> {
         let mut head = vec![self.kind];
         for number in [self.payload.len() as u64, position / SEGMENT, self.page] {
@@ -86,12 +85,12 @@ impl<'a> Message<'a> {
         [&checksum(&[self.payload, &head])[..], &head, self.payload].concat()
     }
 
-    /// The payload as a position.
+    /// Decodes the payload as a log position.
     pub(super) fn number(&self) -> Option<u64> {
         self.payload.try_into().ok().map(u64::from_le_bytes)
     }
 
-    /// The name of the file in `blobs` that has the payload, if the log does not have it.
+    /// Returns the file name in `blobs` if the payload is stored outside the log.
     pub(super) fn blob_name(&self) -> Option<u64> {
         if !kind::BLOB.contains(&self.kind) {
             return None;
@@ -100,23 +99,23 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The head of a segment.
-pub(super) struct Head {
+/// A segment header.
+pub(super) struct SegmentHeader {
     pub(super) position: u64,
     /// The log had no gap before this position when the segment was started.
     pub(super) complete: u64,
 }
 
-impl Head {
+impl SegmentHeader {
     const MASK: i64 = i64::MAX;
 
-    /// `None` if the segment is not in use.
+    /// Decodes a header. Returns `None` if the segment is not in use.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (sum, numbers) = bytes.get(..HEAD as usize)?.split_at(4);
+        let (sum, numbers) = bytes.get(..HEADER_SIZE as usize)?.split_at(4);
         let number = |bytes: &[u8]| Some(i64::from_le_bytes(bytes.try_into().ok()?) ^ Self::MASK);
         let head = Self {
             position: u64::try_from(number(&numbers[..8])?).ok()?,
-            // It is -1 in the first segment.
+            // The stored value is -1 in the first segment.
             complete: u64::try_from(number(&numbers[8..])?).unwrap_or(0),
         };
         (sum == checksum(&[numbers])).then_some(head)
@@ -140,7 +139,7 @@ pub(super) fn segment_of(position: u64) -> u64 {
     position - position % SEGMENT
 }
 
-/// Where a message is.
+/// The location and size of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MessageRange {
     pub(super) position: u64,
@@ -148,18 +147,18 @@ pub(super) struct MessageRange {
     pub(super) size: u64,
 }
 
-/// The segments of a log from some position on. Every failed read is an error, and never the end of the log.
+/// A reader for the log's segments from a given position onwards. A failed read is always an error, never the end of the log.
 pub(super) struct Log<'a> {
     file: &'a File,
     length: u64,
-    /// The offsets of the segments by their positions.
+    /// Maps segment positions to file offsets.
     pub(super) segments: BTreeMap<u64, u64>,
     /// Segments before this position may have been reused, so a gap there is not the end of the log.
     pub(super) settled: u64,
 }
 
 /// The result of [`Log::walk`].
-pub(super) struct Walked {
+pub(super) struct WalkResult {
     /// The position after the last accepted message.
     pub(super) end: u64,
     /// The invalid messages in settled segments. The rest of such a segment was skipped.
@@ -176,7 +175,7 @@ impl<'a> Log<'a> {
             settled: segment_of(from),
         };
         for offset in (0..log.length).step_by(record::SEGMENT) {
-            let head = Head::decode(&log.read(offset, HEAD)?);
+            let head = SegmentHeader::decode(&log.read(offset, HEADER_SIZE)?);
             let Some(head) = head.filter(|head| head.position >= segment_of(from)) else {
                 continue;
             };
@@ -214,35 +213,35 @@ impl<'a> Log<'a> {
         &self,
         from: u64,
         mut visit: impl FnMut(&Message<'_>, MessageRange) -> io::Result<bool>,
-    ) -> io::Result<Walked> {
+    ) -> io::Result<WalkResult> {
         let mut end = from;
         let mut invalid = Vec::new();
         loop {
             let start = segment_of(end);
             let Some(&offset) = self.segments.get(&start) else {
                 if start >= self.settled {
-                    return Ok(Walked { end, invalid });
+                    return Ok(WalkResult { end, invalid });
                 }
                 let next = self.segments.range(start..self.settled).next();
                 end = next.map_or(self.settled, |(position, _)| *position);
                 continue;
             };
             let bytes = self.read(offset, SEGMENT)?;
-            end = end.max(start + HEAD);
-            while end - start <= SEGMENT - MESSAGE_HEAD {
-                let place = |size| MessageRange {
+            end = end.max(start + HEADER_SIZE);
+            while end - start <= SEGMENT - MAX_MESSAGE_HEADER {
+                let location = |size| MessageRange {
                     position: end,
                     offset: offset + (end - start),
                     size,
                 };
                 match Message::decode(&bytes[(end - start) as usize..], end) {
                     Some((message, _)) if message.kind == kind::CAP => break,
-                    Some((message, size)) if visit(&message, place(size))? => end += size,
+                    Some((message, size)) if visit(&message, location(size))? => end += size,
                     None if start < self.settled => {
-                        invalid.push(place(0));
+                        invalid.push(location(0));
                         break;
                     }
-                    _ => return Ok(Walked { end, invalid }),
+                    _ => return Ok(WalkResult { end, invalid }),
                 }
             }
             end = start + SEGMENT;

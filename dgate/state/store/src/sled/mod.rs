@@ -1,4 +1,4 @@
-//! [`SledStore`]: the [`Store`] on disk, based on sled 0.34. One process per directory.
+//! [`SledStore`], the on-disk [`Store`] built on sled 0.34. Only one process can use a directory at a time.
 //!
 //! ```text
 //! <storage.path>/        mode 0700, or the existing mode without permissions for other users
@@ -9,14 +9,9 @@
 //!   state.damaged-<time> damaged data that was moved aside. The file DAMAGED then prevents a start without data
 //! ```
 //!
-//! sled 0.34 needs some additions, which are explained at their code: a real `fdatasync` ([`barrier`]), checksums
-//! and small pages ([`record`]), a recovery that survives failed reads ([`recover`]), a count that detects a lost tail
-//! ([`synced`]), a [`checksum`] of all entries, a check for free disk space ([`space`]), a [`reserve`],
-//! and a way to give space back (`compact`). On a
-//! full or read-only disk, sled cannot start, and [`deferred`] reads its files instead.
+//! The submodules add what sled 0.34 lacks: a real `fdatasync` ([`barrier`]), value checksums and small pages ([`record`]), recovery that tolerates read errors ([`recover`]), detection of a truncated log ([`synced`]), a [`checksum`] of all entries, a free space check ([`space`]), a disk space [`reserve`], and compaction (`compact`). sled cannot start on a full or read-only disk, so [`deferred`] then reads its files directly.
 //!
-//! Each batch of sled wakes its I/O threads and writes to the file twice. Small batches therefore wait in memory, and
-//! go to sled as one with the next sync. Large batches need care for memory ([`operations`]).
+//! Each sled batch wakes its I/O threads and writes to the file twice. Small batches are therefore buffered in memory, and are passed to sled as one batch at the next sync. [`operations`] bounds the memory use of large batches.
 
 mod barrier;
 mod checksum;
@@ -39,7 +34,7 @@ mod record;
 mod recover;
 #[cfg(test)]
 mod recovery_tests;
-mod refusals;
+mod rejections;
 mod reserve;
 mod running;
 mod space;
@@ -53,13 +48,13 @@ use super::folder::set_owner_and_gitignore;
 use super::{Batch, DiskStatus, Priority, Store, StoreError, Visit};
 use ::sled as engine;
 use checksum::StoredChecksum;
-use commit::{Commit, Failure};
+use commit::{Failure, GroupCommit};
 use open::{Inner, ReadAll};
 use operations::Operations;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use record::{CHUNK, Chunked, Record};
-use refusals::Refusals;
-use space::Space;
+use rejections::RejectionReporter;
+use space::SpaceProbe;
 use std::cmp::Ordering;
 use std::fs::File;
 use std::ops::Bound;
@@ -71,10 +66,10 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "dgate::store::sled";
 
-/// Maximum size in bytes of the batches that wait in memory.
+/// The maximum size of the buffered batches in bytes.
 const MAX_PENDING: usize = 256 << 10;
 
-/// The lock of `writing`, and the open store.
+/// The `writing` lock guard and the open database.
 type Writer<'a> = (MutexGuard<'a, ()>, Arc<Inner>);
 
 /// A store in a directory. Everything that [`sync`](Store::sync) has acknowledged survives `kill -9` and a power
@@ -83,25 +78,25 @@ pub struct SledStore {
     path: PathBuf,
     /// Writers lock it exclusively, so that readers see complete batches. `None` after it was closed.
     inner: RwLock<Option<Arc<Inner>>>,
-    /// The same, for checks of the space. They must not wait for a writer.
+    /// A lock-free reference to `inner` for space checks, which must not wait for a writer.
     unlocked_inner: Weak<Inner>,
     /// Held by the current writer.
     writing: Mutex<()>,
-    /// The writes that sled does not have yet. Readers look here first.
+    /// Buffered writes that have not been passed to sled. Readers check them first.
     pending: RwLock<Batch>,
-    /// The size of the values that the pending writes replace, as far as the check for free space has needed it.
+    /// The size of the values that the pending writes replace. It is tracked only when space is low.
     replaced: AtomicU64,
     /// The size of the entries that were written or deleted since space was last reclaimed.
     changed: AtomicU64,
-    /// Set if sled shows a part of a failed batch. Changed and read under the lock of `inner`.
+    /// Set if a failed batch is partially visible in sled. Accessed under the `inner` lock.
     torn: AtomicBool,
-    /// Set after a failed read. The next start then checks all entries.
+    /// Set after a failed read, so that the next startup verifies all entries.
     is_suspect: AtomicBool,
-    commit: Commit,
-    space: Space,
-    /// The bytes in use above which writes of [`Priority::Low`] are refused.
+    commit: GroupCommit,
+    space: SpaceProbe,
+    /// The usage in bytes above which [`Priority::Low`] writes are rejected.
     quota: Option<u64>,
-    refusals: Refusals,
+    rejections: RejectionReporter,
 }
 
 impl SledStore {
@@ -114,10 +109,14 @@ impl SledStore {
     /// format is unsupported. Returns [`StoreError::Damaged`] if the data is corrupt, in which case
     /// it is moved aside and startup fails until an administrator intervenes.
     pub fn open(path: &Path, lock_timeout: Duration) -> Result<Self, StoreError> {
-        Self::open_with(path, lock_timeout, Space::from_file_system())
+        Self::open_with(path, lock_timeout, SpaceProbe::from_file_system())
     }
 
-    fn open_with(path: &Path, lock_timeout: Duration, space: Space) -> Result<Self, StoreError> {
+    fn open_with(
+        path: &Path,
+        lock_timeout: Duration,
+        space: SpaceProbe,
+    ) -> Result<Self, StoreError> {
         let lock = open::lock(path, lock_timeout, &space)?;
         Self::open_locked(path, &lock, lock_timeout, space)
     }
@@ -126,7 +125,7 @@ impl SledStore {
         path: &Path,
         lock: &File,
         lock_timeout: Duration,
-        space: Space,
+        space: SpaceProbe,
     ) -> Result<Self, StoreError> {
         let (inner, sequence) = open::open(path, lock, lock_timeout, &space, ReadAll::IfSuspect)?;
         let inner = Arc::new(inner);
@@ -140,11 +139,11 @@ impl SledStore {
             // The last process may have left space to reclaim.
             changed: AtomicU64::new(reclaim::MIN_CHANGED),
             torn: AtomicBool::new(false),
-            commit: Commit::starting_at(sequence),
+            commit: GroupCommit::starting_at(sequence),
             is_suspect: AtomicBool::new(false),
             space,
             quota: None,
-            refusals: Refusals::default(),
+            rejections: RejectionReporter::default(),
         })
     }
 
@@ -153,36 +152,38 @@ impl SledStore {
         self
     }
 
-    /// Rewrites a store without its unused space. The store is complete after a failure or a crash at any step.
+    /// Rewrites a store to release its unused space. The store stays intact after an error or crash at any step.
     ///
     /// # Errors
-    /// As for [`open`](Self::open). [`StoreError::Full`] if the disk has no room for a copy of the used part.
+    /// Fails like [`open`](Self::open), or with [`StoreError::Full`] if a copy of the live data does not fit on the disk.
+    // Internal API for `dgate-program`.
     #[doc(hidden)]
     pub fn compact(path: &Path, lock_timeout: Duration) -> Result<compact::Compacted, StoreError> {
-        compact::compact(path, lock_timeout, &Space::from_file_system())
+        compact::compact(path, lock_timeout, &SpaceProbe::from_file_system())
     }
 
-    /// Whether a directory has a store, or the mark of a damaged one.
+    /// Returns whether a directory contains a store, or a marker left by a lost or damaged store.
+    // Internal API for `dgate-program`.
     #[doc(hidden)]
     pub fn is_in(path: &Path) -> bool {
-        // If the files cannot be examined, opening them tells why.
+        // On an error, assume that the store exists, so that opening it reports the cause.
         let exists = |name| path.join(name).try_exists().unwrap_or(true);
         exists("state") || exists(crate::folder::CREATED_MARK) || exists(open::DAMAGE_MARK)
     }
 
-    /// The error of all writes after a failed one.
+    /// Returns the error that all writes get after a failure.
     fn failed(&self, reason: String) -> StoreError {
         let path = self.path.clone();
         StoreError::Failed { path, reason }
     }
 
-    /// Forbids further writes.
+    /// Disables further writes, and returns the resulting error.
     fn fail(&self, cause: &dyn std::fmt::Display) -> StoreError {
         self.commit.fail(cause.to_string());
         self.failed(self.commit.failed().unwrap_or_default())
     }
 
-    /// The store for a reader, who holds the lock of `inner`.
+    /// Returns the database if it is safe to read. The caller must hold the `inner` lock.
     fn readable<'a>(&self, inner: &'a Option<Arc<Inner>>) -> Result<&'a Inner, StoreError> {
         let inner = inner.as_deref().ok_or(StoreError::Closed)?;
         if self.torn.load(Relaxed) {
@@ -192,18 +193,18 @@ impl SledStore {
         }
     }
 
-    /// Locks `writing` for a batch. If the batch has no room, this first frees what the store itself can free.
+    /// Locks `writing` for a batch. If the batch does not fit, reclaims space and retries once.
     fn begin_write(&self, batch: &Batch) -> Result<Writer<'_>, StoreError> {
         let mut writer = self.try_begin_write(batch);
         if matches!(writer, Err(StoreError::Full { .. })) {
-            // The pending writes count against the batch, even deletions. A caller who waits for room never syncs them.
+            // Pending writes, even deletions, count against the available space, and a caller that is waiting for space never syncs them.
             self.sync()?;
             self.reclaim();
             writer = self.try_begin_write(batch);
         }
         writer.inspect_err(|error| {
             if !matches!(error, StoreError::Closed | StoreError::Failed { .. }) {
-                self.refusals.count(error);
+                self.rejections.count(error);
             }
         })
     }
@@ -250,7 +251,7 @@ impl SledStore {
         Ok(())
     }
 
-    fn room(&self, inner: &Inner) -> Result<space::Room, StoreError> {
+    fn room(&self, inner: &Inner) -> Result<space::DiskUsage, StoreError> {
         inner
             .room()
             .map_err(|error| open::io_error(&self.path, error, &self.space))
@@ -261,7 +262,7 @@ impl SledStore {
         open::error(&self.path, error, &self.space)
     }
 
-    /// Visits the entries of sled and the pending writes in one order: `Less` is ascending.
+    /// Visits sled's entries merged with the pending writes, in ascending order if `order` is `Less`.
     fn walk(
         &self,
         from: &[u8],
@@ -279,7 +280,7 @@ impl SledStore {
             Bound::Included(from),
             to.map_or(Bound::Unbounded, Bound::Excluded),
         );
-        // A copy, with the next entry last.
+        // Copy the pending writes into a stack, with the next entry on top.
         let mut pending: Vec<_> = self
             .pending
             .read()
@@ -331,14 +332,14 @@ impl SledStore {
         Ok(())
     }
 
-    /// Gives the pending writes to sled. The caller holds `writing`.
+    /// Applies the pending writes to sled. The caller must hold `writing`.
     fn apply_pending(&self, inner: &Inner) -> Result<(), StoreError> {
         self.replaced.store(0, Relaxed);
         let pending = self.pending.read();
         if pending.is_empty() {
             return Ok(());
         }
-        // Their writers already have a success, so later writes must not go on without them.
+        // These writes have already returned success, so a failure must disable all later writes.
         let operations = self.operations(inner, &pending, self.commit.written());
         drop(pending);
         self.apply(inner, operations.map_err(|error| self.fail(&error))?, true)?;
@@ -346,7 +347,7 @@ impl SledStore {
         Ok(())
     }
 
-    /// Gives a batch to sled. The caller holds `writing`. `pending` tells whether readers see all of it already.
+    /// Applies a batch to sled. The caller must hold `writing`. `pending` indicates that readers already see the whole batch in the buffer.
     fn apply(
         &self,
         inner: &Inner,
@@ -363,8 +364,7 @@ impl SledStore {
         }
         prepare()?;
         if let Err(error) = catch_panic(|| operations.apply(&inner.db)) {
-            // The batch may be partly applied, and the next start removes that part. Until then, readers must not see
-            // it. They also must not make sled write, because it could reuse segments that the next start needs.
+            // The batch may be partially applied, which the next startup rolls back. Until then, readers must neither see it nor trigger writes, because sled could reuse segments that recovery needs.
             let harmless = pending && inner.db.has_stopped_writing();
             self.torn.store(!harmless, Relaxed);
             return Err(self.fail(&error));
@@ -405,7 +405,7 @@ impl SledStore {
         let stored = inner.stored_checksum().map_err(|error| self.error(error))?;
         let stored = stored.ok_or_else(|| self.damaged(record::CHECKSUM_KEY))?;
         let mut checksum = stored.checksum;
-        for (place, (key, value)) in (0..).zip(batch.iter()) {
+        for (index, (key, value)) in (0..).zip(batch.iter()) {
             let sled_key = record::entry(key);
             let old = inner.db.get(&sled_key).map_err(|error| self.error(error))?;
             let mut size = value.map_or(0, <[u8]>::len);
@@ -436,7 +436,7 @@ impl SledStore {
                 Some(value) => {
                     let chunks = Chunked {
                         batch: sequence,
-                        place,
+                        index,
                         // The size limit for values ensures that this fits into 32 bits.
                         count: value.len().div_ceil(CHUNK) as u32,
                     };
@@ -555,7 +555,7 @@ impl Store for SledStore {
             .upgrade()
             .map_or(0, |inner| inner.used());
         if failure.is_none() {
-            self.refusals.observe(&self.path, room.as_ref().err());
+            self.rejections.observe(&self.path, room.as_ref().err());
         }
         Some(DiskStatus {
             directory: self.path.join("state"),
@@ -572,8 +572,8 @@ impl Store for SledStore {
         let log = inner.length();
         let log = log.map_err(|error| open::io_error(&self.path, error, &self.space))?;
         let quota = self.quota.filter(|_| priority == Priority::Low);
-        // No more than the whole log is in use, so the segments are usually not counted.
-        let has_plenty = free >= space::needed(1, bytes, log) + space::room_for_deletions(log);
+        // Fast path: the log's length is an upper bound for the used space, which avoids counting segments.
+        let has_plenty = free >= space::needed(1, bytes, log) + space::deletion_headroom(log);
         if has_plenty && quota.is_none_or(|quota| log + bytes <= quota) {
             return Ok(());
         }
@@ -593,7 +593,7 @@ impl Store for SledStore {
     }
 
     fn report_refusal(&self, error: &StoreError) {
-        self.refusals.count(error);
+        self.rejections.count(error);
     }
 
     fn is_wanted(&self) -> bool {
@@ -602,7 +602,7 @@ impl Store for SledStore {
 
     fn close(&self) -> Result<(), StoreError> {
         let synced = self.sync();
-        // The last thread that still flushes releases the lock.
+        // If another thread is still flushing, it releases the lock when it finishes.
         let Some(inner) = self.inner.write().take() else {
             return Ok(());
         };

@@ -6,14 +6,14 @@ use super::files::{if_exists, open_or_create, read_whole, sync_folder};
 use super::log::{SEGMENT, segment_of};
 use super::read_only::ReadOnlyStore;
 use super::record::{self, Chunked, Record};
-use super::recover::{Inspection, Tail, begin_recovery, finish_recovery};
+use super::recover::{Inspection, TailBackup, begin_recovery, finish_recovery};
 use super::reserve::{self, Reserve};
 use super::running::OpenDatabase;
-use super::space::{MARGIN, Room, Space};
-use super::synced::{Synced, SyncedFile};
+use super::space::{DiskUsage, MARGIN, SpaceProbe};
+use super::synced::{SyncPoint, SyncedFile};
 use super::{catch_panic, clean, created, engine};
 use crate::StoreError;
-use crate::folder::{close_to_others, parent, set_owner_and_gitignore};
+use crate::folder::{parent, remove_world_access, set_owner_and_gitignore};
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -26,8 +26,8 @@ const LOG_TARGET: &str = "dgate::store::sled::open";
 /// Size of sled's cache. The state is small, and the control plane has its own copy.
 const CACHE_SIZE: u64 = 16 << 20;
 
-/// Opening also writes: the table of pages, and a copy of the last segment of the log.
-pub(super) const ROOM_TO_OPEN: u64 = MARGIN / 2;
+/// The free space needed to open a store, which writes the page table and a copy of the last log segment.
+pub(super) const SPACE_TO_OPEN: u64 = MARGIN / 2;
 
 /// Time between two attempts to lock the storage.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,7 +35,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// sled's threads may keep its files open for a moment after the last handle was dropped.
 const MIN_LOG_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The fields are dropped in this order: the lock must be last.
+/// An open database and its files. Fields are dropped in declaration order, so the lock must be last.
 pub(super) struct Inner {
     pub(super) db: OpenDatabase,
     /// sled's log.
@@ -46,23 +46,23 @@ pub(super) struct Inner {
 }
 
 impl Inner {
-    /// Makes this number of batches durable, and records it.
+    /// Syncs the log, and records that the first `batches` batches are durable.
     pub(super) fn flush(&self, batches: u64) -> engine::Result<()> {
         self.db.flush()?;
-        // A recovery may remove the padding at the end of a segment, so that does not count.
+        // Exclude the padding at the end of a segment, because recovery may remove it.
         let position = match self.db.position() {
             full if full == segment_of(full) => segment_of(full.saturating_sub(1)),
             within => within,
         };
         self.db.sync()?;
-        Ok(self.synced.write(Synced {
+        Ok(self.synced.write(SyncPoint {
             batches,
             position,
             has_checksum: true,
         })?)
     }
 
-    /// Makes everything durable that sled has written.
+    /// Flushes and syncs everything that sled has written.
     pub(super) fn sync_log(&self) -> engine::Result<()> {
         self.db.flush()?;
         Ok(self.db.sync()?)
@@ -78,10 +78,10 @@ impl Inner {
         self.db.segments_in_use() * SEGMENT
     }
 
-    pub(super) fn room(&self) -> io::Result<Room> {
+    pub(super) fn room(&self) -> io::Result<DiskUsage> {
         let log = self.log.metadata()?;
         let used = self.used();
-        Ok(Room {
+        Ok(DiskUsage {
             used,
             reusable: self.reserve.reusable(log.len().saturating_sub(used)),
             reserve: reserve::size(&log),
@@ -93,18 +93,17 @@ impl Inner {
             .refill(&self.log, self.db.position(), || self.used());
     }
 
-    /// Stops sled, and spares the next start the check of all entries. Everything must be synced.
+    /// Stops sled and writes the clean shutdown marker, so that the next startup skips verification. All writes must be synced.
     pub(super) fn close_cleanly(self, path: &Path) -> Result<(), OpenFailure> {
         let state = path.join("state");
         let live_segments = self.db.live_segments();
         drop(self.db);
         let log = lock_log(&state, Duration::ZERO)?;
-        // This writes the table of pages, so that the next start has nothing to replay. A process that is waiting would
-        // gain nothing, and could reach its timeout.
+        // Write the page table, so that the next startup has nothing to replay. Skip this if another process is waiting, because it would gain nothing and could time out.
         if !is_wanted(path) {
             let inspection = begin_recovery(&state, &log)?;
             if !inspection.covers(&live_segments) {
-                let reason = "a segment of the log or the table of pages is invalid";
+                let reason = "a segment of the log or the page table is invalid";
                 return Err(OpenFailure::Damaged(reason.to_owned()));
             }
             finish_recovery(&state, &log, inspection)?;
@@ -112,7 +111,7 @@ impl Inner {
         Ok(clean::mark(&state, &log, &live_segments)?)
     }
 
-    /// Passes on the chunks of a large value. Returns `false` if one is damaged.
+    /// Visits the chunks of a large value. Returns `false` if a chunk is missing or damaged.
     pub(super) fn visit_chunks(
         &self,
         chunks: Chunked,
@@ -128,7 +127,7 @@ impl Inner {
         Ok(true)
     }
 
-    /// Checks every entry. This fills sled's cache far above its size, and merges the pages that deletions have emptied.
+    /// Verifies every entry through sled. As side effects, sled's cache grows far beyond its capacity and pages emptied by deletions are merged.
     fn check_entries(&self) -> Result<Checksum, OpenFailure> {
         let mut checksum = Checksum::default();
         let mut entries = self.db.iter();
@@ -155,7 +154,11 @@ impl Inner {
     }
 
     /// Verifies a computed checksum. Stores it if the store is new, or was last written by an earlier release.
-    fn adopt_checksum(&self, computed: StoredChecksum, synced: Synced) -> Result<(), OpenFailure> {
+    fn adopt_checksum(
+        &self,
+        computed: StoredChecksum,
+        synced: SyncPoint,
+    ) -> Result<(), OpenFailure> {
         let stored = self.stored_checksum()?;
         computed.verify(stored, synced)?;
         if stored != Some(computed) {
@@ -166,7 +169,7 @@ impl Inner {
     }
 
     /// Checks that no acknowledged batch is missing, and returns the number of batches.
-    fn check_sequence(&self, synced: Synced) -> Result<u64, OpenFailure> {
+    fn check_sequence(&self, synced: SyncPoint) -> Result<u64, OpenFailure> {
         let sequence = self.db.get(record::SEQUENCE_KEY)?;
         let sequence = sequence.and_then(|value| number(record::SEQUENCE_KEY, &value));
         let sequence = u64::from_le_bytes(sequence.unwrap_or_default());
@@ -181,31 +184,31 @@ impl Inner {
     }
 }
 
-/// When sled reads all entries of a store that is opened.
+/// Controls when opening a store verifies all entries through sled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadAll {
-    /// Only if a check without sled has failed.
+    /// Only if the verification before starting sled has failed.
     IfSuspect,
     Always,
 }
 
-/// Opens the store whose [`lock`] the caller has. Also returns the number of batches written to it.
+/// Opens a store, and also returns the number of batches written to it. The caller must hold the [`lock`].
 pub(super) fn open(
     path: &Path,
     lock: &File,
     lock_timeout: Duration,
-    space: &Space,
+    space: &SpaceProbe,
     read_all: ReadAll,
 ) -> Result<(Inner, u64), StoreError> {
-    refuse_if_marked(path, space)?;
+    check_damage_marker(path, space)?;
     created::check_files(path).map_err(|error| io_error(path, error, space))?;
-    space.check_room(path, ROOM_TO_OPEN)?;
+    space.check_room(path, SPACE_TO_OPEN)?;
     let state = path.join("state");
     let created = DirBuilder::new().recursive(true).mode(0o750).create(&state);
     created.map_err(|error| io_error(path, error, space))?;
-    // The inner folder too. It protects the data if the outer one belongs to another user.
+    // Restrict the inner directory too, which protects the data if another user owns the outer one.
     for folder in [path, &state] {
-        if let Err(error) = close_to_others(folder) {
+        if let Err(error) = remove_world_access(folder) {
             tracing::warn!(
                 target: LOG_TARGET,
                 path = %folder.display(), %error,
@@ -215,7 +218,7 @@ pub(super) fn open(
     }
     let attempt = || catch_panic(|| Ok(attempt(path, &state, lock, lock_timeout, read_all)))?;
     let mut opened = attempt();
-    // sled reports a read that ended early as damage. Real damage is found again.
+    // Retry once, because sled reports a short read as corruption. Real corruption is detected again.
     if matches!(opened, Err(OpenFailure::Damaged(_))) {
         opened = attempt();
     }
@@ -242,7 +245,7 @@ fn attempt(
     let synced = inspection.synced;
     let verdict = check_before_start(state, &log, &inspection)?;
     let pages = finish_recovery(state, &log, inspection)?;
-    let tail = Tail::save(state, &log, &pages)?;
+    let tail = TailBackup::save(state, &log, &pages)?;
     drop(pages);
     log.unlock()?;
     let db = start_engine(state, &log);
@@ -271,7 +274,7 @@ fn attempt(
     set_owner_and_gitignore(path);
     check_format(&inner.db)?;
     let sequence = inner.check_sequence(synced)?;
-    if sequence > 0 && synced == Synced::default() {
+    if sequence > 0 && synced == SyncPoint::default() {
         tracing::warn!(
             target: LOG_TARGET,
             path = %state.display(),
@@ -279,9 +282,9 @@ fn attempt(
         );
     }
     let checksum = match (verdict, read_all) {
-        (Verdict::Clean, ReadAll::IfSuspect) => return Ok((inner, sequence)),
-        (Verdict::Verified(checksum), ReadAll::IfSuspect) => checksum,
-        (Verdict::Suspect, _) | (_, ReadAll::Always) => inner.check_entries()?,
+        (Verification::Clean, ReadAll::IfSuspect) => return Ok((inner, sequence)),
+        (Verification::Verified(checksum), ReadAll::IfSuspect) => checksum,
+        (Verification::Suspect, _) | (_, ReadAll::Always) => inner.check_entries()?,
     };
     let computed = StoredChecksum {
         batch: sequence,
@@ -291,13 +294,13 @@ fn attempt(
     Ok((inner, sequence))
 }
 
-/// What is known about the entries before sled starts.
-enum Verdict {
-    /// The store was closed without an error, so they were not read.
+/// The result of verifying the entries before sled starts.
+enum Verification {
+    /// The store was closed cleanly, so the entries were not read.
     Clean,
-    /// They are valid, and have this checksum.
+    /// The entries are valid and have this checksum.
     Verified(Checksum),
-    /// The check has failed on a store that is incompletely created, or from an earlier release. sled decides.
+    /// Verification failed on a store that is only partially created or from an older release, so it must be repeated through sled.
     Suspect,
 }
 
@@ -307,24 +310,24 @@ fn check_before_start(
     state: &Path,
     log: &File,
     inspection: &Inspection<'_>,
-) -> Result<Verdict, OpenFailure> {
+) -> Result<Verification, OpenFailure> {
     let live_segments = clean::take_mark(state, log)?;
     if live_segments.is_some_and(|segments| inspection.covers(&segments)) {
-        return Ok(Verdict::Clean);
+        return Ok(Verification::Clean);
     }
     match ReadOnlyStore::check(state, inspection) {
-        Ok(checksum) => Ok(Verdict::Verified(checksum)),
+        Ok(checksum) => Ok(Verification::Verified(checksum)),
         Err(cause) if inspection.synced.has_checksum => Err(cause),
-        Err(_) => Ok(Verdict::Suspect),
+        Err(_) => Ok(Verification::Suspect),
     }
 }
 
-/// Releases the reserve of a closed store, if the disk has no room to open it otherwise. The caller has the [`lock`].
-pub(super) fn make_room_to_open(path: &Path, space: &Space) -> Result<(), StoreError> {
+/// Releases a closed store's reserved space if that is necessary to open it. The caller must hold the [`lock`].
+pub(super) fn make_room_to_open(path: &Path, space: &SpaceProbe) -> Result<(), StoreError> {
     let free = space.usable(path)?;
     let state = path.join("state");
     let reserve = fs::metadata(state.join("db")).map_or(0, |log| reserve::size(&log));
-    if free < ROOM_TO_OPEN && free + reserve >= ROOM_TO_OPEN {
+    if free < SPACE_TO_OPEN && free + reserve >= SPACE_TO_OPEN {
         let log = lock_log(&state, Duration::ZERO)
             .map_err(|cause| failure(path, cause, Duration::ZERO, space))?;
         reserve::release(&log).map_err(|error| io_error(path, error, space))?;
@@ -348,12 +351,12 @@ pub(super) fn lock_log(state: &Path, timeout: Duration) -> Result<File, OpenFail
     }
 }
 
-/// The error for a store that stays where it is.
+/// Converts an `OpenFailure` to a `StoreError` without moving the store aside.
 pub(super) fn failure(
     path: &Path,
     cause: OpenFailure,
     waited: Duration,
-    space: &Space,
+    space: &SpaceProbe,
 ) -> StoreError {
     match cause {
         OpenFailure::Damaged(reason) => damaged(path, reason),
@@ -384,7 +387,7 @@ fn start_engine(state: &Path, log: &File) -> engine::Result<OpenDatabase> {
     OpenDatabase::start(&config, log.try_clone()?)
 }
 
-/// Checks the format. A new store gets the current one.
+/// Checks the format version, or writes the current version to a new store.
 fn check_format(db: &OpenDatabase) -> Result<(), OpenFailure> {
     match db.get(record::FORMAT_KEY)? {
         Some(value) => match number(record::FORMAT_KEY, &value).map(u32::from_le_bytes) {
@@ -402,7 +405,7 @@ fn check_format(db: &OpenDatabase) -> Result<(), OpenFailure> {
 }
 
 /// Creates the directory if it is missing, and locks it until the file and all its clones are closed.
-pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File, StoreError> {
+pub(super) fn lock(path: &Path, timeout: Duration, space: &SpaceProbe) -> Result<File, StoreError> {
     let started = Instant::now();
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|error| io_error(path, error, space))?;
@@ -410,7 +413,7 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File
     let mut options = OpenOptions::new();
     options.create(true).truncate(false).read(true).write(true);
     options.mode(0o600);
-    // A lock needs no permission to write.
+    // A file can be locked without write access.
     let open = |file: &Path| {
         options.open(file).or_else(|error| match error.kind() {
             ErrorKind::ReadOnlyFilesystem => File::open(file).map_err(|_| error),
@@ -441,7 +444,7 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File
                     let holder = holder.as_deref().unwrap_or("another process");
                     tracing::info!(target: LOG_TARGET, limit = ?timeout, "waiting for {holder} to leave {}", path.display());
                 }
-                // Fails for a moment while the other process checks the file, and is then tried again.
+                // This can fail while the lock holder probes the file. The next iteration retries.
                 let _ = waiter_file.as_ref().map(File::try_lock_shared);
                 std::thread::sleep(LOCK_POLL_INTERVAL.min(timeout));
             }
@@ -455,7 +458,7 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File
             Err(TryLockError::Error(error)) => return Err(io_error(&file, error, space)),
         }
     }
-    // For the message of a waiting process. The lock does not depend on it.
+    // Record the process ID for the messages of waiting processes. Locking does not depend on it.
     let _ = lock
         .set_len(0)
         .and_then(|()| lock.rewind())
@@ -473,7 +476,7 @@ pub(super) fn is_wanted(path: &Path) -> bool {
         .is_ok_and(|waiter_file| matches!(waiter_file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
-/// Moves damaged data aside, so that it can be recovered, and prevents later starts with an empty store.
+/// Moves damaged data aside for manual recovery, and prevents later startups from creating an empty store.
 fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
     let now = OffsetDateTime::now_utc();
     let (hour, minute, second) = now.to_hms();
@@ -487,7 +490,7 @@ fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
         .find(|path| !path.exists())
         .expect("some number is free");
     let moved = (|| {
-        // The mark is written first, because a crash in between must not lead to an empty start either.
+        // Write the marker first, so that a crash in between cannot lead to starting with an empty store.
         let mut mark = File::create(path.join(DAMAGE_MARK))?;
         write!(mark, "{}\n{reason}\n", moved_to.display())?;
         mark.sync_all()?;
@@ -507,7 +510,7 @@ fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
 
 pub(super) const DAMAGE_MARK: &str = "DAMAGED";
 
-fn refuse_if_marked(path: &Path, space: &Space) -> Result<(), StoreError> {
+fn check_damage_marker(path: &Path, space: &SpaceProbe) -> Result<(), StoreError> {
     let mark = if_exists(read_whole(&path.join(DAMAGE_MARK)));
     let Some(mark) = mark.map_err(|error| io_error(path, error, space))? else {
         return Ok(());
@@ -529,7 +532,7 @@ pub(super) fn damaged(path: &Path, reason: String) -> StoreError {
     }
 }
 
-pub(super) fn error(path: &Path, error: engine::Error, space: &Space) -> StoreError {
+pub(super) fn error(path: &Path, error: engine::Error, space: &SpaceProbe) -> StoreError {
     match error {
         engine::Error::Io(error) => io_error(path, error, space),
         engine::Error::Unsupported(found) => StoreError::Version {
@@ -545,7 +548,7 @@ pub(super) fn error(path: &Path, error: engine::Error, space: &Space) -> StoreEr
     }
 }
 
-pub(super) fn io_error(path: &Path, source: io::Error, space: &Space) -> StoreError {
+pub(super) fn io_error(path: &Path, source: io::Error, space: &SpaceProbe) -> StoreError {
     let path = PathBuf::from(path);
     match source.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StoreError::Full {

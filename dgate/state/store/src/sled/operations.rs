@@ -1,12 +1,8 @@
-//! Gives a batch to sled, so that a crash leaves all of it or none.
+//! Applies a batch to sled atomically, with bounded memory use.
 //!
-//! Each write replaces a page, and sled's `apply_batch` frees none of them before its end. It also writes in random
-//! order, so it reads most pages from the disk again. That takes 5 to 8 KiB for each write, which is over 1 GiB for
-//! 100,000 new resources. A large batch is therefore made of single writes. It starts with the same message in the log
-//! as a batch of sled, the *manifest*, so all releases recover it alike.
+//! Each write replaces a page, and sled's `apply_batch` frees none of those pages until it finishes. It also writes in random order, so it rereads most pages from disk. That costs 5 to 8 KiB per write, or over 1 GiB for 100,000 new resources. A large batch is therefore applied as individual writes, preceded by the same log message as a native sled batch (the *manifest*), so that all releases recover it identically.
 //!
-//! This needs the log of sled, which is not a public API. `recovery_tests.rs` cuts such a batch at several places, and
-//! compares our recovery with that of sled.
+//! This relies on sled's log, which is not a public API. `recovery_tests.rs` truncates such a batch at several points, and compares this crate's recovery with sled's.
 
 use super::engine::{self, BatchManifest, DiskPtr, IVec, Log, LogKind, Lsn};
 use super::log::{BATCH_PAGE, segment_of};
@@ -14,13 +10,13 @@ use super::record::CHUNK;
 use super::running::OpenDatabase;
 use std::collections::HashMap;
 
-/// From this number of writes on, a batch is large. It then leaves up to one segment of the log unused.
+/// The number of writes at which a batch counts as large. A large batch wastes up to one log segment on padding.
 pub(super) const LARGE_BATCH: usize = 4096;
 
 /// The page that padding refers to. Any ordinary page will do.
 const PADDING_PAGE: u64 = 2;
 
-/// The writes of a batch, with the keys and values of sled. `None` deletes a key.
+/// A batch of sled keys and values. `None` deletes a key.
 #[derive(Default)]
 pub(super) struct Operations(Vec<(IVec, Option<IVec>)>);
 
@@ -33,7 +29,7 @@ impl Operations {
         self.0.push((key.into(), None));
     }
 
-    /// Writes the batch. The caller keeps all other readers and writers out.
+    /// Writes the batch. The caller must have exclusive access to the database.
     pub(super) fn apply(self, db: &OpenDatabase) -> engine::Result<()> {
         if self.0.len() >= LARGE_BATCH {
             return atomically(db, || self.apply_one_by_one(db));
@@ -48,8 +44,7 @@ impl Operations {
         db.apply_batch(batch)
     }
 
-    /// Neighbouring keys form a group, so that their pages stay in the cache. Within a group the order is random: sorted
-    /// writes would split or merge the same page again and again, and write its other entries each time.
+    /// Applies the writes in groups of adjacent keys, so that their pages stay cached. The order within a group is random, because sorted writes would repeatedly split or merge the same page and rewrite its other entries.
     fn apply_one_by_one(self, db: &engine::Db) -> engine::Result<()> {
         let mut remaining = self.0.into_iter().peekable();
         while remaining.peek().is_some() {
@@ -65,10 +60,9 @@ impl Operations {
     }
 }
 
-/// Makes one batch of the single writes in `write`.
+/// Makes the individual writes performed by `write` atomic.
 ///
-/// The log has a gap until the manifest is complete, so a recovery ends there, and sled reuses no segment that the old
-/// data needs. An error cancels the manifest, which ends a recovery too.
+/// The log has a gap until the manifest is complete, so recovery stops there and sled reuses no segment that the old data needs. An error cancels the manifest, which also stops recovery.
 pub(super) fn atomically(
     db: &OpenDatabase,
     write: impl FnOnce() -> engine::Result<()>,
@@ -99,7 +93,7 @@ pub(super) fn atomically(
     Ok(())
 }
 
-/// Adds a canceled message, which every reader of the log skips. Returns its position, and its place in the file.
+/// Appends a canceled message, which log readers skip. Returns its position and file location.
 fn pad(log: &Log, size: usize) -> engine::Result<(Lsn, DiskPtr)> {
     let zeros = IVec::from(vec![0; size]);
     let message = log.reserve(LogKind::Link, PADDING_PAGE, &zeros, &engine::pin())?;

@@ -1,5 +1,4 @@
-//! The table that tells where the pages of sled's tree are in its [`log`](super::log). sled calls it a snapshot, stores
-//! it as `snap.<position>`, and writes it only when it starts.
+//! The page table, which maps the pages of sled's tree to locations in its [`log`](super::log). sled calls it a snapshot, stores it as `snap.<position>`, and writes it only at startup.
 
 use super::engine::{self, DiskPtr, Serialize};
 use super::failure::OpenFailure;
@@ -11,26 +10,26 @@ use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "snap.";
 
-/// A message that a page consists of.
+/// A log message that contains a page or an update to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Part {
-    pub(super) place: MessageRange,
-    /// The file in `blobs` that has the content.
+pub(super) struct PageFragment {
+    pub(super) location: MessageRange,
+    /// The file in `blobs` that stores the content, if it is not inline.
     blob: Option<i64>,
 }
 
 /// A page of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Page {
-    /// A later page has been read, and this one not yet.
+    /// A placeholder for a page that has not been replayed yet.
     Unknown,
-    Free(Part),
-    /// The whole page, followed by its changes.
-    Used(Vec<Part>),
+    Free(PageFragment),
+    /// The full page, followed by its incremental updates.
+    Used(Vec<PageFragment>),
 }
 
 impl Page {
-    pub(super) fn parts(&self) -> &[Part] {
+    pub(super) fn parts(&self) -> &[PageFragment] {
         match self {
             Self::Unknown => &[],
             Self::Free(part) => std::slice::from_ref(part),
@@ -39,9 +38,9 @@ impl Page {
     }
 }
 
-/// The pages at one position of the log.
+/// The page table as of one log position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Pages {
+pub(super) struct PageTable {
     /// The position of the next message.
     pub(super) end: u64,
     /// The offset of the segment for the next message. `None` if it starts a new segment.
@@ -49,8 +48,8 @@ pub(super) struct Pages {
     pub(super) all: Vec<Page>,
 }
 
-impl Pages {
-    /// Reads the newest table. Without one, the log is read from its start.
+impl PageTable {
+    /// Loads the newest page table. If there is none, returns an empty table so that the whole log is replayed.
     pub(super) fn load(state: &Path) -> Result<Self, OpenFailure> {
         let Some(file) = table_files(state)?
             .into_iter()
@@ -61,7 +60,7 @@ impl Pages {
         };
         let bytes = read_whole(&file)?;
         let damaged = || OpenFailure::Damaged(format!("{} is invalid", file.display()));
-        // The footer has the length in eight bytes, and then the checksum.
+        // The footer contains an eight-byte length and the checksum.
         let (table, footer) = bytes.split_last_chunk::<12>().ok_or_else(damaged)?;
         if footer[8..] != crc32fast::hash(table).to_le_bytes() {
             return Err(damaged());
@@ -69,7 +68,7 @@ impl Pages {
         Self::decode(table).map_err(|_| damaged())
     }
 
-    /// Makes this table the only one, durably. `log` has the owner and the permissions for the file.
+    /// Writes the table durably, with the owner and permissions of `log`.
     pub(super) fn save(&self, state: &Path, log: &Metadata) -> io::Result<()> {
         let mut bytes = self.encode()?;
         let checksum = crc32fast::hash(&bytes);
@@ -78,7 +77,7 @@ impl Pages {
         replace(&self.file(state), &bytes, log)
     }
 
-    /// Deletes all other tables. sled would read an incomplete one, and refuse to start.
+    /// Deletes all other page tables, because an incomplete one would prevent sled from starting.
     pub(super) fn delete_others(&self, state: &Path) -> io::Result<()> {
         let mut others = table_files(state)?;
         others.retain(|file| *file != self.file(state));
@@ -89,16 +88,16 @@ impl Pages {
         state.join(format!("{PREFIX}{:016X}", self.end))
     }
 
-    /// Applies a message of the log.
-    pub(super) fn apply(&mut self, message: &Message<'_>, place: MessageRange) {
+    /// Updates the table for a log message.
+    pub(super) fn apply(&mut self, message: &Message<'_>, location: MessageRange) {
         let blob = message.blob_name().map(|name| name as i64);
-        let part = Part { place, blob };
+        let part = PageFragment { location, blob };
         let page = message.page as usize;
         let new = match message.kind {
             kind::FREE => Page::Free(part),
             whole if kind::WHOLE.contains(&whole) => Page::Used(vec![part]),
             change if kind::CHANGE.contains(&change) => {
-                // If the page itself is in a reused segment, a later message has all of it.
+                // If the base page was in a reused segment, a later message contains the full page.
                 if let Some(Page::Used(parts)) = self.all.get_mut(page) {
                     parts.push(part);
                 }
@@ -121,7 +120,7 @@ impl Pages {
         };
         while !bytes.is_empty() {
             let count = u8::deserialize(bytes)?;
-            let mut part = |has_size: bool| -> engine::Result<Part> {
+            let mut part = |has_size: bool| -> engine::Result<PageFragment> {
                 let position = i64::deserialize(bytes)? as u64;
                 let (offset, blob) = match DiskPtr::deserialize(bytes)? {
                     DiskPtr::Inline(offset) => (offset, None),
@@ -132,12 +131,12 @@ impl Pages {
                 } else {
                     0
                 };
-                let place = MessageRange {
+                let location = MessageRange {
                     position,
                     offset,
                     size,
                 };
-                Ok(Part { place, blob })
+                Ok(PageFragment { location, blob })
             };
             pages.all.push(match count {
                 0 => Page::Free(part(false)?),
@@ -156,15 +155,15 @@ impl Pages {
                 _ => 0,
             };
             bytes.push(count);
-            for Part { place, blob } in page.parts() {
+            for PageFragment { location, blob } in page.parts() {
                 let pointer = match blob {
-                    None => DiskPtr::Inline(place.offset),
-                    Some(blob) => DiskPtr::Blob(place.offset, *blob),
+                    None => DiskPtr::Inline(location.offset),
+                    Some(blob) => DiskPtr::Blob(location.offset, *blob),
                 };
-                bytes.extend(place.position.to_le_bytes());
+                bytes.extend(location.position.to_le_bytes());
                 bytes.extend(pointer.serialize());
                 if count > 0 {
-                    bytes.extend(place.size.serialize());
+                    bytes.extend(location.size.serialize());
                 }
             }
         }

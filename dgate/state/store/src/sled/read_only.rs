@@ -1,5 +1,4 @@
-//! Reads a store without sled, which writes when it starts and when it reads. It changes no file, so it works on a full
-//! or read-only disk. Only the first key of each leaf is in memory.
+//! Reads sled's files directly, because sled itself writes at startup and even during reads. No file is modified, so this works on a full or read-only disk. Only each leaf's first key is kept in memory.
 //!
 //! | page | layout; numbers are variable integers, and byte strings start with their length |
 //! | --- | --- |
@@ -11,11 +10,11 @@ use super::checksum::{Checksum, StoredChecksum};
 use super::engine::Serialize;
 use super::failure::{OpenFailure, mismatch};
 use super::files::read_whole;
-use super::log::{MESSAGE_HEAD, Message};
-use super::pages::{Page, Pages, Part};
+use super::log::{MAX_MESSAGE_HEADER, Message};
+use super::pages::{Page, PageFragment, PageTable};
 use super::record::{self, Record};
-use super::recover::{Inspection, Tail, inspect_files};
-use super::synced::Synced;
+use super::recover::{Inspection, TailBackup, inspect_files};
+use super::synced::SyncPoint;
 use crate::Visit;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
@@ -31,15 +30,15 @@ type Result<T> = std::result::Result<T, OpenFailure>;
 /// The name of the tree with the entries.
 const TREE: &[u8] = b"__sled__default";
 
-/// The content of a store. Nothing may write to its files in the meantime.
+/// A read-only view of a store. The files must not be modified while it is open.
 pub(super) struct ReadOnlyStore {
     folder: PathBuf,
     log: File,
     length: u64,
-    pages: Pages,
-    /// The lowest key and the page of each leaf, in ascending order.
+    pages: PageTable,
+    /// Each leaf's lowest key and page ID, in ascending key order.
     leaves: Vec<(Vec<u8>, u64)>,
-    /// The last leaf that was read, with its page. The chunks of a value are neighbours.
+    /// Caches the last leaf read and its page ID, because a value's chunks are adjacent.
     last: Mutex<Option<(u64, Arc<Node>)>>,
     /// The number of batches.
     pub(super) sequence: u64,
@@ -47,13 +46,13 @@ pub(super) struct ReadOnlyStore {
     checksum: Checksum,
 }
 
-/// A page of the tree, with its changes.
+/// A decoded tree node with its updates applied.
 #[derive(Default)]
 struct Node {
     /// The right sibling, or 0.
     next: u64,
     lowest: Vec<u8>,
-    /// Empty for the last node.
+    /// The exclusive upper bound of the keys, which is empty for the last node.
     end: Vec<u8>,
     /// `None` for a leaf.
     first_child: Option<u64>,
@@ -61,7 +60,7 @@ struct Node {
 }
 
 impl ReadOnlyStore {
-    /// Finds the state that the next start of sled will have, and checks every entry. The caller has the lock.
+    /// Opens the state that sled would recover at its next startup, and verifies every entry. The caller must hold the lock.
     pub(super) fn open(folder: &Path, is_read_only: bool) -> Result<Self> {
         let log = File::open(folder.join("db"))?;
         // The last process may have ended before its sync. Some read-only file systems reject the call.
@@ -73,7 +72,7 @@ impl ReadOnlyStore {
         // After a failed sync, the kernel still returns the data that it could not write.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fadvise(&log, 0, None, rustix::fs::Advice::DontNeed);
-        if let Some(tail) = Tail::load(folder)?
+        if let Some(tail) = TailBackup::load(folder)?
             && !tail.is_intact(&log)?
         {
             let reason = "the last start was interrupted, and its repair needs a writable disk";
@@ -84,7 +83,7 @@ impl ReadOnlyStore {
         Self::from_pages(folder, log, pages, synced)
     }
 
-    fn from_pages(folder: &Path, log: File, pages: Pages, synced: Synced) -> Result<Self> {
+    fn from_pages(folder: &Path, log: File, pages: PageTable, synced: SyncPoint) -> Result<Self> {
         let mut store = Self {
             folder: folder.to_owned(),
             length: log.metadata()?.len(),
@@ -138,8 +137,7 @@ impl ReadOnlyStore {
         Ok(store.checksum)
     }
 
-    /// Fills `leaves` and `checksum` by following the siblings from the first leaf.
-    /// The parents do not know the result of an unfinished split or merge.
+    /// Fills `leaves` and `checksum` by following sibling links from the first leaf. Parent nodes are not used, because they do not reflect unfinished splits or merges.
     fn read_leaves(&mut self) -> Result<()> {
         let mut page = self.root()?;
         let mut end = Vec::new();
@@ -179,7 +177,7 @@ impl ReadOnlyStore {
 
     fn root(&self) -> Result<u64> {
         let trees = self.payloads(0)?.pop().unwrap_or_default();
-        let mut rest = Fields(&trees);
+        let mut rest = PayloadCursor(&trees);
         while let Some(name) = rest.bytes()
             && let Some(root) = rest.number()
         {
@@ -194,7 +192,7 @@ impl ReadOnlyStore {
         Node::decode(&self.payloads(page)?).ok_or_else(|| invalid(page))
     }
 
-    /// The whole page, followed by its changes.
+    /// Reads the payloads of a full page and its incremental updates.
     fn payloads(&self, page: u64) -> Result<Vec<Vec<u8>>> {
         let Some(Page::Used(parts)) = self.pages.all.get(page as usize) else {
             return Err(invalid(page));
@@ -202,12 +200,12 @@ impl ReadOnlyStore {
         parts.iter().map(|part| self.payload(page, part)).collect()
     }
 
-    fn payload(&self, page: u64, Part { place, .. }: &Part) -> Result<Vec<u8>> {
-        let mut bytes = vec![0; place.size.max(MESSAGE_HEAD) as usize];
-        let available = (bytes.len() as u64).min(self.length.saturating_sub(place.offset));
+    fn payload(&self, page: u64, PageFragment { location, .. }: &PageFragment) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; location.size.max(MAX_MESSAGE_HEADER) as usize];
+        let available = (bytes.len() as u64).min(self.length.saturating_sub(location.offset));
         self.log
-            .read_exact_at(&mut bytes[..available as usize], place.offset)?;
-        let found = Message::decode(&bytes, place.position);
+            .read_exact_at(&mut bytes[..available as usize], location.offset)?;
+        let found = Message::decode(&bytes, location.position);
         let found = found.filter(|(message, _)| message.page == page);
         let (message, _) = found.ok_or_else(|| invalid(page))?;
         let Some(blob) = message.blob_name() else {
@@ -236,7 +234,7 @@ impl ReadOnlyStore {
         after.saturating_sub(1)
     }
 
-    /// The value for a key of sled.
+    /// Looks up a value by its sled key.
     pub(super) fn value(&self, sled_key: &[u8]) -> Result<Option<Vec<u8>>> {
         let Some((_, page)) = self.leaves.get(self.leaf_index(sled_key)) else {
             return Ok(None);
@@ -248,7 +246,7 @@ impl ReadOnlyStore {
             .transpose()
     }
 
-    /// The value of a record. A large one is joined from its chunks.
+    /// Decodes a record, reassembling a large value from its chunks.
     fn decode_value(&self, sled_key: &[u8], found: &[u8]) -> Result<Vec<u8>> {
         let damaged = || OpenFailure::Damaged(mismatch(sled_key));
         match record::decode(sled_key, found).ok_or_else(damaged)? {
@@ -260,7 +258,7 @@ impl ReadOnlyStore {
         }
     }
 
-    /// Visits the entries in a range of keys of the store.
+    /// Visits the entries in a range of store keys.
     pub(super) fn walk(
         &self,
         (from, to): (&[u8], Option<&[u8]>),
@@ -310,7 +308,7 @@ fn invalid(page: u64) -> OpenFailure {
 impl Node {
     fn decode(payloads: &[Vec<u8>]) -> Option<Self> {
         let (whole, changes) = payloads.split_first()?;
-        let mut rest = Fields(whole);
+        let mut rest = PayloadCursor(whole);
         let next = rest.number()?;
         let _merging_child = rest.number()?;
         let _is_merging = rest.byte()?;
@@ -328,7 +326,7 @@ impl Node {
             ..Self::default()
         };
         if !is_leaf {
-            // No change of a parent removes its first child.
+            // Updates never remove an inner node's first child, so they can be ignored.
             node.first_child = Some(rest.number()?);
             return Some(node);
         }
@@ -337,14 +335,14 @@ impl Node {
             node.entries.insert([prefix, key].concat(), value);
         }
         for change in changes {
-            let mut rest = Fields(change);
+            let mut rest = PayloadCursor(change);
             match rest.byte()? {
                 0 => {
                     let key = [prefix, rest.bytes()?].concat();
                     node.entries.insert(key, rest.bytes()?.to_vec())
                 }
                 1 => node.entries.remove(&[prefix, rest.bytes()?].concat()),
-                // The steps of a merge. The leaf is valid as long as its left sibling refers to it.
+                // Ignore merge steps. The leaf is valid as long as its left sibling refers to it.
                 _ => None,
             };
         }
@@ -352,10 +350,10 @@ impl Node {
     }
 }
 
-/// The unread part of a payload.
-struct Fields<'a>(&'a [u8]);
+/// A cursor over a page's payload.
+struct PayloadCursor<'a>(&'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> PayloadCursor<'a> {
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
@@ -367,7 +365,7 @@ impl<'a> Fields<'a> {
     }
 
     fn number(&mut self) -> Option<u64> {
-        // sled panics if a number is cut off.
+        // Pad the input, because sled panics on a truncated varint.
         let mut padded = [0; 9];
         let available = self.0.len().min(padded.len());
         padded[..available].copy_from_slice(&self.0[..available]);

@@ -1,8 +1,6 @@
-//! Makes the space of deleted data reusable when the store is short of room.
+//! Reclaims the space of deleted data when the store is low on space.
 //!
-//! sled can reuse a segment once it has moved the last pages out of it, and it moves one page whenever it replaces
-//! another. A store that refuses writes would therefore never get its space back. This module keeps replacing a tiny page
-//! in a tree of its own, which nothing reads.
+//! sled can reuse a segment only after relocating its remaining pages, and it relocates one page each time it replaces another. A store that rejects writes would therefore never free any space. This module drives relocation by repeatedly rewriting a tiny page in a dummy tree.
 
 use super::log::{SEGMENT, segment_of};
 use super::open::Inner;
@@ -10,36 +8,35 @@ use super::{SledStore, catch_panic, engine};
 use crate::{Priority, Store};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The bytes that must have changed since the last run. New entries leave unused space too, because sled writes their
-/// neighbours again.
+/// The number of bytes that must change between reclaim passes. Insertions count too, because sled rewrites adjacent entries.
 pub(super) const MIN_CHANGED: u64 = SEGMENT;
 
-/// A run writes a few segments itself, so it cannot help a smaller store.
+/// The minimum store size for a pass, which itself writes a few segments.
 const MIN_USED: u64 = 8 * SEGMENT;
 
-/// A run has finished when it has written this many segments without freeing one. sled frees them two segments late.
+/// A pass is complete after writing this many segments without freeing any. sled frees segments with a lag of two.
 const MAX_IDLE_SEGMENTS: u32 = 4;
 
-/// A run pauses after this many segments, because a write waits for it.
+/// The maximum number of segments written per pass, because the pass delays a write.
 const MAX_SEGMENTS: u32 = 12;
 
-/// sled replaces a page at every tenth write. The pages that it moves in one step fit into the margin of the free space.
+/// The number of dummy writes between space checks. sled replaces a page on every tenth write, so the pages relocated in one step fit into the free space margin.
 const WRITES_PER_STEP: u8 = 160;
 
 const TREE: &str = "reclaim";
 
 impl SledStore {
-    /// Whether enough has changed for a run.
+    /// Returns whether enough data has changed to justify a pass.
     pub(super) fn may_reclaim(&self) -> bool {
         self.changed.load(Relaxed) >= MIN_CHANGED
     }
 
-    /// Returns whether it has freed a segment. The caller must not hold `writing`.
+    /// Runs a reclaim pass, and returns whether it freed a segment. The caller must not hold `writing`.
     pub(super) fn reclaim_segments(&self) -> bool {
         let Some(inner) = self.unlocked_inner.upgrade() else {
             return false;
         };
-        // Other threads find nothing to do from here on.
+        // Resetting the counter prevents concurrent passes.
         let changed = self.changed.swap(0, Relaxed);
         let before = inner.used();
         if changed < MIN_CHANGED || before < MIN_USED {
@@ -63,7 +60,7 @@ impl SledStore {
         lowest < before
     }
 
-    /// Writes until the next segment starts. Returns false if the disk does not allow that.
+    /// Writes until a new segment starts. Returns `false` if the disk is full or has failed.
     fn fill_segment(&self, inner: &Inner) -> bool {
         let segment = segment_of(inner.db.position());
         loop {
@@ -83,7 +80,7 @@ impl SledStore {
     }
 }
 
-/// Lets sled move some pages. Returns whether the log has left the segment at this position.
+/// Makes sled relocate some pages. Returns whether the log has advanced past `segment`.
 fn step(inner: &Inner, segment: u64) -> engine::Result<bool> {
     inner.db.sync_at_boundary()?;
     let tree = inner.db.open_tree(TREE)?;
@@ -96,7 +93,7 @@ fn step(inner: &Inner, segment: u64) -> engine::Result<bool> {
     if segment_of(inner.db.position()) == segment {
         return Ok(false);
     }
-    // The moved pages must be durable before sled overwrites their old places.
+    // Relocated pages must be durable before sled overwrites their old locations.
     inner.sync_log()?;
     // sled learns only at its next write to the log which segments this sync has released.
     inner.db.free_replaced(0);

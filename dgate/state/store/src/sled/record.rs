@@ -1,6 +1,4 @@
-//! The record format of entries in sled, version 1. Values have their own checksum, because sled's checksums protect
-//! pages only on their way to the disk. Large values are split into chunks, because sled writes pages above a quarter
-//! of a segment to separate files that it never syncs.
+//! Version 1 of the record format for entries in sled. Values carry their own checksum, because sled's checksums cover pages only on disk. Large values are split into chunks, because sled writes pages larger than a quarter of a segment to separate files that it never syncs.
 //!
 //! | key | value |
 //! | --- | --- |
@@ -8,7 +6,7 @@
 //! | `0` `sequence` | 8 bytes: the number of batches |
 //! | `0` `checksum` | 8 + 8 bytes: a batch number, and the [checksum of all entries](super::checksum) after that batch |
 //! | `1` key | kind 0 and the value, or kind 1 and the position of its chunks: batch, index in the batch, count |
-//! | `2` batch, place, chunk (8 + 4 + 4 bytes, big-endian) | kind 0 and up to [`CHUNK`] bytes |
+//! | `2` batch, index in the batch, chunk (8 + 4 + 4 bytes, big-endian) | kind 0 and up to [`CHUNK`] bytes |
 
 use crate::MAX_KEY;
 
@@ -30,8 +28,8 @@ pub(super) const CHECKSUM_KEY: &[u8] = b"\0checksum";
 const ENTRY_PREFIX: u8 = 1;
 const CHUNK_PREFIX: u8 = 2;
 
-/// The kind and the checksum before a payload.
-const HEAD: usize = 5;
+/// The size of the kind byte and checksum that precede a payload.
+const HEADER_SIZE: usize = 5;
 
 /// A decoded sled value.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,28 +38,28 @@ pub(super) enum Record<'a> {
     Chunked(Chunked),
 }
 
-/// The position of the chunks of a large value.
+/// A reference to the chunks of a large value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Chunked {
     pub(super) batch: u64,
-    pub(super) place: u32,
+    pub(super) index: u32,
     pub(super) count: u32,
 }
 
 impl Chunked {
     pub(super) fn keys(self) -> impl Iterator<Item = Vec<u8>> {
-        let Self { batch, place, .. } = self;
+        let Self { batch, index, .. } = self;
         (0..self.count).map(move |chunk| {
             let mut key = vec![CHUNK_PREFIX];
             key.extend(batch.to_be_bytes());
-            key.extend(place.to_be_bytes());
+            key.extend(index.to_be_bytes());
             key.extend(chunk.to_be_bytes());
             key
         })
     }
 }
 
-/// The sled key for a key of the store.
+/// Converts a store key to its sled key.
 pub(super) fn entry(key: &[u8]) -> Vec<u8> {
     [&[ENTRY_PREFIX], key].concat()
 }
@@ -86,14 +84,14 @@ pub(super) fn inline(sled_key: &[u8], payload: &[u8]) -> Vec<u8> {
 pub(super) fn chunked(sled_key: &[u8], chunks: Chunked) -> Vec<u8> {
     let mut payload = [0; 16];
     payload[..8].copy_from_slice(&chunks.batch.to_le_bytes());
-    payload[8..12].copy_from_slice(&chunks.place.to_le_bytes());
+    payload[8..12].copy_from_slice(&chunks.index.to_le_bytes());
     payload[12..].copy_from_slice(&chunks.count.to_le_bytes());
     encode(1, sled_key, &payload)
 }
 
-/// `None` if the value is damaged or belongs to another key.
+/// Decodes a value. Returns `None` if it is damaged or belongs to another key.
 pub(super) fn decode<'a>(sled_key: &[u8], value: &'a [u8]) -> Option<Record<'a>> {
-    let (head, payload) = value.split_at_checked(HEAD)?;
+    let (head, payload) = value.split_at_checked(HEADER_SIZE)?;
     if head[1..] != checksum(head[0], sled_key, payload) {
         return None;
     }
@@ -101,7 +99,7 @@ pub(super) fn decode<'a>(sled_key: &[u8], value: &'a [u8]) -> Option<Record<'a>>
         0 => Some(Record::Inline(payload)),
         1 => Some(Record::Chunked(Chunked {
             batch: u64::from_le_bytes(payload.get(..8)?.try_into().ok()?),
-            place: u32::from_le_bytes(payload.get(8..12)?.try_into().ok()?),
+            index: u32::from_le_bytes(payload.get(8..12)?.try_into().ok()?),
             count: u32::from_le_bytes(payload.get(12..)?.try_into().ok()?),
         })),
         _ => None,
@@ -110,21 +108,21 @@ pub(super) fn decode<'a>(sled_key: &[u8], value: &'a [u8]) -> Option<Record<'a>>
 
 /// The checksum of a value that [`decode`] accepts.
 pub(super) fn stored_checksum(value: &[u8]) -> u32 {
-    match value.first_chunk::<HEAD>() {
+    match value.first_chunk::<HEADER_SIZE>() {
         Some([_kind, checksum @ ..]) => u32::from_le_bytes(*checksum),
         None => 0,
     }
 }
 
 fn encode(kind: u8, sled_key: &[u8], payload: &[u8]) -> Vec<u8> {
-    let mut value = Vec::with_capacity(HEAD + payload.len());
+    let mut value = Vec::with_capacity(HEADER_SIZE + payload.len());
     value.push(kind);
     value.extend(checksum(kind, sled_key, payload));
     value.extend_from_slice(payload);
     value
 }
 
-/// Includes the key, so that a value under another key is detected.
+/// Computes a record's CRC. It covers the key, so that a misplaced value is detected.
 fn checksum(kind: u8, sled_key: &[u8], payload: &[u8]) -> [u8; 4] {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&[kind]);
@@ -141,7 +139,7 @@ mod tests {
     fn detects_every_flipped_bit() {
         let chunks = Chunked {
             batch: 7,
-            place: 1,
+            index: 1,
             count: 3,
         };
         for value in [inline(b"\x01key", b"value"), chunked(b"\x01key", chunks)] {

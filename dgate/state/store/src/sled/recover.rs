@@ -1,18 +1,19 @@
 //! Replays sled's log before sled starts, because sled's own recovery destroys data:
 //!
-//! - It takes a failed read for the end of the log, and overwrites everything after it with zeros.
+//! - It treats a failed read as the end of the log, and zeroes everything after it.
 //! - It keeps the first part of a batch that a failed read has interrupted.
 //! - It skips a damaged message in the middle of the log, and then returns old values.
-//! - It refuses to start after a failed write of its table of pages, or of its file `conf`.
+//! - It fails to start after an incomplete write of its page table or its `conf` file.
 //!
-//! [`recover`] changes nothing until it has read the whole log without an error. It then writes the table of pages, so
-//! that sled has nothing to replay. sled still reads the last segment, and [`Tail`] keeps a copy of that.
+//! [`recover`] changes nothing until it has read the whole log successfully. It then writes the page table, so that sled has nothing to replay. sled still reads the last segment, so [`TailBackup`] backs that segment up.
 
 use super::failure::OpenFailure;
-use super::files::{UNFINISHED, if_exists, read_whole, replace, sync_folder};
-use super::log::{BATCH_PAGE, HEAD, Head, Log, MESSAGE_HEAD, SEGMENT, kind, segment_of};
-use super::pages::{Page, Pages};
-use super::synced::{Synced, SyncedFile};
+use super::files::{TEMPORARY_FILE, if_exists, read_whole, replace, sync_folder};
+use super::log::{
+    BATCH_PAGE, HEADER_SIZE, Log, MAX_MESSAGE_HEADER, SEGMENT, SegmentHeader, kind, segment_of,
+};
+use super::pages::{Page, PageTable};
+use super::synced::{SyncPoint, SyncedFile};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -20,9 +21,8 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "dgate::store::sled::recover";
 
-/// Brings the files in `state` to the end of the last complete batch. The caller has locked `file`, which is the log. A
-/// failure or a crash at any step leaves files that give the same result.
-pub(super) fn recover(state: &Path, file: &File) -> Result<Pages, OpenFailure> {
+/// Recovers the files in `state` to the end of the last complete batch. The caller must have locked the log, `file`. Recovery can safely be repeated after an error or crash at any step.
+pub(super) fn recover(state: &Path, file: &File) -> Result<PageTable, OpenFailure> {
     finish_recovery(state, file, begin_recovery(state, file)?)
 }
 
@@ -31,8 +31,8 @@ pub(super) fn begin_recovery<'a>(
     state: &Path,
     file: &'a File,
 ) -> Result<Inspection<'a>, OpenFailure> {
-    if_exists(fs::remove_file(state.join(UNFINISHED)))?;
-    if let Some(tail) = Tail::load(state)? {
+    if_exists(fs::remove_file(state.join(TEMPORARY_FILE)))?;
+    if let Some(tail) = TailBackup::load(state)? {
         tail.restore(file)?;
     }
     // The last process may have ended before its sync, and the table must not refer to data that is not durable.
@@ -44,12 +44,12 @@ pub(super) fn begin_recovery<'a>(
     inspect_files(state, file)
 }
 
-/// The second half of [`recover`]: saves the table of pages, and erases incomplete batches.
+/// The second half of [`recover`]: saves the page table, and erases incomplete batches.
 pub(super) fn finish_recovery(
     state: &Path,
     file: &File,
     inspection: Inspection<'_>,
-) -> Result<Pages, OpenFailure> {
+) -> Result<PageTable, OpenFailure> {
     let Inspection {
         pages,
         synced,
@@ -64,20 +64,20 @@ pub(super) fn finish_recovery(
     if has_lost_table {
         // A replay that ends early would erase the rest of the log below.
         if batches_end < segment_of(synced.position) {
-            let reason = "the table of pages is invalid, and the log cannot be read up to its end";
+            let reason = "the page table is invalid, and the log cannot be read up to its end";
             return Err(OpenFailure::Damaged(reason.to_owned()));
         }
         tracing::warn!(target: LOG_TARGET, path = %state.display(), "the file `snap.*` is invalid, and is rebuilt from the log");
     }
     if batches_end < synced.position {
         let position = 0;
-        SyncedFile::open(state)?.write(Synced { position, ..synced })?;
+        SyncedFile::open(state)?.write(SyncPoint { position, ..synced })?;
     }
     if batches_end == 0 {
-        // The first start may have written only a part of it.
+        // An interrupted first startup may have left a partial `conf` file.
         if_exists(fs::remove_file(state.join("conf")))?;
     } else if pages != stored {
-        // The table comes first, because the heads of the later segments tell which gaps are harmless.
+        // Save the table before erasing later segments, because their headers identify the harmless gaps.
         pages.save(state, &file.metadata()?)?;
     }
     pages.delete_others(state)?;
@@ -94,14 +94,14 @@ pub(super) fn finish_recovery(
     Ok(pages)
 }
 
-/// The content of the files, before a recovery changes them.
+/// The result of replaying the log, before recovery modifies any file.
 pub(super) struct Inspection<'a> {
     /// The table after the last complete batch.
-    pub(super) pages: Pages,
-    pub(super) synced: Synced,
-    /// The table in the file.
-    stored: Pages,
-    /// Whether that file is empty or invalid.
+    pub(super) pages: PageTable,
+    pub(super) synced: SyncPoint,
+    /// The page table as stored on disk.
+    stored: PageTable,
+    /// Whether the stored page table is empty or invalid.
     has_lost_table: bool,
     log: Log<'a>,
     /// The position after the last valid message.
@@ -114,7 +114,7 @@ pub(super) struct Inspection<'a> {
 }
 
 impl Inspection<'_> {
-    /// Whether the table of pages was valid, and the replay has skipped no part of these segments.
+    /// Returns whether the page table was valid and the replay skipped no part of `segments`.
     pub(super) fn covers(&self, segments: &[u64]) -> bool {
         let replayed = segment_of(self.stored.end)..self.log.settled;
         let is_missing =
@@ -126,24 +126,24 @@ impl Inspection<'_> {
     }
 }
 
-/// Replays the log in `file`. It writes nothing.
+/// Replays the log in `file` without writing anything.
 pub(super) fn inspect_files<'a>(
     state: &Path,
     file: &'a File,
 ) -> Result<Inspection<'a>, OpenFailure> {
-    // The table only says where the pages are, and the log has all of them.
-    let (stored, has_lost_table) = match Pages::load(state) {
-        Err(OpenFailure::Damaged(_)) => (Pages::default(), true),
+    // The page table is only an index, so it can be rebuilt from the log.
+    let (stored, has_lost_table) = match PageTable::load(state) {
+        Err(OpenFailure::Damaged(_)) => (PageTable::default(), true),
         other => (other?, false),
     };
-    let synced = Synced::load(state)?;
+    let synced = SyncPoint::load(state)?;
     let from = match stored.active {
         Some(_) => stored.end,
         None => stored.end.next_multiple_of(SEGMENT),
     };
     let mut log = Log::scan(file, from)?;
     if has_lost_table {
-        // sled erases the segments that its table does not refer to, however young they are.
+        // sled erases any segment that its page table does not reference, even a recent one.
         log.settled = log.settled.max(segment_of(synced.position));
     }
     let end = log.walk(from.max(log.settled), |_, _| Ok(true))?.end;
@@ -156,7 +156,7 @@ pub(super) fn inspect_files<'a>(
     // Reuse does not explain an invalid message in a segment that still contains pages.
     let in_use = |position: &u64| {
         let mut parts = pages.all.iter().flat_map(Page::parts);
-        parts.any(|part| segment_of(part.place.position) == segment_of(*position))
+        parts.any(|part| segment_of(part.location.position) == segment_of(*position))
     };
     if let Some(invalid) = skipped.iter().copied().find(in_use) {
         // A power failure can leave gaps in data that was never acknowledged.
@@ -180,8 +180,8 @@ pub(super) fn inspect_files<'a>(
             "a part of the log is missing".to_owned(),
         ));
     }
-    let has_room_for_message = batches_end % SEGMENT + MESSAGE_HEAD < SEGMENT;
-    // sled reads the whole last segment, also the part that the table covers.
+    let has_room_for_message = batches_end % SEGMENT + MAX_MESSAGE_HEADER < SEGMENT;
+    // sled reads the whole last segment, including the part that the table covers.
     let last_segment = segment_of(batches_end);
     if ends_inside_segment && log.walk(last_segment, |_, _| Ok(true))?.end < batches_end {
         let reason = "the last segment of the log has an invalid record";
@@ -214,18 +214,18 @@ pub(super) fn inspect_files<'a>(
 pub(super) fn replay(
     state: &Path,
     log: &Log<'_>,
-    pages: &mut Pages,
+    pages: &mut PageTable,
     from: u64,
     end: u64,
 ) -> io::Result<Vec<u64>> {
-    let walked = log.walk(from, |message, place| {
+    let walked = log.walk(from, |message, location| {
         let incomplete = match message.kind {
             kind::BATCH => message.number().is_none_or(|last| last >= end),
             // sled cancels the start of a batch that fails, but not the changes that it has made so far.
             kind::CANCELED => message.page == BATCH_PAGE,
             _ => false,
         };
-        if incomplete || place.position >= end {
+        if incomplete || location.position >= end {
             return Ok(false);
         }
         // sled deletes a blob when its page is replaced.
@@ -235,26 +235,30 @@ pub(super) fn replay(
             _ => true,
         };
         if exists {
-            pages.apply(message, place);
+            pages.apply(message, location);
         }
         Ok(true)
     })?;
     pages.end = walked.end.min(end);
-    Ok(walked.invalid.iter().map(|place| place.position).collect())
+    Ok(walked
+        .invalid
+        .iter()
+        .map(|location| location.position)
+        .collect())
 }
 
-/// A copy of the used part of the last segment, in the file `tail`. It exists while sled starts.
-pub(super) struct Tail {
+/// A backup of the last segment's used part, kept in the file `tail` while sled starts.
+pub(super) struct TailBackup {
     path: PathBuf,
     offset: u64,
     bytes: Vec<u8>,
 }
 
-impl Tail {
+impl TailBackup {
     const FILE: &str = "tail";
 
     /// Copies the last segment, if sled is going to read one.
-    pub(super) fn save(state: &Path, log: &File, pages: &Pages) -> io::Result<Option<Self>> {
+    pub(super) fn save(state: &Path, log: &File, pages: &PageTable) -> io::Result<Option<Self>> {
         let Some(offset) = pages.active else {
             return Ok(None);
         };
@@ -290,7 +294,7 @@ impl Tail {
         }))
     }
 
-    /// Whether the log still has the copied bytes.
+    /// Returns whether the log still matches the backup.
     pub(super) fn is_intact(&self, log: &File) -> io::Result<bool> {
         let mut found = vec![0; self.bytes.len()];
         log.read_exact_at(&mut found, self.offset)?;
@@ -299,11 +303,11 @@ impl Tail {
 
     /// Writes the copy back, and deletes it.
     pub(super) fn restore(self, log: &File) -> io::Result<()> {
-        // An earlier release does not know the copy, and may have reused or removed the segment since.
-        if log.metadata()?.len() >= self.offset + HEAD {
-            let mut head = [0; HEAD as usize];
+        // An older release ignores the backup, and may have reused or removed the segment since.
+        if log.metadata()?.len() >= self.offset + HEADER_SIZE {
+            let mut head = [0; HEADER_SIZE as usize];
             log.read_exact_at(&mut head, self.offset)?;
-            if Head::decode(&head).is_none() || self.bytes.starts_with(&head) {
+            if SegmentHeader::decode(&head).is_none() || self.bytes.starts_with(&head) {
                 log.write_all_at(&self.bytes, self.offset)?;
                 log.sync_data()?;
             }

@@ -1,7 +1,7 @@
-//! Tests that depend on the files of sled: the recovery of its log, and the space that it writes.
+//! Tests that depend on sled's file format: log recovery and disk space estimates.
 
 use super::log::{BATCH_PAGE, Log, Message, MessageRange, SEGMENT, kind};
-use super::pages::Pages;
+use super::pages::PageTable;
 use super::*;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -31,11 +31,11 @@ fn log_of(dir: &TempDir) -> File {
     open::lock_log(&dir.path().join("state"), Duration::from_secs(30)).unwrap()
 }
 
-/// The kind and the place of all messages in a log.
+/// Returns the kind and location of every message in a log.
 fn messages(file: &File) -> Vec<(u8, MessageRange)> {
     let mut all = Vec::new();
-    let note = |message: &Message<'_>, place| {
-        all.push((message.kind, place));
+    let note = |message: &Message<'_>, location| {
+        all.push((message.kind, location));
         Ok(true)
     };
     Log::scan(file, 0).unwrap().walk(0, note).unwrap();
@@ -72,10 +72,10 @@ fn recovers_the_same_pages_as_sled() {
         drop(config.segment_size(record::SEGMENT).open().unwrap());
 
         let own = recover::recover(&state, &log).unwrap();
-        let of_sled = Pages::load(&copy).unwrap();
-        let stored = Pages::load(&state).unwrap();
-        assert!(stored.all == of_sled.all, "round {round}");
-        assert_eq!((own.end, own.active), (of_sled.end, of_sled.active));
+        let sled_table = PageTable::load(&copy).unwrap();
+        let stored = PageTable::load(&state).unwrap();
+        assert!(stored.all == sled_table.all, "round {round}");
+        assert_eq!((own.end, own.active), (sled_table.end, sled_table.active));
     }
 }
 
@@ -87,7 +87,7 @@ fn removes_a_batch_that_sled_has_canceled() {
     let synced = fs::read(dir.path().join("state/synced")).unwrap();
     write(&store, 5..200, Some(7000));
     drop(store);
-    // This is what a failed read leaves in the middle of the second batch.
+    // Simulate a read error in the middle of the second batch.
     let log = log_of(&dir);
     let (_, start) = messages(&log)
         .into_iter()
@@ -129,7 +129,7 @@ fn sizes(store: &SledStore) -> Vec<usize> {
     sizes
 }
 
-/// The files as a crash would leave them now.
+/// Copies the files as a crash at this point would leave them.
 fn copy_of(dir: &TempDir) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     let mut command = Command::new("cp");
@@ -152,8 +152,10 @@ fn a_large_batch_is_whole_or_missing_wherever_the_log_ends() {
     let batch = &all[start.unwrap()..];
     for lost in [0, 1, batch.len() / 2, batch.len() - 2, batch.len() - 1] {
         let copy = copy_of(&dir);
-        let (_, place) = batch[lost];
-        log_of(&copy).write_all_at(&[0; 8], place.offset).unwrap();
+        let (_, location) = batch[lost];
+        log_of(&copy)
+            .write_all_at(&[0; 8], location.offset)
+            .unwrap();
         assert_eq!(sizes(&opened(&copy)), [10; 10], "message {lost}");
     }
     assert_eq!(sizes(&opened(&dir)), [200; LARGE as usize]);
@@ -234,20 +236,20 @@ fn reports_damage_in_the_middle_of_the_log_and_changes_nothing() {
     drop(store);
     let log = log_of(&dir);
     let segments = Log::scan(&log, 0).unwrap();
-    let mut pages = Pages::default();
+    let mut pages = PageTable::default();
     recover::replay(dir.path(), &segments, &mut pages, 0, u64::MAX).unwrap();
-    // The last record in use of an early segment that has others. sled would skip it without an error.
+    // Corrupt the last live record of an early segment that has other live records. sled would silently skip it.
     let parts = pages.all.iter().flat_map(pages::Page::parts);
-    let mut used: Vec<_> = parts.map(|part| part.place).collect();
-    used.sort_by_key(|place| place.position);
+    let mut used: Vec<_> = parts.map(|part| part.location).collect();
+    used.sort_by_key(|location| location.position);
     let mut by_segment = used.chunk_by(|a, b| a.position / SEGMENT == b.position / SEGMENT);
-    let place = *by_segment
+    let location = *by_segment
         .find(|all| all.len() > 1)
         .unwrap()
         .last()
         .unwrap();
-    assert!(place.position < segments.settled);
-    log.write_all_at(b"damage", place.offset).unwrap();
+    assert!(location.position < segments.settled);
+    log.write_all_at(b"damage", location.offset).unwrap();
     drop(log);
     let before = fs::read(dir.path().join("state/db")).unwrap();
     match SledStore::open(dir.path(), Duration::from_secs(30)) {
@@ -278,7 +280,7 @@ fn sled_writes_less_than_the_check_for_free_space_expects() {
         let dir = tempfile::tempdir().unwrap();
         let store = opened(&dir);
         let inner = store.inner.read().clone().unwrap();
-        // New entries, every second one replaced, and all deleted.
+        // Insert entries, replace every second one, and then delete all of them.
         for (step, new, old) in [(1, Some(size), 0), (2, Some(size), size), (1, None, size)] {
             let keys = count as usize / step;
             let before = inner.db.position();
@@ -299,10 +301,10 @@ fn sled_writes_less_than_the_check_for_free_space_expects() {
 fn a_deletion_needs_room_for_the_values_that_it_removes() {
     let dir = tempfile::tempdir().unwrap();
     let free = Arc::new(AtomicU64::new(1 << 30));
-    let asked = free.clone();
-    let space = Space::new(move |_| {
-        Ok(space::Free {
-            bytes: asked.load(Relaxed),
+    let reported_free = free.clone();
+    let space = SpaceProbe::new(move |_| {
+        Ok(space::FreeSpace {
+            bytes: reported_free.load(Relaxed),
             read_only: false,
         })
     });

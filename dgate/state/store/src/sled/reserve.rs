@@ -1,15 +1,14 @@
-//! The reserve: disk blocks that are allocated behind the end of sled's log, so that no other process can take them.
+//! Reserves disk space by preallocating blocks past the end of sled's log, where other processes cannot use them.
 //!
-//! Urgent writes use them on a full disk. So do reads, because sled completes page splits at the next read. On a file
-//! system that cannot allocate blocks in advance, only the margin of the check for free [`space`](super::space) remains.
+//! On a full disk, the reserve is used by urgent writes, and by reads because sled completes page splits while reading. On a file system without preallocation, only the margin of the free [`space`](super::space) check remains.
 
-use super::space::{MARGIN, room_for_deletions};
+use super::space::{MARGIN, deletion_headroom};
 use parking_lot::Mutex;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 
-/// An allocation is slow, so it takes this much more, and is repeated when sled has written that much.
+/// The extra bytes allocated by each refill. Allocation is slow, so it is repeated only after sled has written this much.
 const STEP: u64 = 1 << 20;
 
 /// The reserve of an open log.
@@ -34,12 +33,12 @@ impl Reserve {
         }
     }
 
-    /// How much of these unused bytes in the log sled can write without free space.
+    /// Returns how many of the log's `unused` bytes sled can overwrite without needing free space.
     pub(super) fn reusable(&self, unused: u64) -> u64 {
         if self.overwrites_in_place { unused } else { 0 }
     }
 
-    /// Brings the reserve to its size, as far as the disk has room. sled has written the log up to `position`.
+    /// Refills the reserve as far as free space allows. `position` is sled's current log position.
     pub(super) fn refill(&self, log: &File, position: u64, used: impl FnOnce() -> u64) {
         let Ok(before) = log.metadata() else {
             return;
@@ -53,11 +52,11 @@ impl Reserve {
         }
         let free =
             rustix::fs::fstatvfs(log).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-        // A start needs free space for its own files.
+        // Leave enough free space for the files written at startup.
         let available = size(&before)
             .saturating_add(free)
             .saturating_sub(MARGIN / 2);
-        let wanted = MARGIN + STEP + room_for_deletions(used());
+        let wanted = MARGIN + STEP + deletion_headroom(used());
         let target = wanted.min(available).max(MARGIN / 2 + STEP);
         if target > size(&before) {
             allocate(log, before.len(), target);
@@ -67,12 +66,12 @@ impl Reserve {
     }
 }
 
-/// The size of the reserve of a log in bytes.
+/// Returns the number of bytes preallocated past the end of a log.
 pub(super) fn size(log: &Metadata) -> u64 {
     (log.blocks() * 512).saturating_sub(log.len())
 }
 
-/// Gives the reserve to the file system, for other files of the store. sled must not be running.
+/// Returns the reserve to the file system, so that the store's other files can use it. sled must not be running.
 pub(super) fn release(log: &File) -> io::Result<()> {
     log.set_len(log.metadata()?.len())
 }
@@ -85,7 +84,7 @@ fn allocate(log: &File, offset: u64, bytes: u64) {
 #[cfg(not(target_os = "linux"))]
 fn allocate(_: &File, _: u64, _: u64) {}
 
-/// Gives the blocks of a part of the log to the file system, if it supports that. The part reads as zeros then.
+/// Punches a hole in the log if the file system supports it. The range then reads as zeros.
 #[cfg(target_os = "linux")]
 pub(super) fn deallocate(log: &File, offset: u64, bytes: u64) {
     use rustix::fs::FallocateFlags as Flags;

@@ -1,5 +1,4 @@
-//! A running sled, with protection against what it does after a failed write: it may wait forever, and it panics when
-//! it is dropped. Every call that can make sled write passes the [`Barrier`] first.
+//! Wraps an open sled database to contain its behaviour after a failed write: it may hang, and it panics on drop. Every call that can make sled write goes through the [`Barrier`] first.
 
 use super::barrier::Barrier;
 use super::{catch_panic, engine};
@@ -12,16 +11,16 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// The longest time for which a call waits for a write that has already failed.
+/// The watchdog's polling interval, which bounds how long a call can hang after a failed write.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// An open database. The fields are `None` only while it is dropped.
+/// An open database. The optional fields are `None` only during drop.
 pub(super) struct OpenDatabase {
     db: Option<engine::Db>,
     watcher: Option<(Sender<()>, JoinHandle<()>)>,
     flushing: Mutex<()>,
     barrier: Barrier,
-    /// The segment in which the last batch has ended.
+    /// The segment in which the last batch ended.
     last_batch_segment: AtomicI64,
 }
 
@@ -52,30 +51,30 @@ impl OpenDatabase {
         Ok(running)
     }
 
-    /// Writes the buffers of the log to its file.
+    /// Writes the log's buffers to its file.
     pub(super) fn flush(&self) -> engine::Result<usize> {
         let _flushing = self.flushing.lock();
         self.sync_at_boundary()?;
         engine::Tree::flush(self)
     }
 
-    /// Makes everything durable that sled has written to the file.
+    /// Syncs everything that sled has written to the file.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.barrier.sync(self.position())
     }
 
-    /// Must precede each write outside a batch.
+    /// Syncs the log if it has crossed a segment boundary. Call this before each write outside a batch.
     pub(super) fn sync_at_boundary(&self) -> io::Result<()> {
         self.barrier.sync_at_boundary(self.position())
     }
 
-    /// Must precede each batch, because its segment headers declare all earlier writes complete, including buffered ones.
+    /// Flushes buffered writes. Call this before each batch, because the batch's segment headers declare all earlier writes complete.
     pub(super) fn prepare_batch(&self) -> engine::Result<()> {
         self.flush()?;
         Ok(self.sync_at_boundary()?)
     }
 
-    /// Follows each batch, before readers are let in.
+    /// Records where a batch ended. Call this after each batch, before unblocking readers.
     pub(super) fn finish_batch(&self) {
         self.last_batch_segment
             .store(self.newest_segment(), Relaxed);
@@ -95,7 +94,7 @@ impl OpenDatabase {
 
     /// Runs one lookup, or one step of an iterator. Both can write, because they split and merge the pages on their path.
     pub(super) fn read<T>(&self, step: impl FnOnce() -> T) -> T {
-        // Workers read too, so they wait for the disk only in the rare case that a segment was started outside a batch.
+        // Reads also run on worker threads, so sync only in the rare case that a segment was started outside a batch.
         if self.barrier.has_crossed_boundary(self.position())
             && self.newest_segment() > self.last_batch_segment.load(Relaxed)
         {
@@ -105,7 +104,7 @@ impl OpenDatabase {
         step()
     }
 
-    /// Makes [`Self::flush`] wait. A flush that starts within a batch would wait forever for the last buffer of that batch.
+    /// Blocks [`Self::flush`] until the guard is dropped. A flush that starts during a batch would deadlock on the batch's last buffer.
     pub(super) fn pause_flushes(&self) -> MutexGuard<'_, ()> {
         self.flushing.lock()
     }
@@ -115,16 +114,15 @@ impl OpenDatabase {
         self.context.global_error().is_err()
     }
 
-    /// Frees the pages that a batch has replaced, about 5 KiB for each of its writes. sled frees a few of them at every
-    /// hundredth call, so an idle gateway would keep them. Empty segments wait in the same queue before they can be reused.
+    /// Runs epoch-based garbage collection to free the pages that a batch replaced, about 5 KiB per write. sled frees only a few on every hundredth call, so an idle gateway would retain them. Empty segments also become reusable through this mechanism.
     pub(super) fn free_replaced(&self, writes: usize) {
-        // Each call frees up to 512 objects, once two calls have passed.
+        // After the first two calls, each call frees up to 512 objects.
         for _ in 0..4 + writes / 32 {
             engine::crossbeam_pin().flush();
         }
     }
 
-    /// The number of segments that sled cannot overwrite. The time of the call grows with that number.
+    /// Returns the number of segments that sled cannot overwrite, in linear time.
     pub(super) fn segments_in_use(&self) -> u64 {
         self.context.pagecache.log.iter_from(0).segments.len() as u64
     }
@@ -155,7 +153,7 @@ impl Deref for OpenDatabase {
 impl Drop for OpenDatabase {
     fn drop(&mut self) {
         let _ = self.sync_at_boundary();
-        // This flushes, so the watcher must still run.
+        // Dropping the database flushes it, so the watchdog must still be running.
         release(self.db.take());
         if let Some((stop, thread)) = self.watcher.take() {
             drop(stop);
@@ -164,7 +162,7 @@ impl Drop for OpenDatabase {
     }
 }
 
-/// The last handle of sled syncs the log, and panics if that fails. Nothing acknowledged depends on this sync.
+/// Drops a sled handle. Dropping the last one syncs the log and panics on failure, which is safe to ignore because no acknowledged write depends on that sync.
 fn release<T>(handle: T) {
     let _ = catch_panic(|| {
         drop(handle);

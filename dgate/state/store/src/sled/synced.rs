@@ -1,8 +1,6 @@
-//! The file `synced` tells how far the log was acknowledged. Without it, a damaged end of the log looks like an
-//! interrupted write.
+//! The file `synced` records the last acknowledged log position. Without it, corruption at the end of the log would be indistinguishable from an interrupted write.
 //!
-//! It contains the number of batches and a CRC, then the log position and a CRC of both, and finally a CRC that stands
-//! for [`Synced::has_checksum`]. Earlier releases overwrite only the first parts, which invalidates the others.
+//! It contains the batch count and its CRC, the log position and a CRC of both, and a final CRC that encodes [`SyncPoint::has_checksum`]. Older releases overwrite only the leading fields, which invalidates the others.
 //!
 //! Only the first write of a process is synced: after a power failure, the numbers may be too low, but never too high.
 
@@ -15,9 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const FILE: &str = "synced";
 
-/// What the disk has confirmed. 0 means unknown.
+/// The last state confirmed as durable. A value of 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Synced {
+pub(super) struct SyncPoint {
     pub(super) batches: u64,
     /// The log reaches at least this position.
     pub(super) position: u64,
@@ -25,7 +23,7 @@ pub(super) struct Synced {
     pub(super) has_checksum: bool,
 }
 
-impl Synced {
+impl SyncPoint {
     pub(super) fn load(state: &Path) -> io::Result<Self> {
         let bytes = if_exists(read_whole(&state.join(FILE)))?.unwrap_or_default();
         let number = |at: usize| {
@@ -65,7 +63,7 @@ impl Synced {
     }
 }
 
-/// The file, open for writing.
+/// A write handle for the file `synced`.
 pub(super) struct SyncedFile {
     file: File,
     is_first_write: AtomicBool,
@@ -80,7 +78,7 @@ impl SyncedFile {
     }
 
     /// Replaces the content. The first call also syncs it, so that a power failure cannot leave the file empty.
-    pub(super) fn write(&self, synced: Synced) -> io::Result<()> {
+    pub(super) fn write(&self, synced: SyncPoint) -> io::Result<()> {
         self.file.write_all_at(&synced.encode(), 0)?;
         if self.is_first_write.swap(false, Relaxed) {
             self.file.sync_data()?;

@@ -1,6 +1,6 @@
 //! Tests of the store on disk. Tests that need processes are in `tests/it`.
 
-use super::space::Free;
+use super::space::FreeSpace;
 use super::*;
 use crate::{MAX_KEY, MAX_VALUE, MemoryStore};
 use std::fs;
@@ -9,10 +9,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tempfile::TempDir;
 
-const AT_ONCE: Duration = Duration::ZERO;
+const NO_WAIT: Duration = Duration::ZERO;
 
 fn opened(dir: &TempDir) -> SledStore {
-    SledStore::open(dir.path(), AT_ONCE).unwrap()
+    SledStore::open(dir.path(), NO_WAIT).unwrap()
 }
 
 fn put(store: &dyn Store, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
@@ -32,9 +32,9 @@ fn all(store: &dyn Store) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 /// A reproducible random generator, so that failures can be debugged.
-struct Dice(u64);
+struct XorShift(u64);
 
-impl Dice {
+impl XorShift {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -48,15 +48,15 @@ fn behaves_like_a_sorted_map_also_after_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = opened(&dir);
     let model = MemoryStore::new();
-    let mut dice = Dice(42);
+    let mut rng = XorShift(42);
     for round in 0..60 {
         let mut batch = Batch::new();
-        for _ in 0..dice.below(30) {
-            let key = format!("{}/{}", dice.below(4), dice.below(60)).into_bytes();
+        for _ in 0..rng.below(30) {
+            let key = format!("{}/{}", rng.below(4), rng.below(60)).into_bytes();
             // Around the size of a chunk, and far above it.
-            let size = [0, 10, 300, CHUNK, CHUNK + 1, 5 * CHUNK][dice.below(6) as usize];
-            let fill = dice.below(256) as u8;
-            match dice.below(4) {
+            let size = [0, 10, 300, CHUNK, CHUNK + 1, 5 * CHUNK][rng.below(6) as usize];
+            let fill = rng.below(256) as u8;
+            match rng.below(4) {
                 0 => batch.delete(key),
                 _ => batch.put(key, vec![fill; size]),
             };
@@ -72,8 +72,8 @@ fn behaves_like_a_sorted_map_also_after_reopening() {
             let key = format!("{}/{n}", round % 4).into_bytes();
             assert_eq!(store.get(&key).unwrap(), model.get(&key).unwrap());
         }
-        let from = dice.below(5).to_string();
-        let to = dice.below(5).to_string();
+        let from = rng.below(5).to_string();
+        let to = rng.below(5).to_string();
         let range = |store: &dyn Store| {
             let mut keys = Vec::new();
             let mut left = 20;
@@ -152,7 +152,7 @@ fn largest_entries_stay_in_synced_files() {
 fn creates_a_private_directory() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("deep/storage");
-    let _store = SledStore::open(&path, AT_ONCE).unwrap();
+    let _store = SledStore::open(&path, NO_WAIT).unwrap();
     let mode = fs::metadata(&path).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o700);
 }
@@ -188,7 +188,7 @@ fn second_process_waits_and_names_the_lock_holder() {
 }
 
 /// Writes directly to sled, to simulate another release or defective memory.
-fn meddle(dir: &TempDir, with: impl FnOnce(&engine::Db)) {
+fn edit_database(dir: &TempDir, with: impl FnOnce(&engine::Db)) {
     let store = SledStore::open(dir.path(), Duration::from_secs(30)).unwrap();
     let inner = store.inner.read().clone().unwrap();
     with(&inner.db);
@@ -197,7 +197,7 @@ fn meddle(dir: &TempDir, with: impl FnOnce(&engine::Db)) {
     store.close().unwrap();
 }
 
-fn reopened(dir: &TempDir) -> StoreError {
+fn open_error(dir: &TempDir) -> StoreError {
     let opened = SledStore::open(dir.path(), Duration::from_secs(30));
     opened.err().expect("it must not open")
 }
@@ -205,12 +205,12 @@ fn reopened(dir: &TempDir) -> StoreError {
 #[test]
 fn rejects_other_formats_without_changes() {
     let dir = tempfile::tempdir().unwrap();
-    meddle(&dir, |db| {
+    edit_database(&dir, |db| {
         let format = record::inline(record::FORMAT_KEY, &7_u32.to_le_bytes());
         db.insert(record::FORMAT_KEY, format).unwrap();
     });
     for _ in 0..2 {
-        let error = reopened(&dir);
+        let error = open_error(&dir);
         assert!(matches!(&error, StoreError::Version { found, known: 1, .. } if found == "7"));
         assert!(error.to_string().contains("dgate export"), "{error}");
     }
@@ -240,13 +240,13 @@ fn detects_flipped_bits_on_read_and_open() {
         assert_eq!(store.get(b"route/default/b").unwrap().unwrap(), b"sound");
         store.close().unwrap();
 
-        refused_as_damaged(&dir);
+        assert_rejected_as_damaged(&dir);
     }
 }
 
-/// The data is moved aside once, no later start is empty, and only a manual decision resolves it.
-fn refused_as_damaged(dir: &TempDir) {
-    let first = reopened(dir);
+/// Asserts that the data is moved aside once, and that opening keeps failing until the marker is deleted.
+fn assert_rejected_as_damaged(dir: &TempDir) {
+    let first = open_error(dir);
     let StoreError::Damaged {
         moved_to: Some(moved_to),
         ..
@@ -260,14 +260,14 @@ fn refused_as_damaged(dir: &TempDir) {
         message.contains("dgate restore") && message.contains("DAMAGED"),
         "{message}"
     );
-    assert_eq!(reopened(dir).to_string(), message);
+    assert_eq!(open_error(dir).to_string(), message);
     fs::remove_file(dir.path().join("DAMAGED")).unwrap();
     let empty = SledStore::open(dir.path(), Duration::from_secs(30)).unwrap();
     assert_eq!(all(&empty), []);
     assert!(moved_to.join("db").exists());
 }
 
-/// A store with some hundred entries, and its log.
+/// Creates a store with 200 entries, and returns its log's path and contents.
 fn filled(dir: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
     let store = opened(dir);
     for n in 0..200 {
@@ -327,22 +327,22 @@ fn detects_truncated_and_missing_logs() {
             }
         }
         fs::write(&log, &bytes[..keep]).unwrap();
-        refused_as_damaged(&dir);
+        assert_rejected_as_damaged(&dir);
     }
 }
 
-/// A store, and the free space that its disk reports.
+/// Returns a store and a handle that controls its reported free space.
 fn with_free_space(dir: &TempDir) -> (SledStore, Arc<AtomicU64>) {
     let free = Arc::new(AtomicU64::new(1 << 30));
-    let asked = free.clone();
-    let space = Space::new(move |_| {
-        let bytes = asked.load(Ordering::Relaxed);
-        Ok(Free {
+    let reported_free = free.clone();
+    let space = SpaceProbe::new(move |_| {
+        let bytes = reported_free.load(Ordering::Relaxed);
+        Ok(FreeSpace {
             bytes,
             read_only: false,
         })
     });
-    let store = SledStore::open_with(dir.path(), AT_ONCE, space).unwrap();
+    let store = SledStore::open_with(dir.path(), NO_WAIT, space).unwrap();
     (store, free)
 }
 
@@ -353,7 +353,7 @@ fn a_deletion_without_a_sync_takes_no_room_from_the_next_write() {
     let (store, free) = with_free_space(&dir);
     put(&store, b"old", &vec![1; SIZE]).unwrap();
     store.sync().unwrap();
-    // This is enough for the deletion, also on a file system without a reserve.
+    // This is enough for the deletion, even on a file system without a reserve.
     let log = store.inner.read().as_ref().unwrap().length().unwrap();
     free.store(space::needed(1, SIZE as u64 + 100, log), Ordering::Relaxed);
     let mut deletion = Batch::new();
@@ -397,17 +397,17 @@ fn rejects_writes_on_a_full_disk_without_changes() {
 #[test]
 fn rejects_writes_on_read_only_and_missing_disks() {
     let dir = tempfile::tempdir().unwrap();
-    // `None` for a disk that has gone.
+    // `None` simulates a disk that has disappeared.
     let is_read_only = std::sync::Arc::new(parking_lot::Mutex::new(Some(false)));
     let disk = is_read_only.clone();
-    let space = Space::new(move |_| {
+    let space = SpaceProbe::new(move |_| {
         let read_only = disk.lock().ok_or_else(|| io::Error::other("gone"))?;
-        Ok(Free {
+        Ok(FreeSpace {
             bytes: 1 << 30,
             read_only,
         })
     });
-    let store = SledStore::open_with(dir.path(), AT_ONCE, space).unwrap();
+    let store = SledStore::open_with(dir.path(), NO_WAIT, space).unwrap();
     *is_read_only.lock() = Some(true);
     let error = put(&store, b"a", b"1").unwrap_err();
     assert!(matches!(error, StoreError::ReadOnly { .. }));

@@ -1,13 +1,11 @@
-//! Encrypts a large backup in chunks, so that neither side holds it in memory. The key is derived as in
-//! `passphrase`.
+//! Streaming encryption for large backups, so that neither the writer nor the reader holds a whole backup in memory. The key is derived as in the `passphrase` module.
 //!
 //! ```text
 //! dgate-backup.v2.<memory in KiB>-<passes>-<lanes>.<salt>\n
 //! <length: 4 bytes, big-endian><nonce, ciphertext, tag>      for each chunk
 //! ```
 //!
-//! Each chunk is bound to the first line and to its number, and only the last one is empty. Chunks therefore cannot be
-//! changed, moved, left out or cut off unnoticed.
+//! Each chunk is authenticated together with the header line and its sequence number, and only the last chunk is empty. Modified, reordered or missing chunks and truncation are therefore detected.
 
 mod read;
 
@@ -17,15 +15,15 @@ use super::passphrase::{ARGON2_COST, new_key};
 use super::seal_with;
 use aws_lc_rs::aead::LessSafeKey;
 
-/// With documents of up to this size in bytes, a backup is not streamed, and is restored as one change.
+/// A backup whose documents total at most this many bytes is not streamed, and is restored as one change.
 pub const MAX_UNSTREAMED_BYTES: usize = 16 << 20;
 
 const FORMAT: &str = "dgate-backup.v2";
 
-/// Maximum size in bytes of the plain text of a chunk.
+/// The maximum plaintext size of a chunk in bytes.
 const MAX_CHUNK: usize = 1 << 20;
 
-/// What a chunk is bound to.
+/// Returns the associated data that binds a chunk to its header and position.
 fn associated_data(head: &str, number: u64) -> String {
     format!("{head}/{number}")
 }
@@ -38,7 +36,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Also returns the first bytes of the stream. Intentionally takes some tenths of a second and 64 MiB.
+    /// Returns a writer and the stream's header line. Key derivation deliberately takes a few hundred milliseconds and 64 MiB of memory.
     pub fn new(passphrase: &[u8]) -> (Self, Vec<u8>) {
         let (head, key) = new_key(FORMAT, ARGON2_COST, passphrase);
         let line = format!("{head}\n").into_bytes();
@@ -46,7 +44,7 @@ impl Writer {
         (Self { key, head, chunks }, line)
     }
 
-    /// The next bytes of the stream.
+    /// Encrypts `plain`, and returns the bytes to append to the stream.
     pub fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
         let chunks: Vec<_> = plain
             .chunks(MAX_CHUNK)
@@ -55,7 +53,7 @@ impl Writer {
         chunks.concat()
     }
 
-    /// The last bytes of the stream.
+    /// Returns the empty chunk that terminates the stream.
     pub fn finish(mut self) -> Vec<u8> {
         self.chunk(&[])
     }
@@ -63,7 +61,7 @@ impl Writer {
     fn chunk(&mut self, plain: &[u8]) -> Vec<u8> {
         let sealed = seal_with(&self.key, &associated_data(&self.head, self.chunks), plain);
         self.chunks += 1;
-        // A chunk has about 1 MiB at most.
+        // The cast is safe, because a chunk is at most about 1 MiB.
         [&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat()
     }
 }

@@ -1,7 +1,7 @@
-//! Decrypts a streamed backup. Errors in its content are [`SealError`]s inside I/O errors.
+//! Decrypts a streamed backup. Invalid content is reported as an I/O error that wraps a [`SealError`].
 
 use super::{FORMAT, MAX_CHUNK, associated_data};
-use crate::seal::passphrase::key_of;
+use crate::seal::passphrase::key_from_header;
 use crate::seal::{SealError, open_with};
 use aws_lc_rs::aead::{LessSafeKey, MAX_TAG_LEN, NONCE_LEN};
 use std::io::{self, BufRead, Read};
@@ -39,11 +39,11 @@ impl BackupKey {
         input.take(MAX_HEAD).read_until(b'\n', &mut line)?;
         let line = line.strip_suffix(b"\n").ok_or_else(incomplete)?;
         let head = String::from_utf8_lossy(line).into_owned();
-        let key = key_of(FORMAT, &head, passphrase).ok_or_else(incomplete)?;
+        let key = key_from_header(FORMAT, &head, passphrase).ok_or_else(incomplete)?;
         Ok(Self { key, head })
     }
 
-    /// Decrypts what follows the first line. The result ends without an error only if the backup is complete.
+    /// Returns a reader that decrypts the data after the header line. It reaches EOF only if the backup is complete.
     pub fn open<R: Read>(&self, input: R) -> DecryptingReader<'_, R> {
         DecryptingReader {
             key: self,
@@ -56,7 +56,7 @@ impl BackupKey {
     }
 }
 
-/// The plain text of a backup.
+/// A reader that yields a backup's plaintext.
 pub struct DecryptingReader<'a, R> {
     key: &'a BackupKey,
     input: R,

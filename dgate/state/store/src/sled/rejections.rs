@@ -1,4 +1,4 @@
-//! Reports a disk that refuses writes: each write in a metric, and the disk in the log, at most once a minute.
+//! Reports writes rejected because of a disk problem. A metric counts every rejection, and an error is logged at most once per minute.
 
 use crate::StoreError;
 use parking_lot::Mutex;
@@ -12,37 +12,37 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const METRIC: &str = "dgate_storage_refused_writes_total";
 
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<LastError>);
+pub(super) struct RejectionReporter(Mutex<LastError>);
 
 #[derive(Default)]
 struct LastError {
-    /// The time of the last error in the log.
+    /// When an error was last logged.
     at: Option<Instant>,
-    /// Whether no record has followed that error yet.
+    /// Whether recovery from that error has yet to be logged.
     is_unresolved: bool,
 }
 
-impl Refusals {
-    /// Notes a refused write.
+impl RejectionReporter {
+    /// Records a rejected write.
     pub(super) fn count(&self, error: &StoreError) {
         metrics::counter!(METRIC).increment(1);
         self.log(error);
     }
 
-    /// Notes the result of a check of the disk.
+    /// Records the result of a disk status check.
     pub(super) fn observe(&self, path: &Path, refusal: Option<&StoreError>) {
-        // The recorder of the metrics may be younger than the store.
+        // Register the counter here, because the metrics recorder may be installed after the store is opened.
         metrics::counter!(METRIC).increment(0);
         match refusal {
-            // The last export of metrics checks the disk after the shutdown has closed the store.
+            // The final metrics export checks the disk after shutdown has closed the store.
             Some(StoreError::Closed) => {}
             Some(error) => self.log(error),
-            None => self.note_recovery(path),
+            None => self.log_recovery(path),
         }
     }
 
-    /// Notes that the disk accepts writes.
-    pub(super) fn note_recovery(&self, path: &Path) {
+    /// Logs that writes succeed again, if an error was logged before.
+    pub(super) fn log_recovery(&self, path: &Path) {
         if std::mem::take(&mut self.0.lock().is_unresolved) {
             tracing::info!(target: LOG_TARGET, path = %path.display(), "the storage accepts writes again");
         }
@@ -64,8 +64,8 @@ mod tests {
 
     #[test]
     fn a_closed_store_is_not_logged_as_a_disk_failure() {
-        let refusals = Refusals::default();
-        refusals.observe(Path::new("data"), Some(&StoreError::Closed));
-        assert_eq!(refusals.0.lock().at, None);
+        let rejections = RejectionReporter::default();
+        rejections.observe(Path::new("data"), Some(&StoreError::Closed));
+        assert_eq!(rejections.0.lock().at, None);
     }
 }
