@@ -1,7 +1,7 @@
 //! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module limits and 4xx responses.
 
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
-use super::evidence::{CERTAIN, LIKELY, Rate};
+use super::evidence::{CERTAIN, LIKELY, Ranking, Rate};
 use dgate_model::figures::{Client, Counts, Fault};
 use dgate_model::resource::rollout::{Guard, Percent};
 
@@ -13,6 +13,9 @@ const MIN_FAILURES: u64 = 3;
 
 /// The fault ratio assumed for a live version without statistics.
 const ASSUMED_FAULT_RATIO: f64 = 0.001;
+
+/// The request-level equivalent of `LIKELY`. That test understates evidence by a factor of about 2.
+const MIN_REQUEST_EVIDENCE: f64 = LIKELY / 2.0;
 
 /// The allowed increase in 4xx responses, in percentage points.
 const MAX_CLIENT_ERROR_INCREASE: Percent = Percent(500);
@@ -176,91 +179,99 @@ impl Check {
         }
     }
 
+    fn allowed_ratio(self, requests: f64) -> f64 {
+        self.allowed(requests) / requests
+    }
+
     fn is_exceeded(self, candidate: &Counts) -> bool {
         let rate = self.rate(candidate);
         rate.events > self.allowed(rate.requests)
     }
 
+    /// Tests a route or pool for a regression, first across requests and then across clients.
     fn judge(self, subject: &ComparedRoutes<'_>, comparison: &Comparison<'_>) -> Option<Finding> {
-        let live = &*subject.live;
-        let candidate = &*subject.candidate;
-        if !self.is_exceeded(candidate) {
+        if !self.is_exceeded(&subject.candidate) {
             return None;
         }
-        let new = self.rate(candidate);
-        let has_no_live_version = subject.route.new
-            || self.rate(live).events == 0.0
-                && (is_idle(live, candidate) || live.requests == 0 && comparison.is_idle());
-        let above = |new: Rate, old| new.evidence_above(old, self.allowed(new.requests));
-        let (overall_evidence, usual_evidence) = if has_no_live_version || live.requests == 0 {
-            (
-                new.evidence_above_limit(
-                    self.allowed(new.requests) / new.requests + ASSUMED_FAULT_RATIO,
-                ),
-                0.0,
-            )
-        } else {
-            (
-                above(new, self.rate(live)),
-                above(
-                    self.rate_without_outliers(candidate),
-                    self.rate_without_outliers(live),
-                ),
-            )
-        };
-        let evidence = overall_evidence.max(usual_evidence);
-        // For requests, the evidence is conservative by about this factor.
-        if evidence < LIKELY / 2.0 {
+        let requests = self.test_requests(subject, comparison);
+        if requests.evidence() < MIN_REQUEST_EVIDENCE {
             return None;
         }
-        let ratio = |client: &Client| (client.requests > 0).then(|| self.rate_of(client).ratio());
-        // If a few clients make the whole difference, each further one has to exceed the limit by itself.
-        let allowance = if usual_evidence > LIKELY / 2.0 {
-            0.0
-        } else {
-            self.allowed(new.requests) / new.requests
-        };
-        let ranking = subject.rank(ratio, |ratio| ratio - allowance, |now, then| now - then);
-        let affected = candidate
-            .clients
-            .values()
-            .filter(|client| self.rate_of(client).events > 0.0)
-            .count();
-        let nearly_always = new.ratio() >= 0.75;
-        let failed_before = subject
-            .former_clients()
-            .any(|client| ratio(client) > Some(0.5));
-        let clients_confirm =
-            comparison.clients_confirm(subject, &ranking, nearly_always && !failed_before)
-                || has_no_live_version && affected >= 3
-                || (nearly_always || has_no_live_version)
-                    && !failed_before
-                    && comparison.has_few_clients();
-        let is_certain = evidence > comparison.required_evidence();
-        let needed = if subject.route.new || affected > 1 {
-            MIN_FAILURES
-        } else {
-            MIN_SAMPLE
-        };
-        let never_works = new.events == new.requests && candidate.requests >= needed;
-        let all_clients_worse = is_certain && ranking.separated && live.requests > 0;
-        let is_new_failure = (never_works || all_clients_worse) && !failed_before;
-        let clients_suggest = is_certain && ranking.evidence > LIKELY + 1.0;
-        let level = if is_certain && clients_confirm {
-            Confidence::Certain
-        } else if is_new_failure || clients_suggest {
-            Confidence::Unrefuted
-        } else if ranking.evidence > LIKELY || ranking.separated {
-            Confidence::Likely
-        } else {
-            return None;
-        };
+        let clients = self.test_clients(subject, &requests);
+        let results = TestResults { requests, clients };
         Some(Finding {
-            level,
-            is_early: nearly_always && new.events >= EARLY_FAILURES as f64,
+            level: results.confidence(subject, comparison)?,
+            is_early: results.requests.allows_early_verdict(),
             route: subject.route.name.to_string(),
             reason: self.reason(subject),
         })
+    }
+
+    /// Returns whether the route is new, or its live version is idle and has no faults.
+    fn has_no_live_version(
+        self,
+        subject: &ComparedRoutes<'_>,
+        comparison: &Comparison<'_>,
+    ) -> bool {
+        if subject.route.new {
+            return true;
+        }
+        let live = &*subject.live;
+        let is_unused =
+            is_idle(live, &subject.candidate) || live.requests == 0 && comparison.is_idle();
+        is_unused && self.rate(live).events == 0.0
+    }
+
+    /// Compares the candidate's fault rate with the live rate, or with an assumed rate if there is no live traffic.
+    fn test_requests(
+        self,
+        subject: &ComparedRoutes<'_>,
+        comparison: &Comparison<'_>,
+    ) -> RequestTest {
+        let live = &*subject.live;
+        let candidate = &*subject.candidate;
+        let rate = self.rate(candidate);
+        let has_no_live_version = self.has_no_live_version(subject, comparison);
+        if has_no_live_version || live.requests == 0 {
+            let limit = self.allowed_ratio(rate.requests) + ASSUMED_FAULT_RATIO;
+            return RequestTest {
+                rate,
+                has_no_live_version,
+                overall_evidence: rate.evidence_above_limit(limit),
+                evidence_without_outliers: 0.0,
+            };
+        }
+        let evidence = |new: Rate, old: Rate| new.evidence_above(old, self.allowed(new.requests));
+        RequestTest {
+            rate,
+            has_no_live_version,
+            overall_evidence: evidence(rate, self.rate(live)),
+            evidence_without_outliers: evidence(
+                self.rate_without_outliers(candidate),
+                self.rate_without_outliers(live),
+            ),
+        }
+    }
+
+    /// Ranks the clients of both versions by their fault ratios.
+    fn test_clients(self, subject: &ComparedRoutes<'_>, requests: &RequestTest) -> ClientTest {
+        let ratio = |client: &Client| (client.requests > 0).then(|| self.rate_of(client).ratio());
+        // If outliers explain the whole difference, each client must exceed the limit individually.
+        let allowance = if requests.evidence_without_outliers > MIN_REQUEST_EVIDENCE {
+            0.0
+        } else {
+            self.allowed_ratio(requests.rate.requests)
+        };
+        let clients = subject.candidate.clients.values();
+        ClientTest {
+            ranking: subject.rank(ratio, |ratio| ratio - allowance, |now, then| now - then),
+            affected: clients
+                .filter(|client| self.rate_of(client).events > 0.0)
+                .count(),
+            failed_before: subject
+                .former_clients()
+                .any(|client| ratio(client) > Some(0.5)),
+        }
     }
 
     /// Returns the fault rate without outlier clients that fail far more often. On the live version, they could mask a regression.
@@ -318,5 +329,97 @@ impl Check {
             reason += &format!("; for example {example}");
         }
         reason
+    }
+}
+
+/// The result of comparing fault rates across requests.
+struct RequestTest {
+    /// The candidate's fault rate.
+    rate: Rate,
+    has_no_live_version: bool,
+    overall_evidence: f64,
+    evidence_without_outliers: f64,
+}
+
+impl RequestTest {
+    fn evidence(&self) -> f64 {
+        self.overall_evidence.max(self.evidence_without_outliers)
+    }
+
+    fn nearly_always_fails(&self) -> bool {
+        self.rate.ratio() >= 0.75
+    }
+
+    fn allows_early_verdict(&self) -> bool {
+        self.nearly_always_fails() && self.rate.events >= EARLY_FAILURES as f64
+    }
+}
+
+/// The result of comparing fault rates across clients.
+struct ClientTest {
+    ranking: Ranking,
+    /// The number of candidate clients with at least one fault.
+    affected: usize,
+    /// Whether a candidate client already failed most of its requests on the live version.
+    failed_before: bool,
+}
+
+/// The results of both tests, which together determine the confidence of a finding.
+struct TestResults {
+    requests: RequestTest,
+    clients: ClientTest,
+}
+
+impl TestResults {
+    /// Returns the confidence that the candidate is worse, or `None` if the evidence is too weak.
+    fn confidence(
+        &self,
+        subject: &ComparedRoutes<'_>,
+        comparison: &Comparison<'_>,
+    ) -> Option<Confidence> {
+        let is_significant = self.requests.evidence() > comparison.required_evidence();
+        if is_significant && self.clients_confirm(subject, comparison) {
+            return Some(Confidence::Certain);
+        }
+        if is_significant && self.clients_suggest(subject) || self.is_new_total_failure(subject) {
+            return Some(Confidence::Unrefuted);
+        }
+        let ranking = &self.clients.ranking;
+        (ranking.evidence > LIKELY || ranking.separated).then_some(Confidence::Likely)
+    }
+
+    /// Returns whether the client-level results are strong enough for a verdict.
+    fn clients_confirm(&self, subject: &ComparedRoutes<'_>, comparison: &Comparison<'_>) -> bool {
+        let Self { requests, clients } = self;
+        let is_severe = requests.nearly_always_fails() && !clients.failed_before;
+        if comparison.clients_confirm(subject, &clients.ranking, is_severe) {
+            return true;
+        }
+        if requests.has_no_live_version && clients.affected >= 3 {
+            return true;
+        }
+        // With too few clients for a ranking, the requests decide alone.
+        let requests_suffice = requests.nearly_always_fails() || requests.has_no_live_version;
+        requests_suffice && !clients.failed_before && comparison.has_few_clients()
+    }
+
+    /// Returns whether the client ranking indicates a regression, even if too weakly for a verdict.
+    fn clients_suggest(&self, subject: &ComparedRoutes<'_>) -> bool {
+        let ranking = &self.clients.ranking;
+        let are_all_worse = ranking.separated && subject.live.requests > 0;
+        are_all_worse && !self.clients.failed_before || ranking.evidence > LIKELY + 1.0
+    }
+
+    /// Returns whether every candidate request fails, although its clients did not fail before.
+    fn is_new_total_failure(&self, subject: &ComparedRoutes<'_>) -> bool {
+        let min_requests = if subject.route.new || self.clients.affected > 1 {
+            MIN_FAILURES
+        } else {
+            MIN_SAMPLE
+        };
+        let rate = self.requests.rate;
+        rate.events == rate.requests
+            && subject.candidate.requests >= min_requests
+            && !self.clients.failed_before
     }
 }

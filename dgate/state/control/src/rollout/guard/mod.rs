@@ -112,14 +112,13 @@ pub(super) fn warm_up(interval: Duration, has_new_endpoints: bool) -> Duration {
 }
 
 impl RoundAnalysis {
+    /// Evaluates the step's statistics, and decides how the rollout proceeds.
     pub(super) fn judge(&mut self, stage: &StepContext<'_>, stats: &Figures) -> Verdict {
         let comparison = stage.compare(stats);
-        let is_conclusive = |finding: &Finding| {
-            finding.level == Confidence::Certain
-                && (finding.is_early || stage.has_enough_requests(stats.candidate.requests))
-        };
         let failure = match faults::failures(stage.guard, &comparison) {
-            Some(finding) if is_conclusive(&finding) => return Verdict::Fail(finding.reason),
+            Some(finding) if stage.is_conclusive(&finding, stats) => {
+                return Verdict::Fail(finding.reason);
+            }
             other => other,
         };
         let latency_verdict = self.warm_ups.check(stage, &comparison);
@@ -128,15 +127,10 @@ impl RoundAnalysis {
         }
         let rejection = faults::rejections(stage.guard, &comparison, stage.questioned);
         let unmet_requirement = stage.unmet_requirement(&comparison);
-        let needs_a_person = |finding: &&Finding| {
-            is_conclusive(finding)
-                || finding.level == Confidence::Unrefuted
-                    && unmet_requirement.is_none()
-                    && stage.ending == StepEnding::Evidence
-        };
-        if let Some(Finding { route, reason, .. }) = rejection.as_ref().filter(needs_a_person)
-            && stage.ending != StepEnding::Resume
+        if let Some(finding) = &rejection
+            && stage.needs_review(finding, stats, unmet_requirement.is_none())
         {
+            let Finding { route, reason, .. } = finding;
             return Verdict::Question {
                 route: route.clone(),
                 reason: format!("{reason}; if that is intended, resume the rollout"),
@@ -145,7 +139,7 @@ impl RoundAnalysis {
         if let Some(wait) = unmet_requirement {
             return Verdict::Wait(wait);
         }
-        // A weak doubt delays the step by one interval at most, because more evidence may never come.
+        // Weak evidence extends the step only once, because more evidence may never come.
         let since = *self.inconclusive_since.get_or_insert(stage.elapsed);
         let within_extension = stage.elapsed < since + stage.interval.max(2 * stage.warm_up);
         let mut findings = [failure, rejection].into_iter().flatten();
@@ -174,6 +168,23 @@ impl StepContext<'_> {
 
     fn compare<'a>(&'a self, stats: &'a Figures) -> Comparison<'a> {
         Comparison::new(stats, self.baseline, self.elapsed >= self.interval)
+    }
+
+    /// Returns whether a finding is certain and based on enough requests.
+    fn is_conclusive(&self, finding: &Finding, stats: &Figures) -> bool {
+        finding.level == Confidence::Certain
+            && (finding.is_early || self.has_enough_requests(stats.candidate.requests))
+    }
+
+    /// Returns whether increased 4xx responses pause the rollout for an operator's review. An unrefuted finding does so only when the step could otherwise end.
+    fn needs_review(&self, finding: &Finding, stats: &Figures, could_end: bool) -> bool {
+        if self.ending == StepEnding::Resume {
+            return false;
+        }
+        let blocks_step = finding.level == Confidence::Unrefuted
+            && could_end
+            && self.ending == StepEnding::Evidence;
+        blocks_step || self.is_conclusive(finding, stats)
     }
 
     /// Returns whether `requests` is a large enough sample for a verdict. Any sample suffices once the step could end without `min_requests`.
