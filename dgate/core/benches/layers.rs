@@ -1,5 +1,4 @@
-//! The cost per request of the parts of a stack: boxed layers by depth, each layer alone, and an upstream. The upstream
-//! is a hyper echo server on the same runtime, so its figure includes both ends and the loopback connection.
+//! Benchmarks the per-request cost of boxed stacks by depth, of each layer alone, and of an upstream. The upstream is a hyper server on the same runtime, so its result includes both ends and the loopback connection.
 //!
 //! Run it with `cargo bench -p dgate-core`; a name after `--` selects benchmarks.
 
@@ -24,9 +23,9 @@ use tokio::runtime::{Builder, Runtime};
 use tower::util::MapRequestLayer;
 use tower_layer::Layer;
 
-struct Idle;
+struct NoHooks;
 
-impl Hooks for Idle {
+impl Hooks for NoHooks {
     fn points(&self) -> HookSet {
         HookSet::NONE
     }
@@ -44,14 +43,14 @@ impl Hooks for Modifier {
     }
 }
 
-fn end() -> Pipeline {
+fn empty_service() -> Pipeline {
     Pipeline::new(tower::service_fn(|_: Request| async {
         Ok::<_, Infallible>(Response::new(Body::empty()))
     }))
 }
 
-fn deep(layers: usize) -> Pipeline {
-    (0..layers).fold(end(), |inner, _| {
+fn stack_with_depth(layers: usize) -> Pipeline {
+    (0..layers).fold(empty_service(), |inner, _| {
         inner.layer(MapRequestLayer::new(|req: Request| req))
     })
 }
@@ -63,7 +62,7 @@ fn runtime() -> Runtime {
         .expect("a runtime")
 }
 
-/// A request as a small client sends it.
+/// Builds a typical request from a minimal HTTP client.
 fn request() -> Request {
     http::Request::get("/bench?x=1")
         .header("host", "bench.test")
@@ -78,36 +77,42 @@ fn stacks(c: &mut Criterion) {
     let rt = runtime();
     let second = Duration::from_secs(1);
     let cases = [
-        ("pipeline/0 layers", deep(0)),
-        ("pipeline/1 layer", deep(1)),
-        ("pipeline/5 layers", deep(5)),
-        ("pipeline/20 layers", deep(20)),
+        ("pipeline/0 layers", stack_with_depth(0)),
+        ("pipeline/1 layer", stack_with_depth(1)),
+        ("pipeline/5 layers", stack_with_depth(5)),
+        ("pipeline/20 layers", stack_with_depth(20)),
         (
             "module/no hooks",
-            end().layer(ModuleLayer::shared(std::sync::Arc::new(Idle))),
+            empty_service().layer(ModuleLayer::shared(std::sync::Arc::new(NoHooks))),
         ),
         (
             "module/request_modifier",
-            end().layer(ModuleLayer::shared(std::sync::Arc::new(Modifier))),
+            empty_service().layer(ModuleLayer::shared(std::sync::Arc::new(Modifier))),
         ),
-        ("layer/timeout", end().layer(TimeoutLayer::deadline(second))),
+        (
+            "layer/timeout",
+            empty_service().layer(TimeoutLayer::deadline(second)),
+        ),
         (
             "layer/retry",
-            end().layer(RetryLayer::new(RetryConfig::default())),
+            empty_service().layer(RetryLayer::new(RetryConfig::default())),
         ),
         (
             "layer/body_limit",
-            end().layer(BodyLimitLayer::new(1 << 20)),
+            empty_service().layer(BodyLimitLayer::new(1 << 20)),
         ),
         (
             "layer/circuit_breaker",
-            end().layer(CircuitBreakerLayer::new(BreakerConfig::default())),
+            empty_service().layer(CircuitBreakerLayer::new(BreakerConfig::default())),
         ),
         (
             "layer/max_inflight",
-            end().layer(MaxInflightLayer::new(MaxInflightConfig::new(100))),
+            empty_service().layer(MaxInflightLayer::new(MaxInflightConfig::new(100))),
         ),
-        ("layer/trace", Pipeline::new(TraceLayer::new().layer(end()))),
+        (
+            "layer/trace",
+            Pipeline::new(TraceLayer::new().layer(empty_service())),
+        ),
     ];
     c.bench_function("request alone", |b| b.iter(|| black_box(request())));
     for (name, stack) in cases {
@@ -128,11 +133,11 @@ async fn echo() -> std::net::SocketAddr {
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let _ = stream.set_nodelay(true);
-            let answer = hyper_service(|_: http::Request<hyper::body::Incoming>| async {
+            let service = hyper_service(|_: http::Request<hyper::body::Incoming>| async {
                 Ok::<_, Infallible>(http::Response::new(Full::new(Bytes::from_static(b"hello"))))
             });
             let serving = hyper::server::conn::http1::Builder::new();
-            tokio::spawn(serving.serve_connection(TokioIo::new(stream), answer));
+            tokio::spawn(serving.serve_connection(TokioIo::new(stream), service));
         }
     });
     addr
@@ -164,12 +169,12 @@ fn upstream(c: &mut Criterion) {
         c.bench_function(name, |b| {
             b.iter(|| {
                 rt.block_on(async {
-                    let answer = stack.answer(request()).await.expect("the echo answers");
-                    answer
+                    let response = stack.answer(request()).await.expect("the server responds");
+                    response
                         .into_body()
                         .collect()
                         .await
-                        .expect("the echo ends")
+                        .expect("the body completes")
                         .to_bytes()
                 })
             });

@@ -57,10 +57,10 @@ pub enum Proof {
     },
 }
 
-/// Sets the time of the last use of the credential, so the caller must have verified it.
+/// Updates the credential's last-used time, so the caller must have verified the credential.
 impl From<Found<'_>> for Proof {
     fn from(found: Found<'_>) -> Self {
-        found.note_use();
+        found.record_use();
         Self::Of {
             identity: found.identity(),
             credential: found.credential_id(),
@@ -110,6 +110,7 @@ impl Access {
 
     /// Authenticates against the given consumers instead of the route's consumers. Use this in
     /// stacks outside a gateway.
+    #[doc(alias = "with_consumers")]
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.consumers = Some(consumers);
         self
@@ -138,7 +139,7 @@ impl Access {
         headers: &mut HeaderMap,
         proof: Proof,
     ) -> Result<(), Error> {
-        let proven = matches!(proof, Proof::Of { .. });
+        let is_authenticated = matches!(proof, Proof::Of { .. });
         let (identity, credential) = match proof {
             Proof::Of {
                 identity,
@@ -146,44 +147,44 @@ impl Access {
             } => (identity, credential),
             Proof::Wrong(reason) => return Err(refusal(&self.wrong).with_detail(reason)),
             Proof::Missing => match &self.anonymous {
-                Some(name) => (self.guest(ctx, name)?, None),
+                Some(name) => (self.anonymous_identity(ctx, name)?, None),
                 None => return Err(refusal(&self.missing)),
             },
         };
         let route = ctx.route().map_or("", |route| &*route.name);
         if identity.is_disabled() || !identity.may_use_route(route) {
-            if !proven {
+            if !is_authenticated {
                 return Err(refusal(&self.missing));
             }
             let detail = if identity.is_disabled() {
                 "the consumer is disabled: contact the operator of this API"
             } else {
-                "the credential is for other routes: `routes` of its consumer does not list this one"
+                "the credential is for other routes: the consumer's `routes` list does not include this route"
             };
             return Err(Error::new(ErrorKind::Forbidden).with_detail(detail));
         }
         let authentication = Authentication {
             identity: Some(identity),
-            is_anonymous: !proven,
+            is_anonymous: !is_authenticated,
             credential_id: credential,
             ..Authentication::default()
         };
         // The first authenticated consumer takes precedence, and replaces an anonymous one.
         let earlier = ctx.primary_authentication();
-        let kept = earlier.filter(|earlier| !earlier.is_anonymous || !proven);
+        let kept = earlier.filter(|earlier| !earlier.is_anonymous || !is_authenticated);
         match kept {
             None => set_identity_headers(&authentication, headers)?,
             Some(_) if headers.contains_key(X_CONSUMER_USERNAME) => {}
             // An application may have set an identity that is not valid in a header.
             Some(kept) => drop(set_identity_headers(kept, headers)),
         }
-        if proven || kept.is_none() {
+        if is_authenticated || kept.is_none() {
             ctx.record_authentication(authentication);
         }
         Ok(())
     }
 
-    fn guest(&self, ctx: &Exchange, name: &str) -> Result<Arc<Identity>, Error> {
+    fn anonymous_identity(&self, ctx: &Exchange, name: &str) -> Result<Arc<Identity>, Error> {
         let found = self.consumers(ctx).and_then(|all| all.by_name(name));
         found.cloned().ok_or_else(|| {
             let cause = format!("the anonymous consumer `{name}` does not exist");
@@ -192,7 +193,7 @@ impl Access {
     }
 }
 
-/// Replaces all identity headers with those of the authentication's consumer.
+/// Replaces all identity headers with the authenticated consumer's values.
 pub(crate) fn set_identity_headers(
     authentication: &Authentication,
     headers: &mut HeaderMap,
@@ -231,8 +232,7 @@ fn header_values(identity: &Identity) -> Option<&(HeaderValue, Option<HeaderValu
     values.as_ref()
 }
 
-/// The groups as a list with commas. What a reader of the list would split or trim is percent-encoded, as are control
-/// characters.
+/// Joins groups into a comma-separated list. Commas, control characters and leading or trailing whitespace are percent-encoded, so that a parser cannot split or trim a group name.
 pub(crate) fn join_groups(groups: &[String]) -> String {
     let mut list = String::new();
     for group in groups {
@@ -275,11 +275,12 @@ struct UriWithCredentials(Uri);
 
 /// Returns the values that the client sent in a credentials header, even if an outer plugin has
 /// removed the header.
+#[doc(alias = "original_header_values")]
 pub fn shown(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) -> SmallVec<[HeaderValue; 1]> {
     let locals = ctx.locals();
     let hidden = locals.get::<HiddenHeaders>().map_or(&[][..], |all| &all.0);
-    let of_name = hidden.iter().filter(|(hidden, _)| hidden == name);
-    let mut shown: SmallVec<[HeaderValue; 1]> = of_name.map(|(_, value)| value.clone()).collect();
+    let matching = hidden.iter().filter(|(hidden, _)| hidden == name);
+    let mut shown: SmallVec<[HeaderValue; 1]> = matching.map(|(_, value)| value.clone()).collect();
     if shown.is_empty() {
         shown.extend(headers.get_all(name).iter().cloned());
     }
@@ -304,7 +305,7 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
     };
     let mut locals = ctx.locals();
     let HiddenHeaders(hidden) = locals.get_or_insert_default();
-    // The client's values are hidden already, so the present ones were set for the upstream.
+    // The client's values were already removed, so the current values are meant for the upstream.
     if hidden.iter().any(|(hidden, _)| hidden == name) {
         return;
     }
@@ -321,7 +322,7 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
 /// Removes the named cookies from a request. Inner authentication plugins can still read them
 /// with [`shown`].
 pub fn hide_cookies(ctx: &Exchange, headers: &mut HeaderMap, names: &[String]) {
-    // A cookie that replaces an already hidden one is meant for the upstream, and is not shown.
+    // A cookie that replaces a hidden one is meant for the upstream, so `shown` omits it.
     let lines = shown(ctx, headers, &header::COOKIE);
     let pairs: SmallVec<[HeaderValue; 1]> = lines
         .iter()
@@ -361,6 +362,7 @@ fn remove_cookies(headers: &mut HeaderMap, pairs: &[HeaderValue]) {
 
 /// Removes the credentials that an authentication plugin hid from another copy of the client's
 /// request.
+// Used by `dgate-snapshot`.
 #[doc(hidden)]
 pub fn hide_again(ctx: &Exchange, headers: &mut HeaderMap) {
     if let Some(HiddenCookies(pairs)) = ctx.locals().get() {
@@ -397,6 +399,7 @@ impl Exchange {
 }
 
 /// Keeps only the header values for which `keep` returns true.
+// Used by `dgate-snapshot`.
 #[doc(hidden)]
 pub fn retain_values(
     headers: &mut HeaderMap,
@@ -414,15 +417,17 @@ pub fn retain_values(
 }
 
 /// Returns the original request URI if a plugin has removed credentials from it.
+#[doc(alias = "original_uri")]
 pub fn shown_target(ctx: &Exchange) -> Option<Uri> {
     Some(ctx.locals().get::<UriWithCredentials>()?.0.clone())
 }
 
 /// Returns the path as the client sent it, which is also the form that the upstream receives.
 /// `path` is the request's current path, in which the gateway has resolved dot segments.
+#[doc(alias = "original_path")]
 pub fn shown_path<'a>(ctx: &'a Exchange, path: &'a str) -> &'a str {
     ctx.original_path()
-        .and_then(|spelling| spelling.as_sent(path, ""))
+        .and_then(|original| original.as_sent(path, ""))
         .unwrap_or(path)
 }
 
@@ -460,6 +465,7 @@ pub fn hide_parameters(ctx: &Exchange, target: &mut Uri, names: &[String]) -> Re
 }
 
 /// Creates a 401 error with the given `WWW-Authenticate` challenge.
+#[doc(alias = "unauthorized")]
 pub fn refusal(challenge: &HeaderValue) -> Error {
     Error::new(ErrorKind::Unauthorized).with_header(header::WWW_AUTHENTICATE, challenge.clone())
 }
@@ -497,8 +503,12 @@ pub fn is_same_name(one: &str, other: &str) -> bool {
 }
 
 /// Removes all headers whose names match the predicate.
-pub fn drop_all(headers: &mut HeaderMap, such: impl Fn(&HeaderName) -> bool) {
-    let names: Vec<_> = headers.keys().filter(|name| such(name)).cloned().collect();
+pub fn drop_all(headers: &mut HeaderMap, predicate: impl Fn(&HeaderName) -> bool) {
+    let names: Vec<_> = headers
+        .keys()
+        .filter(|name| predicate(name))
+        .cloned()
+        .collect();
     for name in names {
         headers.remove(name);
     }
@@ -524,14 +534,14 @@ mod tests {
         all.by_key(key).map_or(Proof::Wrong("no"), Proof::from)
     }
 
-    fn new() -> (Exchange, HeaderMap) {
+    fn empty_request() -> (Exchange, HeaderMap) {
         (Exchange::new(Client::default()), HeaderMap::new())
     }
 
     #[test]
     fn sets_consumer_headers_and_removes_forged_ones() {
         let access = access();
-        let (ctx, mut headers) = new();
+        let (ctx, mut headers) = empty_request();
         for forged in ["x-consumer-username", "x-consumer-id", "x_credential_x"] {
             headers.append(forged, HeaderValue::from_static("root"));
             headers.append(forged, HeaderValue::from_static("root2"));
@@ -552,7 +562,7 @@ mod tests {
         let wrong = HeaderValue::from_static("Key error=\"x\"");
         let access = access().challenge_when_wrong(wrong);
         for (key, challenge) in [(None, "Key"), (Some("k-eve"), "Key error=\"x\"")] {
-            let (ctx, mut headers) = new();
+            let (ctx, mut headers) = empty_request();
             let proof = key.map_or(Proof::Missing, |key| proof(&access, key));
             let error = access.admit(&ctx, &mut headers, proof).unwrap_err();
             assert_eq!(error.code(), "unauthorized");
@@ -568,7 +578,7 @@ mod tests {
     #[test]
     fn anonymous_passes_without_credentials_but_not_with_invalid_ones() {
         let access = access().anonymous(Some("guest".into()));
-        let (ctx, mut headers) = new();
+        let (ctx, mut headers) = empty_request();
         access
             .admit(&ctx, &mut headers, Proof::Wrong("no"))
             .unwrap_err();
@@ -580,14 +590,14 @@ mod tests {
         access.admit(&ctx, &mut headers, found).unwrap();
         assert_eq!(headers[X_CONSUMER_USERNAME], "ann");
         assert_eq!(ctx.identity().unwrap().name, "ann");
-        // The first recognised consumer stays.
+        // The first authenticated consumer takes precedence.
         for later in [Proof::Missing, proof(&access, "k-bob")] {
             access.admit(&ctx, &mut headers, later).unwrap();
             assert_eq!(headers[X_CONSUMER_USERNAME], "ann");
             assert_eq!(ctx.identity().unwrap().name, "ann");
         }
         let nobody = access.anonymous(Some("nobody".into()));
-        let (ctx, mut headers) = new();
+        let (ctx, mut headers) = empty_request();
         let error = nobody
             .admit(&ctx, &mut headers, Proof::Missing)
             .unwrap_err();
@@ -597,7 +607,7 @@ mod tests {
     #[test]
     fn anonymous_consumer_does_not_satisfy_a_strict_plugin() {
         let strict = access();
-        let (ctx, mut headers) = new();
+        let (ctx, mut headers) = empty_request();
         let lax = strict.clone().anonymous(Some("guest".into()));
         lax.admit(&ctx, &mut headers, Proof::Missing).unwrap();
         let error = strict

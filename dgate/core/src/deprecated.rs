@@ -1,4 +1,4 @@
-//! Items that were released although only the gateway itself has a use for them.
+//! Deprecated public items that only the gateway itself needs, retained for backward compatibility.
 
 use crate::exchange::{Exchange, Params, RouteInfo};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ pub mod batch {
 
 impl Exchange {
     /// Records the original path (`sent`) when hooks see a normalized path without dot segments
-    /// (`normal`). `climbs` indicates that the dot segments traverse above the root.
+    /// (`normal`). `escapes_root` indicates that the dot segments traverse above the root.
     #[deprecated(note = "the router of a gateway does this itself")]
-    pub fn set_spelling(&self, normal: &str, sent: &str, climbs: bool) {
-        self.set_original_path(normal, sent, climbs);
+    pub fn set_spelling(&self, normal: &str, sent: &str, escapes_root: bool) {
+        self.set_original_path(normal, sent, escapes_root);
     }
 
     /// Replaces the route and its parameters. Only the first call has an effect.

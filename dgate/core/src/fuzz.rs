@@ -1,7 +1,6 @@
-//! What all fuzz targets share. A target is a function that checks the properties of a parser for any input. The unit
-//! tests give it seeded mutations of its examples, and `just fuzz` gives it the inputs of libFuzzer.
+//! The harness for fuzz targets. A target is a function that checks a parser's invariants for arbitrary input. Unit tests run it on deterministic mutations of its seeds, and `just fuzz` runs it with libFuzzer.
 //!
-//! The tests of other crates use it too, so it is in every build. No binary links it.
+//! This module is always compiled because other crates' tests use it, but no binary links it.
 
 use fastrand::Rng;
 
@@ -14,21 +13,21 @@ pub fn sample_size(full: u64) -> u64 {
     }
 }
 
-/// A parser's properties, with the inputs from which mutations start.
+/// A parser's invariant check, with its seed corpus and dictionary.
 #[derive(Clone, Copy, Debug)]
 pub struct FuzzTarget {
     /// The name for `just fuzz`.
     pub name: &'static str,
     /// Panics if a property does not hold. The result depends only on the input.
     pub check: fn(&[u8]),
-    /// Small examples.
+    /// The seed corpus: small example inputs to mutate.
     pub seeds: &'static [&'static [u8]],
-    /// Words of the format, which mutations insert.
+    /// The dictionary: tokens of the format that mutations insert.
     pub words: &'static [&'static [u8]],
 }
 
 impl FuzzTarget {
-    /// Checks the seeds, and this number of mutations. They are the same in each run.
+    /// Checks the seeds and `count` deterministic mutations of them.
     pub fn check_mutations(&self, count: usize) {
         let mut rng = Rng::with_seed(1);
         let seeds = self.seeds.iter().map(|seed| seed.to_vec());
@@ -63,7 +62,7 @@ impl FuzzTarget {
     }
 }
 
-/// Ways in which the input may arrive: whole, in two reads, and in short reads. No read is empty.
+/// Splits `input` into non-empty reads in three ways: a single read, two reads, and many short reads.
 pub fn cuts(input: &[u8]) -> [Vec<&[u8]>; 3] {
     let mut rng = Rng::with_seed(input.iter().fold(0, |hash: u64, byte: &u8| {
         hash.wrapping_mul(31).wrapping_add(u64::from(*byte))
@@ -83,7 +82,7 @@ pub fn cuts(input: &[u8]) -> [Vec<&[u8]>; 3] {
     })
 }
 
-/// The position of the first `part` in `bytes`.
+/// Returns the position of the first occurrence of `part` in `bytes`.
 pub fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
     bytes.windows(part.len()).position(|window| window == part)
 }

@@ -61,6 +61,7 @@ pub mod layer;
 pub mod hook;
 pub mod plugin;
 pub mod registry;
+// Used by `dgate-snapshot`.
 #[doc(hidden)]
 pub mod shadow;
 pub mod transform;
@@ -73,7 +74,7 @@ mod deprecated;
 #[doc(hidden)]
 pub mod internal;
 
-// The folders of the basic modules are not part of their paths.
+// Re-exported at the crate root, so that the grouping directories do not appear in module paths.
 pub use context::consumer;
 pub use context::content;
 pub use context::exchange;

@@ -1,4 +1,4 @@
-//! What the gateway knows about one request.
+//! Per-request context: the exchange, its consumer, content headers and rate limit keys.
 
 pub mod consumer;
 pub mod content;

@@ -2,7 +2,7 @@
 //! exceeded limit or failed hook. It runs after the last retry.
 
 use super::HookSet;
-use super::module_layer::answer_with;
+use super::module_layer::run_single_hook;
 use super::single::hook_layer;
 use crate::body::Response;
 use crate::error::Error;
@@ -13,7 +13,7 @@ hook_layer! {
     ErrorHandlerLayer,
     /// The service created by [`ErrorHandlerLayer`].
     ErrorHandler,
-    |hooks, inner, req| answer_with(hooks, HookSet::ERROR_HANDLER, inner, req)
+    |hooks, inner, req| run_single_hook(hooks, HookSet::ERROR_HANDLER, inner, req)
 }
 
 impl ErrorHandlerLayer {

@@ -1,7 +1,6 @@
 //! `fetch_upstream`: selects the target of a call's attempts.
 //!
-//! A selection is state of the call: either a fixed target, or hooks that the upstream asks before
-//! each attempt. It therefore lasts through retries and ends with the call.
+//! The selection is stored in the call, either as a fixed target or as hooks that the upstream invokes before each attempt. It therefore persists across retries and ends with the call.
 //!
 //! ```
 //! use dgate_core::{Exchange, Flow, Target, hook::FetchUpstreamLayer};
@@ -35,7 +34,7 @@ hook_layer! {
     FetchUpstreamLayer,
     /// The service created by [`FetchUpstreamLayer`].
     FetchUpstream,
-    answer
+    run_hook
 }
 
 impl FetchUpstreamLayer {
@@ -65,15 +64,15 @@ impl FetchUpstreamLayer {
     }
 }
 
-/// The `fetch_upstream` hooks of a call, in the order in which they are asked.
+/// A call's `fetch_upstream` hooks, in invocation order.
 #[derive(Clone, Default)]
 struct RecordedHooks {
     hooks: Vec<Arc<dyn Hooks>>,
-    /// The index for the next hook.
+    /// The index at which the next hook is inserted.
     position: usize,
 }
 
-/// Records a hook for each attempt at the upstream.
+/// Registers a hook to run before each upstream attempt.
 pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
     ctx.note_recorded_hook();
     ctx.report_upstream_selector();
@@ -89,7 +88,7 @@ pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
 /// Prepares a call for a service that a handler has chosen. That service's hooks take precedence
 /// over the route's. A fixed target and the hooks of other services no longer apply.
 ///
-/// `is_nested` says that the handler is itself a plugin of a chosen service.
+/// `is_nested` indicates that the handler is itself a plugin of a chosen service.
 pub fn enter_chosen_service(
     ctx: &Exchange,
     is_nested: bool,
@@ -136,7 +135,7 @@ impl Hooks for NoHooks {
     }
 }
 
-fn answer(
+fn run_hook(
     hooks: Arc<dyn Hooks>,
     inner: Pipeline,
     mut req: Request,
@@ -159,7 +158,7 @@ fn answer(
     })
 }
 
-/// A load balancer that shows its endpoints to `fetch_upstream` hooks. `X` is its state.
+/// A load balancer that exposes its endpoints to `fetch_upstream` hooks. `X` is its state.
 pub(crate) trait OfferEndpoints<X> {
     fn offer_endpoints(&self, ctx: &Exchange, state: &X);
     fn withdraw_endpoints(&self, ctx: &Exchange);
@@ -188,7 +187,7 @@ impl<X: Send, S: Step<X> + OfferEndpoints<X>> Step<X> for FetchUpstream<S> {
     }
 }
 
-/// Headers that a hook has set apply to one attempt.
+/// Restores the original headers, because a hook's headers apply to only one attempt.
 fn restore_headers(call: &mut Call, original_headers: Option<Box<HeaderMap>>) {
     if let Some(original_headers) = original_headers {
         call.head.headers = *original_headers;

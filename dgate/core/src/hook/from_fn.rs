@@ -1,5 +1,4 @@
-//! Hooks from functions, for the `from_fn` of each hook layer. The arguments are owned, so that an `async fn` needs no
-//! lifetimes.
+//! Adapters that implement `Hooks` for async functions, used by each hook layer's `from_fn` constructor. Arguments are passed by value, so that an `async fn` needs no lifetimes.
 
 use super::{Flow, HookSet, Hooks};
 use crate::body::{Request, Response};

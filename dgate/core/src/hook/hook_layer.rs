@@ -1,8 +1,8 @@
-//! A module or a plugin as an ordinary tower layer, whose request handler runs where the layer is written.
+//! Wraps a module or plugin as an ordinary tower layer. Its request handler runs at the layer's position instead of being deferred to the end of the stack.
 
 use super::module_layer::ModuleLayer;
-use super::request_handler::handler_of;
-use super::timed::Timed;
+use super::request_handler::into_handler;
+use super::timed::TracedHooks;
 use super::{HookSet, Hooks};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
@@ -48,7 +48,7 @@ pub struct HookLayer {
     warning: WarnOnce,
 }
 
-/// What a native plugin has in addition to its hooks.
+/// A native plugin's layers and metadata.
 #[derive(Clone)]
 pub(crate) struct PluginParts {
     /// The plugin's tower layers, which wrap its hooks.
@@ -82,6 +82,7 @@ impl HookLayer {
     }
 
     /// Declares that the module runs an `authenticate` hook.
+    // Used by `dgate-js`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_authenticate_hook(mut self) -> Self {
@@ -95,13 +96,13 @@ impl HookLayer {
         let hooks = &self.modifiers.hooks;
         if hooks.points().contains(HookSet::REQUEST_HANDLER) {
             self.check_position(outline);
-            let timed = Timed {
+            let timed = TracedHooks {
                 hooks: hooks.clone(),
                 kind: self.modifiers.kind,
             };
             stack = Pipeline::of(CallHandler {
-                plain: handler_of(hooks.clone()),
-                timed: handler_of(Arc::new(timed)),
+                plain: into_handler(hooks.clone()),
+                timed: into_handler(Arc::new(timed)),
                 inner: stack,
             });
         }

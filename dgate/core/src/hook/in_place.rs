@@ -1,5 +1,4 @@
-//! Request and response modifiers that borrow the message instead of taking it. JavaScript modules implement them, because
-//! most of their hooks do not wait.
+//! Request and response modifiers that borrow the message instead of taking ownership. JavaScript modules implement them, because most of their hooks complete synchronously.
 //!
 //! The methods of [`Hooks`](super::Hooks) take the message and return it from a boxed future. That costs an allocation
 //! and about ten copies of the message.
@@ -20,7 +19,7 @@ pub trait InPlaceModifiers: Send + Sync {
     /// Starts the request modifier.
     fn modify_request<'a>(&'a self, ctx: &'a Exchange, req: &'a mut Request) -> Modification<'a>;
 
-    /// Shows the request to hooks that run without their request modifier.
+    /// Records the request for later hooks when the request modifier is skipped.
     fn note_request(&self, ctx: &Exchange, req: &mut Request);
 
     /// Starts the response modifier.

@@ -1,4 +1,4 @@
-//! The hooks. JavaScript modules and native plugins both implement [`Hooks`].
+//! Hooks, the gateway's extension points. JavaScript modules and native plugins both implement [`Hooks`].
 //!
 //! ```text
 //!             ┌ request_modifier ┐   ┌ request_handler (responds, or passes the request on)
@@ -98,8 +98,7 @@ impl<E: Into<BoxError>> From<E> for Interrupt {
     }
 }
 
-// `?` cannot take a status, because Rust counts that as a conflict with the implementation for all errors. This
-// implementation never applies. The compiler quotes it in its error, and so shows the comment with the way that works.
+// `?` cannot convert a status code, because that would conflict with the blanket implementation above. This implementation never applies. It exists so that the compiler's error message quotes the hint in its trailing comment.
 #[doc(hidden)]
 impl From<http::StatusCode> for Interrupt
 where
@@ -205,13 +204,15 @@ pub trait Hooks: Send + Sync + 'static {
         std::any::type_name::<Self>()
     }
 
-    /// Whether the hooks can see the extensions of a request. If not, the exchange need not be in them.
+    /// Whether the hooks can access request extensions. If not, the exchange need not be attached to the request.
+    // Used by `dgate-js` and `dgate-snapshot`.
     #[doc(hidden)]
     fn sees_extensions(&self) -> bool {
         true
     }
 
-    /// Whether these hooks are a part of the gateway that logs and traces do not name.
+    /// Whether these hooks are internal to the gateway, and therefore omitted from logs and traces.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     fn is_internal(&self) -> bool {
         false
@@ -219,11 +220,13 @@ pub trait Hooks: Send + Sync + 'static {
 
     /// Returns whether the request handler is known not to perform authentication, so that a cache
     /// can safely respond without calling it.
+    #[doc(alias = "never_authenticates")]
     fn admits_everybody(&self) -> bool {
         false
     }
 
-    /// A cheaper form of `request_modifier` and `response_modifier`, if they have one.
+    /// Returns the cheaper in-place versions of `request_modifier` and `response_modifier`, if available.
+    // Used by `dgate-js`.
     #[doc(hidden)]
     fn in_place(&self) -> Option<&dyn InPlaceModifiers> {
         None
@@ -299,6 +302,7 @@ pub trait Hooks: Send + Sync + 'static {
 
     /// Returns a guard to hold from the end of the response until `request_complete` has finished.
     /// Hooks that return one enforce their own time limit.
+    // Used by `dgate-js`.
     #[doc(hidden)]
     fn completion_guard(&self) -> Option<Box<dyn Send>> {
         None

@@ -1,9 +1,8 @@
-//! All hooks of a module or a plugin as one layer of a configured route.
+//! Runs all of a module's or plugin's hooks as a single layer in a configured route.
 //!
-//! The two modifiers and the error handler run here. `request_handler` and `fetch_upstream` are recorded in the
-//! exchange and run at the end of the stack, so that all request modifiers have run by then.
+//! The modifiers and the error handler run in this layer. `request_handler` and `fetch_upstream` are registered in the exchange and deferred to the end of the stack, so that they run after all request modifiers.
 
-use super::timed::Timed;
+use super::timed::TracedHooks;
 use super::{
     Flow, Guard, HookSet, Hooks, Interrupt, fetch_upstream, partial, prepare, request_complete,
     request_handler,
@@ -39,7 +38,7 @@ pub struct ModuleLayer {
     /// The name of the plugin, if it authenticates requests.
     pub(crate) authentication: Option<&'static str>,
     warning: WarnOnce,
-    /// Whether the caller may be the route compiler, whose stacks always have an end.
+    /// Suppresses the warning about an unknown stack end. Set if the caller may be the route compiler, which always terminates its stacks correctly.
     trusts_unknown_end: bool,
 }
 
@@ -135,7 +134,7 @@ impl TraceableModule {
         self.timed.get_or_init(|| {
             let hooks = self.plain.hooks.clone();
             let kind = self.kind;
-            let timed = Arc::new(Timed { hooks, kind });
+            let timed = Arc::new(TracedHooks { hooks, kind });
             Box::new(Module::new(
                 timed,
                 self.plain.points,
@@ -161,7 +160,7 @@ impl Answer for TraceableModule {
 
 /// Handles a request like a [`ModuleLayer`] that has only the modifier or error handler in
 /// `points`.
-pub(super) fn answer_with(
+pub(super) fn run_single_hook(
     hooks: Arc<dyn Hooks>,
     mut points: HookSet,
     inner: Pipeline,
@@ -173,7 +172,7 @@ pub(super) fn answer_with(
         modifiers.note_request(&Exchange::ensure(&mut req), &mut req);
     }
     if points == HookSet::REQUEST_MODIFIER && hooks.points().contains(HookSet::GUARD) {
-        // A guard that does not decide needs a real `request_modifier`.
+        // Include `request_modifier` only if it is implemented, so that an undecided guard cannot fall through to the default, which accepts every request.
         points = HookSet(hooks.points().0 & (points | HookSet::GUARD).0);
     }
     Module {
@@ -208,18 +207,18 @@ impl Answer for Module {
             match self.guard(&ctx, &mut req) {
                 Ok(Guard::Passed) => points = points.without(HookSet::REQUEST_MODIFIER),
                 Ok(Guard::Undecided) => {}
-                Err(interrupt) => return self.answer_interrupt(ctx, interrupt),
+                Err(interrupt) => return self.handle_interrupt(ctx, interrupt),
             }
         }
         if !points.contains(HookSet::REQUEST_MODIFIER) {
-            self.register_late_hooks(&ctx);
+            self.register_deferred_hooks(&ctx);
             if points.without(REQUEST_HOOKS) == HookSet::NONE {
                 return self.inner.answer_in(ctx, req);
             }
-            let answer = self.inner.answer_in(ctx.clone(), req);
+            let future = self.inner.answer_in(ctx.clone(), req);
             let hooks = self.hooks.clone();
             return Box::pin(
-                async move { run_response_hooks(&*hooks, points, &ctx, answer).await },
+                async move { run_response_hooks(&*hooks, points, &ctx, future).await },
             );
         }
         prepare(&*self.hooks, &ctx, &mut req);
@@ -235,11 +234,11 @@ impl Answer for Module {
                 Some(modifiers) => modifiers.modify_request(&ctx, &mut req).await.map(|()| req),
                 None => hooks.request_modifier(&ctx, req).await,
             };
-            let answer = match flow {
+            let future = match flow {
                 Ok(mut req) => {
                     // A replaced request keeps the exchange.
                     prepare(hooks, &ctx, &mut req);
-                    this.register_late_hooks(&ctx);
+                    this.register_deferred_hooks(&ctx);
                     this.inner.answer_in(ctx.clone(), req)
                 }
                 Err(interrupt) => match interrupt.into_result(hooks, "request_modifier") {
@@ -249,7 +248,7 @@ impl Answer for Module {
                     Err(error) => Box::pin(ready(Err(error))),
                 },
             };
-            run_response_hooks(hooks, points, &ctx, answer).await
+            run_response_hooks(hooks, points, &ctx, future).await
         })
     }
 }
@@ -259,11 +258,11 @@ pub(super) async fn run_response_hooks(
     hooks: &dyn Hooks,
     points: HookSet,
     ctx: &Exchange,
-    answer: BoxFuture<Result<Response, BoxError>>,
+    future: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
-    let result = match answer.await {
+    let result = match future.await {
         Ok(mut res) if points.contains(HookSet::RESPONSE_MODIFIER) && !is_for_error(&res) => {
-            let is_part = partial::is_intact_part(&res);
+            let is_part = partial::is_consistent_partial(&res);
             let flow = match hooks.in_place() {
                 Some(modifiers) => modifiers.modify_response(ctx, &mut res).await.map(|()| res),
                 None => {
@@ -286,7 +285,7 @@ pub(super) async fn run_response_hooks(
     match result {
         Ok(response) if points.contains(HookSet::ERROR_HANDLER) && is_early(&response) => {
             // Boxed because it is rare, and would enlarge the future of every request.
-            Box::pin(revise_error(hooks, ctx, response)).await
+            Box::pin(handle_error_response(hooks, ctx, response)).await
         }
         Err(error) if points.contains(HookSet::ERROR_HANDLER) => {
             handle_error(hooks, ctx, error).await
@@ -310,7 +309,7 @@ impl Module {
         let handles = points.contains(HookSet::REQUEST_HANDLER);
         Self {
             inner,
-            handler: handles.then(|| request_handler::handler_of(hooks.clone())),
+            handler: handles.then(|| request_handler::into_handler(hooks.clone())),
             hooks,
             points,
         }
@@ -329,7 +328,7 @@ impl Module {
         Err(error.with_plugin(self.hooks.name()).into())
     }
 
-    fn answer_interrupt(
+    fn handle_interrupt(
         &self,
         ctx: Exchange,
         interrupt: Interrupt,
@@ -346,8 +345,8 @@ impl Module {
         }
     }
 
-    /// Stores the hooks that the end of the stack calls in the exchange.
-    fn register_late_hooks(&self, ctx: &Exchange) {
+    /// Registers the hooks that are deferred to the end of the stack.
+    fn register_deferred_hooks(&self, ctx: &Exchange) {
         if let Some(handler) = &self.handler {
             next::record(ctx, handler);
         }
@@ -357,7 +356,7 @@ impl Module {
     }
 }
 
-/// What a client sees of an error.
+/// The client-visible parts of an error, used to detect whether an error handler changed it.
 #[derive(PartialEq)]
 struct VisibleError {
     kind: ErrorKind,
@@ -377,9 +376,8 @@ impl From<&Error> for VisibleError {
     }
 }
 
-/// Calls the error handler for an error that is already a response. If the hook passes the error on unchanged, that response
-/// stays, with the headers that layers have added.
-async fn revise_error(
+/// Calls the error handler for an error that has already been converted to a response. If the handler returns the error unchanged, the response is preserved, including any headers that layers added.
+async fn handle_error_response(
     hooks: &dyn Hooks,
     ctx: &Exchange,
     response: Response,

@@ -16,14 +16,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
-const WRONG_LENGTH: &str = "the body of a 206 does not fit its Content-Range: a hook that changes bodies must remove `Range` from the request";
+const WRONG_LENGTH: &str = "the body of a 206 does not match its Content-Range: a hook that changes bodies must remove `Range` from the request";
 
 type Resend = Box<dyn FnOnce(Request) -> BoxFuture<Result<Response, BoxError>> + Send>;
 
-/// A request for a range, which can be repeated once. Calls have only weak references to it.
+/// A range request that can be resent once. The exchange holds only weak references to it.
 #[derive(Default)]
 pub(super) struct RangeRequest {
-    /// How to repeat the request, and its head.
+    /// The function that resends the request, and the saved request head.
     sent: Mutex<Option<(Resend, http::request::Parts)>>,
     needs_whole: AtomicBool,
     has_failed: AtomicBool,
@@ -43,7 +43,7 @@ impl RangeRequest {
     }
 
     /// Saves a copy of the request if it is safe to repeat.
-    pub(super) fn remember(&self, req: Request, resend: Resend) -> Request {
+    pub(super) fn save_for_resend(&self, req: Request, resend: Resend) -> Request {
         let (head, body) = req.into_parts();
         if head.method.is_safe() && head.headers.contains_key(header::RANGE) && is_empty(&body) {
             *self.sent.lock() = Some((resend, head.clone()));
@@ -91,7 +91,7 @@ impl Handler for Weak<RangeRequest> {
             return next.forward(req);
         };
         let rest = next.clone();
-        next.forward(request.remember(req, Box::new(move |req: Request| rest.forward(req))))
+        next.forward(request.save_for_resend(req, Box::new(move |req: Request| rest.forward(req))))
     }
 }
 
@@ -121,7 +121,7 @@ pub fn ask_for_whole_response(ctx: &Exchange) -> bool {
     request.sent.lock().is_some()
 }
 
-/// The length that the `Content-Range` of a 206 names.
+/// Returns the body length implied by a 206 response's `Content-Range`.
 fn range_length(response: &Response) -> Option<u64> {
     if response.status() != StatusCode::PARTIAL_CONTENT {
         return None;
@@ -141,7 +141,7 @@ fn range_length(response: &Response) -> Option<u64> {
 /// Returns whether this is a 206 whose body length, if known, matches its range. A hook is not
 /// blamed for a response that was already inconsistent.
 #[inline]
-pub(super) fn is_intact_part(response: &Response) -> bool {
+pub(super) fn is_consistent_partial(response: &Response) -> bool {
     if response.status() != StatusCode::PARTIAL_CONTENT {
         return false;
     }
@@ -160,13 +160,13 @@ pub(super) fn check(
     let Some(expected) = range_length(&response) else {
         return Ok(response);
     };
-    // As in a response to HEAD.
+    // An empty body is valid, for example in a response to HEAD.
     if is_empty(response.body()) {
         return Ok(response);
     }
     let Some(length) = response.body().size_hint().exact() else {
         return Ok(response.map(|body| {
-            Body::new(CountedPart {
+            Body::new(LengthCheckedBody {
                 body,
                 remaining: expected,
             })
@@ -179,12 +179,12 @@ pub(super) fn check(
 }
 
 /// A streamed partial body that fails if its length does not match its range.
-struct CountedPart {
+struct LengthCheckedBody {
     body: Body,
     remaining: u64,
 }
 
-impl http_body::Body for CountedPart {
+impl http_body::Body for LengthCheckedBody {
     type Data = Bytes;
     type Error = BoxError;
 

@@ -51,8 +51,8 @@ impl Answer for RegisterCompletion {
             return self.inner.answer_in(ctx, req);
         }
         let record = Record::unlogged(ctx.clone(), &req);
-        let answer = self.inner.answer_in(ctx, req);
-        Box::pin(async move { record.follow(answer.await) })
+        let future = self.inner.answer_in(ctx, req);
+        Box::pin(async move { record.follow(future.await) })
     }
 }
 

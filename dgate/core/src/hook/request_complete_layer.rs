@@ -1,4 +1,4 @@
-//! A function as a `request_complete` hook.
+//! A tower layer that runs an async function as a `request_complete` hook.
 
 use super::hook_layer::HookLayer;
 use super::{HookSet, Hooks};

@@ -33,7 +33,7 @@ hook_layer! {
     RequestHandlerLayer,
     /// The service created by [`RequestHandlerLayer`].
     RequestHandler,
-    answer
+    run_hook
 }
 
 impl RequestHandlerLayer {
@@ -58,16 +58,16 @@ impl RequestHandlerLayer {
     }
 }
 
-fn answer(
+fn run_hook(
     hooks: Arc<dyn Hooks>,
     inner: Pipeline,
     mut req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
-    next::call_in_place(handler_of(hooks), Exchange::ensure(&mut req), inner, req)
+    next::call_in_place(into_handler(hooks), Exchange::ensure(&mut req), inner, req)
 }
 
 /// Adapts a set of hooks to a request handler.
-pub(super) fn handler_of(hooks: Arc<dyn Hooks>) -> Arc<dyn Handler> {
+pub(super) fn into_handler(hooks: Arc<dyn Hooks>) -> Arc<dyn Handler> {
     Arc::new(hooks)
 }
 
@@ -121,7 +121,7 @@ impl Handler for Arc<dyn Hooks> {
                     note_response(&ctx, self, &response);
                     Ok(*response)
                 }
-                // The error may be one that the handler passes on, so it does not get the handler's name.
+                // The handler may only be propagating an inner error, so do not attribute the error to it with `with_plugin`.
                 Err(Interrupt::Fail(error)) => {
                     if !self.is_internal() {
                         ctx.note_failed_handler(self.name());
@@ -132,7 +132,7 @@ impl Handler for Arc<dyn Hooks> {
         })
     }
 
-    fn may_have_login(&self) -> bool {
+    fn may_authenticate(&self) -> bool {
         !self.admits_everybody()
     }
 
@@ -153,7 +153,7 @@ impl Answer for Handlers {
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         thread_local! {
-            // One for each worker, so that they share no reference count.
+            // Thread-local, so that workers do not contend on a reference count.
             static NOT_FOUND: Pipeline = Pipeline::of(NotFound);
         }
         match NOT_FOUND.with(|service| next::recorded(&ctx, service)) {
@@ -167,12 +167,12 @@ impl Answer for Handlers {
     }
 }
 
-/// What follows the last handler of a route without a service.
+/// Responds with 404 when the last handler of a route without a service forwards the request.
 struct NotFound;
 
 impl Answer for NotFound {
     fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let cause = "a handler has passed the request on, and the route has no service";
+        let cause = "a handler forwarded the request, but the route has no service";
         let error = Error::new(ErrorKind::NoRoute).with_cause(cause);
         Box::pin(ready(Err(error.into())))
     }

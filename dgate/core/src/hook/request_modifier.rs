@@ -18,7 +18,7 @@
 //! # }
 //! ```
 
-use super::module_layer::answer_with;
+use super::module_layer::run_single_hook;
 use super::single::hook_layer;
 use super::{Flow, HookSet};
 use crate::body::Request;
@@ -29,7 +29,7 @@ hook_layer! {
     RequestModifierLayer,
     /// The service created by [`RequestModifierLayer`].
     RequestModifier,
-    |hooks, inner, req| answer_with(hooks, HookSet::REQUEST_MODIFIER, inner, req)
+    |hooks, inner, req| run_single_hook(hooks, HookSet::REQUEST_MODIFIER, inner, req)
 }
 
 impl RequestModifierLayer {

@@ -1,5 +1,4 @@
-//! `response_modifier`: runs after a response arrived, on the response that the client will get. It skips responses of
-//! error handlers.
+//! `response_modifier`: inspects or modifies a response before it is sent to the client. Responses from error handlers are skipped.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Flow, Pipeline, Response, hook::ResponseModifierLayer};
@@ -16,7 +15,7 @@
 //! # }
 //! ```
 
-use super::module_layer::answer_with;
+use super::module_layer::run_single_hook;
 use super::single::hook_layer;
 use super::{Flow, HookSet};
 use crate::body::Response;
@@ -31,7 +30,7 @@ hook_layer! {
     ResponseModifierLayer,
     /// The service created by [`ResponseModifierLayer`].
     ResponseModifier,
-    |hooks, inner, req| answer_with(hooks, HookSet::RESPONSE_MODIFIER, inner, req)
+    |hooks, inner, req| run_single_hook(hooks, HookSet::RESPONSE_MODIFIER, inner, req)
 }
 
 impl ResponseModifierLayer {

@@ -2,7 +2,7 @@
 //! over the inner service, so readiness propagates.
 
 use super::Hooks;
-use crate::pipeline::compat::Guess;
+use crate::pipeline::compat::ServiceShape;
 use crate::pipeline::compat::opaque::Marker;
 use crate::pipeline::{Inner, Pipeline};
 use std::sync::{Arc, OnceLock};
@@ -14,7 +14,7 @@ pub(super) struct HookedService<S> {
     pub(super) hooks: Arc<dyn Hooks>,
     /// The kind of service that `inner` is. Detected on the first request, because a `Layer`
     /// accepts any type.
-    guess: Arc<OnceLock<Guess>>,
+    shape: Arc<OnceLock<ServiceShape>>,
     _marker: Marker,
 }
 
@@ -23,7 +23,7 @@ impl<S> HookedService<S> {
         Self {
             inner,
             hooks,
-            guess: Arc::default(),
+            shape: Arc::default(),
             _marker: Marker,
         }
     }
@@ -32,8 +32,10 @@ impl<S> HookedService<S> {
 impl<S: Inner> HookedService<S> {
     /// The inner service for one request.
     pub(super) fn inner_for_request(&mut self) -> Pipeline {
-        let guess = *self.guess.get_or_init(|| Guess::from_service(&self.inner));
-        Pipeline::from_polled(&mut self.inner, guess)
+        let shape = *self
+            .shape
+            .get_or_init(|| ServiceShape::from_service(&self.inner));
+        Pipeline::from_polled(&mut self.inner, shape)
     }
 }
 

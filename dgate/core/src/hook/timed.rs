@@ -1,4 +1,4 @@
-//! Gives each hook a span. Only requests with a [timeline](crate::timeline) pass this wrapper.
+//! Wraps hooks so that each invocation records a span. Used only for requests with a [timeline](crate::timeline).
 
 use super::{Flow, Guard, HookSet, Hooks, Interrupt};
 use crate::body::{Request, Response};
@@ -12,13 +12,13 @@ use async_trait::async_trait;
 use http::request::Parts;
 use std::sync::Arc;
 
-pub(super) struct Timed {
+pub(super) struct TracedHooks {
     pub(super) hooks: Arc<dyn Hooks>,
     /// `plugin` or `module`.
     pub(super) kind: &'static str,
 }
 
-impl Timed {
+impl TracedHooks {
     /// The span is named after the phase, because hooks have different names in Rust and JavaScript.
     fn begin(&self, ctx: &Exchange, phase: Phase) -> HookSpan {
         let name = self.hooks.name();
@@ -44,7 +44,7 @@ impl Timed {
     }
 }
 
-/// Empty if the request has too many spans.
+/// The span of one hook invocation, or `None` if the request has reached its span limit.
 struct HookSpan(Option<Timing>);
 
 impl HookSpan {
@@ -76,7 +76,7 @@ impl HookSpan {
 }
 
 #[async_trait]
-impl Hooks for Timed {
+impl Hooks for TracedHooks {
     fn points(&self) -> HookSet {
         self.hooks.points()
     }
@@ -144,7 +144,7 @@ impl Hooks for Timed {
         span.end_with_response(self.hooks.response_modifier(ctx, res).await)
     }
 
-    /// A hook that only passes an error on has not failed.
+    /// Propagating an error does not mark the span as failed.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         let span = self.begin(ctx, Phase::Error);
         span.trace(|step| step.receive_reply(Reply::from_error(err.kind(), &err)));

@@ -14,7 +14,7 @@ use http::header::{CONTENT_RANGE, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, RA
 use http::{HeaderMap, HeaderName, StatusCode};
 use std::sync::Arc;
 
-/// The headers with which a client asks for less than the whole body.
+/// The range and conditional headers, which can result in a partial or empty response.
 static PARTIAL_HEADERS: [HeaderName; 4] = [RANGE, IF_RANGE, IF_NONE_MATCH, IF_MODIFIED_SINCE];
 
 /// Ensures that a plugin that transforms bodies receives the full response instead of a 206, 304 or
@@ -34,7 +34,7 @@ pub fn require_whole_body(
     next::record_first(ctx, Arc::new(WholeBody { is_changed }));
 }
 
-fn ask_for_all(headers: &mut HeaderMap) {
+fn remove_partial_headers(headers: &mut HeaderMap) {
     for name in &PARTIAL_HEADERS {
         headers.remove(name);
     }
@@ -50,9 +50,9 @@ struct WholeBody<F> {
 }
 
 impl<F: Fn(&Response) -> bool> WholeBody<F> {
-    fn may_be_wrong(&self, response: &Response) -> bool {
+    fn needs_full_response(&self, response: &Response) -> bool {
         match response.status() {
-            // Neither this status nor a response with several ranges has the type of the whole body.
+            // 416 and multi-range responses do not reveal the full body's content type.
             StatusCode::RANGE_NOT_SATISFIABLE => true,
             _ if has_several_ranges(response) => true,
             StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => (self.is_changed)(response),
@@ -64,26 +64,26 @@ impl<F: Fn(&Response) -> bool> WholeBody<F> {
 impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> {
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let (head, body) = req.into_parts();
-        let mut head_for_all = head.clone();
-        ask_for_all(&mut head_for_all.headers);
+        let mut unconditional_head = head.clone();
+        remove_partial_headers(&mut unconditional_head.headers);
         if !is_empty(&body) {
             // A body can be sent only once.
-            return next.forward(Request::from_parts(head_for_all, body));
+            return next.forward(Request::from_parts(unconditional_head, body));
         }
         Box::pin(async move {
             let first = next
                 .forward(Request::from_parts(head.clone(), body))
                 .await?;
-            if !self.may_be_wrong(&first) {
+            if !self.needs_full_response(&first) {
                 return Ok(first);
             }
             let first = drop_body(first);
             let whole = next
-                .forward(Request::from_parts(head_for_all, Body::empty()))
+                .forward(Request::from_parts(unconditional_head, Body::empty()))
                 .await?;
             let is_changed = (self.is_changed)(&whole);
             if has_several_ranges(&first) && whole.status() == StatusCode::OK && !is_changed {
-                // The ranges were right after all, and the whole body may be a large file.
+                // The body is not transformed, so request the ranges again instead of sending a potentially large file.
                 drop(whole);
                 return next.forward(Request::from_parts(head, Body::empty())).await;
             }

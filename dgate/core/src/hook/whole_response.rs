@@ -1,8 +1,6 @@
-//! Answers a `Range` request with the whole response, if a module has changed the body of the partial response (RFC 9110
-//! §14.2).
+//! Serves the full response to a `Range` request if a module modifies the partial response's body (RFC 9110 §14.2).
 //!
-//! Removing `Range` in advance would be simpler, but most modules change only headers or pages, and videos need ranges.
-//! The modules' request modifiers do not run again, because they may count the request or use up its token.
+//! Always removing `Range` would be simpler, but most modules modify only headers or HTML, and video playback needs ranges. Request modifiers do not run again for the repeated request, because they may count it or consume a single-use token.
 
 use super::module_layer::run_response_hooks;
 use super::partial::{RangeRequest, ask_for_whole_response, drop_body};
@@ -17,8 +15,7 @@ use http_body::Body as _;
 use std::future::ready;
 use std::sync::Arc;
 
-/// Wraps the stack of these modules, which are listed outermost first. `has_plugin_handler` is set if a module that runs as a
-/// plugin has a request handler, which is called at the end of this stack.
+/// Adds range request handling around `inner`, the stack that contains `modules` (listed outermost first). Set `has_plugin_handler` if a module used as a plugin defers a request handler to the end of this stack.
 pub fn with_whole_responses(
     modules: &[Arc<dyn Hooks>],
     has_plugin_handler: bool,
@@ -53,7 +50,12 @@ impl Answer for WholeResponses {
         }
         let request = RangeRequest::new(&ctx);
         let part = self.inner.answer_in(ctx.clone(), req);
-        Box::pin(part_or_whole(ctx, request, self.modules.clone(), part))
+        Box::pin(partial_or_full_response(
+            ctx,
+            request,
+            self.modules.clone(),
+            part,
+        ))
     }
 }
 
@@ -91,11 +93,16 @@ impl Answer for PluginResponses {
         let request = Arc::<RangeRequest>::default();
         req.extensions_mut().insert(request.clone());
         let part = self.inner.answer_in(ctx.clone(), req);
-        Box::pin(part_or_whole(ctx, request, self.module.clone(), part))
+        Box::pin(partial_or_full_response(
+            ctx,
+            request,
+            self.module.clone(),
+            part,
+        ))
     }
 }
 
-/// The stack inside a [`PluginResponses`]. It saves the request as the module has passed it on.
+/// The inner stack of a [`PluginResponses`]. Saves the request as modified by the module, so that it can be resent.
 struct Repeatable(Pipeline);
 
 impl Answer for Repeatable {
@@ -109,7 +116,7 @@ impl Answer for Repeatable {
         };
         let inner = self.0.clone();
         let exchange = ctx.clone();
-        let mut req = request.remember(
+        let mut req = request.save_for_resend(
             req,
             Box::new(move |mut req: Request| inner.answer_in(exchange.new_call(&mut req), req)),
         );
@@ -119,7 +126,7 @@ impl Answer for Repeatable {
             if !part.as_ref().is_ok_and(|part| part.status().is_success()) {
                 request.mark_failed();
             }
-            // Not earlier, because the inner call must not inherit it.
+            // Register the request only now, because the inner call must not inherit it.
             request.make_current(&ctx);
             part
         })
@@ -127,7 +134,7 @@ impl Answer for Repeatable {
 }
 
 /// Returns the partial response, or repeats the request if one of the modules needs the whole body.
-async fn part_or_whole(
+async fn partial_or_full_response(
     ctx: Exchange,
     request: Arc<RangeRequest>,
     modules: Arc<[Arc<dyn Hooks>]>,
@@ -135,7 +142,7 @@ async fn part_or_whole(
 ) -> Result<Response, BoxError> {
     let part = part.await;
     // A range beyond the end of the original may be within the changed body.
-    let original_length = part.as_ref().ok().and_then(length_in_refusal);
+    let original_length = part.as_ref().ok().and_then(unsatisfiable_range_length);
     if original_length.is_some() {
         ask_for_whole_response(&ctx);
     }
@@ -147,8 +154,8 @@ async fn part_or_whole(
     let first = part.map(drop_body);
     let mut result = whole.await;
     for module in modules.iter().rev() {
-        let answer = Box::pin(ready(result));
-        result = run_response_hooks(&**module, module.points(), &ctx, answer).await;
+        let future = Box::pin(ready(result));
+        result = run_response_hooks(&**module, module.points(), &ctx, future).await;
     }
     if let Some(length) = original_length
         && !result
@@ -160,8 +167,8 @@ async fn part_or_whole(
     result
 }
 
-/// The length of the whole body that a 416 names.
-fn length_in_refusal(response: &Response) -> Option<u64> {
+/// Returns the complete length from a 416 response's `Content-Range`.
+fn unsatisfiable_range_length(response: &Response) -> Option<u64> {
     if response.status() != StatusCode::RANGE_NOT_SATISFIABLE {
         return None;
     }

@@ -1,4 +1,4 @@
-//! The methods of an [`Exchange`] that only the inner crates of DGate call.
+//! Exposes crate-private [`Exchange`] methods to DGate's other internal crates through an extension trait.
 
 use crate::exchange::authentication::SuppliedCredential;
 use crate::exchange::locals::Locals;
@@ -9,11 +9,12 @@ use parking_lot::MutexGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Defines [`ExchangeInternals`]. Each method calls the `pub(crate)` method of that name, which has the documentation.
-macro_rules! share {
+/// Defines [`ExchangeInternals`]. Each method delegates to the `pub(crate)` method of the same name, where it is documented.
+macro_rules! define_exchange_internals {
     ($(fn $name:ident(&self $(, $argument:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
         /// Import this trait to call these methods on an [`Exchange`].
         #[allow(missing_docs)]
+        // Used by `dgate-gateway`, `dgate-js` and `dgate-snapshot`.
         #[doc(hidden)]
         pub trait ExchangeInternals {
             $(fn $name(&self $(, $argument: $type)*) $(-> $result)?;)*
@@ -30,7 +31,7 @@ macro_rules! share {
     };
 }
 
-share! {
+define_exchange_internals! {
     // For the gateway.
     fn enable_consumer_metrics(&self);
     fn limit_debug_token(&self, namespace: Arc<str>);
@@ -42,7 +43,7 @@ share! {
     // For the router.
     fn consumers_may_use_route(&self, name: &str) -> bool;
     fn note_pattern(&self, route: &RouteInfo, pattern: &str);
-    fn set_original_path(&self, normal: &str, sent: &str, climbs: bool);
+    fn set_original_path(&self, normal: &str, sent: &str, escapes_root: bool);
     fn switch_route(&self, route: Arc<RouteInfo>, params: Params);
 
     // For rollouts.
@@ -55,7 +56,7 @@ share! {
     fn supplied_credential(&self) -> Option<&Arc<SuppliedCredential>>;
     fn suspend_verification(&self, credential: Arc<SuppliedCredential>);
 
-    // For the hooks of modules.
+    // For module hooks.
     fn idle_timeout(&self) -> Option<Option<Duration>>;
     fn locals(&self) -> MutexGuard<'_, Locals>;
     fn log_fields(&self) -> LogFields;
@@ -67,7 +68,7 @@ share! {
     fn trace_console(&self, module: &str, level: &str, text: &str);
     fn unchecked_params(&self) -> &[(String, String)];
 
-    // For work that a module leaves behind.
+    // For module work that continues after the response.
     fn background_token(&self) -> Option<Arc<()>>;
     fn ended(&self) -> impl Future<Output = ()> + Send;
     fn has_completed(&self) -> bool;
@@ -75,7 +76,7 @@ share! {
     fn reports_its_end(&self) -> bool;
     fn tunnel_token(&self) -> Option<tokio::sync::watch::Receiver<()>>;
 
-    // For modules that get the copy of a request.
+    // For modules that handle shadow requests.
     fn is_discarded(&self) -> bool;
     fn mark_shadow(&self, headers: &mut HeaderMap);
     fn shadow_background(&self) -> Option<Background>;

@@ -1,6 +1,6 @@
-//! What the inner crates of DGate share with this crate. **This is not a public API: any release may change it.**
+//! Items exported only for DGate's other internal crates. **This is not a public API: any release may change it.**
 //!
-//! On types other than `Exchange`, the methods for inner crates are `#[doc(hidden)]`.
+//! Internal `Exchange` methods are provided by `ExchangeInternals`. Internal methods on other types are marked `#[doc(hidden)]`.
 //!
 //! Plugins must use none of this, and a test checks that the built-in ones do not. If a plugin needs an item, make
 //! it public and document it.
@@ -40,7 +40,7 @@ pub mod hook {
     pub use crate::hook::whole_response::{plugin_with_whole_responses, with_whole_responses};
 }
 
-/// The recorded values, for the exporters, the dashboard and rollouts.
+/// Access to recorded metrics, for exporters, the dashboard and rollouts.
 pub mod metrics {
     pub use crate::metrics::bounds::{MAX_BOUNDS, histogram_with_bounds, requested_bounds};
     pub use crate::metrics::endpoints::{
@@ -60,13 +60,13 @@ pub mod metrics {
 
 /// Service selection by modules, stack warnings, and worker timers.
 pub mod pipeline {
-    pub use crate::pipeline::alarm::reuse_timers;
     pub use crate::pipeline::choice::{ChoiceError, FoundService, ServiceFinder};
     pub use crate::pipeline::compat::warnings::DeferredHandler;
     pub use crate::pipeline::outline::WarnOnce;
+    pub use crate::pipeline::pooled_sleep::reuse_timers;
 }
 
-/// How a gateway provides the values of placeholders.
+/// APIs through which the gateway supplies placeholder values.
 pub mod placeholder {
     pub use crate::placeholder::foreign::foreign_variable;
     pub use crate::placeholder::values::{
@@ -84,7 +84,7 @@ pub mod plugin {
     pub use crate::plugin::setup::{AdminHandler, Declarations, Notice, PluginHost, Reference};
 }
 
-/// The marks of error responses, for modules and the gateway's layers.
+/// Error response markers, used by modules and the gateway's layers.
 pub mod reply {
     pub use crate::reply::early::{remove_error_marks, set_relayed};
 }

@@ -44,7 +44,7 @@ pub enum Algorithm {
 pub(crate) enum Method {
     Hmac(hmac::Algorithm),
     Rsa(&'static RsaParameters),
-    /// The curve has a name in key sets. The number is the length of a coordinate in bytes.
+    /// The verification algorithm, the curve's JWK name, and the coordinate length in bytes.
     Ec(&'static dyn VerificationAlgorithm, &'static str, usize),
     Ed25519,
 }
@@ -69,11 +69,13 @@ impl Algorithm {
 
     /// Finds an algorithm by its name, which is case-sensitive (RFC 7515 §4.1.1).
     pub fn named(name: &str) -> Option<Self> {
-        // The name of EdDSA with this curve in RFC 9864.
+        // RFC 9864's fully specified name for EdDSA with this curve.
         if name == "Ed25519" {
             return Some(Self::EdDSA);
         }
-        Self::ALL.into_iter().find(|one| one.as_str() == name)
+        Self::ALL
+            .into_iter()
+            .find(|algorithm| algorithm.as_str() == name)
     }
 
     /// Returns the algorithm's name, such as `HS256`.

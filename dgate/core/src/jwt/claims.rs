@@ -1,4 +1,4 @@
-//! The checks of the claims of a token (RFC 7519 §4.1).
+//! Validates a JWT's registered claims: `exp`, `nbf`, `iss` and `aud` (RFC 7519 §4.1).
 
 use super::rejection::Rejected;
 use crate::units::Duration;
@@ -98,7 +98,7 @@ impl Rules {
     }
 }
 
-/// Reads a time in seconds since 1970, which can have a fraction (RFC 7519 §2).
+/// Reads a NumericDate: a Unix timestamp in seconds, which may be fractional (RFC 7519 §2).
 fn time_claim(claims: &Claims, name: &str) -> Result<Option<f64>, Rejected> {
     claims
         .get(name)

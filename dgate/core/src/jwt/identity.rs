@@ -1,4 +1,4 @@
-//! The consumer that the token of an issuer describes.
+//! Derives a consumer identity from a verified JWT's claims.
 
 use super::claims::Claims;
 use super::rejection::Rejected;
@@ -20,10 +20,10 @@ pub fn proof_of(claims: Claims) -> Result<Proof, Rejected> {
     let credential = issuer.and_then(|issuer| HeaderValue::from_str(issuer).ok());
     let name = match claims.get("sub") {
         None => issuer
-            .filter(|name| is_name(name))
+            .filter(|name| is_valid_name(name))
             .ok_or(Rejected::Issuer)?
             .to_owned(),
-        Some(Value::String(name)) if is_name(name) => name.clone(),
+        Some(Value::String(name)) if is_valid_name(name) => name.clone(),
         Some(_) => return Err(Rejected::Malformed),
     };
     let groups = claims.get("groups").map(group_names).unwrap_or_default();
@@ -44,8 +44,7 @@ pub fn proof_of(claims: Claims) -> Result<Proof, Rejected> {
     })
 }
 
-/// The groups in a claim. None may get lost, because a rule can deny it. Providers send a list of names or numbers, a
-/// single name, or an object with the names as its keys.
+/// Extracts group names from a claim. Providers send an array of strings or numbers, a single name, or an object keyed by name. All forms are supported, because a dropped group would bypass a deny rule.
 fn group_names(claim: &Value) -> Vec<String> {
     let name_of = |value: &Value| match value {
         Value::String(name) if !name.is_empty() => Some(name.clone()),
@@ -59,7 +58,7 @@ fn group_names(claim: &Value) -> Vec<String> {
     }
 }
 
-/// Whether a text is valid in a header. Spaces at its ends would be lost, which would result in a different name.
-fn is_name(text: &str) -> bool {
+/// Returns whether a name can be sent in a header unchanged. Surrounding whitespace is rejected, because trimming it would produce a different name.
+fn is_valid_name(text: &str) -> bool {
     !text.is_empty() && text.trim() == text && !text.contains(|c: char| c.is_control())
 }

@@ -1,4 +1,4 @@
-//! Verifies the tokens of one issuer, with a single key or with the key set that the issuer publishes.
+//! Verifies JWTs from one issuer, using a fixed key or the issuer's published key set (JWKS).
 
 use super::algorithm::Algorithm;
 use super::claims::{Claims, Rules};
@@ -13,20 +13,20 @@ use http::HeaderMap;
 /// Verifies JWTs from one issuer, using a fixed key or a remote key set.
 pub struct Issuer {
     rules: Rules,
-    keys: Keys,
+    keys: KeySource,
     signatures: Signatures,
     max_size: usize,
 }
 
-enum Keys {
-    One(Key),
-    Set(RemoteKeySet),
+enum KeySource {
+    Fixed(Key),
+    Remote(RemoteKeySet),
 }
 
 impl Issuer {
-    /// An issuer with a single key. Tokens must use the algorithm of the key.
+    /// Creates an issuer with a fixed key. Tokens must use the key's algorithm.
     pub fn with_key(rules: Rules, key: Key) -> Self {
-        Self::new(rules, Keys::One(key))
+        Self::new(rules, KeySource::Fixed(key))
     }
 
     /// Creates an issuer whose keys are published as a JWK set (RFC 7517) at `url`. The set is
@@ -52,10 +52,10 @@ impl Issuer {
         refresh: Refresh,
     ) -> Result<Self, String> {
         let keys = RemoteKeySet::new(url, headers, algorithms, refresh)?;
-        Ok(Self::new(rules, Keys::Set(keys)))
+        Ok(Self::new(rules, KeySource::Remote(keys)))
     }
 
-    fn new(rules: Rules, keys: Keys) -> Self {
+    fn new(rules: Rules, keys: KeySource) -> Self {
         Self {
             rules,
             keys,
@@ -67,7 +67,7 @@ impl Issuer {
     /// Adds the namespace to log records about the key set, so that users with access to that
     /// namespace can read them.
     pub fn log_in_namespace(&self, namespace: Option<&str>) {
-        if let Keys::Set(remote) = &self.keys
+        if let KeySource::Remote(remote) = &self.keys
             && let Some(namespace) = namespace
         {
             remote.set_namespace(namespace);
@@ -76,7 +76,7 @@ impl Issuer {
 
     /// Raises the condition `jwks_unavailable` on this flag while the key set cannot be fetched.
     pub fn report_outages(&self, flag: crate::condition::ConditionFlag) {
-        if let Keys::Set(remote) = &self.keys {
+        if let KeySource::Remote(remote) = &self.keys {
             remote.set_outage_flag(flag);
         }
     }
@@ -93,10 +93,10 @@ impl Issuer {
     ///
     /// # Errors
     /// The token is invalid or cannot be verified.
-    pub async fn verify(&self, text: &[u8]) -> Result<Claims, Refused> {
-        match self.verify_now(text)? {
+    pub async fn verify(&self, encoded: &[u8]) -> Result<Claims, Refused> {
+        match self.verify_now(encoded)? {
             Some(claims) => Ok(claims),
-            None => self.verify_anew(text).await,
+            None => self.verify_anew(encoded).await,
         }
     }
 
@@ -105,24 +105,24 @@ impl Issuer {
     ///
     /// # Errors
     /// The token is invalid.
-    pub fn verify_now(&self, text: &[u8]) -> Result<Option<Claims>, Refused> {
-        let token = self.read(text)?;
+    pub fn verify_now(&self, encoded: &[u8]) -> Result<Option<Claims>, Refused> {
+        let token = self.parse_and_validate(encoded)?;
         let remote = match &self.keys {
-            Keys::One(key) if key.algorithm() != token.algorithm => {
+            KeySource::Fixed(key) if key.algorithm() != token.algorithm => {
                 return Err(Rejected::Algorithm.into());
             }
-            Keys::One(key) => {
+            KeySource::Fixed(key) => {
                 self.signatures.verify(key, &token)?;
                 return Ok(Some(token.claims));
             }
-            Keys::Set(remote) => remote,
+            KeySource::Remote(remote) => remote,
         };
         let Some(key) = remote.cached_key(token.kid.as_deref(), token.algorithm)? else {
             return Ok(None);
         };
         match self.signatures.verify(&key, &token) {
             Ok(()) => Ok(Some(token.claims)),
-            // The issuer may have replaced the key and kept its id.
+            // The issuer may have rotated the key without changing its ID.
             Err(_) if remote.may_fetch() => Ok(None),
             Err(rejected) => Err(rejected.into()),
         }
@@ -132,9 +132,9 @@ impl Issuer {
     ///
     /// # Errors
     /// The token is invalid or cannot be verified.
-    pub async fn verify_anew(&self, text: &[u8]) -> Result<Claims, Refused> {
-        let token = self.read(text)?;
-        let Keys::Set(remote) = &self.keys else {
+    pub async fn verify_anew(&self, encoded: &[u8]) -> Result<Claims, Refused> {
+        let token = self.parse_and_validate(encoded)?;
+        let KeySource::Remote(remote) = &self.keys else {
             return Err(Rejected::Key.into());
         };
         let key = remote
@@ -148,8 +148,8 @@ impl Issuer {
     /// [`Refused::Unavailable`] error.
     pub fn key_set_failure(&self) -> String {
         match &self.keys {
-            Keys::Set(remote) => remote.failure(),
-            Keys::One(_) => "the issuer has no key set".to_owned(),
+            KeySource::Remote(remote) => remote.failure(),
+            KeySource::Fixed(_) => "the issuer has no key set".to_owned(),
         }
     }
 
@@ -163,9 +163,9 @@ impl Issuer {
         error.with_cause(format!("the key set cannot be fetched: {failure}"))
     }
 
-    /// The claims are checked first, because verifying a signature and fetching a key set are expensive.
-    fn read<'t>(&self, text: &'t [u8]) -> Result<Token<'t>, Rejected> {
-        let token = Token::parse_up_to(text, self.max_size)?;
+    /// Parses a token and validates its claims. This happens first, because verifying a signature and fetching a key set are expensive.
+    fn parse_and_validate<'t>(&self, encoded: &'t [u8]) -> Result<Token<'t>, Rejected> {
+        let token = Token::parse_up_to(encoded, self.max_size)?;
         self.rules.check(&token.claims)?;
         Ok(token)
     }

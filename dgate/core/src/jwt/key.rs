@@ -1,5 +1,4 @@
-//! Keys that verify signatures. Each key has one algorithm, which the credential or the key set determines and never the
-//! token (RFC 8725 §3.1).
+//! JWT verification keys. Each key is bound to one algorithm, which is determined by the credential or key set, never by the token (RFC 8725 §3.1).
 
 use super::algorithm::{Algorithm, Method};
 use crate::consumer::JwtCredential;
@@ -97,7 +96,7 @@ impl Key {
         Ok(Self::new(algorithm, Kind::Public(parsed)))
     }
 
-    /// An RSA public key from its modulus and exponent, without leading zeros.
+    /// Creates an RSA public key from its modulus and exponent, which must not have leading zeros.
     pub(super) fn rsa(algorithm: Algorithm, n: &[u8], e: &[u8]) -> Option<Self> {
         let Method::Rsa(method) = algorithm.method() else {
             return None;
@@ -111,12 +110,12 @@ impl Key {
         Some(Self::new(algorithm, Kind::Public(parsed.ok()?)))
     }
 
-    /// An EC public key from its coordinates.
+    /// Creates an EC public key from its coordinates.
     pub(super) fn ec(algorithm: Algorithm, curve: &str, x: &[u8], y: &[u8]) -> Option<Self> {
         let Method::Ec(method, expected_curve, size) = algorithm.method() else {
             return None;
         };
-        // Coordinates have leading zeros (RFC 7518 §6.2.1.2).
+        // Coordinates are zero-padded to their full size (RFC 7518 §6.2.1.2).
         if curve != expected_curve || x.len() != size || y.len() != size {
             return None;
         }
@@ -125,7 +124,7 @@ impl Key {
         Some(Self::new(algorithm, Kind::Public(parsed)))
     }
 
-    /// An Ed25519 public key of 32 bytes.
+    /// Creates an Ed25519 public key from its 32-byte encoding.
     pub(super) fn ed25519(x: &[u8]) -> Option<Self> {
         if x.len() != 32 {
             return None;
@@ -164,7 +163,7 @@ fn wrong_key_type(algorithm: Algorithm) -> KeyError {
     KeyError::Unfit(algorithm, needed)
 }
 
-/// The algorithm of a credential, `HS256` by default.
+/// Returns a credential's algorithm, which defaults to `HS256`, or `None` if the name is unknown.
 pub fn algorithm_of(credential: &JwtCredential) -> Option<Algorithm> {
     credential
         .algorithm
@@ -172,14 +171,14 @@ pub fn algorithm_of(credential: &JwtCredential) -> Option<Algorithm> {
         .map_or(Some(Algorithm::HS256), Algorithm::named)
 }
 
-/// The key of a credential.
+/// Builds the verification key for a credential.
 ///
 /// # Errors
 /// The credential is invalid. The error points to the field and contains no secrets.
-pub(super) fn key_of(credential: &JwtCredential) -> Result<Key, FieldError> {
+pub(super) fn key_from_credential(credential: &JwtCredential) -> Result<Key, FieldError> {
     let field_error =
         |field: &str, detail: String| Err(FieldError::new(format!("/{field}"), detail));
-    // Upstreams get it in a header.
+    // The key is sent to upstreams in a header.
     if credential.key.is_empty() || credential.key.contains(|c: char| c.is_control()) {
         return field_error(
             "key",
@@ -199,7 +198,7 @@ pub(super) fn key_of(credential: &JwtCredential) -> Result<Key, FieldError> {
         &credential.public_key,
     ) {
         (Method::Hmac(method), Some(secret), None) => {
-            // The minimum length of a shared secret is that of the hash.
+            // A shared secret must be at least as long as the hash output.
             let length = secret.len();
             let min_length = method.digest_algorithm().output_len();
             if length < min_length {
@@ -242,5 +241,5 @@ pub(super) fn key_of(credential: &JwtCredential) -> Result<Key, FieldError> {
 /// # Ok::<(), serde_json::Error>(())
 /// ```
 pub fn check(credential: &JwtCredential) -> Result<(), FieldError> {
-    key_of(credential).map(drop)
+    key_from_credential(credential).map(drop)
 }

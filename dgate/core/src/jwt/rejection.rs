@@ -1,8 +1,9 @@
-//! The reasons why a token is not accepted.
+//! Error types for JWT verification.
 
 /// The reason why a token is invalid.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "InvalidToken")]
 pub enum Rejected {
     /// The request has several tokens.
     Several,
@@ -57,8 +58,9 @@ impl Rejected {
     }
 }
 
-/// The reason why a token is rejected.
+/// The error returned when a token is invalid or cannot be verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "VerifyError")]
 pub enum Refused {
     /// The token is invalid.
     Rejected(Rejected),

@@ -1,5 +1,4 @@
-//! Fetches the key set of an issuer: for the first token, when the set is old, and when a token has an unknown key id.
-//! Clients choose the key ids in tokens, so there is one fetch at a time, with a minimum interval.
+//! Fetches and caches an issuer's key set (JWKS). The set is fetched on first use, when it is stale, and when a token has an unknown key ID. Clients control key IDs, so fetches are serialized and rate limited.
 
 use super::algorithm::Algorithm;
 use super::key::Key;
@@ -20,11 +19,11 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// Maximum duration of a fetch, and of the time that a request waits for it.
+/// The timeout for a fetch, and for a request that waits for one.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum time for which an issuer counts as unavailable after a failed fetch. It is longer than the next fetch.
+/// The minimum time that an issuer is considered unavailable after a failed fetch. It is long enough to cover the next fetch.
 const MIN_UNAVAILABLE_TIME: Duration = Duration::from_secs(10);
-/// A set of a hundred RSA keys has 100 KiB.
+/// The maximum key set size. A set of 100 RSA keys takes about 100 KiB.
 const MAX_SIZE: usize = 512 * 1024;
 
 /// Determines when a key set is fetched again.
@@ -37,16 +36,17 @@ pub struct Refresh {
     ///
     /// Use zero for tokens received directly from the issuer. A failed fetch for an unknown key
     /// then reports the issuer as unavailable.
+    #[doc(alias = "min_interval")]
     pub apart: Duration,
 }
 
-/// How long a failed fetch is reported. Only requests start fetches, so no later one may clear it.
+/// How long a failed fetch is reported. The report must expire by itself, because fetches are triggered only by requests and another may never happen.
 const OUTAGE_REPORT_TIME: Duration = Duration::from_secs(300);
 
 /// The key set at a URL. Dropping it cancels a running fetch.
-pub(super) struct RemoteKeySet(Arc<Shared>);
+pub(super) struct RemoteKeySet(Arc<KeySetState>);
 
-struct Shared {
+struct KeySetState {
     client: Fetcher,
     url: Uri,
     headers: HeaderMap,
@@ -59,26 +59,25 @@ struct Shared {
     refresh: Refresh,
     cached: ArcSwapOption<CachedSet>,
     last_fetch: Mutex<LastFetch>,
-    /// Notifies waiting requests of the end of a fetch.
+    /// Notifies waiting requests when a fetch completes.
     ended: watch::Sender<()>,
 }
 
 #[derive(Clone)]
 struct CachedSet {
     keys: Arc<KeySet>,
-    /// The text of the set. If it is unchanged, the keys stay the same objects, and the verified signatures stay cached.
+    /// The raw JWKS document. If a refresh returns the same bytes, the keys are reused so that cached signatures remain valid.
     text: Bytes,
-    /// The time of the fetch.
     fetched_at: Instant,
-    /// The time of the last failed fetch after that.
+    /// When a refresh last failed, if any has failed since `fetched_at`.
     failed_at: Option<Instant>,
 }
 
 #[derive(Default)]
 struct LastFetch {
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     task: Option<AbortHandle>,
-    /// Why the last fetch that has ended has failed.
+    /// The error from the most recently completed fetch.
     error: Option<String>,
 }
 
@@ -88,12 +87,13 @@ impl LastFetch {
     }
 
     fn may_begin(&self, refresh: Refresh) -> bool {
-        self.began.is_none_or(|at| at.elapsed() >= refresh.apart)
+        self.started_at
+            .is_none_or(|at| at.elapsed() >= refresh.apart)
     }
 }
 
 impl RemoteKeySet {
-    /// The key set at a URL, which is not fetched yet.
+    /// Creates a key set that is fetched from `url` on first use.
     ///
     /// # Errors
     /// The URL is invalid.
@@ -106,7 +106,7 @@ impl RemoteKeySet {
         let uri: Uri = url.parse().map_err(|_| "invalid URL".to_owned())?;
         let url = HttpUrl::try_from(&uri).map_err(|error| error.to_string())?;
         let client = Fetcher::new(TlsConfig::default(), TIMEOUT, MAX_SIZE);
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(KeySetState {
             client: client.map_err(|error| error.to_string())?,
             url: uri.clone(),
             headers,
@@ -147,8 +147,7 @@ impl RemoteKeySet {
         if age >= shared.refresh.age {
             shared.refresh();
         }
-        // A key that the issuer has removed is rejected after twice the refresh time, even with few requests. While the
-        // issuer is unavailable, requests do not wait for it.
+        // Even with little traffic, a withdrawn key stops working after twice the refresh age. The exception is an issuer outage, during which requests use the cached keys without waiting.
         let is_unavailable = cached
             .failed_at
             .is_some_and(|at| at.elapsed() < shared.refresh.age.max(MIN_UNAVAILABLE_TIME));
@@ -158,7 +157,7 @@ impl RemoteKeySet {
         })
     }
 
-    /// Why there are no usable keys.
+    /// Describes why the key set could not be fetched.
     pub(super) fn failure(&self) -> String {
         let error = self.0.last_fetch.lock().error.clone();
         error.unwrap_or_else(|| format!("no response within {TIMEOUT:?}"))
@@ -179,7 +178,7 @@ impl RemoteKeySet {
         let shared = &self.0;
         let requested_at = Instant::now();
         if let Some(mut ended) = shared.fetch() {
-            // After a timeout, the present set is used.
+            // On timeout, fall back to the cached set.
             let _ = tokio::time::timeout(TIMEOUT, ended.changed()).await;
         }
         // While the issuer is unavailable, the old keys stay in use.
@@ -203,7 +202,7 @@ impl Drop for RemoteKeySet {
     }
 }
 
-impl Shared {
+impl KeySetState {
     fn report_outage(&self, error: Option<&String>) {
         let Some(flag) = self.outage.get() else {
             return;
@@ -230,7 +229,7 @@ impl Shared {
         self.begin(&mut self.last_fetch.lock())
     }
 
-    /// A fetch is a separate task, because the request that started it may be cancelled while others wait.
+    /// Spawns the fetch as a separate task, because the request that started it may be cancelled while others wait.
     fn begin(self: &Arc<Self>, last_fetch: &mut LastFetch) -> Option<watch::Receiver<()>> {
         if last_fetch.is_running() {
             return Some(self.ended.subscribe());
@@ -239,7 +238,7 @@ impl Shared {
             return None;
         }
         let receiver = self.ended.subscribe();
-        last_fetch.began = Some(Instant::now());
+        last_fetch.started_at = Some(Instant::now());
         let shared = self.clone();
         let task = tokio::spawn(async move {
             let namespace = shared.namespace.get().map(String::as_str);
@@ -253,7 +252,7 @@ impl Shared {
                         0 => tracing::warn!(
                             namespace,
                             jwks_uri,
-                            "a key set has no key for signatures by the accepted algorithms"
+                            "a key set has no signing key for the accepted algorithms"
                         ),
                         keys => tracing::debug!(namespace, jwks_uri, keys, "fetched a key set"),
                     }
@@ -274,7 +273,7 @@ impl Shared {
                     }
                 }
             }
-            // Under the lock, because requests that saw the task wait for this notification.
+            // Notify while holding the lock, so that no request that saw the running task misses the notification.
             let mut last_fetch = shared.last_fetch.lock();
             last_fetch.task = None;
             shared.ended.send_replace(());
@@ -289,8 +288,8 @@ impl Shared {
             .body(Bytes::new())
             .map_err(|error| error.to_string())?;
         request.headers_mut().extend(self.headers.clone());
-        let answer = self.client.send(request).await;
-        let (head, body) = answer.map_err(|error| error.to_string())?.into_parts();
+        let response = self.client.send(request).await;
+        let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
         if head.status != StatusCode::OK {
             return Err(format!("status {}", head.status));
         }
@@ -303,7 +302,7 @@ impl Shared {
     }
 }
 
-/// Decompresses a key set. Object stores send a file as it was uploaded, whatever the request accepts.
+/// Decompresses a key set. Object stores serve files as uploaded, regardless of `Accept-Encoding`.
 fn decompressed(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
     let Some(coding) = headers.get(header::CONTENT_ENCODING) else {
         return Ok(body);
@@ -317,7 +316,10 @@ fn decompressed(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
     let mut text = Vec::new();
     match decoder.take(MAX_SIZE as u64 + 1).read_to_end(&mut text) {
         Ok(..=MAX_SIZE) => Ok(text.into()),
-        Ok(_) => Err(format!("it is larger than {} KiB", MAX_SIZE / 1024)),
-        Err(error) => Err(format!("it cannot be decompressed: {error}")),
+        Ok(_) => Err(format!(
+            "the response is larger than {} KiB",
+            MAX_SIZE / 1024
+        )),
+        Err(error) => Err(format!("the response cannot be decompressed: {error}")),
     }
 }

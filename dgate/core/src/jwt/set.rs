@@ -1,4 +1,4 @@
-//! Reads the public keys of an issuer (RFC 7517). Only keys for signatures are used.
+//! Parses a JSON Web Key Set (RFC 7517), keeping only the keys that can verify signatures.
 
 use super::algorithm::{Algorithm, Method};
 use super::key::Key;
@@ -16,32 +16,31 @@ pub(crate) struct KeySet(Vec<Jwk>);
 /// One JSON Web Key of a set.
 struct Jwk {
     kid: Option<String>,
-    /// One key for each algorithm that it can be used with.
+    /// One verification key per algorithm that this JWK supports.
     keys: Vec<Arc<Key>>,
 }
 
 impl KeySet {
-    /// Reads a set. Keys for other algorithms are ignored (RFC 7517 §5).
+    /// Parses a key set, ignoring keys that support none of the `accepted` algorithms (RFC 7517 §5).
     ///
     /// # Errors
-    /// The text is not a key set. A set without usable keys is valid, because that is how issuers withdraw their keys.
+    /// Fails if the input is not a key set. A set without usable keys is valid, because that is how issuers withdraw their keys.
     pub(crate) fn parse(text: &[u8], accepted: &[Algorithm]) -> Result<Self, &'static str> {
         // Editors on Windows write a byte order mark.
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
-        let set: Value = serde_json::from_slice(text).map_err(|_| "it is not JSON")?;
+        let set: Value = serde_json::from_slice(text).map_err(|_| "the response is not JSON")?;
         let Some(Value::Array(all)) = set.get("keys") else {
-            return Err("it has no list `keys`");
+            return Err("the response has no `keys` array");
         };
         let usable = all.iter().filter_map(|jwk| Jwk::parse(jwk, accepted));
         Ok(Self(usable.take(MAX_KEYS).collect()))
     }
 
-    /// The number of keys.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Finds the key for a token with this key id and algorithm. `None` if no key or several keys fit.
+    /// Finds the key with this ID and algorithm. Returns `None` unless exactly one key matches.
     pub(crate) fn find(&self, kid: Option<&str>, algorithm: Algorithm) -> Option<&Arc<Key>> {
         let has_id = |jwk: &&Jwk| kid.is_none() || jwk.kid.as_deref() == kid;
         let has_algorithm = |key: &&Arc<Key>| key.algorithm() == algorithm;
@@ -104,7 +103,7 @@ impl Jwk {
     }
 }
 
-/// Some issuers add the sign byte of ASN.1 to a modulus. RFC 7518 §6.3.1.1 forbids this, but most readers accept it.
+/// Strips the ASN.1 sign byte that some issuers prepend to a modulus. RFC 7518 §6.3.1.1 forbids it, but most parsers accept it.
 fn trim_leading_zeros(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]

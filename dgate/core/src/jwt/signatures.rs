@@ -9,17 +9,17 @@ use crate::expiring::{Entry, ExpiringCache};
 use aws_lc_rs::digest::{Context, SHA256};
 use std::sync::Arc;
 
-/// Each cached public key has some kilobytes.
+/// Each cached public key takes a few kilobytes.
 const MAX_KEYS: u64 = 1024;
-/// Each cached signature has 100 bytes, so the cache has 1 MiB at most.
+/// Each cached signature takes about 100 bytes, which bounds the cache at 1 MiB.
 const MAX_TOKENS: u64 = 8192;
 
 /// A JWT signature verifier with bounded caches.
+#[doc(alias = "SignatureVerifier")]
 pub struct Signatures {
-    /// By the algorithm and the text of the key, so a changed credential has another entry.
+    /// Parsed keys, indexed by algorithm and PEM, so that a changed credential gets a new entry.
     keys: ExpiringCache<(String, String), Arc<Key>>,
-    /// The SHA-256 of the id of a key and the text of a token. This caches valid signatures only: the claims are checked for
-    /// each request, and the signatures of a removed key are never looked up again.
+    /// Valid signatures, indexed by the SHA-256 of the key ID and the encoded token. Claims are still checked on every request, and entries for a removed key are never looked up again.
     tokens: ExpiringCache<[u8; 32], ()>,
 }
 
@@ -37,15 +37,15 @@ impl Signatures {
     /// [`check`](super::check) to find out why.
     pub fn key(&self, credential: &JwtCredential) -> Option<Arc<Key>> {
         let Some(pem) = &credential.public_key else {
-            // A shared secret is not parsed.
-            return key::key_of(credential).ok().map(Arc::new);
+            // Shared secrets need no parsing, so they are not cached.
+            return key::key_from_credential(credential).ok().map(Arc::new);
         };
         let algorithm = credential.algorithm.clone().unwrap_or_default();
         let cache_key = (algorithm, pem.clone());
         if let Some(cached) = self.keys.get(&cache_key) {
             return Some(cached);
         }
-        let parsed = Arc::new(key::key_of(credential).ok()?);
+        let parsed = Arc::new(key::key_from_credential(credential).ok()?);
         self.keys.insert(cache_key, Entry::new(parsed.clone()));
         Some(parsed)
     }
@@ -63,7 +63,8 @@ impl Signatures {
             }
         };
         if key.algorithm().is_symmetric() {
-            return check_signature(); // as fast as the hash
+            // Verifying an HMAC is as fast as computing the cache key.
+            return check_signature();
         }
         let mut hash = Context::new(&SHA256);
         hash.update(&key.id().to_be_bytes());

@@ -1,5 +1,4 @@
-//! Parses tokens (RFC 7519) in the compact form of RFC 7515. Tokens with several interpretations are rejected. Nothing in a
-//! parsed token is trustworthy before its signature is verified.
+//! Parses JWTs (RFC 7519) in the compact serialization (RFC 7515), rejecting ambiguous tokens. A parsed token must not be trusted until its signature is verified.
 
 use super::algorithm::Algorithm;
 use super::claims::Claims;
@@ -9,7 +8,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// The maximum size of a token. Issuers use less, and hashing this much takes some microseconds.
+/// The maximum token size. Real tokens are smaller, and hashing this much takes only microseconds.
 pub(super) const MAX_TOKEN: usize = 16 * 1024;
 
 /// A parsed token.
@@ -20,9 +19,9 @@ pub struct Token<'t> {
     pub kid: Option<String>,
     /// The token's claims.
     pub claims: Claims,
-    /// The complete text.
+    /// The complete encoded token.
     pub(super) text: &'t [u8],
-    /// The signed part of the text.
+    /// The signing input: the encoded header and payload.
     pub(super) message: &'t [u8],
     pub(super) signature: Vec<u8>,
 }
@@ -96,7 +95,7 @@ fn parse_object(part: &[u8]) -> Result<Claims, Rejected> {
     }
 }
 
-/// A JSON object that reports duplicate names, because readers disagree on which member is valid.
+/// A JSON object that detects duplicate names, because parsers disagree on which one takes precedence.
 struct Object {
     members: Claims,
     has_duplicate: bool,

@@ -1,8 +1,8 @@
-//! The headers that CDNs and nginx prefer to `Cache-Control`.
+//! Response headers that override `Cache-Control` in CDNs and nginx, such as `Surrogate-Control`.
 
 use http::{HeaderMap, HeaderName};
 
-/// Removes them.
+/// Removes all overriding headers, so that downstream caches obey `Cache-Control`.
 pub(crate) fn remove(headers: &mut HeaderMap) {
     let overrides = |name: &&HeaderName| {
         let name = name.as_str();

@@ -29,7 +29,7 @@ impl<'a> Cookie<'a> {
 /// Iterates over the cookies in one `Cookie` header value.
 pub fn in_line(line: &HeaderValue) -> impl Iterator<Item = Cookie<'_>> {
     let bytes = line.as_bytes();
-    // A session has thousands of bytes, and `memchr` passes them much faster than `split`.
+    // Session cookies can be several kilobytes long, and `memchr` scans them much faster than `split`.
     let ends = memchr::memchr_iter(b';', bytes).chain([bytes.len()]);
     let mut start = 0;
     ends.filter_map(move |end| {

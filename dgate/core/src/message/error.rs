@@ -164,7 +164,7 @@ impl ErrorKind {
         matches!(self, Self::UpstreamReset | Self::UpstreamTimeout)
     }
 
-    /// The kind of a well-known error of another crate. reqwest has the error of hyper's client as a cause.
+    /// Classifies a well-known third-party error. This also covers reqwest, which exposes hyper's client error as its source.
     pub(crate) fn of_foreign(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         if error.is::<http_body_util::LengthLimitError>() {
             Some(Self::BodyTooLarge)
@@ -179,7 +179,7 @@ impl ErrorKind {
     }
 }
 
-/// An error and all its causes.
+/// Iterates over an error and its chain of sources.
 pub(crate) fn chain<'a>(
     first: Option<&'a (dyn std::error::Error + 'static)>,
 ) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
@@ -354,7 +354,7 @@ impl Error {
         self.0.is_rejection
     }
 
-    /// Marks an error that another attempt would only repeat.
+    /// Marks the error as permanent, because a retry would fail in the same way.
     pub(crate) fn into_final(mut self) -> Self {
         self.0.is_final = true;
         self
@@ -385,10 +385,10 @@ impl Error {
         std::mem::take(&mut self.0.is_backup_next)
     }
 
-    /// Sets the number of attempts after `tries` calls. The last call does not count if it was
+    /// Sets the number of attempts after `calls` calls. The last call does not count if it was
     /// [refused](Self::refused).
-    pub(crate) fn with_attempts_after(self, tries: u32) -> Self {
-        let attempts = tries - u32::from(self.refused());
+    pub(crate) fn with_attempts_after(self, calls: u32) -> Self {
+        let attempts = calls - u32::from(self.refused());
         self.with_attempts(attempts, None)
     }
 
@@ -486,6 +486,7 @@ impl Error {
 
     /// Returns whether the request was rejected without contacting an endpoint, because the circuit
     /// is open, no endpoint is available, or the concurrency limit was reached.
+    #[doc(alias = "is_rejected_locally")]
     pub fn refused(&self) -> bool {
         matches!(
             self.0.kind,
@@ -495,6 +496,7 @@ impl Error {
 
     /// Returns whether circuit breakers and health checks count this error as an upstream failure.
     /// Errors caused by clients, limits, modules or file descriptor exhaustion are not counted.
+    #[doc(alias = "is_upstream_failure")]
     pub fn blames_inside(&self) -> bool {
         let failed = self.0.origin == Origin::Upstream || self.0.kind == ErrorKind::Internal;
         failed && !self.refused() && !self.is_resource_shortage()

@@ -1,4 +1,4 @@
-//! Requests, responses, their errors and their destinations.
+//! HTTP message primitives: bodies, cookies, errors, gRPC and upstream targets.
 
 pub mod body;
 pub(crate) mod cache_overrides;

@@ -25,19 +25,20 @@ pub struct Target {
     base_path: Box<str>,
     /// Whether the base path was written with a trailing slash.
     ends_in_slash: bool,
-    reach: Reach,
+    allowed_addresses: AllowedAddresses,
     /// The address to connect to, instead of resolving `host`.
     pinned_ip: Option<IpAddr>,
     /// A second address of the same host.
-    alternative: Hint<Option<IpAddr>>,
-    /// Whether the target stands for one of the endpoints that the load balancer has offered.
-    is_selection: Hint<bool>,
+    alternative: IgnoredInEq<Option<IpAddr>>,
+    /// Whether the target refers to one of the endpoints offered by the load balancer.
+    is_selection: IgnoredInEq<bool>,
 }
 
 const HTTP_SCHEMES: &str =
     "the scheme must be http:// or https://, or h2c:// for HTTP/2 without TLS";
 
-/// The longest path of a unix socket that all systems accept.
+/// The maximum portable length of a Unix socket path.
+// Used by `dgate-model`.
 #[doc(hidden)]
 pub const MAX_SOCKET_PATH: usize = 103;
 
@@ -50,9 +51,9 @@ enum Scheme {
     Tcp,
 }
 
-/// Which addresses are allowed.
+/// The IP addresses that a target may connect to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reach {
+enum AllowedAddresses {
     Any,
     /// Neither loopback nor link-local addresses.
     NonLocal,
@@ -61,21 +62,21 @@ enum Reach {
 
 /// A value that does not affect equality and hashing.
 #[derive(Clone, Copy)]
-struct Hint<T>(T);
+struct IgnoredInEq<T>(T);
 
-impl<T> PartialEq for Hint<T> {
+impl<T> PartialEq for IgnoredInEq<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
-impl<T> Eq for Hint<T> {}
+impl<T> Eq for IgnoredInEq<T> {}
 
-// These fields distinguish nearly all targets. Every `fetch` of a module looks up its target by this hash.
+// Hashes only the fields that distinguish nearly all targets, because every module `fetch` computes this hash.
 impl Hash for Target {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.host.hash(state);
         self.port.hash(state);
-        // The endpoints of a service may differ only in these.
+        // A service's endpoints may differ only in base path or pinned IP address.
         if !self.base_path.is_empty() || self.pinned_ip.is_some() {
             (&self.base_path, self.pinned_ip).hash(state);
         }
@@ -135,7 +136,7 @@ impl Target {
             return fail(SOCKET_SYNTAX);
         }
         if name.len() >= MAX_SOCKET_PATH {
-            return fail("the path of a unix socket has at most 103 bytes");
+            return fail("the path of a unix socket must be at most 103 bytes");
         }
         match format!("http://localhost{base}").parse::<Self>() {
             Ok(target) => Ok(Self {
@@ -150,6 +151,7 @@ impl Target {
     ///
     /// # Errors
     /// The URL is invalid.
+    // Used by `dgate-admin`, `dgate-cli`, `dgate-model` and `dgate-snapshot`.
     #[doc(hidden)]
     pub fn service_endpoint(url: &str) -> Result<Self, TargetError> {
         let fail = |reason| TargetError {
@@ -183,12 +185,13 @@ impl Target {
         }
         Ok(Self {
             scheme: Scheme::Tcp,
-            // There is no default port, so only the records of an SRV name have one.
+            // `tcp://` has no default port. For an SRV name, the records supply it.
             port: if has_port { target.port } else { 0 },
             ..target
         })
     }
     /// Whether a URL, valid or not, has the scheme `tcp`.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_tcp_url(url: &str) -> bool {
         strip_tcp_scheme(url).is_some()
@@ -227,10 +230,10 @@ impl Target {
             authority,
             base_path: Box::default(),
             ends_in_slash: false,
-            reach: Reach::Any,
+            allowed_addresses: AllowedAddresses::Any,
             pinned_ip: None,
-            alternative: Hint(None),
-            is_selection: Hint(false),
+            alternative: IgnoredInEq(None),
+            is_selection: IgnoredInEq(false),
         })
     }
     /// Restricts the target to public IP addresses, excluding loopback, link-local, private and
@@ -239,7 +242,7 @@ impl Target {
     #[must_use]
     pub fn public_only(self) -> Self {
         Self {
-            reach: Reach::Public,
+            allowed_addresses: AllowedAddresses::Public,
             ..self
         }
     }
@@ -247,41 +250,47 @@ impl Target {
     /// machine or its host. Addresses are checked in the same way as for the stricter
     /// [`public_only`](Self::public_only).
     #[must_use]
+    #[doc(alias = "non_local_only")]
     pub fn elsewhere_only(self) -> Self {
-        let reach = match self.reach {
-            Reach::Any => Reach::NonLocal,
+        let allowed_addresses = match self.allowed_addresses {
+            AllowedAddresses::Any => AllowedAddresses::NonLocal,
             stricter => stricter,
         };
-        Self { reach, ..self }
+        Self {
+            allowed_addresses,
+            ..self
+        }
     }
     /// Whether loopback and link-local addresses are excluded.
     pub fn is_elsewhere_only(&self) -> bool {
-        self.reach == Reach::NonLocal
+        self.allowed_addresses == AllowedAddresses::NonLocal
     }
-    /// The same target at one address of its name, or at another one if that accepts a connection first.
+    /// Returns a copy that connects to `pinned_ip`, or to `alternative` if that accepts the connection first.
     pub(crate) fn pinned(&self, pinned_ip: IpAddr, alternative: Option<IpAddr>) -> Self {
         Self {
             pinned_ip: Some(pinned_ip),
-            alternative: Hint(alternative),
+            alternative: IgnoredInEq(alternative),
             ..self.clone()
         }
     }
     /// Marks the target as one of the endpoints that the load balancer has offered.
     pub(crate) fn into_selection(self) -> Self {
         Self {
-            is_selection: Hint(true),
+            is_selection: IgnoredInEq(true),
             ..self
         }
     }
     pub(crate) fn is_selection(&self) -> bool {
         self.is_selection.0
     }
-    /// Whether the host starts like `_web._tcp.`. The second label is not always a protocol: Consul has a tag there.
+    /// Whether the host has the form `_web._tcp.DOMAIN`. The second label need not be a protocol, because Consul uses it for tags.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn has_srv_name(&self) -> bool {
         self.srv_parts().is_some()
     }
-    /// Whether the host is looked up as SRV. With a port, it is an ordinary name.
+    /// Whether the host is resolved through SRV records. An explicit port makes it an ordinary host name.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_srv(&self) -> bool {
         self.has_srv_name() && !self.authority.contains(':')
@@ -293,11 +302,10 @@ impl Target {
         let domain = domain.trim_end_matches('.');
         (!service.is_empty() && !domain.is_empty()).then_some((service, domain))
     }
-    /// The target for the port of an SRV record. Its host is the domain of the SRV name: many servers reject
-    /// underscores, and the host in the record must not decide which certificate is valid (RFC 9525 §6.1.1).
+    /// Returns the target for an SRV record's port. Its host is the domain part of the SRV name, because many servers reject underscores, and the record's own host must not determine which certificate is valid (RFC 9525 §6.1.1).
     pub(crate) fn of_srv_record(&self, port: u16) -> Self {
         let host = match self.srv_parts() {
-            // All services of Consul share this domain. It also knows each of them by the longer name.
+            // All Consul services share one domain, so use Consul's `SERVICE.DOMAIN` form to distinguish them.
             Some((service, domain))
                 if domain.starts_with("service.") && domain.ends_with(".consul") =>
             {
@@ -328,7 +336,7 @@ impl Target {
             None => self.to_string(),
         }
     }
-    /// Whether this is `other`, or one of its addresses.
+    /// Whether this target equals `other`, or is `other` pinned to an IP address.
     pub(crate) fn is_at(&self, other: &Self) -> bool {
         if self == other {
             return true;
@@ -342,7 +350,7 @@ impl Target {
         };
         unpinned == *other
     }
-    /// The same host with a different port. A unix socket has none.
+    /// Replaces the port. Has no effect on a Unix socket.
     pub(crate) fn with_port(self, port: u16) -> Self {
         if self.unix {
             return self;
@@ -358,7 +366,7 @@ impl Target {
             ..self
         }
     }
-    /// The same address with the scheme `http`.
+    /// Replaces the scheme with `http`.
     pub(crate) fn with_http(self) -> Self {
         Self {
             scheme: Scheme::Http,
@@ -367,7 +375,7 @@ impl Target {
     }
     /// Whether only public addresses are allowed.
     pub fn is_public_only(&self) -> bool {
-        self.reach == Reach::Public
+        self.allowed_addresses == AllowedAddresses::Public
     }
     /// Whether the connection uses TLS.
     pub fn https(&self) -> bool {
@@ -377,7 +385,7 @@ impl Target {
     pub(crate) fn h2c(&self) -> bool {
         self.scheme == Scheme::H2c
     }
-    /// Whether it is the endpoint of a stream, which gets no HTTP.
+    /// Whether the target is a raw TCP stream endpoint.
     pub(crate) fn is_tcp(&self) -> bool {
         self.scheme == Scheme::Tcp
     }
@@ -393,7 +401,7 @@ impl Target {
             Scheme::Tcp => "tcp",
         }
     }
-    /// Whether it is a unix socket.
+    /// Whether the target is a Unix socket.
     pub(crate) fn is_unix(&self) -> bool {
         self.unix
     }
@@ -427,7 +435,7 @@ impl Target {
     pub fn base_path(&self) -> &str {
         &self.base_path
     }
-    /// The text after the base path if the request's path becomes empty: the trailing slash of the URL, if it has one.
+    /// Returns the suffix to append to the base path when the request path is empty, which preserves the URL's trailing slash.
     pub(crate) fn last_slash(&self) -> &'static str {
         if self.ends_in_slash || self.base_path.is_empty() {
             "/"
@@ -485,10 +493,10 @@ impl FromStr for Target {
             authority: authority.as_str().into(),
             base_path: uri.path().trim_end_matches('/').into(),
             ends_in_slash: uri.path().len() > 1 && uri.path().ends_with('/'),
-            reach: Reach::Any,
+            allowed_addresses: AllowedAddresses::Any,
             pinned_ip: None,
-            alternative: Hint(None),
-            is_selection: Hint(false),
+            alternative: IgnoredInEq(None),
+            is_selection: IgnoredInEq(false),
         })
     }
 }
@@ -498,7 +506,7 @@ fn strip_tcp_scheme(url: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("tcp").then_some(rest)
 }
 
-/// A URL for error messages, without anything that may be a password, even if that wrongly contains `/` or `?`.
+/// Redacts a URL's credentials for error messages, even if the password contains an unescaped `/` or `?`.
 fn without_userinfo(url: &str) -> String {
     let start = url.find("://").map_or(0, |index| index + 3);
     match url[start..].rfind('@') {

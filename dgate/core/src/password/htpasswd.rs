@@ -1,4 +1,4 @@
-//! The older hashes that `htpasswd` and `openssl passwd` write. They are fast to guess, so DGate only verifies them.
+//! Legacy hash formats produced by `htpasswd` and `openssl passwd`. They are cheap to brute-force, so DGate verifies them but never creates them.
 
 use data_encoding::BASE64;
 use md5::{Digest, Md5};
@@ -6,8 +6,8 @@ use sha1::Sha1;
 
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// The hash of a password with the method and salt of `stored`. `None` if `stored` is no `$apr1$`, `$1$` or `{SHA}` hash.
-pub(super) fn hash_like(password: &str, stored: &str) -> Option<String> {
+/// Hashes a password using the same method and salt as `stored`. Returns `None` unless `stored` is an `$apr1$`, `$1$` or `{SHA}` hash.
+pub(super) fn rehash(password: &str, stored: &str) -> Option<String> {
     if stored.starts_with("{SHA}") {
         return Some(format!("{{SHA}}{}", BASE64.encode(&Sha1::digest(password))));
     }
@@ -21,7 +21,7 @@ pub(super) fn hash_like(password: &str, stored: &str) -> Option<String> {
     Some([method, salt, "$", &digest].concat())
 }
 
-/// The algorithm of FreeBSD's `crypt`. Apache's differs only in the name of the method.
+/// Implements FreeBSD's MD5-crypt. Apache's variant differs only in the method prefix.
 fn md5_crypt(password: &[u8], method: &str, salt: &[u8]) -> String {
     let alternate_sum = Md5::digest([password, salt, password].concat());
     let mut first = [password, method.as_bytes(), salt].concat();

@@ -30,6 +30,7 @@ pub fn hash(password: &str) -> Option<String> {
 
 /// Verifies a password against a hash. Supports argon2, bcrypt, and the `htpasswd` formats
 /// `$apr1$`, `$1$` and `{SHA}`.
+#[doc(alias = "verify")]
 pub fn fits(password: &str, hash: &str) -> bool {
     if hash.starts_with("$argon2") {
         PasswordHash::new(hash).is_ok_and(|hash| {
@@ -37,8 +38,8 @@ pub fn fits(password: &str, hash: &str) -> bool {
                 .verify_password(password.as_bytes(), &hash)
                 .is_ok()
         })
-    } else if let Some(computed) = htpasswd::hash_like(password, hash) {
-        // The time of comparing digests reveals nothing about the hashes.
+    } else if let Some(computed) = htpasswd::rehash(password, hash) {
+        // Compare digests, so that timing reveals nothing about the hashes.
         Sha256::digest(computed) == Sha256::digest(hash)
     } else {
         bcrypt::verify(password, hash).unwrap_or(false)
@@ -50,9 +51,9 @@ pub fn fits(password: &str, hash: &str) -> bool {
 /// # Errors
 /// The hash is invalid.
 pub fn check(hash: &str) -> Result<(), &'static str> {
-    if let Some(computed) = htpasswd::hash_like("", hash) {
+    if let Some(computed) = htpasswd::rehash("", hash) {
         if computed.len() != hash.len() {
-            return Err("invalid hash of htpasswd");
+            return Err("invalid htpasswd hash");
         }
     } else if hash.starts_with("$argon2") {
         let is_valid =
@@ -66,7 +67,8 @@ pub fn check(hash: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Decodes the user name and the password after `Basic` in a header (RFC 7617).
+/// Decodes the user name and password that follow `Basic` in an `Authorization` header (RFC 7617).
+#[doc(alias = "decode_basic_credentials")]
 pub fn of_header(credentials: &[u8]) -> Option<(String, String)> {
     let text = String::from_utf8(crate::base64::decode(credentials)?).ok()?;
     let (name, password) = text.split_once(':')?;
@@ -81,7 +83,7 @@ pub struct Digests(Hmac<Sha256>);
 impl Default for Digests {
     fn default() -> Self {
         let mut key = [0; 32];
-        // Without random numbers, verification still works.
+        // Verification remains correct even if the random number generator fails.
         let _ = getrandom::fill(&mut key);
         Self(Hmac::new_from_slice(&key).expect("HMAC takes keys of any length"))
     }

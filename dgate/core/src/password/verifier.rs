@@ -1,4 +1,4 @@
-//! Verifies the passwords of requests on separate threads, with a queue, and caches correct passwords for a minute.
+//! Verifies passwords on blocking threads behind a bounded queue, and caches successful results for a minute.
 
 use super::{Digests, fits};
 use crate::expiring::{Entry, ExpiringCache};
@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
-/// Time for which a correct password is cached.
+/// How long a successful verification is cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);
-/// Maximum number of cached passwords: 10 MB.
+/// The maximum number of cached results, which take about 10 MB.
 const CACHE_CAPACITY: u64 = 65_536;
-/// Maximum waiting time. With the slowest hashes, the queue would take longer than clients wait.
+/// The maximum time in the queue. With the slowest hashes, a full queue would otherwise outlast client timeouts.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Concurrency limits for password verification, which prevent a brute-force attack from occupying
@@ -20,10 +20,12 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The maximum number of concurrent password verifications.
+    #[doc(alias = "max_concurrent")]
     pub at_once: usize,
     /// The maximum number of queued requests. Each waits for at most 5 seconds.
     pub waiting: usize,
     /// The maximum number of queued requests per client, so that one client cannot fill the queue.
+    #[doc(alias = "max_queued_per_client")]
     pub of_one: usize,
 }
 
@@ -41,20 +43,19 @@ pub enum Verdict {
 /// The digest of a hash and a password.
 type AttemptDigest = [u8; 32];
 
-/// Verifies passwords.
+/// A password verifier with concurrency limits and a cache of successful results.
 pub struct Verifier {
     digests: Digests,
-    right: ExpiringCache<AttemptDigest, ()>,
-    /// The verifications that run or wait. Concurrent requests with the same password share one.
+    verified: ExpiringCache<AttemptDigest, ()>,
+    /// Running and queued verifications. Concurrent requests with the same password share one.
     running: Mutex<HashMap<AttemptDigest, Arc<OnceCell<Verdict>>>>,
     permits: Arc<Semaphore>,
     waiting: Semaphore,
-    of_one: usize,
-    /// The number of requests of each client in the queue.
+    max_queued_per_client: usize,
     queued_per_client: Mutex<HashMap<u128, usize>>,
 }
 
-/// A request of a client in the queue.
+/// A guard that counts one request against its client's queue limit.
 struct QueueEntry<'a> {
     verifier: &'a Verifier,
     client: u128,
@@ -64,7 +65,7 @@ impl<'a> QueueEntry<'a> {
     fn take(verifier: &'a Verifier, client: u128) -> Option<Self> {
         let mut all = verifier.queued_per_client.lock();
         let taken = all.entry(client).or_default();
-        if *taken >= verifier.of_one {
+        if *taken >= verifier.max_queued_per_client {
             return None;
         }
         *taken += 1;
@@ -84,35 +85,35 @@ impl Drop for QueueEntry<'_> {
     }
 }
 
-/// The part of one request in a verification.
+/// One request's handle to a verification that concurrent requests may share.
 struct SharedVerification<'a> {
     verifier: &'a Verifier,
-    tag: AttemptDigest,
+    digest: AttemptDigest,
     verdict: Arc<OnceCell<Verdict>>,
 }
 
 impl<'a> SharedVerification<'a> {
-    fn start_or_join(verifier: &'a Verifier, tag: AttemptDigest) -> Self {
-        let verdict = verifier.running.lock().entry(tag).or_default().clone();
+    fn start_or_join(verifier: &'a Verifier, digest: AttemptDigest) -> Self {
+        let verdict = verifier.running.lock().entry(digest).or_default().clone();
         Self {
             verifier,
-            tag,
+            digest,
             verdict,
         }
     }
 }
 
 impl Drop for SharedVerification<'_> {
-    /// Forgets the verification once it has ended, or when its last request is cancelled.
+    /// Removes the verification from the map once it completes or its last request is cancelled.
     fn drop(&mut self) {
         let mut running = self.verifier.running.lock();
-        // Released under the lock, so that the last of two cancelled requests sees that it is the last.
+        // Release the reference under the lock, so that one of two concurrently cancelled requests always sees itself as the last.
         let own = std::mem::take(&mut self.verdict);
         let is_current = running
-            .get(&self.tag)
-            .is_some_and(|one| Arc::ptr_eq(one, &own));
+            .get(&self.digest)
+            .is_some_and(|entry| Arc::ptr_eq(entry, &own));
         if is_current && (own.initialized() || Arc::strong_count(&own) == 2) {
-            running.remove(&self.tag);
+            running.remove(&self.digest);
         }
     }
 }
@@ -122,19 +123,19 @@ impl Verifier {
     pub fn new(limits: Limits) -> Self {
         Self {
             digests: Digests::default(),
-            right: ExpiringCache::with_count(CACHE_CAPACITY),
+            verified: ExpiringCache::with_count(CACHE_CAPACITY),
             running: Mutex::default(),
             permits: Arc::new(Semaphore::new(limits.at_once)),
             waiting: Semaphore::new(limits.waiting),
-            of_one: limits.of_one,
+            max_queued_per_client: limits.of_one,
             queued_per_client: Mutex::default(),
         }
     }
 
     /// Returns whether a successful verification of this password and hash is cached.
     pub fn is_known(&self, hash: &str, password: &str) -> bool {
-        let tag = self.digests.of(&[hash, password]);
-        self.right.get(&tag).is_some()
+        let digest = self.digests.of(&[hash, password]);
+        self.verified.get(&digest).is_some()
     }
 
     /// Verifies a password against a hash. `client` is the key for the per-client queue limit.
@@ -148,20 +149,21 @@ impl Verifier {
         exists: bool,
         client: u128,
     ) -> Verdict {
-        let tag = if exists {
+        let digest = if exists {
             self.digests.of(&[hash, &password])
         } else {
             self.digests.of(&["nobody", hash, &password])
         };
-        if self.right.get(&tag).is_some() {
+        if self.verified.get(&digest).is_some() {
             return Verdict::Right;
         }
-        let shared = SharedVerification::start_or_join(self, tag);
+        let shared = SharedVerification::start_or_join(self, digest);
         // If this request is cancelled, another one continues with its own future.
         let verdict = shared.verdict.get_or_init(async || {
             match self.verify_in_queue(hash, password, client).await {
                 Verdict::Right if exists => {
-                    self.right.insert(tag, Entry::new(()).with_ttl(CACHE_TTL));
+                    self.verified
+                        .insert(digest, Entry::new(()).with_ttl(CACHE_TTL));
                     Verdict::Right
                 }
                 Verdict::Busy => Verdict::Busy,
@@ -184,12 +186,12 @@ impl Verifier {
             return Verdict::Busy;
         };
         let hash = hash.to_owned();
-        let right = tokio::task::spawn_blocking(move || {
+        let verified = tokio::task::spawn_blocking(move || {
             // Held until the verification ends, even if the request is cancelled.
             let _permit = permit;
             fits(&password, &hash)
         });
-        match right.await {
+        match verified.await {
             Ok(true) => Verdict::Right,
             _ => Verdict::Wrong,
         }
@@ -224,7 +226,7 @@ mod tests {
         };
         assert_eq!(verify("open sesame", true).await, Verdict::Right);
         assert_eq!(verify("open", true).await, Verdict::Wrong);
-        // The correct password of another user is wrong, cached or not.
+        // An unknown user is rejected even if the password matches the hash and is cached.
         assert_eq!(verify("open sesame", false).await, Verdict::Wrong);
         // With a full queue, only cached passwords pass.
         let held = verifier
@@ -261,16 +263,16 @@ mod tests {
         );
         // Otherwise tokio's task budget delays some guesses until the queue has room again.
         let guesses = tokio::task::unconstrained(guesses);
-        let of_another = async {
+        let other_client = async {
             tokio::task::yield_now().await;
             drop(held);
             verifier
                 .verify(&HASH, "open sesame".to_owned(), true, 2)
                 .await
         };
-        let (guesses, of_another) = futures_util::future::join(guesses, of_another).await;
-        assert_eq!(of_another, Verdict::Right);
-        let waited = guesses.iter().filter(|one| **one == Verdict::Wrong);
+        let (guesses, other_client) = futures_util::future::join(guesses, other_client).await;
+        assert_eq!(other_client, Verdict::Right);
+        let waited = guesses.iter().filter(|entry| **entry == Verdict::Wrong);
         assert_eq!(waited.count(), LIMITS.of_one);
         assert!(verifier.queued_per_client.lock().is_empty());
     }
@@ -278,9 +280,9 @@ mod tests {
     #[tokio::test]
     async fn requests_with_the_same_password_share_one_verification() {
         let verifier = Verifier::new(LIMITS);
-        let crowd = (0..4 * LIMITS.waiting)
+        let requests = (0..4 * LIMITS.waiting)
             .map(|_| verifier.verify(&HASH, "open sesame".to_owned(), true, 1));
-        let verdicts = futures_util::future::join_all(crowd).await;
+        let verdicts = futures_util::future::join_all(requests).await;
         assert!(verdicts.iter().all(|verdict| *verdict == Verdict::Right));
     }
 }

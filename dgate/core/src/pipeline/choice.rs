@@ -4,19 +4,19 @@ use super::{Next, Pipeline};
 use crate::body::Request;
 use crate::exchange::ServiceChoice;
 
-/// Finds a service by name. The compiler puts one into `RouteInfo::choosable_services`.
+/// Looks up a service by name. The route compiler stores one in `RouteInternals::choosable_services`.
 pub struct ServiceFinder(Box<FindService>);
 
 type FindService = dyn Fn(&str) -> Option<FoundService> + Send + Sync;
 
 impl ServiceFinder {
-    /// Wraps the function that finds the services.
+    /// Creates a finder from a lookup function.
     pub fn new(find: impl Fn(&str) -> Option<FoundService> + Send + Sync + 'static) -> Self {
         Self(Box::new(find))
     }
 }
 
-/// A service with its plugins, and with the settings of the route.
+/// A selectable service, compiled with its plugins and the route's settings.
 pub struct FoundService {
     /// The selection details that are passed to the rest of the route.
     pub choice: ServiceChoice,
@@ -24,7 +24,7 @@ pub struct FoundService {
     pub stack: Pipeline,
 }
 
-/// Why a handler cannot choose a service.
+/// The error returned when a handler cannot select a service.
 #[derive(Debug)]
 pub enum ChoiceError {
     /// The route has no [`ServiceFinder`].
@@ -33,10 +33,10 @@ pub enum ChoiceError {
     Unknown,
 }
 
-// For inner crates only.
+// Used by `dgate-js`.
 #[doc(hidden)]
 impl Next {
-    /// A service in the namespace and the revision that serve this request.
+    /// Looks up a service in the request's namespace and configuration revision.
     ///
     /// # Errors
     /// See [`ChoiceError`].

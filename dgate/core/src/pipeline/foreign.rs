@@ -45,7 +45,7 @@ impl<S: Inner> Answer for Polled<S> {
     }
 }
 
-/// Takes the instance that holds the readiness, and leaves a clone.
+/// Takes the instance that was polled for readiness, leaving a clone in its place.
 pub(super) fn take_polled<S: Clone>(service: &mut S) -> S {
     let clone = service.clone();
     std::mem::replace(service, clone)
@@ -96,7 +96,7 @@ fn extractors(ctx: &Exchange) -> Option<&dyn Extractors> {
 fn offer_upgrade(req: &mut Request) {
     if let Some(upgrade) = Exchange::of(req).and_then(Exchange::pending_upgrade) {
         req.extensions_mut().insert(upgrade);
-        // A WebSocket over HTTP/2 has the handshake of HTTP/1.1 here, and axum chooses the handshake by the version.
+        // An HTTP/2 WebSocket request has already been converted to the HTTP/1.1 handshake, and axum selects the handshake by version.
         if req.version() > Version::HTTP_11 && req.method() == Method::GET {
             *req.version_mut() = Version::HTTP_11;
         }
@@ -126,7 +126,7 @@ impl BodyOverflow {
         overflow
     }
 
-    /// Replaces an extractor's rejection with the error of the limit.
+    /// Replaces an extractor's rejection with a 413 error if the body exceeded its limit.
     pub(crate) fn check(self, response: Response) -> Result<Response, BoxError> {
         let detail = self.0.as_ref().and_then(|detail| detail.get());
         match (detail, response.status()) {

@@ -1,11 +1,10 @@
-//! What a request handler has done with a request: whether it has passed it on, and which headers it has read. A cache in
-//! front of the handler needs that to decide who may get the response.
+//! Records whether a request handler forwarded a request and which headers it read. An outer cache uses this to decide which clients may share the response.
 
 use http::HeaderName;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// A handler that reads more headers counts as one that depends on the client.
+/// A handler that reads more headers than this is treated as client-dependent.
 const MAX_READ_HEADERS: usize = 32;
 
 /// A record of how one request handler processed a request. It may still change while the response

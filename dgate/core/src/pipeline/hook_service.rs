@@ -3,7 +3,7 @@
 //! A plugin's layers are applied once, because they may create state, but tower requires each call to reach the instance
 //! that was polled. So `call` reserves that instance for its exchange, and the end of the pipeline picks it up.
 
-use super::compat::Guess;
+use super::compat::ServiceShape;
 use super::foreign::{self, Recipient, take_polled};
 use super::{Answer, Inner, Pipeline};
 use crate::body::{BoxError, BoxFuture, Request, Response, boxed};
@@ -38,14 +38,14 @@ impl HookService {
                 readiness: None,
             };
         }
-        // Only for layers further out that defer their handlers, such as global plugins.
-        let guess = Guess::from_service(&service);
+        // Needed only for outer layers that defer their handlers, such as global plugins.
+        let shape = ServiceShape::from_service(&service);
         let end = Arc::new(InnerService {
             service: service.clone(),
-            recipient: guess.recipient,
+            recipient: shape.recipient,
         });
         Self {
-            stack: guess.into_pipeline(end.clone()),
+            stack: shape.into_pipeline(end.clone()),
             readiness: Some(Box::new(Instance { service, end })),
         }
     }

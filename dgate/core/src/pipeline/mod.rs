@@ -17,7 +17,6 @@
 //! # }
 //! ```
 
-pub(crate) mod alarm;
 pub(crate) mod choice;
 pub(crate) mod compat;
 pub(crate) mod foreign;
@@ -27,6 +26,7 @@ mod module_calls;
 pub(crate) mod next;
 pub(crate) mod outcome;
 pub(crate) mod outline;
+pub(crate) mod pooled_sleep;
 mod stack_end;
 pub(crate) mod step;
 pub(crate) mod timer;
@@ -38,7 +38,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response, boxed};
 use crate::exchange::Exchange;
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
-use compat::{Guess, lost, opaque};
+use compat::{ServiceShape, lost, opaque};
 use foreign::Recipient;
 use hook_service::HookService;
 use outline::{End, Outline};
@@ -57,6 +57,7 @@ use tower_service::Service;
 /// Most code should pass a `Service` to [`Pipeline::new`]. Implement this trait only to avoid the
 /// extra boxing that a [`Service`] requires. An `Answer` at the end of a stack needs
 /// [`Pipeline::end`] so that global plugins' request handlers run.
+#[doc(alias = "SharedService")]
 pub trait Answer: Send + Sync + 'static {
     /// Handles a request and returns its response.
     fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>>;
@@ -82,7 +83,7 @@ struct Node<A: ?Sized> {
     answer: A,
 }
 
-/// Lets a shared pipeline have a second outline.
+/// Wraps a shared pipeline, so that it can be given a different `Outline`.
 struct Alias(Pipeline);
 
 impl Answer for Alias {
@@ -141,8 +142,8 @@ impl Pipeline {
         if let Some(hooked) = any.downcast_ref::<HookService>() {
             return hooked.stack.clone();
         }
-        let guess = Guess::from_service(&service);
-        guess.into_pipeline(foreign::Cloned(service, guess.recipient))
+        let shape = ServiceShape::from_service(&service);
+        shape.into_pipeline(foreign::Cloned(service, shape.recipient))
     }
 
     /// Boxes a service and declares it the end of its stack. Deferred request handlers, such as a global `cache`, run
@@ -151,19 +152,19 @@ impl Pipeline {
         Self::of(foreign::Cloned(service, compat::recipient::<S>())).with_handlers()
     }
 
-    /// This pipeline as the end of a stack, in front of which the recorded request handlers run.
+    /// Marks this pipeline as the end of a stack, so that deferred request handlers run just before it.
     pub(crate) fn with_handlers(self) -> Self {
         Self::from_parts(End::Declared.into(), StackEnd(self))
     }
 
     /// Boxes a service for one request. The first call goes to the instance that was polled for readiness.
-    pub(crate) fn from_polled<S: Inner>(service: &mut S, guess: Guess) -> Self {
+    pub(crate) fn from_polled<S: Inner>(service: &mut S, shape: ServiceShape) -> Self {
         let any: &dyn Any = service;
         if let Some(pipeline) = any.downcast_ref::<Self>() {
             return pipeline.clone();
         }
         let polled = Mutex::new(foreign::take_polled(service));
-        guess.into_pipeline(foreign::Polled(polled, guess.recipient))
+        shape.into_pipeline(foreign::Polled(polled, shape.recipient))
     }
 
     /// Creates a pipeline from an `Answer`, which already returns a boxed future.
@@ -172,6 +173,7 @@ impl Pipeline {
     }
 
     /// Wraps the router of a gateway.
+    // Used by `dgate-gateway` and `dgate-snapshot`.
     #[doc(hidden)]
     pub fn from_router(router: impl Answer) -> Self {
         Self::from_parts(End::Router.into(), router)
@@ -214,8 +216,8 @@ impl Pipeline {
             Fut::Output: IntoResponse,
         {
             fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-                let answer = (self.0)(Exchange::ensure(&mut req));
-                Box::pin(async move { Ok(answer.await.into_response()) })
+                let future = (self.0)(Exchange::ensure(&mut req));
+                Box::pin(async move { Ok(future.await.into_response()) })
             }
         }
         Self::of(Handler(handler)).with_handlers()
@@ -262,7 +264,7 @@ impl Pipeline {
             outline.has_tower_layer = true;
         }
         let layer = foreign::Layered(service, recipient);
-        Self::from_parts(outline, lost::Arming { layer, is_armed })
+        Self::from_parts(outline, lost::CheckpointTrigger { layer, is_armed })
     }
 
     /// Handles a request. Like [`Service::call`], but does not require `&mut` access, and continues

@@ -1,5 +1,4 @@
-//! Lets a plugin see each request that a later module sends with `ctx.next`. Plugins run in front of modules, so they
-//! otherwise see only the request of the client and the last response.
+//! Lets a plugin intercept each request that an inner module sends with `ctx.next`. Plugins run before modules, so they would otherwise see only the client's request and the final response.
 
 use super::Next;
 use crate::body::{BoxError, BoxFuture, Request, Response};
@@ -8,9 +7,9 @@ use std::sync::Arc;
 
 type PendingResponse = BoxFuture<Result<Response, BoxError>>;
 
-/// In the extensions of a request, which the requests of a module inherit.
+/// The interceptor, stored as a request extension so that a module's requests inherit it.
 #[derive(Clone)]
-struct Wrapper(Arc<dyn Fn(Exchange, Request, Next) -> PendingResponse + Send + Sync>);
+struct ModuleCallInterceptor(Arc<dyn Fn(Exchange, Request, Next) -> PendingResponse + Send + Sync>);
 
 impl Next {
     /// Intercepts the requests that later modules send with `ctx.next`, passing each to `wrapper`.
@@ -19,14 +18,18 @@ impl Next {
     where
         F: Fn(Exchange, Request, Next) -> PendingResponse + Send + Sync + 'static,
     {
-        req.extensions_mut().insert(Wrapper(Arc::new(wrapper)));
+        req.extensions_mut()
+            .insert(ModuleCallInterceptor(Arc::new(wrapper)));
     }
 
-    /// Like [`Self::run`], through the wrapper of the request if it has one.
+    /// Like [`Self::run`], but passes the request through its interceptor, if any.
+    // Used by `dgate-js`.
     #[doc(hidden)]
     pub fn run_module_call(&self, req: Request) -> PendingResponse {
-        match req.extensions().get::<Wrapper>().cloned() {
-            Some(Wrapper(wrapper)) => wrapper(self.exchange().clone(), req, self.clone()),
+        match req.extensions().get::<ModuleCallInterceptor>().cloned() {
+            Some(ModuleCallInterceptor(wrapper)) => {
+                wrapper(self.exchange().clone(), req, self.clone())
+            }
             None => self.run(req),
         }
     }

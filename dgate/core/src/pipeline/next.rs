@@ -18,12 +18,12 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Calls the handler.
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>>;
 
-    /// Whether it may contain a login. That is so unless its plugin says otherwise.
-    fn may_have_login(&self) -> bool {
+    /// Whether the handler may perform authentication. Plugin and module handlers return `true` unless they declare otherwise.
+    fn may_authenticate(&self) -> bool {
         false
     }
 
-    /// Whether it waits for the end of the stack when an inner layer calls a handler in place.
+    /// Whether the handler remains deferred to the end of the stack when an inner layer calls a handler in place.
     fn stays_deferred(&self) -> bool {
         false
     }
@@ -84,7 +84,7 @@ impl Next {
         self.run_in(self.ctx.new_handler_call(&mut req), req)
     }
 
-    /// Shows a live trace what the handler passes on, and what it gets back.
+    /// Like `run`, but records the forwarded request and its result in the live trace.
     #[cold]
     fn run_traced(&self, step: Step, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         step.pass_request(&req);
@@ -96,7 +96,7 @@ impl Next {
         })
     }
 
-    /// Like [`Self::run`], for the gateway's own handlers, which return the response that they get.
+    /// Like [`Self::run`], for the gateway's internal handlers, which return the inner response unchanged.
     pub(crate) fn forward(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.run_in(self.ctx.new_call(&mut req), req)
     }
@@ -133,15 +133,17 @@ impl Next {
 
     /// Returns the number of remaining request handlers that may perform authentication.
     #[inline]
+    #[doc(alias = "authenticating_handlers")]
     pub fn possible_logins(&self) -> usize {
         self.handlers
             .iter()
-            .filter(|handler| handler.may_have_login())
+            .filter(|handler| handler.may_authenticate())
             .count()
     }
 
     /// Returns whether any of the route's request handlers, or any module's request modifier, may
     /// perform authentication.
+    #[doc(alias = "route_may_authenticate")]
     pub fn route_may_have_login(&self) -> bool {
         self.ctx.has_passed_module()
     }
@@ -159,7 +161,7 @@ impl Next {
         let position = self
             .handlers
             .iter()
-            .position(|handler| handler.may_have_login())?;
+            .position(|handler| handler.may_authenticate())?;
         let handler_report = Arc::<HandlerReport>::default();
         let interceptor = Interceptor {
             handler_report: handler_report.clone(),
@@ -173,7 +175,8 @@ impl Next {
         Some(handler_report)
     }
 
-    /// Adds to [`HandlerReport::read_headers`] for the handler that has got this value.
+    /// Adds to [`HandlerReport::read_headers`] for the handler that received this `Next`.
+    // Used by `dgate-js`.
     #[doc(hidden)]
     pub fn note_read_header(&self, name: &http::HeaderName) {
         if let Some(handler_report) = self.handler_report() {
@@ -181,7 +184,8 @@ impl Next {
         }
     }
 
-    /// Sets [`HandlerReport::depends_on_client`] for the handler that has got this value.
+    /// Sets [`HandlerReport::depends_on_client`] for the handler that received this `Next`.
+    // Used by `dgate-js`.
     #[doc(hidden)]
     pub fn set_depends_on_client(&self) {
         if let Some(handler_report) = self.handler_report() {
@@ -197,8 +201,7 @@ impl Next {
         &self.ctx
     }
 
-    /// Moves to a call without pending handlers. A handler needs that if it can pass its request to
-    /// a stack of its own, whose end would otherwise call the handler again.
+    /// Switches to a new call without pending handlers. Otherwise, a handler that passes the request to its own stack would be invoked again at the end of that stack.
     pub(crate) fn leave_pending_handlers(&mut self, req: &mut Request) {
         if has_pending(&self.ctx) {
             self.ctx = self.ctx.new_call(req);
@@ -206,7 +209,7 @@ impl Next {
         }
     }
 
-    /// What follows the last handler.
+    /// Creates a `Next` that calls `service` directly, with no remaining handlers.
     fn new(ctx: Exchange, service: Pipeline) -> Self {
         Self {
             ctx,
@@ -224,7 +227,7 @@ impl std::fmt::Debug for Next {
     }
 }
 
-/// The handler of [`Next::intercept`].
+/// The handler inserted by [`Next::intercept`].
 struct Interceptor<F> {
     /// The name of the plugin that inserted it, if the request is traced live.
     traced_as: Option<String>,
@@ -265,10 +268,10 @@ where
 #[derive(Clone, Default)]
 struct PendingHandlers(SmallVec<[Arc<dyn Handler>; 2]>);
 
-/// Records a handler for the end of the stack.
+/// Defers a handler to the end of the stack.
 pub(crate) fn record(ctx: &Exchange, handler: &Arc<dyn Handler>) {
     ctx.note_recorded_hook();
-    if handler.may_have_login() {
+    if handler.may_authenticate() {
         ctx.set_passed_module();
     }
     let mut locals = ctx.locals();
@@ -279,7 +282,7 @@ pub(crate) fn record(ctx: &Exchange, handler: &Arc<dyn Handler>) {
     }
 }
 
-/// Records a handler in front of all others.
+/// Defers a handler so that it runs before all other deferred handlers.
 pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
     ctx.note_recorded_hook();
     let mut locals = ctx.locals();
@@ -287,7 +290,7 @@ pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
     pending.insert(0, handler);
 }
 
-/// The first recorded handler, and what follows it up to `service`.
+/// Returns the first deferred handler, and a `Next` that runs the remaining handlers and then `service`.
 pub(crate) fn recorded(ctx: &Exchange, service: &Pipeline) -> Option<(Arc<dyn Handler>, Next)> {
     if !ctx.has_recorded_hook() {
         return None;
@@ -308,8 +311,8 @@ fn has_pending(ctx: &Exchange) -> bool {
     ctx.has_recorded_hook() && ctx.locals().get::<PendingHandlers>().is_some()
 }
 
-/// How often [`recorded`] has returned a handler. `None` if no handler is pending.
-pub(super) fn count_of_calls(ctx: &Exchange) -> Option<u32> {
+/// Returns how many times [`recorded`] has returned a handler, or `None` if no handler is pending.
+pub(super) fn handler_run_count(ctx: &Exchange) -> Option<u32> {
     has_pending(ctx).then(|| ctx.handler_runs())
 }
 
@@ -317,21 +320,20 @@ pub(super) fn count_of_calls(ctx: &Exchange) -> Option<u32> {
 pub(super) fn awaits_authentication(ctx: &Exchange) -> bool {
     ctx.has_recorded_hook()
         && ctx.locals().get().is_some_and(|PendingHandlers(pending)| {
-            pending.iter().any(|handler| handler.may_have_login())
+            pending.iter().any(|handler| handler.may_authenticate())
         })
 }
 
 /// Calls a handler immediately, with `inner` as its [`Next`].
 ///
-/// Layers further out, such as global plugins, may have deferred their handlers. Those that may authenticate run first,
-/// because this handler may respond. A cache stays deferred, because this handler or an inner layer may authenticate.
+/// Outer layers, such as global plugins, may have deferred their handlers. Handlers that may authenticate run first, because this handler may respond. A cache stays deferred, because this handler or an inner layer may authenticate.
 pub(crate) fn call_in_place(
     handler: Arc<dyn Handler>,
     ctx: Exchange,
     inner: Pipeline,
     req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
-    if handler.may_have_login() {
+    if handler.may_authenticate() {
         ctx.set_passed_module();
     }
     // Makes the gateway report a client that disconnects while the handler runs.

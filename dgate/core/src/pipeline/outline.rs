@@ -1,4 +1,4 @@
-//! What a pipeline knows about its contents, so that a layer can warn about its position when the stack is built.
+//! Structural metadata about a pipeline, which lets a layer warn about an unsafe position when the stack is built.
 
 use std::fmt::Arguments;
 use std::sync::Arc;

@@ -26,7 +26,7 @@ pub(crate) struct Call {
     pub(crate) is_retried: bool,
     /// Whether the request is a gRPC call.
     pub(crate) is_grpc: bool,
-    /// The number of bytes at the start of the path that the upstream does not get.
+    /// The length of the path prefix that is stripped before forwarding.
     pub(crate) stripped_bytes: usize,
     /// The target that replaces the load balancer's choice for the next attempt.
     pub(crate) target: Option<Box<Target>>,

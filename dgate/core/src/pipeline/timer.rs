@@ -1,6 +1,6 @@
-//! The time limit for a response head, which the layers for timeouts and retries share.
+//! The response header timeout, shared by the timeout and retry layers.
 
-use super::alarm::Alarm;
+use super::pooled_sleep::PooledSleep;
 use super::step::{Call, Step};
 use crate::body::{BoxError, Response, Upload};
 use crate::error::{Error, ErrorKind};
@@ -10,27 +10,27 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Replaces a limit that is too large for the clock.
+/// Used in place of a timeout that would overflow `Instant`.
 const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-/// A limit that starts again with each part of an upload.
+/// A timeout that restarts with each uploaded body frame.
 pub(crate) struct Timer {
     limit: Duration,
-    /// The setting behind the limit, for the log.
+    /// The name of the setting that configures the timeout, for error messages.
     setting: Option<&'static str>,
     upload: Upload,
-    /// Created by the first wait.
-    alarm: Option<Alarm>,
+    /// Created on the first poll, unless the timer was started explicitly.
+    sleep: Option<PooledSleep>,
 }
 
 impl Timer {
-    /// A timer that starts with its first poll.
+    /// Creates a timer that starts when it is first polled.
     pub(crate) fn new(limit: Duration, upload: Upload) -> Self {
         Self {
             limit,
             setting: None,
             upload,
-            alarm: None,
+            sleep: None,
         }
     }
 
@@ -39,21 +39,21 @@ impl Timer {
         self
     }
 
-    /// This timer, started now.
+    /// Starts the timer immediately.
     pub(crate) fn started(mut self) -> Self {
-        self.alarm = Some(alarm_after(self.limit));
+        self.sleep = Some(sleep_for(self.limit));
         self
     }
 
-    /// Ready when the time is over.
+    /// Returns the timeout error once the timer expires.
     pub(crate) fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         let limit = self.limit;
-        let alarm = self.alarm.get_or_insert_with(|| alarm_after(limit));
+        let sleep = self.sleep.get_or_insert_with(|| sleep_for(limit));
         loop {
-            ready!(alarm.poll(cx));
+            ready!(sleep.poll(cx));
             let last_progress = self.upload.last_progress();
             match last_progress.and_then(|time| time.checked_add(limit)) {
-                Some(later) if alarm.postpone(later) => {}
+                Some(later) if sleep.postpone(later) => {}
                 _ => break,
             }
         }
@@ -63,7 +63,7 @@ impl Timer {
             .unwrap_or_default();
         Poll::Ready(if self.upload.is_awaited() {
             Error::new(ErrorKind::RequestTimeout).with_cause(format!(
-                "no data of the request body for {limit:?}{setting}"
+                "no request body data received for {limit:?}{setting}"
             ))
         } else {
             Error::new(ErrorKind::UpstreamTimeout)
@@ -72,12 +72,12 @@ impl Timer {
     }
 }
 
-fn alarm_after(limit: Duration) -> Alarm {
+fn sleep_for(limit: Duration) -> PooledSleep {
     let now = Instant::now();
-    Alarm::new(now.checked_add(limit).unwrap_or_else(|| now + NEVER))
+    PooledSleep::new(now.checked_add(limit).unwrap_or_else(|| now + NEVER))
 }
 
-/// Runs a step until its timer is over.
+/// Runs a step, failing with a timeout error if `timer` expires first.
 pub(crate) async fn run_within<X>(
     mut timer: Timer,
     step: &impl Step<X>,

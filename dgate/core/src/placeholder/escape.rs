@@ -1,4 +1,4 @@
-//! Escapes values for the place of their text, so that a client cannot change what stands around them.
+//! Escapes placeholder values for their output context, to prevent injection by clients.
 
 use http::{HeaderName, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode_byte};
@@ -55,12 +55,12 @@ impl Escape {
             markup if markup.ends_with("html") || markup.ends_with("xml") => Self::Html,
             // A type with a placeholder, such as `text/{query.format}`, may become `text/html`.
             text if text.starts_with("text/") && !text.contains('{') => Self::None,
-            // Browsers may take an unknown type for HTML.
+            // Browsers may sniff an unknown type as HTML.
             _ => Self::Html,
         }
     }
 
-    /// Appends a value. URLs have their own rules, in `url.rs`.
+    /// Escapes and appends a value. URL encoding is handled separately, in `url.rs`.
     pub(super) fn push(self, out: &mut Vec<u8>, value: &[u8], quoting: Quoting) {
         match self {
             Self::None | Self::Url | Self::Path => out.extend(value),
@@ -84,7 +84,7 @@ impl Escape {
     }
 }
 
-/// Whether a placeholder stands between double quotes in its template, as in `filename="{query.name}"`.
+/// Whether a placeholder is inside double quotes in its template, as in `filename="{query.name}"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quoting {
     OutsideQuotes,
@@ -92,7 +92,7 @@ pub(super) enum Quoting {
 }
 
 impl Quoting {
-    /// The quoting at the end of a `text` that starts with this one.
+    /// Returns the quoting state after `text`, given that `self` is the state before it.
     pub(super) fn after(self, text: &str) -> Self {
         if text.matches('"').count().is_multiple_of(2) {
             return self;
@@ -121,7 +121,7 @@ fn push_to_json_string(out: &mut Vec<u8>, value: &[u8]) {
     for byte in String::from_utf8_lossy(value).bytes() {
         match byte {
             b'"' | b'\\' => out.extend([b'\\', byte]),
-            // JavaScript has further quotes and `${…}`, and `</script>` would end a script in a page.
+            // JavaScript also has single quotes, backticks and `${…}`, and `</script>` would terminate an inline script.
             ..b' ' | b'\'' | b'`' | b'$' | b'<' => {
                 out.extend(format!("\\u{byte:04x}").as_bytes());
             }

@@ -1,11 +1,11 @@
-//! Finds the variables of other proxies in a text, such as `$1` and `$host`. DGate sends them as they are written.
+//! Detects other proxies' variable syntax, such as `$1` and `$host`, in templates. DGate does not expand these variables, so it warns and suggests the equivalent placeholder.
 
 use super::Escape;
 
-/// What to write instead of `$1`.
-pub(crate) const GROUP_HINT: &str = "groups have names here: write `(?<rest>…)` in the regular expression, and `{rest}` instead of `$1`";
+/// The hint for replacing a numbered capture group such as `$1`.
+pub(crate) const GROUP_HINT: &str = "capture groups must be named: write `(?<rest>…)` in the regular expression, and `{rest}` instead of `$1`";
 
-/// The variables of nginx, APISIX, Caddy, Envoy and Apache, by the placeholder with their value.
+/// Each DGate placeholder with its equivalents in nginx, APISIX, Caddy, Envoy and Apache.
 const VARIABLES: [(&str, &[&str]); 11] = [
     ("{client.port}", &["$remote_port"]),
     ("{request.time.unix}", &["$msec", "${msec}"]),
@@ -40,7 +40,7 @@ const VARIABLES: [(&str, &[&str]); 11] = [
     ),
 ];
 
-/// The same for the starts of variables that a name follows, with those of Kong.
+/// Like `VARIABLES`, for variable prefixes that are followed by a name. Also covers Kong.
 const PREFIXES: [(&str, &[&str]); 4] = [
     (
         "{request.header.NAME}",
@@ -57,9 +57,7 @@ pub fn foreign_variable(text: &str, escape: Escape) -> Option<String> {
         return None;
     }
     if let Some(group) = numbered_group(text, escape) {
-        return Some(format!(
-            "`{group}` is sent as it is written, because {GROUP_HINT}"
-        ));
+        return Some(format!("`{group}` is sent literally, because {GROUP_HINT}"));
     }
     for (placeholder, variables) in VARIABLES {
         if let Some(variable) = variables
@@ -67,42 +65,42 @@ pub fn foreign_variable(text: &str, escape: Escape) -> Option<String> {
             .find(|variable| has_variable(text, variable))
         {
             return Some(format!(
-                "`{variable}` is sent as it is written: write `{placeholder}`"
+                "`{variable}` is sent literally: write `{placeholder}`"
             ));
         }
     }
     for (placeholder, prefixes) in PREFIXES {
         if let Some(prefix) = prefixes.iter().find(|prefix| text.contains(**prefix)) {
             return Some(format!(
-                "`{prefix}…` is sent as it is written: write `{placeholder}`"
+                "`{prefix}…` is sent literally: write `{placeholder}`"
             ));
         }
     }
     None
 }
 
-/// The warning about `{NAME}` on a route without that parameter. `None` if the braces may be meant as text.
+/// Returns a warning for `{NAME}` on a route without that parameter, or `None` if the braces may be intended literally.
 pub(crate) fn unknown_parameter(name: &str, escape: Escape) -> Option<String> {
     if !matches!(escape, Escape::Url | Escape::Header) {
         return None;
     }
-    // These are the short names of Caddy.
+    // Recognise Caddy's shorthand placeholders.
     let hint = match name {
         "host" | "scheme" | "uri" => format!("write `{{request.{name}}}`"),
         "client_ip" | "remote_host" => "write `{client.ip}`".to_owned(),
         _ if escape == Escape::Url => "add this parameter to a path of the route".to_owned(),
         _ => return None,
     };
-    Some(format!("`{{{name}}}` is sent as it is written: {hint}"))
+    Some(format!("`{{{name}}}` is sent literally: {hint}"))
 }
 
-/// Whether a text is a body with prose or a script, in which `$host` may be meant.
+/// Whether the template looks like a body containing prose or a script, where a literal `$host` may be intentional.
 fn is_document(text: &str, escape: Escape) -> bool {
     matches!(escape, Escape::None | Escape::Html | Escape::Json)
         && text.trim().contains(char::is_whitespace)
 }
 
-/// Finds `$1` or `${1}`. Outside a URL or a path, it is more often a price or a part of a password.
+/// Finds a capture group reference such as `$1` or `${1}`. Outside a URL or path, it must be the entire string, because it is otherwise more likely a price or part of a password.
 fn numbered_group(text: &str, escape: Escape) -> Option<String> {
     let is_url = escape == Escape::Url || text.starts_with('/');
     if !is_url && !matches!(text, "$1" | "${1}") {
@@ -112,7 +110,7 @@ fn numbered_group(text: &str, escape: Escape) -> Option<String> {
     groups.find(|group| has_variable(text, group))
 }
 
-/// Whether a text has a variable, and not only a longer name with the same start.
+/// Whether `text` contains `variable` as a whole name, rather than as the prefix of a longer one.
 fn has_variable(text: &str, variable: &str) -> bool {
     let is_in_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let mut rests = text.split(variable).skip(1);

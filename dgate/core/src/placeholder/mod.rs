@@ -35,7 +35,7 @@ use crate::exchange::Exchange;
 use escape::Quoting;
 use http::HeaderValue;
 use name::Name;
-use url::{Form, Url};
+use url::{Url, UrlForm};
 use values::Values;
 
 const RAW: &str = "raw.";
@@ -45,7 +45,7 @@ const RAW: &str = "raw.";
 pub struct Template {
     parts: Vec<Part>,
     escape: Escape,
-    form: Form,
+    form: UrlForm,
     reads: Reads,
 }
 
@@ -57,10 +57,10 @@ enum Part {
         /// The placeholder as written, with its braces.
         written: String,
         quoting: Quoting,
-        /// Whether it begins with `raw.`, so that the query of a URL gets the value as it was sent.
+        /// Whether the name starts with `raw.`, which inserts the value into a URL query without re-encoding it.
         is_raw: bool,
     },
-    /// `{{NAME}}`. It loses one pair of braces if the route has that parameter.
+    /// `{{NAME}}`, which renders as a literal `{NAME}` if the route has that parameter, and unchanged otherwise.
     Doubled(String),
 }
 
@@ -106,7 +106,7 @@ impl Template {
         let texts = parts.iter().map(|part| part.text().unwrap_or("x"));
         let names = parts.iter().filter_map(Part::name);
         Ok(Self {
-            form: Form::detect(&texts.collect::<String>()),
+            form: UrlForm::detect(&texts.collect::<String>()),
             reads: names.map(Reads::needed_for).max().unwrap_or_default(),
             parts,
             escape,
@@ -116,6 +116,7 @@ impl Template {
     /// Captures the request values that the placeholders need. Call this before the request is
     /// modified or forwarded. Only the first call for an exchange has an effect, and a gateway
     /// makes that call before any plugin runs.
+    #[doc(alias = "capture")]
     pub fn keep<B>(&self, ctx: &Exchange, req: &http::Request<B>) {
         self.reads.keep(ctx, req);
     }
@@ -136,7 +137,7 @@ impl Template {
                     url.out.extend(format!("{{{name}}}").as_bytes());
                 }
                 Part::Doubled(name) => url.out.extend(format!("{{{{{name}}}}}").as_bytes()),
-                // A path has no literal braces.
+                // An unknown `{NAME}` is literal text, except in a path, which cannot contain braces.
                 Part::Value {
                     name: Name::Bare(name),
                     written,
@@ -151,7 +152,7 @@ impl Template {
                     let next = self.parts.get(at + 1).and_then(Part::text);
                     url.push_value(name, &values, next)?;
                 }
-                // Such a header as a whole keeps its attributes.
+                // When a header with attributes, such as `Cookie`, is copied whole, its separators are preserved.
                 Part::Value {
                     name: name @ Name::Header(header),
                     quoting: Quoting::OutsideQuotes,
@@ -178,7 +179,8 @@ impl Template {
         value.filter(|value| !value.is_empty())
     }
 
-    /// What the placeholders read from a request.
+    /// Returns the parts of a request that the placeholders read.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn needed_request_parts(&self) -> Reads {
         self.reads
@@ -208,12 +210,13 @@ impl Template {
     }
 
     /// Returns the template's text if it has no placeholders.
+    // Used by `dgate-gateway`.
     #[doc(hidden)]
     pub fn literal(&self) -> Option<String> {
         self.parts.iter().map(Part::text).collect()
     }
 
-    /// The text between the placeholders.
+    /// Iterates over the literal segments between placeholders.
     pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().filter_map(Part::text)
     }
@@ -249,7 +252,7 @@ fn without_raw(word: &str) -> &str {
     rest.filter(|rest| rest.contains('.')).unwrap_or(word)
 }
 
-/// The word in the braces at the start of a text, and the text after them.
+/// If `text` starts with `{NAME}`, returns the name and the remaining input.
 fn in_braces(text: &str) -> Option<(&str, &str)> {
     let text = text.strip_prefix('{')?;
     let end = text.find(|c: char| c.is_whitespace() || "{}\"\\".contains(c))?;

@@ -1,4 +1,4 @@
-//! The names of placeholders.
+//! Parses placeholder names, such as `client.ip`, and suggests corrections for unknown ones.
 
 use super::tls::TlsField;
 use http::HeaderName;
@@ -11,12 +11,12 @@ pub struct PlaceholderError(pub(crate) String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Name {
     ClientIp,
-    /// The client address as a node of `Forwarded` (RFC 7239 §6).
+    /// The client's IP address formatted as a `Forwarded` node identifier (RFC 7239 §6).
     ClientNode,
     ClientPort,
-    /// The other end of the connection, which may be a proxy.
+    /// The connection's peer IP address, which may belong to a proxy.
     Peer,
-    /// The addresses that trusted proxies have listed, and then the client address.
+    /// The IP addresses reported by trusted proxies, followed by the client's.
     Chain,
     Tls(TlsField),
     Country,
@@ -24,9 +24,9 @@ pub(super) enum Name {
     Protocol,
     UnixTime,
     IsoTime,
-    /// The name of the gateway's machine.
+    /// The gateway's host name.
     Machine,
-    /// The name in `Authorization: Basic`, which nothing has checked.
+    /// The unverified user name from `Authorization: Basic`.
     ClaimedUser,
     Method,
     Scheme,
@@ -39,13 +39,13 @@ pub(super) enum Name {
     DirectHost,
     DirectPort,
     DirectIp,
-    /// `:` and the port of the listener, unless that is the default of its scheme.
+    /// `:PORT` for the listener's port, or empty if it is the scheme's default.
     PortSuffix,
     Id,
     Path,
     Query,
     Uri,
-    /// The target before the router has normalized its path.
+    /// The request target before path normalization.
     SentUri,
     Consumer,
     Groups,
@@ -119,7 +119,7 @@ const PREFIXES: [(&str, NameParser); 6] = [
 ];
 
 impl Name {
-    /// Parses the word between two braces. `None` if it is not a placeholder.
+    /// Parses the name between two braces. Returns `None` if it is not a placeholder.
     pub(super) fn parse(word: &str) -> Result<Option<Self>, PlaceholderError> {
         let Some((first, _)) = word.split_once('.') else {
             let name = word.strip_prefix('*').unwrap_or(word);
@@ -140,14 +140,14 @@ impl Name {
         };
         match fixed.map(|(_, name)| name).or_else(named) {
             None => Err(PlaceholderError(format!(
-                "unknown placeholder `{{{word}}}`: did you mean `{{{}}}`? `{{{{{word}}}}}` gives the text itself",
-                nearest(word)
+                "unknown placeholder `{{{word}}}`: did you mean `{{{}}}`? `{{{{{word}}}}}` produces the literal text",
+                closest_match(word)
             ))),
             name => Ok(name),
         }
     }
 
-    /// Whether its value is a host, which may be an IPv6 address.
+    /// Whether the placeholder's value is a host, which may be an IPv6 address.
     pub(super) fn is_host(&self) -> bool {
         matches!(
             self,
@@ -155,7 +155,7 @@ impl Name {
         )
     }
 
-    /// The name of the path parameter, if it is one.
+    /// Returns the parameter name if this placeholder refers to a path parameter.
     pub(super) fn parameter(&self) -> Option<&str> {
         match self {
             Self::Parameter(name) | Self::Bare(name) => Some(name),
@@ -164,13 +164,13 @@ impl Name {
     }
 }
 
-/// The placeholder that is most similar to an unknown one.
-fn nearest(word: &str) -> String {
+/// Suggests the known placeholder that is most similar to `word`.
+fn closest_match(word: &str) -> String {
     let named = PREFIXES.iter().map(|(prefix, _)| {
         let name = word
             .splitn(prefix.split('.').count(), '.')
             .nth(prefix.matches('.').count());
-        // With the right prefix, the name is what is wrong.
+        // If the prefix is correct, the name after it must be invalid, so suggest `NAME` instead.
         let name = name.filter(|name| !name.is_empty() && !word.starts_with(prefix));
         let written = word.len() - name.map_or(0, str::len);
         let distance = strsim::osa_distance(&word[..written], prefix);
@@ -184,9 +184,9 @@ fn nearest(word: &str) -> String {
         )
     });
     let fixed = FIXED.map(|(known, _)| (strsim::osa_distance(word, known), known.to_owned()));
-    let nearest = fixed
+    let closest_match = fixed
         .into_iter()
         .chain(named)
         .min_by_key(|(distance, _)| *distance);
-    nearest.map(|(_, name)| name).unwrap_or_default()
+    closest_match.map(|(_, name)| name).unwrap_or_default()
 }

@@ -1,10 +1,10 @@
-//! Tests of placeholders, above all that the value of a client cannot change the text around it.
+//! Template tests, mainly checking that client-supplied values cannot escape their context.
 
 use super::*;
 use crate::exchange::{Client, RouteInfo};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Renders a text for a request with `value` as the query parameter `v` and as the path parameter `p`.
+/// Renders a template for a request in which query parameter `v` and path parameter `p` both equal `value`.
 fn rendered(text: &str, escape: Escape, value: &str) -> Result<String, u16> {
     let target = format!("/a%20b?v={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
     let request = http::Request::get(target)
@@ -24,7 +24,7 @@ fn rendered(text: &str, escape: Escape, value: &str) -> Result<String, u16> {
 }
 
 #[test]
-fn only_placeholders_lose_their_braces() {
+fn preserves_braces_that_are_not_placeholders() {
     for (text, expected) in [
         (r#"{"a":{"v":"{p}"},"b":{p}}"#, r#"{"a":{"v":"7"},"b":7}"#),
         (
@@ -46,7 +46,7 @@ fn only_placeholders_lose_their_braces() {
 }
 
 #[test]
-fn a_wrong_name_gets_the_nearest_one() {
+fn suggests_the_closest_placeholder() {
     for (wrong, meant) in [
         ("client.contry", "client.country"),
         ("request.cokie.a", "request.cookie.a"),
@@ -67,7 +67,7 @@ fn a_wrong_name_gets_the_nearest_one() {
 }
 
 #[test]
-fn values_stay_text() {
+fn values_are_escaped_for_their_context() {
     for (text, escape, value, expected) in [
         ("{p}", Escape::Header, "a\r\nb: \"ü\"", "a%0D%0Ab: \"ü\""),
         (
@@ -158,7 +158,7 @@ fn values_are_encoded_for_their_part_of_a_url() {
 }
 
 #[test]
-fn no_value_leads_to_another_host() {
+fn values_cannot_change_the_host() {
     let pieces = [
         "/", "/", "\\", "\t", ":", "@", ".", "?", "#", "evil", "https", "%2f",
     ];

@@ -1,10 +1,10 @@
-//! The placeholders for the TLS session of a client, and for its certificate.
+//! Resolves the `client.tls.*` and `client.cert.*` placeholders.
 
 use super::escape::RESERVED;
 use crate::exchange::ClientTls;
 use percent_encoding::utf8_percent_encode;
 
-/// A line of PEM has 64 letters, which stand for this number of bytes.
+/// The number of bytes encoded by one 64-character PEM line.
 const BYTES_PER_LINE: usize = 48;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,13 +12,13 @@ pub(super) enum TlsField {
     Version,
     Cipher,
     ServerName,
-    /// `SUCCESS` with a certificate, and otherwise `NONE`. An invalid certificate ends the handshake.
+    /// `SUCCESS` if the client sent a certificate, otherwise `NONE`. An invalid certificate fails the handshake, so it needs no status.
     Status,
     Subject,
     Issuer,
     Serial,
     Sha1,
-    /// The certificate is percent-encoded, so that it fits into a header.
+    /// The PEM certificate, percent-encoded so that it is a valid header value.
     Pem,
 }
 

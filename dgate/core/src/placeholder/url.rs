@@ -1,6 +1,6 @@
-//! Puts values into a URL. Each value is encoded for the part in which it stands: host, path or query.
+//! Renders URL templates. Each placeholder value is encoded for the component that it appears in: host, path or query.
 //!
-//! | text | request | result |
+//! | Template | Request | Result |
 //! | --- | --- | --- |
 //! | `https://b.test{request.uri}` | `/a%20b?x=1` | `https://b.test/a%20b?x=1` |
 //! | `/login?next={request.uri}` | `/a?x=1` | `/login?next=%2Fa%3Fx%3D1` |
@@ -13,7 +13,7 @@ use super::values::Values;
 use crate::error::{Error, ErrorKind};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 
-/// What no part of a URL contains. Browsers read a backslash as a slash.
+/// Characters that are percent-encoded in every URL component. Includes the backslash, which browsers treat as a slash.
 pub(crate) const INVALID_IN_URL: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -22,9 +22,9 @@ pub(crate) const INVALID_IN_URL: &AsciiSet = &CONTROLS
     .add(b'`')
     .add(b'\\');
 
-/// The form of a URL. Its text decides it, and no value can change it.
+/// The form of a URL. It is determined by the template's literal text, so placeholder values cannot change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum UrlForm {
     /// `https://host/…` or `//host/…`.
     WithHost,
     /// A scheme without a host, such as `mailto:`.
@@ -32,7 +32,7 @@ pub(super) enum Form {
     Relative,
 }
 
-impl Form {
+impl UrlForm {
     pub(super) fn detect(text: &str) -> Self {
         let (scheme, rest) = text.split_at(text.find(['/', '?', '#']).unwrap_or(text.len()));
         if rest.starts_with("//") && (scheme.is_empty() || scheme.ends_with(':')) {
@@ -45,13 +45,13 @@ impl Form {
     }
 }
 
-/// A URL that is being written.
+/// Builds a URL from literal text and placeholder values.
 pub(super) struct Url {
     pub(super) out: Vec<u8>,
-    form: Form,
-    /// Whether a client gets it. Otherwise it is a path for an upstream.
+    form: UrlForm,
+    /// Whether the URL is sent to a client, as in `Location`, rather than used as an upstream path.
     is_location: bool,
-    /// Whether the last thing written was an empty query.
+    /// Whether the last value was an empty query, which leaves a dangling `?` or `&`.
     lacks_query: bool,
 }
 
@@ -60,7 +60,7 @@ fn ends_part(byte: &u8) -> bool {
 }
 
 impl Url {
-    pub(super) fn new(form: Form, is_location: bool) -> Self {
+    pub(super) fn new(form: UrlForm, is_location: bool) -> Self {
         Self {
             out: Vec::with_capacity(64),
             form,
@@ -72,7 +72,7 @@ impl Url {
     pub(super) fn push_text(&mut self, text: &str) {
         self.lacks_query = false;
         match text.strip_prefix('?') {
-            // A value has brought a query along.
+            // An earlier value already started the query, so append to it.
             Some(more) if self.out.contains(&b'?') => {
                 self.out.extend(["&", more].concat().as_bytes())
             }
@@ -80,7 +80,7 @@ impl Url {
         }
     }
 
-    /// Appends the value of a placeholder. `next` is the text that follows it.
+    /// Appends a placeholder's value. `next` is the literal text that follows the placeholder.
     pub(super) fn push_value(
         &mut self,
         name: &Name,
@@ -96,9 +96,9 @@ impl Url {
         }
         let is_path = matches!(name, Name::Path | Name::Uri | Name::SentUri);
         let mut begins_path =
-            self.is_location && self.form == Form::Relative && self.out.is_empty();
+            self.is_location && self.form == UrlForm::Relative && self.out.is_empty();
         match self.after_slashes() {
-            None if self.form == Form::WithHost => {
+            None if self.form == UrlForm::WithHost => {
                 self.push(&value, RESERVED);
                 return Ok(());
             }
@@ -107,11 +107,11 @@ impl Url {
                     self.out.extend(value.iter());
                     return Ok(());
                 }
-                // In `https://example.com{rest}`, the value must not continue the host.
+                // In `https://example.com{rest}`, the value must not extend the host name.
                 let is_whole = host
                     .last()
                     .is_some_and(|last| last.is_ascii_alphanumeric() || *last == b']');
-                // `.html` may follow it, but `https://shard{n}.internal` and `https://api.eu{n}.example.com` name hosts.
+                // A suffix such as `.html` belongs to the path, but in `https://shard{n}.internal` and `https://api.eu{n}.example.com` the value is part of the host.
                 let after = next
                     .unwrap_or("")
                     .split(['/', '?', '#'])
@@ -133,12 +133,12 @@ impl Url {
         }
         if self.is_location && matches!(&*value, b"." | b"..") {
             return Err(Error::new(ErrorKind::BadRequest)
-                .with_detail("a value of the request is not valid in the path of a URL"));
+                .with_detail("a request value is not valid in the path of a URL"));
         }
-        // After the host and its slash, no character can change the host.
+        // Decoding is safe here, because the host has already been terminated by a slash.
         let decodes =
-            self.is_location && self.form == Form::WithHost && values.has_normalized_path();
-        match name.parameter().and_then(|name| values.spelling(name)) {
+            self.is_location && self.form == UrlForm::WithHost && values.has_normalized_path();
+        match name.parameter().and_then(|name| values.raw_parameter(name)) {
             Some(sent) if decodes => self.push_normalized(sent.as_bytes()),
             None if decodes && matches!(name, Name::Path | Name::Uri) => {
                 self.push_normalized(&value)
@@ -157,13 +157,13 @@ impl Url {
         self.out.iter().any(|byte| matches!(byte, b'?' | b'#'))
     }
 
-    /// Appends a value to the query as it was sent. It can add parameters, but no fragment.
+    /// Appends a value to the query in its original encoding. The value can add parameters, but not a fragment.
     pub(super) fn push_raw(&mut self, name: &Name, values: &Values<'_>) {
         const INVALID_IN_QUERY: &AsciiSet = &INVALID_IN_URL.add(b'#');
-        // In a query, the `+` of a path would become a space.
+        // A literal `+` from the path would be decoded as a space in the query.
         const INVALID_FROM_PATH: &AsciiSet = &INVALID_IN_QUERY.add(b'+');
         self.lacks_query = false;
-        match name.parameter().and_then(|name| values.spelling(name)) {
+        match name.parameter().and_then(|name| values.raw_parameter(name)) {
             Some(sent) => self.push(sent.as_bytes(), INVALID_FROM_PATH),
             None => self.push(&values.get(name), INVALID_IN_QUERY),
         }
@@ -174,8 +174,8 @@ impl Url {
             self.out.pop();
         }
         match self.form {
-            // Browsers would take the start of the path for the host.
-            Form::WithHost
+            // If the host is empty, browsers would treat the first path segment as the host.
+            UrlForm::WithHost
                 if self.after_slashes().is_some_and(|host| {
                     host.first()
                         .is_none_or(|first| ends_part(first) || *first == b'.')
@@ -183,7 +183,7 @@ impl Url {
             {
                 return Err(invalid_host());
             }
-            Form::Relative if self.is_location => {
+            UrlForm::Relative if self.is_location => {
                 let slashes = self.out.iter().take_while(|byte| **byte == b'/').count();
                 self.out.drain(..slashes.saturating_sub(1));
                 let first = self.out.split(ends_part).next().unwrap_or_default();
@@ -197,9 +197,9 @@ impl Url {
         Ok(self.out)
     }
 
-    /// The host and what follows it. `None` before the host has begun, and for URLs without one.
+    /// Returns the output from the host onwards, or `None` if the URL has no host or `//` has not been written yet.
     fn after_slashes(&self) -> Option<&[u8]> {
-        if self.form != Form::WithHost {
+        if self.form != UrlForm::WithHost {
             return None;
         }
         let at = self.out.iter().position(ends_part)?;
@@ -222,7 +222,7 @@ impl Url {
         Ok(())
     }
 
-    /// Appends a normalized path as the `rewrite` of nginx writes it in a redirect. A query after it stays as it is.
+    /// Appends a normalized path, encoded as in an nginx `rewrite` redirect. Any query keeps its original encoding.
     fn push_normalized(&mut self, target: &[u8]) {
         const STAYS_ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%');
         let path_length = target.iter().take_while(|byte| **byte != b'?').count();
@@ -240,5 +240,5 @@ impl Url {
 
 fn invalid_host() -> Error {
     Error::new(ErrorKind::BadRequest)
-        .with_detail("a value of the request is not valid in the host of a URL")
+        .with_detail("a request value is not valid in the host of a URL")
 }

@@ -14,15 +14,15 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use time::OffsetDateTime;
 
-static MACHINE: LazyLock<String> = LazyLock::new(|| {
+static HOSTNAME: LazyLock<String> = LazyLock::new(|| {
     let system = rustix::system::uname();
     system.nodename().to_string_lossy().to_ascii_lowercase()
 });
 
-/// How much of a request placeholders read. Each level includes those before it.
+/// The parts of a request that placeholders need. Each level includes the previous levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reads {
-    /// Only what the exchange has anyway.
+    /// Only values that the exchange already stores.
     #[default]
     Nothing,
     /// The method, the target and the host.
@@ -31,8 +31,8 @@ pub enum Reads {
     Headers,
 }
 
-/// The head of a request before plugins and modules have changed it.
-struct Head {
+/// A copy of the request head from before plugins and modules modified it.
+struct OriginalHead {
     method: Method,
     uri: Uri,
     host: Option<HeaderValue>,
@@ -58,11 +58,11 @@ impl Reads {
             return;
         }
         let mut locals = ctx.locals();
-        let known = locals.get::<Head>();
+        let known = locals.get::<OriginalHead>();
         if known.is_some_and(|head| self == Self::Target || head.headers.is_some()) {
             return;
         }
-        let head = Head {
+        let head = OriginalHead {
             method: known.map_or(req.method(), |head| &head.method).clone(),
             uri: known.map_or(req.uri(), |head| &head.uri).clone(),
             host: req.headers().get(header::HOST).cloned(),
@@ -75,23 +75,23 @@ impl Reads {
     pub fn around(self, inner: Pipeline) -> Pipeline {
         match self {
             Self::Nothing => inner,
-            reads => Pipeline::of(KeepHead { reads, inner }),
+            reads => Pipeline::of(CaptureHead { reads, inner }),
         }
     }
 }
 
-/// Passes the target and the headers, as the client sent them, to `read`. `None` without [`Reads::Headers`].
+/// Calls `read` with the client's original URI and headers. Returns `None` unless they were captured with [`Reads::Headers`].
 pub fn read_sent_head<T>(ctx: &Exchange, read: impl FnOnce(&Uri, &HeaderMap) -> T) -> Option<T> {
-    let head = ctx.call_var::<Head>()?;
+    let head = ctx.call_var::<OriginalHead>()?;
     Some(read(&head.uri, head.headers.as_ref()?))
 }
 
-struct KeepHead {
+struct CaptureHead {
     reads: Reads,
     inner: Pipeline,
 }
 
-impl Answer for KeepHead {
+impl Answer for CaptureHead {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.answer_in(Exchange::ensure(&mut req), req)
     }
@@ -102,11 +102,11 @@ impl Answer for KeepHead {
     }
 }
 
-/// Finds the country and the network of an address.
+/// Looks up geolocation data for an IP address.
 pub trait Locate: Send + Sync {
-    /// The code of ISO 3166-1, such as `NL`.
+    /// Returns the ISO 3166-1 country code, such as `NL`.
     fn country(&self, ip: IpAddr) -> Option<String>;
-    /// The number of the autonomous system.
+    /// Returns the autonomous system number.
     fn asn(&self, ip: IpAddr) -> Option<u32>;
     /// Returns additional geolocation values for modules, keyed by their names in `request.cf`.
     fn details(&self, _: IpAddr) -> Vec<(&'static str, String)> {
@@ -122,36 +122,36 @@ pub fn set_locator(ctx: &Exchange, locator: Arc<dyn Locate>) {
 /// The names and raw values of percent-encoded path parameters. During a rollout, this covers both
 /// versions.
 #[derive(Clone, Default)]
-struct Spellings(Vec<(String, String)>);
+struct RawParameters(Vec<(String, String)>);
 
-/// Records how the client has written a path parameter. The exchange has only its decoded value.
+/// Records a path parameter's original percent-encoded form, because the exchange stores only the decoded value.
 pub fn spell_parameter(ctx: &Exchange, name: &str, sent: &str) {
     let mut locals = ctx.locals();
     locals
-        .get_or_insert_default::<Spellings>()
+        .get_or_insert_default::<RawParameters>()
         .0
         .push((name.to_owned(), sent.to_owned()));
 }
 
-/// The target of a request whose path the router has changed.
+/// The original URI of a request that the router has rewritten.
 #[derive(Clone)]
-struct SentTarget(Uri);
+struct OriginalUri(Uri);
 
 /// Records the target for `{request.sent_uri}`, before the router changes it.
 pub fn keep_sent_uri(ctx: &Exchange, uri: &Uri) {
-    ctx.locals().insert(SentTarget(uri.clone()));
+    ctx.locals().insert(OriginalUri(uri.clone()));
 }
 
 /// Returns the original request URI if the router has rewritten it.
 pub fn replaced_uri(ctx: &Exchange) -> Option<Uri> {
     let locals = ctx.locals();
-    locals.get::<SentTarget>().map(|sent| sent.0.clone())
+    locals.get::<OriginalUri>().map(|sent| sent.0.clone())
 }
 
-/// The values of one exchange.
+/// Resolves placeholder values for one exchange.
 pub(super) struct Values<'a> {
     ctx: &'a Exchange,
-    head: Option<Arc<Head>>,
+    head: Option<Arc<OriginalHead>>,
 }
 
 impl<'a> Values<'a> {
@@ -180,23 +180,26 @@ impl<'a> Values<'a> {
             .is_some_and(|route| route.internals.normalizes_path)
     }
 
-    /// A path parameter as the client has sent it.
-    pub(super) fn spelling(&self, name: &str) -> Option<Cow<'a, str>> {
-        /// A value without a known spelling must not end the path or begin an escape.
+    /// Returns a path parameter in its original percent-encoded form.
+    pub(super) fn raw_parameter(&self, name: &str) -> Option<Cow<'a, str>> {
+        /// Encoded when the original form is unknown, so that the value cannot end the path or start an escape sequence.
         const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#');
         let value = self.ctx.unchecked_param(name)?;
         let locals = self.ctx.locals();
-        let mut known = locals.get::<Spellings>().into_iter().flat_map(|all| &all.0);
-        let spells_value = |(known, sent): &&(String, String)| {
+        let mut known = locals
+            .get::<RawParameters>()
+            .into_iter()
+            .flat_map(|all| &all.0);
+        let decodes_to_value = |(known, sent): &&(String, String)| {
             known == name && percent_decode_str(sent).decode_utf8_lossy() == value
         };
-        Some(match known.find(spells_value) {
+        Some(match known.find(decodes_to_value) {
             Some((_, sent)) => sent.clone().into(),
             None => utf8_percent_encode(value, SPECIAL).into(),
         })
     }
 
-    /// The value of a placeholder. It is empty if there is none.
+    /// Returns a placeholder's value, which is empty if it is unavailable.
     pub(super) fn get(&self, name: &Name) -> Cow<'_, [u8]> {
         self.find(name).unwrap_or_default()
     }
@@ -238,7 +241,7 @@ impl<'a> Values<'a> {
                     now.date()
                 ));
             }
-            Name::Machine => MACHINE.as_str(),
+            Name::Machine => HOSTNAME.as_str(),
             Name::ClaimedUser => return claimed_user(head?.headers.as_ref()?).map(Into::into),
             Name::EncodedQueryValue(name) => {
                 let mut parameters = query::parameters(head?.uri.query()?);
@@ -287,7 +290,9 @@ impl<'a> Values<'a> {
             Name::Groups => {
                 return owned(crate::authenticate::join_groups(&ctx.identity()?.groups));
             }
-            Name::Metadata(key) => return owned(text_of(field(&ctx.identity()?.metadata, key)?)),
+            Name::Metadata(key) => {
+                return owned(json_to_string(field(&ctx.identity()?.metadata, key)?));
+            }
             Name::Header(name) => {
                 return Some(head?.headers.as_ref()?.get(name)?.as_bytes().into());
             }
@@ -323,7 +328,7 @@ impl<'a> Values<'a> {
         self.ctx.client().is_https()
     }
 
-    /// The host and the port that the client asked for. Behind a trusted proxy, they are those that the proxy reports.
+    /// Returns the host and port that the client requested, as reported by a trusted proxy if there is one.
     fn host_and_port(&self) -> Option<(&str, Option<&str>)> {
         let whole = match &self.ctx.client().address {
             Some(address) => address.host.to_str().ok()?,
@@ -332,7 +337,7 @@ impl<'a> Values<'a> {
         Some(split_host(whole))
     }
 
-    /// The host of the request itself, with its port.
+    /// Returns the host and port from the request itself, ignoring proxy headers.
     fn own_host(&self) -> Option<&str> {
         let head = self.head.as_ref()?;
         match &head.host {
@@ -342,7 +347,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// `X-Forwarded-For` with the client address in place of its last entry, which the gateway has added for the peer.
+/// Returns `X-Forwarded-For` with its last entry, which the gateway added for the peer, replaced by the client's IP address.
 fn chain(headers: &HeaderMap, client: IpAddr) -> String {
     let list = headers.get("x-forwarded-for");
     let list = list.and_then(|list| list.to_str().ok()).unwrap_or_default();
@@ -366,7 +371,7 @@ fn claimed_user(headers: &HeaderMap) -> Option<Vec<u8>> {
     Some(decoded)
 }
 
-/// The name without a final dot, and the port.
+/// Splits an authority into its host, without any trailing dot, and its port.
 fn split_host(whole: &str) -> (&str, Option<&str>) {
     let (host, port) = match whole.rsplit_once(':') {
         Some((host, "")) => (host, None),
@@ -376,7 +381,7 @@ fn split_host(whole: &str) -> (&str, Option<&str>) {
     (host.strip_suffix('.').unwrap_or(host), port)
 }
 
-/// A field by its name. If there is none, the dots in the name lead to nested fields.
+/// Looks up a metadata field by its exact name, falling back to treating the name as a dotted path.
 fn field<'j>(metadata: &'j Json, key: &str) -> Option<&'j Json> {
     metadata.get(key).or_else(|| {
         key.split('.')
@@ -384,11 +389,15 @@ fn field<'j>(metadata: &'j Json, key: &str) -> Option<&'j Json> {
     })
 }
 
-fn text_of(value: &Json) -> String {
+fn json_to_string(value: &Json) -> String {
     match value {
         Json::Null => String::new(),
         Json::String(text) => text.clone(),
-        Json::Array(items) => items.iter().map(text_of).collect::<Vec<_>>().join(","),
+        Json::Array(items) => items
+            .iter()
+            .map(json_to_string)
+            .collect::<Vec<_>>()
+            .join(","),
         other => other.to_string(),
     }
 }

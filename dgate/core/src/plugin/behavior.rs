@@ -1,5 +1,4 @@
-//! What a plugin declares about itself without an effect on the order of plugins. The gateway compares it with the route
-//! and with the other plugins, which the plugin itself does not know.
+//! Plugin behavior declarations that do not affect plugin order. A plugin cannot see its route or the other plugins, so the gateway uses these declarations to detect conflicts between them.
 
 use crate::units::Size;
 use http::Method;
@@ -10,7 +9,7 @@ use http::Method;
 /// ```
 /// use dgate_core::plugin::{Behavior, Setup};
 /// # let setup = Setup::default();
-/// // In `new` of a plugin whose field `verb` replaces the method.
+/// // In the constructor of a plugin that overrides the method with its `verb` setting.
 /// setup.declare("/verb", Behavior::SetsMethod(http::Method::POST));
 /// ```
 #[non_exhaustive]

@@ -1,5 +1,4 @@
-//! How the Admin API reads what is left of a budget. The plugin has the amounts by hashed keys, and the gateway has the
-//! names of the consumers and routes.
+//! The interface through which the Admin API reads budget balances. The plugin stores balances under hashed keys, and the gateway supplies the consumer and route names.
 
 use crate::body::BoxFuture;
 use crate::consumer::IdentitySource;

@@ -1,5 +1,4 @@
-//! What a plugin means for the stored responses of its routes. The compiler decides by it whether they survive a change, and
-//! whether the key of a cache needs the query parameters that a later plugin removes.
+//! Declares how a plugin interacts with response caching. The route compiler uses this to decide whether cached responses survive a configuration change, and whether cache keys must include query parameters that a later plugin removes.
 
 /// How a plugin affects response caching, as declared in
 /// [`Plugin::CACHE_ROLE`](super::Plugin::CACHE_ROLE).

@@ -1,4 +1,4 @@
-//! The credentials that an authentication module declares.
+//! Reveals, hides and redacts the credentials that an authentication module declares.
 //!
 //! A native plugin calls [`shown`] and [`hide`] itself. A module sees
 //! only its request, so the gateway puts hidden credentials back for the duration of the hook.
@@ -102,7 +102,7 @@ impl DeclaredCredential {
 pub struct RevealedCredential<'a> {
     declared: &'a DeclaredCredential,
     values: RawValues,
-    /// What was in the credential's location, if the credential was hidden.
+    /// The values that the credential temporarily replaced, if it had been hidden.
     displaced: Option<RawValues>,
     /// The request target before the hook.
     target: Uri,
@@ -171,7 +171,7 @@ impl CredentialLocation {
         query::decode(&text(new)) == query::decode(&text(old))
     }
 
-    /// Replaces the values in this location. Other parameters and cookies keep their spelling.
+    /// Replaces the values in this location. Other parameters and cookies keep their original encoding.
     fn write(&self, req: &mut Request, values: &[HeaderValue]) -> Result<(), Error> {
         match self {
             Self::Header(name) => {

@@ -1,4 +1,4 @@
-//! A file that a plugin has in memory, and reads again when it has changed.
+//! [`WatchedFile`], which keeps a plugin's parsed file in memory and reloads it when the file changes.
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -10,47 +10,47 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Instant, SystemTime};
 use tokio::sync::Semaphore;
 
-/// Minimum time between two looks at the file, in milliseconds.
-const INTERVAL: u64 = 1000;
+/// The minimum interval between checks for changes, in milliseconds.
+const CHECK_INTERVAL_MS: u64 = 1000;
 const MAX_BYTES: u64 = 16 << 20;
 
 type Parse<T> = Box<dyn Fn(Vec<u8>, &mut Vec<String>) -> T + Send + Sync>;
 
 /// The parsed contents of a reloadable file of up to 16 MiB. Created by
 /// [`Setup::file`](super::Setup::file).
-pub struct WatchedFile<T>(Arc<Watched<T>>);
+pub struct WatchedFile<T>(Arc<FileState<T>>);
 
-struct Watched<T> {
+struct FileState<T> {
     path: PathBuf,
-    /// For the log.
+    /// The namespace to include in log records.
     namespace: Option<String>,
     parse: Parse<T>,
     content: ArcSwapOption<T>,
-    /// The time and size of the file that was read last, or why it was not.
+    /// The file's modification time and size at the last read, or the error from that read.
     version: Mutex<Option<Result<(SystemTime, u64), io::ErrorKind>>>,
     opened: Instant,
-    /// The time of the next look, in milliseconds since `opened`.
-    due: AtomicU64,
-    /// Allows one look at a time.
-    turn: Arc<Semaphore>,
+    /// When the next check is due, in milliseconds since `opened`.
+    next_check_ms: AtomicU64,
+    /// Ensures that only one check runs at a time.
+    check_permit: Arc<Semaphore>,
 }
 
 impl<T: Send + Sync + 'static> WatchedFile<T> {
-    /// Reads the file, and returns the warnings about it.
+    /// Loads the file and returns it with any warnings.
     pub(super) fn open(
         path: PathBuf,
         namespace: Option<String>,
         parse: Parse<T>,
     ) -> (Self, Vec<String>) {
-        let watched = Watched {
+        let watched = FileState {
             path,
             namespace,
             parse,
             content: ArcSwapOption::empty(),
             version: Mutex::default(),
             opened: Instant::now(),
-            due: INTERVAL.into(),
-            turn: Arc::new(Semaphore::new(1)),
+            next_check_ms: CHECK_INTERVAL_MS.into(),
+            check_permit: Arc::new(Semaphore::new(1)),
         };
         let warnings = watched.update();
         (Self(Arc::new(watched)), warnings)
@@ -63,7 +63,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
 
     /// Returns whether enough time has passed for [`Self::refresh`] to check the file again.
     pub fn is_due(&self) -> bool {
-        self.0.now() >= self.0.due.load(Relaxed)
+        self.0.now() >= self.0.next_check_ms.load(Relaxed)
     }
 
     /// Reloads the file on a background thread if it has changed, and logs any warnings. The file
@@ -72,7 +72,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         if !self.is_due() {
             return;
         }
-        let turn = self.0.turn.clone().acquire_owned().await;
+        let check_permit = self.0.check_permit.clone().acquire_owned().await;
         if !self.is_due() {
             return;
         }
@@ -81,20 +81,22 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
             for warning in watched.update() {
                 tracing::warn!(namespace = watched.namespace.as_deref(), "{warning}");
             }
-            watched.due.store(watched.now() + INTERVAL, Relaxed);
-            drop(turn);
+            watched
+                .next_check_ms
+                .store(watched.now() + CHECK_INTERVAL_MS, Relaxed);
+            drop(check_permit);
         };
-        // If the runtime is shutting down, the old content stays.
+        // If the runtime is shutting down, the previous contents remain in use.
         let _ = tokio::task::spawn_blocking(update).await;
     }
 }
 
-impl<T> Watched<T> {
+impl<T> FileState<T> {
     fn now(&self) -> u64 {
         self.opened.elapsed().as_millis() as u64
     }
 
-    /// Returns warnings only if the file has changed.
+    /// Reloads the file if it has changed, and returns any new warnings.
     fn update(&self) -> Vec<String> {
         let mut known = self.version.lock();
         let version = self
@@ -114,7 +116,7 @@ impl<T> Watched<T> {
             }
             Err(error) => {
                 self.content.store(None);
-                // New permissions change neither time nor size, so the next look tries again.
+                // Store the error so that the next check retries, because fixing permissions changes neither the modification time nor the size.
                 if known.replace(Err(error.kind())) != Some(Err(error.kind())) {
                     warnings.push(format!("cannot be read: {error}"));
                 }
@@ -148,7 +150,7 @@ impl<T> Clone for WatchedFile<T> {
     }
 }
 
-// A panic in `parse` leaves the old content.
+// If `parse` panics, the previous contents remain valid.
 impl<T> std::panic::UnwindSafe for WatchedFile<T> {}
 impl<T> std::panic::RefUnwindSafe for WatchedFile<T> {}
 

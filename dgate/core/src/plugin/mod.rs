@@ -85,6 +85,7 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     ///
     /// If several instances apply, the most specific one wins (route, then service, namespace and
     /// global). It runs before all other plugins, regardless of the configured order.
+    #[doc(alias = "EXCLUSIVE")]
     const DECIDES_ALONE: bool = false;
     /// Whether the plugin's `request_handler` relies on [`Next`] to produce the response. A route
     /// that has only such handlers fails validation.
@@ -95,6 +96,7 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     const CACHE_ROLE: CacheRole = CacheRole::Unknown;
     /// Set to `true` if the plugin's `request_handler` never performs authentication, so that a
     /// cache can respond without calling it.
+    #[doc(alias = "NEVER_AUTHENTICATES")]
     const ADMITS_EVERYBODY: bool = false;
     /// The plugin's configuration type, or `()` if it has no settings. Add
     /// `#[serde(deny_unknown_fields)]` to the type. Its field documentation appears in the manual.
@@ -259,8 +261,7 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     ) -> Flow<Response> {
         self.0.request_handler_with_next(ctx, req, next).await
     }
-    // These two are written as `#[async_trait]` would expand them, but without its second future around the plugin's
-    // own. That would move the request or response once more.
+    // The two modifiers match the `#[async_trait]` expansion, but omit its wrapper future, which would move the request or response an extra time.
     fn request_modifier<'s, 'c, 'f>(
         &'s self,
         ctx: &'c Exchange,
@@ -300,6 +301,7 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
 
 /// A configured plugin instance, consisting of its hooks and an optional tower layer.
 #[derive(Clone)]
+#[doc(alias = "PluginInstance")]
 pub struct Plugged {
     /// The plugin's hooks.
     pub hooks: Arc<dyn Hooks>,

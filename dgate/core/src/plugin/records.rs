@@ -1,5 +1,4 @@
-//! [`Records`]: the JSON values of a plugin, which the gateway stores and replicates. The gateway implements
-//! [`RecordStore`].
+//! [`Records`], a persistent, replicated JSON key-value store for plugins. The gateway provides the storage by implementing [`RecordStore`].
 
 use crate::body::BoxError;
 use serde::Serialize;
@@ -163,7 +162,7 @@ impl Records {
     ) -> Result<T, BoxError> {
         let store = self.store.clone().ok_or(NO_GATEWAY)?;
         let plugin = self.plugin;
-        // Writes that wait for a quorum must leave blocking threads for password checks and DNS.
+        // Limit concurrency, so that writes waiting for a quorum cannot exhaust the blocking threads that password checks and DNS need.
         static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(128);
         let permit = THREADS.acquire().await?;
         let task = tokio::task::spawn_blocking(move || {
@@ -176,6 +175,7 @@ impl Records {
 
 impl Record {
     /// Creates a record, for use by [`RecordStore`] implementations.
+    // Used by `dgate-ledger`.
     #[doc(hidden)]
     pub fn new(id: &str, data: Value, expires_at: Option<SystemTime>) -> Self {
         Self {
@@ -208,11 +208,11 @@ pub trait RecordStore: Send + Sync {
     fn put(&self, plugin: &str, record: Record) -> Result<(), BoxError>;
     /// Writes a record unless it exists, and returns whether it was created.
     fn create(&self, plugin: &str, record: Record) -> Result<bool, BoxError>;
-    /// Whether other nodes have the same records. It does not block.
+    /// Whether records are replicated to other nodes. Does not block.
     fn is_replicated(&self) -> bool;
     /// Deletes a record.
     fn delete(&self, plugin: &str, id: &str) -> Result<(), BoxError>;
-    /// Sends events to a watcher as long as it exists.
+    /// Sends events to a watcher until it is dropped.
     fn watch(&self, plugin: &'static str, watcher: Weak<RecordWatcher>) -> Result<(), BoxError>;
     /// See [`SecretKey::derive`](super::SecretKey::derive). It does not block.
     fn key(&self, plugin: &str, purpose: &[u8]) -> [u8; 32];

@@ -1,5 +1,4 @@
-//! What a plugin needs from other plugins, and does for them. It declares this in its [`Setup`](super::Setup), and the
-//! gateway checks the order of the plugins on each route with it.
+//! Declarations of the request data that a plugin reads and writes, and of the access control that it performs. A plugin makes them through [`Setup`](super::Setup), and the gateway uses them to check the plugin order on each route.
 
 use super::behavior::Behavior;
 use crate::authenticate::claims_identity;
@@ -18,12 +17,13 @@ use std::sync::Arc;
 /// ```
 /// use dgate_core::plugin::{Fact, Setup};
 /// # let setup = Setup::default();
-/// // In `new` of a plugin that looks up the plan of a consumer.
+/// // In the constructor of a plugin that looks up a consumer's plan.
 /// setup.needs("", Fact::Consumer);
 /// setup.provides(Fact::header("X-Plan"));
 /// ```
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "RequestData")]
 pub enum Fact {
     /// The request's consumer, including the headers that identify it.
     Consumer,
@@ -65,6 +65,7 @@ impl Fact {
     }
 
     /// Returns whether this fact is the consumer or a header that identifies it.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_about_consumer(&self) -> bool {
         match self {
@@ -93,6 +94,7 @@ impl Fact {
     }
 
     /// Returns whether either fact includes the other.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn overlaps(&self, other: &Self) -> bool {
         self.includes(other) || other.includes(self)
@@ -102,6 +104,7 @@ impl Fact {
 /// How a plugin [authenticates](super::Setup::authenticates) requests.
 #[non_exhaustive]
 #[derive(Clone, Debug)]
+#[doc(alias = "Authentication")]
 pub struct Login {
     /// The parts of the request in which a client can send its credential.
     pub credentials: Vec<Fact>,
@@ -311,6 +314,7 @@ pub enum Effect {
 /// reaches the first layer but not the second has failed authentication.
 #[non_exhaustive]
 #[derive(Clone)]
+#[doc(alias = "AuthenticationObserver")]
 pub struct LoginWatch {
     /// The layer that runs before authentication.
     pub before: PipelineLayer,

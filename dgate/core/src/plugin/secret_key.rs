@@ -1,4 +1,4 @@
-//! [`SecretKey`]: keys for a plugin that all nodes share, and that nobody has to configure.
+//! [`SecretKey`], which gives a plugin cluster-wide cryptographic keys without any configuration.
 
 use super::records::RecordStore;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! [`Sensitive`]: marks a field of a plugin's configuration that the gateway never shows.
+//! [`Sensitive`], which marks a plugin configuration field for redaction.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;

@@ -1,5 +1,4 @@
-//! [`Setup`]: what a plugin gets from the gateway when it is created. The gateway fills in a [`PluginHost`], calls
-//! [`Plugin::new`](super::Plugin::new), and then takes the [`Declarations`] that the plugin has made.
+//! [`Setup`], the context that a plugin receives at construction. The gateway prepares a [`PluginHost`], calls [`Plugin::new`](super::Plugin::new), and then collects the plugin's [`Declarations`].
 
 use super::FieldError;
 use super::behavior::Behavior;
@@ -43,6 +42,7 @@ pub struct Setup {
     pub namespace: String,
     /// The route or service on which the plugin is configured, such as `route/name`. Empty for
     /// namespace and global plugins.
+    #[doc(alias = "location")]
     pub place: String,
     /// The token buckets that the nodes of a cluster share.
     pub quota: Quota,
@@ -55,7 +55,7 @@ pub struct Setup {
 #[derive(Clone, Debug)]
 pub struct ServiceRef {
     pub(crate) name: Arc<str>,
-    /// From [`Setup::with_service`].
+    /// The service registered with [`Setup::with_service`], for use outside a gateway.
     pub(crate) given: Option<Pipeline>,
 }
 
@@ -188,7 +188,7 @@ impl Setup {
         text: &str,
         escape: Escape,
     ) -> Result<Option<Template>, FieldError> {
-        self.warn_of_unreplaced(enabled, pointer, text, escape);
+        self.warn_about_unexpanded(enabled, pointer, text, escape);
         if !text.contains('{') {
             return Ok(None);
         }
@@ -196,7 +196,7 @@ impl Setup {
         if !enabled {
             for (written, parameter) in parsed.iter().flat_map(Template::placeholders) {
                 let detail = format!(
-                    "`{written}` is sent as it is written: set `placeholders: true` for its value"
+                    "`{written}` is sent literally: set `placeholders: true` for its value"
                 );
                 self.notice(pointer.to_owned(), detail, parameter.zip(Some(true)));
             }
@@ -230,8 +230,8 @@ impl Setup {
         Ok(Some(template))
     }
 
-    /// Warns about the parts of a text that only look like placeholders.
-    fn warn_of_unreplaced(&self, enabled: bool, pointer: &str, text: &str, escape: Escape) {
+    /// Warns about parts of a string that look like placeholders but will not be expanded.
+    fn warn_about_unexpanded(&self, enabled: bool, pointer: &str, text: &str, escape: Escape) {
         if !text.contains(['$', '{', '%']) {
             return;
         }
@@ -379,7 +379,7 @@ impl Setup {
         if let Some(known) = known.and_then(|value| value.downcast().ok()) {
             return Ok(known);
         }
-        // The gateway creates one plugin at a time. Without the lock, `create` may ask for another type.
+        // The lock is not held here, so that `create` can request another shared type. This cannot race, because the gateway creates one plugin at a time.
         let value = Arc::new(create()?);
         let weak: Weak<T> = Arc::downgrade(&value);
         all.lock().insert(key, weak);
@@ -422,12 +422,14 @@ impl Setup {
     }
 
     /// Records the name that an entry has passed to [`Self::ordinal`], for the later entries of its list.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn note_earlier_entry(&mut self, name: &str) {
         self.link.earlier_names.push(name.to_owned());
     }
 
     /// Whether an existing instance would get the same [ordinal](Self::ordinal) at this position.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn keeps_ordinal(&self, declared: &Declarations) -> bool {
         declared
@@ -472,7 +474,8 @@ impl Setup {
         Gauge::new(name, labels)
     }
 
-    /// A copy for one instance of a plugin in a gateway. `secret_fields` are JSON pointers in its configuration.
+    /// Creates the setup for one plugin instance in a gateway. `secret_fields` are the JSON pointers of the configuration fields that contain secrets.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn for_instance(
         &self,
@@ -493,14 +496,15 @@ impl Setup {
         }
     }
 
-    /// Takes what the plugin has declared. The plugin may keep its setup, which then does not keep the handler alive.
+    /// Moves the plugin's declarations out, so that a plugin that stores its `Setup` does not keep its own Admin API handler alive.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn take_declarations(&self) -> Declarations {
         std::mem::take(&mut *self.link.declared.lock())
     }
 }
 
-/// Declarations for the order of plugins. The gateway moves a plugin that cannot work where it is listed, or warns.
+/// Declarations that affect plugin order. If a plugin cannot work at its configured position, the gateway moves it or warns.
 impl Setup {
     /// Declares that an earlier plugin must provide `fact`, such as the consumer. `pointer`
     /// identifies the configuration field that creates the dependency, or is empty.
@@ -621,8 +625,7 @@ impl Setup {
     }
 }
 
-/// Declarations for `dgate access`, which says who can use a route. A login calls [`Self::authenticates`]. A plugin that
-/// sees requests and declares nothing counts as code that may refuse them.
+/// Declarations for the `dgate access` audit, which reports who can reach each route. Authentication plugins call [`Self::authenticates`]. A plugin that processes requests but declares nothing is reported as code that may reject them.
 impl Setup {
     /// Declares that the plugin rejects requests unless they have a consumer whose groups satisfy
     /// `rule`.
@@ -636,7 +639,7 @@ impl Setup {
     ///
     /// ```
     /// # let setup = dgate_core::Setup::default();
-    /// // In `new` of a plugin that admits only the office.
+    /// // In the constructor of a plugin that allows only the office network.
     /// setup.checks_addresses(["10.0.0.0/8".parse()?], []);
     /// # Ok::<(), dgate_core::BoxError>(())
     /// ```
@@ -672,17 +675,17 @@ impl Setup {
     }
 }
 
-/// What a gateway provides for all its plugins.
+/// The gateway resources that all plugins share.
 #[derive(Clone, Default)]
 pub struct PluginHost {
-    /// The storage of records.
+    /// The storage backend for plugin records.
     pub records: Option<Arc<dyn RecordStore>>,
-    /// The folder of the configuration file. Empty for the working directory.
+    /// The configuration file's directory, or empty for the working directory.
     pub folder: PathBuf,
     /// The gateway's conditions.
     pub conditions: ConditionRegistry,
     shared: Arc<Mutex<SharedValues>>,
-    /// From [`Setup::delay_shutdown`].
+    /// The counters registered with [`Setup::delay_shutdown`].
     unsaved: Arc<Mutex<Vec<Weak<AtomicU64>>>>,
 }
 
@@ -695,10 +698,10 @@ impl PluginHost {
     }
 }
 
-/// By the name of the plugin and the type. Weak, so that a value ends with the last instance.
+/// Shared values, indexed by plugin name and type. The references are weak, so that a value is dropped with the last plugin instance.
 type SharedValues = HashMap<(&'static str, TypeId), Weak<dyn Any + Send + Sync>>;
 
-/// What one instance of a plugin has declared.
+/// The declarations made by one plugin instance.
 #[derive(Default)]
 pub struct Declarations {
     /// The services that the plugin depends on.
@@ -737,7 +740,7 @@ pub struct Notice {
     pub detail: String,
     /// If set, the warning applies only on a route that has this path parameter (`true`) or lacks it (`false`).
     pub parameter: Option<(String, bool)>,
-    /// If set, the warning applies only while this host lacks this path.
+    /// If set, the warning applies only if nothing serves this host and path.
     pub unless_served: Option<(String, String)>,
     /// If set, the warning applies only if no earlier plugin removes the client's value of this fact.
     pub unless_removed: Option<Fact>,
@@ -747,7 +750,7 @@ pub struct Notice {
 pub type AdminHandler =
     Arc<dyn Fn(http::Request<Bytes>) -> BoxFuture<Result<Response, BoxError>> + Send + Sync>;
 
-/// The name of a resource in the configuration of a plugin.
+/// A reference to a resource from a plugin's configuration.
 pub struct Reference {
     /// The JSON pointer of the field.
     pub pointer: String,
@@ -776,7 +779,7 @@ struct Link {
     earlier_names: Vec<String>,
 }
 
-// Programs may rely on these traits of `Setup`. A panic leaves nothing here half changed.
+// Applications may rely on `Setup` being unwind safe. A panic cannot leave this state inconsistent.
 impl std::panic::UnwindSafe for Link {}
 impl std::panic::RefUnwindSafe for Link {}
 

@@ -1,4 +1,4 @@
-//! Turns a plugin into a tower layer, for a stack that a program builds without the configuration of a gateway.
+//! Turns a plugin into a tower layer, for stacks that an application builds in code rather than from a gateway configuration.
 
 use super::setup::{Declarations, Setup};
 use super::{CacheRole, FieldError, Plugged, Plugin};
@@ -69,7 +69,7 @@ fn hook_layer<P: Plugin>(plugin: Plugged, declared: Declarations) -> HookLayer {
     HookLayer::from_plugin(hooks, parts)
 }
 
-/// The name of the plugin, if it looks up consumers or declares that it checks clients.
+/// Returns the plugin's name if it looks up consumers or declares authentication or access control.
 fn authentication<P: Plugin>(declared: &Declarations) -> Option<&'static str> {
     let role = &declared.role;
     let checks_clients =
@@ -124,7 +124,7 @@ fn with_declared_layers(declared: &Declarations, mut stack: Pipeline) -> Pipelin
     declared.reads.around(stack)
 }
 
-/// Gives a plugin the requests for its own paths.
+/// Routes requests for a plugin's own paths to their handlers, and all other requests to `others`.
 struct ServedPaths {
     paths: Vec<(String, Pipeline)>,
     others: Pipeline,

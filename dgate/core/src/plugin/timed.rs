@@ -1,5 +1,4 @@
-//! Records a trace span for the tower layer of a plugin. The span lasts until the layer passes the request on, or responds
-//! itself. A live trace gets a second step for what the layer does with the response.
+//! Records a trace span for a plugin's tower layer. The span lasts until the layer forwards the request or responds. Live traces also get a second step for the layer's response processing.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::ErrorKind;
@@ -13,29 +12,29 @@ use tower_layer::Layer;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// Puts the layer of `plugin` around `inner`.
+/// Applies a plugin's layer to `inner`, with tracing on both sides of the layer.
 pub(super) fn around(layer: &PipelineLayer, plugin: &str, inner: Pipeline) -> Pipeline {
-    Entrance::pipeline(layer, plugin, true, inner)
+    BeforeLayer::pipeline(layer, plugin, true, inner)
 }
 
 /// Makes a plugin's outer layer appear in live traces when it changes something.
 pub(super) fn outer(layer: PipelineLayer, plugin: &'static str) -> PipelineLayer {
     PipelineLayer::new(tower_layer::layer_fn(move |inner: Pipeline| {
-        Entrance::pipeline(&layer, plugin, false, inner)
+        BeforeLayer::pipeline(&layer, plugin, false, inner)
     }))
 }
 
-/// One request's passage through a layer.
-struct Passage {
+/// The tracing state of one request in one layer.
+struct LayerTrace {
     plugin: Arc<str>,
-    /// The call in which the layer got the request. It may pass the request on in another.
+    /// The call that entered the layer, which may differ from the call that the layer forwards.
     ctx: Exchange,
     timing: Option<Timing>,
-    /// The step that is running. There is none while the layer waits for the inner service.
+    /// The current live trace step, or `None` while the layer waits for the inner service.
     step: Option<Step>,
 }
 
-impl Passage {
+impl LayerTrace {
     fn begin_response_step(&self) -> Option<Step> {
         let step = self.ctx.enter_step(&self.plugin, Phase::Response)?;
         step.set_optional();
@@ -57,21 +56,21 @@ impl Passage {
     }
 }
 
-/// The passage through the layer that has the request, in the locals of the call. The future of
-/// that layer owns it.
+/// A call-local reference to the state of the layer that is processing the request. The layer's future owns the state.
 #[derive(Clone)]
-struct Inside(Weak<Mutex<Passage>>);
+struct ActiveLayerTrace(Weak<Mutex<LayerTrace>>);
 
-struct Entrance {
+/// Runs outside the plugin's layer, and starts the span.
+struct BeforeLayer {
     layer: Pipeline,
     plugin: Arc<str>,
     has_span: bool,
 }
 
-impl Entrance {
+impl BeforeLayer {
     fn pipeline(layer: &PipelineLayer, plugin: &str, has_span: bool, inner: Pipeline) -> Pipeline {
         Pipeline::of(Self {
-            layer: layer.layer(Pipeline::of(Exit(inner))),
+            layer: layer.layer(Pipeline::of(AfterLayer(inner))),
             plugin: plugin.into(),
             has_span,
         })
@@ -85,23 +84,24 @@ impl Entrance {
             step.update(|step| step.is_optional = !self.has_span);
         }
         let timeline = ctx.timeline().filter(|_| self.has_span);
-        let passage = Arc::new(Mutex::new(Passage {
+        let trace = Arc::new(Mutex::new(LayerTrace {
             plugin: self.plugin.clone(),
             ctx: ctx.clone(),
             timing: timeline.and_then(|timeline| timeline.begin("plugin", &self.plugin)),
             step,
         }));
-        ctx.locals().insert(Inside(Arc::downgrade(&passage)));
-        let answer = self.layer.answer_in(ctx, req);
+        ctx.locals()
+            .insert(ActiveLayerTrace(Arc::downgrade(&trace)));
+        let future = self.layer.answer_in(ctx, req);
         Box::pin(async move {
-            let result = answer.await;
-            passage.lock().end(&result);
+            let result = future.await;
+            trace.lock().end(&result);
             result
         })
     }
 }
 
-impl Answer for Entrance {
+impl Answer for BeforeLayer {
     fn answer(&self, req: Request) -> ResponseFuture {
         match Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
             Some(ctx) => self.timed(ctx.clone(), req),
@@ -118,32 +118,28 @@ impl Answer for Entrance {
     }
 }
 
-struct Exit(Pipeline);
+/// Runs inside the plugin's layer, and ends the span when the layer forwards the request.
+struct AfterLayer(Pipeline);
 
-impl Exit {
+impl AfterLayer {
     #[cold]
     fn timed(&self, ctx: Exchange, req: Request) -> ResponseFuture {
-        let inside = ctx.locals().remove::<Inside>();
-        let Some(passage) = inside.and_then(|inside| inside.0.upgrade()) else {
+        let active = ctx.locals().remove::<ActiveLayerTrace>();
+        let Some(trace) = active.and_then(|active| active.0.upgrade()) else {
             return self.0.answer_in(ctx, req);
         };
-        passage
-            .lock()
-            .timing
-            .take()
-            .into_iter()
-            .for_each(Timing::end);
-        let Some(step) = passage.lock().step.take() else {
+        trace.lock().timing.take().into_iter().for_each(Timing::end);
+        let Some(step) = trace.lock().step.take() else {
             return self.0.answer_in(ctx, req);
         };
         step.pass_request(&req);
         step.end();
-        let answer = self.0.answer_in(ctx, req);
+        let future = self.0.answer_in(ctx, req);
         Box::pin(async move {
-            let result = answer.await;
-            let mut passage = passage.lock();
-            passage.step = passage.begin_response_step();
-            if let Some(step) = &passage.step {
+            let result = future.await;
+            let mut trace = trace.lock();
+            trace.step = trace.begin_response_step();
+            if let Some(step) = &trace.step {
                 step.receive_reply(Reply::from_result(&result));
             }
             result
@@ -151,7 +147,7 @@ impl Exit {
     }
 }
 
-impl Answer for Exit {
+impl Answer for AfterLayer {
     fn answer(&self, req: Request) -> ResponseFuture {
         match Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
             Some(ctx) => self.timed(ctx.clone(), req),

@@ -101,6 +101,7 @@ impl Condition {
     }
 
     /// Sets one of the subjects that the Admin API's schema lists.
+    // Used by `dgate-admin`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_subject(mut self, subject: &'static str) -> Self {
@@ -120,7 +121,7 @@ impl Condition {
 #[derive(Clone, Debug, Default)]
 pub struct ConditionFlag(Arc<FlagState>);
 
-// Plugins that contain a flag keep these traits. A panic leaves nothing here half changed.
+// Keeps plugins that contain a flag unwind safe. A panic cannot leave the flag inconsistent.
 impl std::panic::UnwindSafe for ConditionFlag {}
 impl std::panic::RefUnwindSafe for ConditionFlag {}
 
@@ -210,7 +211,7 @@ impl FlagState {
 /// The namespaces that a reader may see. `None` stands for all.
 type VisibleNamespaces<'a> = Option<&'a BTreeSet<String>>;
 
-/// The detail of a gateway-wide condition may quote files and any team's resources.
+/// Removes the detail for namespace-restricted readers, because a gateway-wide condition may mention files and other teams' resources.
 fn without_private_detail(mut condition: Condition, visible: VisibleNamespaces<'_>) -> Condition {
     if visible.is_some() {
         condition.detail = None;
@@ -237,6 +238,7 @@ impl<F: Fn(VisibleNamespaces<'_>) -> Vec<Condition> + Send + Sync> Source for Ch
 }
 
 /// Keeps a check in the registry until it is dropped.
+// Used by `dgate-admin`.
 #[doc(hidden)]
 #[must_use = "dropping the watch removes its check"]
 pub struct ConditionWatch {
@@ -245,6 +247,7 @@ pub struct ConditionWatch {
 
 /// A gateway's registry of conditions. It references its sources weakly, so a condition ends with
 /// the component that raised it.
+// Used by `dgate-control`.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct ConditionRegistry(Arc<Mutex<Vec<Weak<dyn Source>>>>);

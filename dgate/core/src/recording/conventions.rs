@@ -1,8 +1,8 @@
-//! The rules of the [HTTP conventions](https://opentelemetry.io/docs/specs/semconv/http/) that spans and metrics share.
+//! The parts of OpenTelemetry's [HTTP semantic conventions](https://opentelemetry.io/docs/specs/semconv/http/) that apply to both spans and metrics.
 
 use crate::error::{ErrorKind, Origin};
 
-/// Stands for all unknown methods, because clients can invent them.
+/// Replaces unknown methods, so that clients cannot create unbounded cardinality.
 pub(super) const OTHER_METHOD: &str = "_OTHER";
 
 const KNOWN_METHODS: [&str; 10] = [
@@ -13,7 +13,7 @@ pub(super) fn known_method(method: &str) -> Option<&'static str> {
     KNOWN_METHODS.into_iter().find(|known| *known == method)
 }
 
-/// Whether an error has an `error.type`. One that the client has caused has none.
+/// Whether an error is reported in `error.type`. Client errors with a 4xx status are not.
 pub(super) fn is_failure(kind: ErrorKind) -> bool {
     kind.origin() != Origin::Client || kind.status().is_server_error()
 }

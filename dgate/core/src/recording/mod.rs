@@ -1,4 +1,4 @@
-//! What the gateway records about requests.
+//! Observability: metrics, traces, health conditions and secret redaction.
 
 pub mod condition;
 mod conventions;

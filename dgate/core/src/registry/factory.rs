@@ -1,7 +1,6 @@
-//! Creates plugins with a function of the program, which may be asynchronous.
+//! Plugin factories: application-provided constructors, which may be asynchronous.
 //!
-//! Configurations are compiled synchronously, sometimes without a runtime. The functions therefore share a runtime of
-//! their own. It never ends, so the tasks and connections of a pool outlive the call that created them.
+//! Configurations are compiled synchronously, sometimes outside a runtime, so factories run on a dedicated runtime. It never shuts down, so tasks and connection pools outlive the factory call that created them.
 
 use crate::body::BoxError;
 use crate::error::catch_panic;
@@ -12,7 +11,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 
-/// Time limit for an asynchronous function. Other configuration changes wait for it.
+/// The timeout for an asynchronous factory, which blocks other configuration changes while it runs.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A function that creates the plugin `P`. Implemented automatically, and `M` is inferred.
@@ -53,7 +52,7 @@ where
     F: Fn(P::Config, &Setup) -> Result<P, BoxError> + Send + Sync + 'static,
 {
     fn create_plugin(&self, config: P::Config, setup: &Setup) -> Result<P, BoxError> {
-        let _within = runtime()?.enter();
+        let _runtime_guard = runtime()?.enter();
         catch_panic(|| self(config, setup))?
     }
 }
@@ -64,19 +63,19 @@ where
     Fut: Future<Output = Result<P, BoxError>> + Send + 'static,
 {
     fn create_plugin(&self, config: P::Config, setup: &Setup) -> Result<P, BoxError> {
-        let _within = runtime()?.enter();
+        let _runtime_guard = runtime()?.enter();
         let (done, result) = channel();
         let creating = catch_panic(|| self(config, setup))?;
         let task = tokio::spawn(async move {
             let created = creating.await;
-            // After the timeout, nobody waits.
+            // The receiver is gone if the factory timed out.
             let _ = done.send(created);
         });
         result.recv_timeout(TIMEOUT).unwrap_or_else(|error| {
             task.abort();
             Err(match error {
                 RecvTimeoutError::Timeout => format!("not created within {TIMEOUT:?}").into(),
-                RecvTimeoutError::Disconnected => "the function that creates it panicked".into(),
+                RecvTimeoutError::Disconnected => "the plugin's factory function panicked".into(),
             })
         })
     }

@@ -43,14 +43,14 @@ pub struct Entry {
     is_stateless: bool,
     /// Created on first use, because most plugins are never configured.
     schema: LazyLock<Value>,
-    make: Box<Make>,
+    constructor: Box<Constructor>,
 }
 
-// Programs may rely on these traits, which a boxed function would remove.
+// Applications may rely on `Entry` being unwind safe, which the boxed function would otherwise prevent.
 impl std::panic::UnwindSafe for Entry {}
 impl std::panic::RefUnwindSafe for Entry {}
 
-type Make = dyn Fn(Value, &Setup) -> Result<Plugged, BoxError> + Send + Sync;
+type Constructor = dyn Fn(Value, &Setup) -> Result<Plugged, BoxError> + Send + Sync;
 
 fn has_no_config<P: Plugin>() -> bool {
     TypeId::of::<P::Config>() == TypeId::of::<()>()
@@ -79,8 +79,8 @@ impl Registry {
         }))
     }
 
-    /// Like [`Self::add`], for a plugin that keeps nothing between requests and does not read [`Setup::place`]. The routes
-    /// of a namespace that have the same configuration may then share one instance.
+    /// Like [`Self::add`], for a stateless plugin that does not read [`Setup::place`]. Routes in one namespace with identical plugin configuration may then share an instance.
+    // Used by `dgate-plugin-list`.
     #[doc(hidden)]
     pub fn add_stateless<P: Plugin>(&mut self) -> &mut Self {
         self.add::<P>();
@@ -101,7 +101,7 @@ impl Registry {
         }))
     }
 
-    fn insert<P: Plugin>(&mut self, make: Box<Make>) -> &mut Self {
+    fn insert<P: Plugin>(&mut self, constructor: Box<Constructor>) -> &mut Self {
         self.0.insert(
             P::NAME,
             Arc::new(Entry {
@@ -114,13 +114,14 @@ impl Registry {
                 is_default: false,
                 is_stateless: false,
                 schema: LazyLock::new(schema::<P> as fn() -> Value),
-                make,
+                constructor,
             }),
         );
         self
     }
 
-    /// Adds the plugins of `defaults` whose names are free.
+    /// Adds each plugin in `defaults` unless one with the same name is already registered.
+    // Used by `dgate-program`.
     #[doc(hidden)]
     pub fn add_defaults(&mut self, mut defaults: Self) {
         for entry in defaults.0.values_mut().filter_map(Arc::get_mut) {
@@ -169,12 +170,13 @@ impl Entry {
         &self.schema
     }
     /// Creates a plugin instance from its JSON configuration.
+    #[doc(alias = "instantiate")]
     pub fn plug(&self, config: Value, setup: &Setup) -> Result<Plugged, BoxError> {
-        (self.make)(config, setup)
+        (self.constructor)(config, setup)
     }
 }
 
-// For inner crates only.
+// Used by `dgate-snapshot`.
 #[doc(hidden)]
 impl Entry {
     /// Returns how the plugin affects response caching.

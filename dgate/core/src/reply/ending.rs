@@ -1,7 +1,6 @@
-//! Records who ended a call, and why.
+//! Records which component produced a call's response or error, for plugins and for the `responded_by` log field.
 //!
-//! The record travels with the result, so concurrent calls cannot confuse theirs. Ordinary responses
-//! of upstreams and request handlers carry none, which keeps them free of allocations.
+//! The record is stored in the result itself, so concurrent calls cannot overwrite each other's. Ordinary upstream and handler responses carry no record, which avoids an allocation.
 
 use crate::body::{BoxError, Response};
 use crate::error::{Error, ErrorKind, Origin};
@@ -10,8 +9,7 @@ use std::sync::Arc;
 
 const GATEWAY: &str = "gateway";
 
-/// Who ended a call, and why. An error keeps its ending when it becomes a response, including an
-/// error page or an error handler's response.
+/// The component that ended a call, and the error if there was one. It is preserved when an error is converted to a response, including an error page or an error handler's response.
 ///
 /// ```
 /// use dgate_core::reply::{EndedBy, Ending, respond_early};
@@ -26,7 +24,7 @@ const GATEWAY: &str = "gateway";
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
-    /// Who responded or failed.
+    /// The component that responded or failed.
     pub by: EndedBy,
     /// The kind of error, or `None` if the call ended with a response.
     pub error: Option<ErrorKind>,
@@ -79,8 +77,7 @@ impl Ending {
         ending
     }
 
-    /// Keeps the ending of a client request for [`write_responder`]. The response to an upstream's
-    /// failure is the gateway's.
+    /// Stores the client request's responder for [`write_responder`]. The error response for an upstream failure is attributed to the gateway.
     pub(crate) fn record(&self, ctx: &Exchange) {
         let name = match &self.by {
             EndedBy::Plugin(name) => Some(name.clone()),
@@ -111,7 +108,7 @@ impl Ending {
     }
 }
 
-/// Appends the `responded_by` of logs and traces, or nothing if an upstream responded.
+/// Appends the `responded_by` value for logs and traces, or nothing if an upstream responded.
 #[inline]
 pub(crate) fn write_responder(ctx: &Exchange, has_upstream_response: bool, out: &mut Vec<u8>) {
     if let Some(name) = ctx.responder() {

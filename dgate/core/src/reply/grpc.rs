@@ -12,20 +12,19 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// What `grpc-message` encodes beside the bytes that are not ASCII.
+/// The ASCII characters that are percent-encoded in `grpc-message`, in addition to all non-ASCII bytes.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The message formats that an error response echoes in its media type, because some clients
 /// compare it with their request's.
 const FORMATS: [&[u8]; 3] = [b"", b"+proto", b"+json"];
 
-/// The client of a call.
+/// The properties of a gRPC client that determine how errors are sent to it.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller {
     variant: Variant,
-    /// An index into [`FORMATS`], which keeps the record of a request small.
+    /// An index into [`FORMATS`], which keeps the per-request state small.
     format: u8,
-    /// Whether its version of HTTP always delivers trailers.
     reads_trailers: bool,
 }
 
@@ -43,7 +42,7 @@ impl Caller {
         })
     }
 
-    /// Whether its version of HTTP always delivers trailers.
+    /// Whether the client's HTTP version always delivers trailers.
     pub(crate) fn reads_trailers(self) -> bool {
         self.reads_trailers
     }
@@ -69,7 +68,7 @@ impl Caller {
         let variant = match Variant::from_headers(headers) {
             _ if crate::content::is_encoded(headers) => return,
             Some(Variant::Native) if self.reads_trailers => Variant::Native,
-            // A declared length has no room for a further frame.
+            // A trailers frame cannot be appended to a body with a fixed `Content-Length`.
             Some(web) if web.is_web() && !headers.contains_key(header::CONTENT_LENGTH) => web,
             _ => return,
         };
@@ -110,24 +109,24 @@ fn add_status(headers: &mut HeaderMap, status: StatusCode, title: &str) {
     }
 }
 
-/// A response body whose error becomes a status.
+/// A response body that converts a read error to a gRPC status.
 struct StatusOnErrorBody {
     body: Body,
     variant: Variant,
     is_translated: bool,
     messages: MessageFramer,
-    /// Finds the ends of messages in text. `None` after invalid text.
+    /// Decodes a base64 body to find its message boundaries. `None` after invalid input.
     decoder: Option<Decoder>,
     /// Whether `body` has ended.
     has_ended: bool,
-    /// The trailers, while the data before them is sent.
+    /// The trailers, held until the remaining data has been sent.
     trailers: Option<HeaderMap>,
 }
 
 type NextFrame = Option<Result<Frame<Bytes>, axum_core::Error>>;
 
 impl StatusOnErrorBody {
-    /// The data that can be sent now. Text never waits: the layer `grpc_web` has already kept its messages whole.
+    /// Returns the data that can be sent now. Base64 bodies are never buffered, because the `grpc_web` layer already emits whole messages.
     fn sendable_data(&mut self, data: Bytes) -> Bytes {
         if self.variant != Variant::WebText {
             return self.messages.push(data);
@@ -139,16 +138,16 @@ impl StatusOnErrorBody {
         data
     }
 
-    /// Ends as the inner body does.
+    /// Handles the end of the inner body by flushing buffered data and forwarding its trailers.
     fn end(&mut self, trailers: Option<HeaderMap>) -> NextFrame {
-        let held = self.messages.take_held();
+        let buffered = self.messages.take_buffered();
         let has_failed = trailers.as_ref().is_some_and(grpc::has_failed);
         self.trailers = if self.is_translated { None } else { trailers };
-        // Half a message would hide the reason of a failure.
-        if held.is_empty() || has_failed {
+        // Drop a partial message if the call failed, because it would hide the status from the client.
+        if buffered.is_empty() || has_failed {
             return self.take_trailers();
         }
-        Some(Ok(Frame::data(held)))
+        Some(Ok(Frame::data(buffered)))
     }
 
     fn take_trailers(&mut self) -> NextFrame {

@@ -164,9 +164,9 @@ impl<S: Inner> Service<Request> for Reply<S> {
 
     fn call(&mut self, mut req: Request) -> Self::Future {
         let ctx = Exchange::ensure(&mut req);
-        let answer = Pipeline::new(self.inner.clone()).answer(req);
+        let future = Pipeline::new(self.inner.clone()).answer(req);
         Box::pin(async move {
-            Ok(answer.await.unwrap_or_else(|error: BoxError| {
+            Ok(future.await.unwrap_or_else(|error: BoxError| {
                 let error = Error::classify(error);
                 tracing::debug!(exchange.id = ctx.id(), error.kind = error.code(), error.source = error.origin().as_str(), %error, trace_id = ctx.trace_id(), "responded with an error");
                 problem(&error, ctx.id())

@@ -50,9 +50,9 @@ where
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let change = (self.prepare)(&ctx, &req);
-        let answer = self.inner.answer_in(ctx.clone(), req);
+        let future = self.inner.answer_in(ctx.clone(), req);
         Box::pin(async move {
-            let response = respond(&ctx, answer.await);
+            let response = respond(&ctx, future.await);
             change(ctx, response).await
         })
     }

@@ -1,20 +1,20 @@
-//! Copies of requests, whose responses no client gets.
+//! Shadow traffic: copies of client requests whose responses are never sent to a client.
 //!
-//! ```text
-//! Copies::prepare      keeps the request head, before the route changes it
-//! PreparedCopy::after  follows the original response to its end                (`original`)
-//! PreparedCopy::start  sends the copy in a task, and passes both outcomes on
-//! RequestCopies        sends a copy with its body, and does not wait for the original (`beside`)
-//! ```
+//! Rollouts send the copy after the original has finished, and compare the two outcomes:
 //!
-//! A copy has its own [`Exchange`], for which [`Exchange::is_shadow`] is true. Limits, circuit breakers and health checks
-//! ignore it.
+//! 1. `Copies::prepare` saves the request head before the route modifies it.
+//! 2. `PreparedCopy::after` captures the original response as it streams (`original.rs`).
+//! 3. `PreparedCopy::start` sends the copy in a separate task and reports both outcomes.
+//!
+//! `RequestCopies` instead mirrors a request with its body, without waiting for the original's response (`concurrent.rs`).
+//!
+//! Each copy has its own [`Exchange`], for which [`Exchange::is_shadow`] is true. Limits, circuit breakers and health checks ignore it.
 
-mod beside;
+mod concurrent;
 mod original;
 mod outcome;
 
-pub use beside::RequestCopies;
+pub use concurrent::RequestCopies;
 pub use outcome::{MAX_BODY, Outcome};
 
 use crate::body::{Body, BoxFuture, Request};
@@ -34,22 +34,21 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of copies in flight.
-const IN_FLIGHT: usize = 64;
+const MAX_IN_FLIGHT: usize = 64;
 
-/// Maximum size of all kept response bodies together.
-const KEPT_BYTES: usize = 32 << 20;
+/// The maximum total size of all captured response bodies.
+const MAX_CAPTURED_BYTES: usize = 32 << 20;
 
-/// A copy fails if it takes this long, plus [`SLOWER`] times the latency of the original.
+/// A copy times out after this duration plus [`LATENCY_FACTOR`] times the original's latency.
 const BASE_TIMEOUT: Duration = Duration::from_secs(5);
-const SLOWER: u32 = 3;
+const LATENCY_FACTOR: u32 = 3;
 
 /// Routes a shadow request and receives its outcome.
 pub trait Destination: Send + 'static {
-    /// The stack for the copy.
+    /// Selects the stack that handles the shadow request.
     fn route(&mut self, ctx: &Exchange, req: &mut Request) -> Result<Pipeline, Error>;
 
-    /// Takes both outcomes. `copy` is `None` if it was [discarded](Exchange::discard_shadow). The copy is in flight
-    /// until the future ends.
+    /// Receives both outcomes. `copy` is `None` if it was [discarded](Exchange::discard_shadow). The copy counts as in flight until the returned future completes.
     fn finish(
         self: Box<Self>,
         id: &HeaderValue,
@@ -60,14 +59,14 @@ pub trait Destination: Send + 'static {
 
 /// Why a request was not copied.
 #[derive(Clone, Copy)]
-enum Skip {
-    /// It has a body, which only the original can read.
+enum SkipReason {
+    /// The request has a body, which can be read only once.
     Body,
-    /// It is an upgrade, a stream or a long poll, or it belongs to a login of its connection.
+    /// The request is an upgrade, stream or long poll, or relies on connection-based authentication.
     Stream,
-    /// A limit has rejected it. Its copy would pass that limit.
+    /// A limit rejected the request, and the copy would bypass that limit.
     Limited,
-    /// Its client has left.
+    /// The client disconnected.
     ClientClosed,
     /// Too many copies are in flight.
     Busy,
@@ -80,9 +79,9 @@ pub const SKIPS: [&str; 5] = ["request_body", "stream", "limited", "client_close
 pub struct Copies {
     /// The value of `X-DGate-Shadow`.
     mark: HeaderValue,
-    places: Arc<Semaphore>,
-    bytes: Arc<Semaphore>,
-    /// Has a receiver for each [`Owner`].
+    in_flight: Arc<Semaphore>,
+    buffer_budget: Arc<Semaphore>,
+    /// Each [`Owner`] holds a receiver of this channel.
     owners: watch::Sender<()>,
     skipped: [AtomicU64; SKIPS.len()],
 }
@@ -99,27 +98,27 @@ impl Copies {
     pub fn new(mark: HeaderValue) -> Arc<Self> {
         Arc::new(Self {
             mark,
-            places: Arc::new(Semaphore::new(IN_FLIGHT)),
-            bytes: Arc::new(Semaphore::new(KEPT_BYTES)),
+            in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
+            buffer_budget: Arc::new(Semaphore::new(MAX_CAPTURED_BYTES)),
             owners: watch::Sender::default(),
             skipped: Default::default(),
         })
     }
 
-    /// Adds an owner.
+    /// Returns a guard that keeps shadow requests running.
     pub fn owner(&self) -> Owner {
         Owner {
             _owns: self.owners.subscribe(),
         }
     }
 
-    /// The numbers of requests that were not copied, by reason.
+    /// Returns the number of skipped requests for each reason.
     pub fn skipped(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.skipped.iter().map(|count| count.load(Relaxed));
         SKIPS.into_iter().zip(counts)
     }
 
-    /// Copies a request as it is now. `None` if it is skipped.
+    /// Copies a request in its current state, or returns `None` if it cannot be shadowed.
     pub fn prepare(
         self: &Arc<Self>,
         ctx: &Exchange,
@@ -128,14 +127,14 @@ impl Copies {
     ) -> Option<PreparedCopy> {
         let body = req.body();
         if !body.is_end_stream() && body.size_hint().exact() != Some(0) {
-            self.skip(Skip::Body);
+            self.skip(SkipReason::Body);
             return None;
         }
         if !can_be_copied(ctx, req) {
-            self.skip(Skip::Stream);
+            self.skip(SkipReason::Stream);
             return None;
         }
-        let mut copy = head_of(req);
+        let mut copy = copy_head(req);
         *copy.extensions_mut() = req.extensions().clone();
         copy.extensions_mut().remove::<Exchange>();
         Some(PreparedCopy {
@@ -147,12 +146,12 @@ impl Copies {
         })
     }
 
-    fn skip(&self, why: Skip) {
-        self.skipped[why as usize].fetch_add(1, Relaxed);
+    fn skip(&self, reason: SkipReason) {
+        self.skipped[reason as usize].fetch_add(1, Relaxed);
     }
 }
 
-/// Upgrades and event streams cannot be copied, nor requests that belong to a login of their connection.
+/// Returns `false` for upgrades, event streams and requests that rely on connection-based authentication.
 fn can_be_copied(ctx: &Exchange, req: &Request) -> bool {
     let accepts_stream = req
         .headers()
@@ -167,8 +166,8 @@ fn can_be_copied(ctx: &Exchange, req: &Request) -> bool {
             .is_some_and(Connection::had_state))
 }
 
-/// A request with the same head, without extensions.
-fn head_of(req: &Request) -> Request {
+/// Copies a request without its body and extensions.
+fn copy_head(req: &Request) -> Request {
     let mut copy = Request::new(Body::empty());
     *copy.method_mut() = req.method().clone();
     *copy.uri_mut() = req.uri().clone();
@@ -183,21 +182,21 @@ pub struct PreparedCopy {
     ctx: Exchange,
     req: Request,
     destination: Box<dyn Destination>,
-    /// Of the original.
+    /// Observes the original request.
     observer: ShadowObserver,
 }
 
 impl PreparedCopy {
     fn start(self, original: Outcome) {
         let copies = self.copies.clone();
-        let Ok(place) = copies.places.clone().try_acquire_owned() else {
-            return copies.skip(Skip::Busy);
+        let Ok(permit) = copies.in_flight.clone().try_acquire_owned() else {
+            return copies.skip(SkipReason::Busy);
         };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
-            return copies.skip(Skip::Busy);
+            return copies.skip(SkipReason::Busy);
         };
         runtime.spawn(async move {
-            let _place = place;
+            let _permit = permit;
             tokio::select! {
                 biased;
                 () = copies.owners.closed() => {}
@@ -214,14 +213,14 @@ impl PreparedCopy {
             mut destination,
             observer,
         } = self;
-        ctx.start_copy();
+        ctx.reset_start_time();
         ctx.set_begun();
         ctx.mark_shadow(req.headers_mut());
         let own_observer = ShadowObserver::from_exchange(&ctx);
         let stack = destination.route(&ctx, &mut req);
         let mut copy = send(&copies, &ctx, req, stack, &original).await;
         ctx.set_ended();
-        // `waitUntil` may still try to write, or exceed a limit. Its `wall` limit ends it.
+        // `waitUntil` tasks may still attempt a write or exceed a limit. The module's `wall` limit bounds this wait.
         ctx.background_ended().await;
         original.module_limit |= observer.has_exceeded_limit();
         copy.module_limit |= own_observer.has_exceeded_limit();
@@ -230,7 +229,7 @@ impl PreparedCopy {
     }
 }
 
-/// Sends a copy, and reads as much of its response as can be kept.
+/// Sends a copy and captures its response, up to the body size limit.
 async fn send(
     copies: &Copies,
     ctx: &Exchange,
@@ -238,10 +237,10 @@ async fn send(
     stack: Result<Pipeline, Error>,
     original: &Outcome,
 ) -> Outcome {
-    let limit = BASE_TIMEOUT + original.latency * SLOWER;
-    let begun = Instant::now();
+    let limit = BASE_TIMEOUT + original.latency * LATENCY_FACTOR;
+    let started = Instant::now();
     let is_head = req.method() == Method::HEAD;
-    let late = || {
+    let timeout_error = || {
         let cause = format!("no complete response to the copy within {limit:.1?}");
         Error::new(ErrorKind::UpstreamTimeout).with_cause(cause)
     };
@@ -249,14 +248,14 @@ async fn send(
         let work = catch_panic(|| stack.map(|stack| stack.answer_in(ctx.clone(), req)))??;
         work.await.map_err(Error::classify)
     });
-    let result = timeout_at(begun + limit, head).await;
-    let result = result.unwrap_or_else(|_| Err(late()));
-    let mut outcome = Outcome::new(copies, ctx, is_head, &result, begun.elapsed());
+    let result = timeout_at(started + limit, head).await;
+    let result = result.unwrap_or_else(|_| Err(timeout_error()));
+    let mut outcome = Outcome::new(copies, ctx, is_head, &result, started.elapsed());
     let failure = match result {
         Err(error) => Some(error),
         Ok(response) if outcome.is_bodiless => take_error(&response),
         Ok(_) if outcome.is_stream() => {
-            outcome.forget_body();
+            outcome.discard_body();
             None
         }
         Ok(response) => {
@@ -270,23 +269,23 @@ async fn send(
                         let kind = ErrorKind::of(&cause).unwrap_or(ErrorKind::UpstreamReset);
                         Error::new(kind).with_cause(cause)
                     })?;
-                    outcome.keep(copies, frame.data_ref().map_or(&[][..], |data| data));
+                    outcome.append_body(copies, frame.data_ref().map_or(&[][..], |data| data));
                 }
                 Ok(())
             });
-            let read = timeout_at(begun + limit, read).await;
-            let broken = match read {
+            let read = timeout_at(started + limit, read).await;
+            let body_error = match read {
                 Ok(read) => read.err(),
                 Err(_) if original.was_slow => {
-                    outcome.forget_body();
+                    outcome.discard_body();
                     None
                 }
-                Err(_) => Some(late()),
+                Err(_) => Some(timeout_error()),
             };
-            broken
+            body_error
                 .iter()
                 .for_each(|error| outcome.note_body_failure(error.kind()));
-            broken.or(error)
+            body_error.or(error)
         }
     };
     static RATE: NamespaceRateLimit<100> = NamespaceRateLimit::new();

@@ -1,6 +1,6 @@
-//! Waits for the end of the response to a request, and then starts the copy of that request. The response streams as usual.
+//! Captures the original response while it streams to the client, then starts the request's shadow copy.
 
-use super::{Outcome, PreparedCopy, Skip};
+use super::{Outcome, PreparedCopy, SkipReason};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
@@ -14,14 +14,14 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A successful response whose head takes longer is a long poll.
-const LONG_POLL: Duration = Duration::from_secs(10);
+/// A successful response is treated as a long poll if its headers take longer than this.
+const LONG_POLL_THRESHOLD: Duration = Duration::from_secs(10);
 
-/// A body of unknown length that takes longer is a stream.
-const STREAM: Duration = Duration::from_secs(1);
+/// A body of unknown length is treated as a stream if it takes longer than this.
+const STREAM_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl PreparedCopy {
-    /// The stack for the original request, which starts the copy after its response. It can be called once.
+    /// Wraps the original request's stack, so that the copy starts when its response ends. The returned pipeline handles only one request.
     pub fn after(self, original: Result<Pipeline, Error>) -> Pipeline {
         Pipeline::of(Original(Mutex::new(Some((
             original,
@@ -30,11 +30,11 @@ impl PreparedCopy {
     }
 }
 
-/// A copy that waits for its original. If it is dropped, the client has left.
+/// A copy that is waiting for the original response. Dropping it counts as a client disconnect.
 struct WaitingCopy(Option<PreparedCopy>);
 
 impl WaitingCopy {
-    fn skip(&mut self, reason: Skip) {
+    fn skip(&mut self, reason: SkipReason) {
         if let Some(copy) = self.0.take() {
             copy.copies.skip(reason);
         }
@@ -49,7 +49,7 @@ impl WaitingCopy {
 
 impl Drop for WaitingCopy {
     fn drop(&mut self) {
-        self.skip(Skip::ClientClosed);
+        self.skip(SkipReason::ClientClosed);
     }
 }
 
@@ -64,7 +64,7 @@ impl Answer for Original {
         let taken = self.0.lock().take();
         let (stack, waiting) =
             taken.unwrap_or_else(|| (Err(ErrorKind::Internal.into()), WaitingCopy(None)));
-        let begun = Instant::now();
+        let started = Instant::now();
         let is_head = req.method() == Method::HEAD;
         let work = stack.map(|stack| stack.answer_in(ctx.clone(), req));
         Box::pin(async move {
@@ -77,7 +77,7 @@ impl Answer for Original {
                 &ctx,
                 is_head,
                 result,
-                begun.elapsed(),
+                started.elapsed(),
             )?)
         })
     }
@@ -95,11 +95,13 @@ fn observe_response(
     };
     let outcome = Outcome::new(&copy.copies, ctx, is_head, &result, latency);
     let skipped = match outcome.error {
-        Some(ErrorKind::RateLimited | ErrorKind::Overloaded) => Some(Skip::Limited),
-        Some(ErrorKind::ClientClosed) => Some(Skip::ClientClosed),
-        _ if outcome.status == StatusCode::TOO_MANY_REQUESTS => Some(Skip::Limited),
-        _ if outcome.is_stream() => Some(Skip::Stream),
-        _ if outcome.status.is_success() && latency > LONG_POLL => Some(Skip::Stream),
+        Some(ErrorKind::RateLimited | ErrorKind::Overloaded) => Some(SkipReason::Limited),
+        Some(ErrorKind::ClientClosed) => Some(SkipReason::ClientClosed),
+        _ if outcome.status == StatusCode::TOO_MANY_REQUESTS => Some(SkipReason::Limited),
+        _ if outcome.is_stream() => Some(SkipReason::Stream),
+        _ if outcome.status.is_success() && latency > LONG_POLL_THRESHOLD => {
+            Some(SkipReason::Stream)
+        }
         _ => None,
     };
     if let Some(reason) = skipped {
@@ -128,20 +130,20 @@ fn observe_response(
             waiting,
             outcome: Some(outcome),
             remaining,
-            begun: Instant::now(),
+            started: Instant::now(),
         })
     }))
 }
 
-/// The body of the original response. It starts the copy when it is dropped after its end.
+/// Captures the original response body, and starts the copy when it is dropped after being fully read.
 struct OriginalBody {
     body: Body,
     waiting: WaitingCopy,
     /// `None` if there will be no copy.
     outcome: Option<Outcome>,
-    /// The number of bytes that are still to come, if it is known. Servers do not poll for the end after the last one.
+    /// The number of bytes remaining, if known. It detects completion, because servers stop polling after the last byte.
     remaining: Option<u64>,
-    begun: Instant,
+    started: Instant,
 }
 
 impl http_body::Body for OriginalBody {
@@ -154,8 +156,11 @@ impl http_body::Body for OriginalBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = &mut *self;
         let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
-        if this.outcome.is_some() && this.remaining.is_none() && this.begun.elapsed() > STREAM {
-            this.waiting.skip(Skip::Stream);
+        if this.outcome.is_some()
+            && this.remaining.is_none()
+            && this.started.elapsed() > STREAM_THRESHOLD
+        {
+            this.waiting.skip(SkipReason::Stream);
             this.outcome = None;
         }
         if let Some(outcome) = &mut this.outcome
@@ -167,7 +172,7 @@ impl http_body::Body for OriginalBody {
                     this.remaining = this
                         .remaining
                         .map(|remaining| remaining.saturating_sub(data.len() as u64));
-                    outcome.keep(&copy.copies, data);
+                    outcome.append_body(&copy.copies, data);
                 }
                 Some(Err(cause)) => {
                     outcome.note_body_failure(
@@ -196,7 +201,7 @@ impl Drop for OriginalBody {
         if let Some(mut outcome) = self.outcome.take()
             && is_complete
         {
-            outcome.was_slow = self.begun.elapsed() > STREAM;
+            outcome.was_slow = self.started.elapsed() > STREAM_THRESHOLD;
             self.waiting.start(outcome);
         }
     }

@@ -1,5 +1,4 @@
-//! How a request has ended. It is recorded in the same way for a client's request and for its shadow copy, so that a
-//! rollout can compare them.
+//! Captures a request's response and latency. The original request and its shadow copy are captured in the same way, so that a rollout can compare them.
 
 use super::Copies;
 use crate::body::Response;
@@ -16,38 +15,40 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// The largest response body that is kept, in bytes.
+/// The maximum size of a captured response body, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
 
 /// A captured response. It does not implement `Debug`, because it contains customer data.
 pub struct Outcome {
-    /// The status.
+    /// The response status.
     pub status: StatusCode,
-    /// The headers.
+    /// The response headers.
     pub headers: HeaderMap,
-    /// Set if the response is a problem document of the gateway, or if its body broke off.
+    /// The error, if the gateway generated an error response or the body was truncated.
     pub error: Option<ErrorKind>,
     /// The time to the response head.
     pub latency: Duration,
     /// Whether a module has exceeded a limit.
     pub module_limit: bool,
     /// Whether the request waited for a response that a warm cache would have served.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub is_cache_miss: bool,
     /// Whether the response was served from the cache.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub is_from_cache: bool,
-    /// Whether clients get no body, because of the method or the status.
+    /// Whether the request method or response status rules out a body.
     pub(super) is_bodiless: bool,
-    /// Whether the body took so long that the body of a copy may miss its time limit too.
+    /// Whether the body streamed so slowly that a timeout in the copy's body is not a failure.
     pub(super) was_slow: bool,
     body: Option<Vec<u8>>,
-    /// The share of the body in the limit for all bodies.
-    share: Option<OwnedSemaphorePermit>,
+    /// This body's reservation in the total buffer budget.
+    buffer_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Outcome {
-    /// The outcome at the response head. That of an error is complete.
+    /// Captures the response head. For an error, the generated body is captured too.
     pub(super) fn new(
         copies: &Copies,
         ctx: &Exchange,
@@ -69,11 +70,11 @@ impl Outcome {
             is_bodiless: is_head || matches!(response.status().as_u16(), 204 | 304),
             was_slow: false,
             body: Some(Vec::new()),
-            share: None,
+            buffer_permit: None,
         };
         match result {
             Ok(response) => {
-                // A layer has turned this error into the response. The access record still needs it.
+                // A layer may have generated this response from an error. Restore the error afterwards, because the access log needs it.
                 let error = take_error(response);
                 let outcome = new(response, error.as_ref().map(Error::kind));
                 if let Some(error) = error {
@@ -85,20 +86,20 @@ impl Outcome {
                 let response = problem(error, ctx.id());
                 let mut outcome = new(&response, Some(error.kind()));
                 if let Some(Ok(body)) = response.into_body().collect().now_or_never() {
-                    outcome.keep(copies, &body.to_bytes());
+                    outcome.append_body(copies, &body.to_bytes());
                 }
                 outcome
             }
         }
     }
 
-    /// The body as it was sent. `None` if it is incomplete or too large, or if too many bodies are kept.
+    /// Returns the captured body, or `None` if it is incomplete, is too large, or exceeded the total buffer budget.
     pub fn body(&self) -> Option<&[u8]> {
         self.body.as_deref()
     }
 
-    /// Adds a part of the body.
-    pub(super) fn keep(&mut self, copies: &Copies, data: &[u8]) {
+    /// Appends a body chunk, or discards the captured body if a limit is exceeded.
+    pub(super) fn append_body(&mut self, copies: &Copies, data: &[u8]) {
         if self.is_bodiless {
             return;
         }
@@ -107,33 +108,33 @@ impl Outcome {
         };
         let take = || {
             copies
-                .bytes
+                .buffer_budget
                 .clone()
                 .try_acquire_many_owned(data.len() as u32)
         };
         let Some(Ok(more)) = (body.len() + data.len() <= MAX_BODY).then(take) else {
-            return self.forget_body();
+            return self.discard_body();
         };
         body.extend_from_slice(data);
-        match &mut self.share {
-            Some(share) => share.merge(more),
-            None => self.share = Some(more),
+        match &mut self.buffer_permit {
+            Some(buffer_permit) => buffer_permit.merge(more),
+            None => self.buffer_permit = Some(more),
         }
     }
 
-    pub(super) fn forget_body(&mut self) {
+    pub(super) fn discard_body(&mut self) {
         self.body = None;
-        self.share = None;
+        self.buffer_permit = None;
     }
 
     /// Records that the body has failed.
     pub(super) fn note_body_failure(&mut self, kind: ErrorKind) {
         self.error = self.error.or(Some(kind));
         self.module_limit |= kind == ErrorKind::ModuleLimit;
-        self.forget_body();
+        self.discard_body();
     }
 
-    /// Whether the head announces a response that may never end.
+    /// Whether the response head indicates an upgrade or a potentially endless stream.
     pub(super) fn is_stream(&self) -> bool {
         self.status == StatusCode::SWITCHING_PROTOCOLS
             || self
@@ -143,7 +144,7 @@ impl Outcome {
     }
 }
 
-/// Notices what the response does not show.
+/// Records events that are not visible in the response: exceeded module limits and cache misses.
 #[derive(Clone, Default)]
 pub(super) struct ShadowObserver {
     module_limit: Arc<AtomicBool>,

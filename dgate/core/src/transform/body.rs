@@ -1,4 +1,4 @@
-//! Reads a JSON body completely, changes it and writes it back.
+//! Buffers a JSON body, applies transform operations to it and updates its headers.
 
 use super::JsonOperations;
 use crate::body::Body;

@@ -15,7 +15,7 @@ use std::str::FromStr;
 pub struct HeaderOperations(ParsedOperations<HeaderName, Text<HeaderValue>>);
 
 impl Text<HeaderValue> {
-    /// `None` if placeholders leave it empty.
+    /// Returns the header value, or `None` if the template renders as empty.
     fn value(&self, ctx: Option<&Exchange>) -> Option<HeaderValue> {
         match self {
             Self::Literal(value) => Some(value.clone()),
@@ -48,7 +48,7 @@ fn parse_name(text: &str) -> Result<HeaderName, String> {
     Ok(name)
 }
 
-/// Its function takes a value, the name of its header, and its JSON pointer.
+/// Returns a parser that takes a configured value, its header name and its JSON pointer.
 fn value_parser(
     has_placeholders: bool,
     setup: &Setup,
@@ -170,7 +170,7 @@ impl HeaderOperations {
         }
     }
 
-    /// The operations that are right for a 304 too, because they do not depend on headers that it leaves out.
+    /// Applies `remove`, `rename`, `replace` and `set`. These are also valid for a 304, because they do not depend on the headers that it omits.
     fn change(&self, ctx: Option<&Exchange>, headers: &mut HeaderMap) {
         for name in &self.0.remove {
             headers.remove(name);

@@ -16,14 +16,14 @@ use std::collections::BTreeMap;
 /// parses its contents again.
 const MAX_NESTED_LISTS: usize = 32;
 
-/// The unescaped steps of a pointer.
+/// The unescaped segments of a JSON pointer.
 type Steps = Vec<String>;
 
 /// Validated operations on a JSON document.
 #[derive(Clone, Debug, Default)]
 pub struct JsonOperations {
     operations: ParsedOperations<Steps, Box<RawValue>>,
-    /// Whether the sender of a document must not get past `set`.
+    /// Whether to prevent an untrusted sender from evading `set`.
     enforces_set: bool,
 }
 
@@ -70,8 +70,7 @@ impl JsonOperations {
         Ok(self)
     }
 
-    /// For the documents of clients. `set` also removes the fields whose names differ only in case, which Go and .NET read
-    /// as the same field, and a document in which it cannot write is an error.
+    /// Hardens the operations for client-supplied documents. `set` then also removes fields whose names differ only in case, which Go and .NET treat as the same field, and fails if it cannot write its value.
     pub(super) fn for_requests(mut self) -> Self {
         self.enforces_set = true;
         self
@@ -172,8 +171,8 @@ impl JsonOperations {
         let all = &self.operations;
         let with_values = [&all.replace, &all.set, &all.add, &all.append];
         let paths = with_values.into_iter().flatten().map(|(steps, _)| steps);
-        let new_places = all.rename.iter().map(|(_, to)| to);
-        paths.chain(new_places).map(Vec::as_slice).collect()
+        let rename_targets = all.rename.iter().map(|(_, to)| to);
+        paths.chain(rename_targets).map(Vec::as_slice).collect()
     }
 }
 
@@ -184,7 +183,7 @@ fn cannot_set(steps: &[String]) -> serde_json::Error {
     ))
 }
 
-/// Whether two names are equal apart from case. As in Go, the long s (U+017F) is an `s`, and the Kelvin sign a `k`.
+/// Compares names with Unicode case folding. As in Go, the long s (U+017F) matches `s`, and the Kelvin sign matches `k`.
 fn is_same_ignoring_case(one: &str, other: &str) -> bool {
     let fold = |c: char| c.to_lowercase().flat_map(char::to_uppercase);
     one.chars().flat_map(fold).eq(other.chars().flat_map(fold))
@@ -197,13 +196,12 @@ fn paths_below<'p>(paths: &[&'p [String]], step: &str) -> Vec<&'p [String]> {
     below.map(|(_, rest)| rest).collect()
 }
 
-/// A part of a document, parsed on demand. If an object has a name twice, the last one counts, as for most parsers. The
-/// others are dropped, because otherwise they would remain after the field is removed.
+/// A lazily parsed JSON value. If an object has duplicate keys, the last one wins, as in most parsers. The others are dropped, because they would otherwise survive the field's removal.
 enum Node {
     Raw(Box<RawValue>),
     Object(IndexMap<String, Node>),
     Array(Vec<Node>),
-    /// An object with a name that is not Unicode, such as `"\ud800"`. Other parsers accept it, so it must not pass unchanged.
+    /// An object with a key that is not valid Unicode, such as `"\ud800"`. Other parsers accept it, so it must not be forwarded untransformed.
     Unreadable,
     /// The position of a list item that was removed or renamed. It keeps the other indexes stable.
     Gap,
@@ -287,7 +285,7 @@ impl Node {
             Self::Array(items) => match index(step) {
                 Some(at) if at >= items.len() => {}
                 Some(at) if rest.is_empty() => {
-                    // A repeated index removes the next item, as in release 3.3.
+                    // For backward compatibility, a repeated index removes the next item.
                     if let Some(item) = items[at..]
                         .iter_mut()
                         .find(|item| !matches!(item, Self::Gap))
@@ -312,7 +310,7 @@ impl Node {
         Ok(())
     }
 
-    /// Removes the fields that match a step of a path if case is ignored, unless they are on one of the `named` paths.
+    /// Removes fields that match a step of the path case-insensitively, unless they are on one of the `named` paths.
     fn remove_other_cases(&mut self, steps: &[String], named: &[&[String]]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
@@ -365,12 +363,12 @@ impl Node {
                 self.set_at_path(steps, value)
             }
             Self::Raw(_) => false,
-            // Writing the document fails with an error of its own.
+            // Serialization fails later with a more specific error.
             Self::Unreadable => true,
         }
     }
 
-    /// Appends to an array. Another value becomes the first element of a new array.
+    /// Appends to an array. Any other value is first wrapped in an array.
     fn append(&mut self, value: Self) {
         self.open();
         if let Self::Array(items) = self {
@@ -382,7 +380,7 @@ impl Node {
     }
 }
 
-/// The array index of a step: digits without a leading zero.
+/// Parses a step as an array index, which must be digits without a leading zero.
 fn index(step: &str) -> Option<usize> {
     let has_only_digits = step.bytes().all(|byte| byte.is_ascii_digit());
     let has_leading_zero = step != "0" && step.starts_with('0');

@@ -1,4 +1,4 @@
-//! The `Content-Length` of a request that a plugin or module creates.
+//! Sets `Content-Length` on empty requests that a plugin or module creates.
 
 use crate::body::Body;
 use http::header::CONTENT_LENGTH;

@@ -1,4 +1,4 @@
-//! The configured value of a header or of a query parameter.
+//! A configured header or query parameter value, which is either a literal or a template.
 
 use super::ParsedOperations;
 use crate::exchange::Exchange;

@@ -1,4 +1,4 @@
-//! Warnings about [`Operations`] that do not work as they appear to.
+//! Configuration warnings for transform [`Operations`] that are probably mistakes.
 
 use super::{Operations, entry_pointer};
 use crate::placeholder::{Escape, Template};
@@ -10,7 +10,7 @@ impl<V> Operations<'_, V> {
     /// Warns about operations that have no effect. `part` is `headers`, `query` or `json`.
     pub fn warn(&self, part: &str, setup: &Setup) {
         self.warn_of_wildcards(part, setup);
-        // In a list of JSON, the next item takes the place of a removed one.
+        // JSON is exempt, because removing an array item shifts the next item to the same index.
         if part != "json" {
             self.warn_of_removed(part, setup);
         }

@@ -1,9 +1,9 @@
-//! Conditions on headers and query parameters, and the error type of all patterns.
+//! Matches request headers and query parameters against configured conditions. Also defines the syntax error shared by all pattern types.
 //!
 //! A condition is an exact value or `/regex/`. The regex is the text between the first and the last slash, and is not
 //! anchored:
 //!
-//! | text | matches |
+//! | Condition | Matches |
 //! | --- | --- |
 //! | `blue` | only `blue` |
 //! | `/^v[12]$/` | `v1`, `v2` |
@@ -21,6 +21,7 @@ use regex::{Regex, RegexBuilder};
 
 /// Maximum size of a compiled regex in bytes. It allows lists of names and classes such as `\w`, and rejects
 /// repetitions such as `(\w{100}){100}`, which would fill the memory.
+// Used by `dgate-pattern`.
 #[doc(hidden)]
 pub const REGEX_SIZE: usize = 1 << 20;
 
@@ -33,6 +34,8 @@ pub struct PatternError {
 }
 
 impl PatternError {
+    /// Creates an error at a 1-based column.
+    // Used by `dgate-pattern`.
     #[doc(hidden)]
     pub fn new(column: usize, problem: impl Into<Cow<'static, str>>) -> Self {
         Self {
@@ -85,7 +88,7 @@ impl Matcher {
     fn matches_bytes(&self, value: &[u8]) -> bool {
         match self {
             Self::Exact(exact) => exact.as_bytes() == value,
-            // One invalid byte must not hide the rest of a value from a rule that refuses it.
+            // Decode lossily, so that an invalid byte cannot be used to evade a deny rule.
             Self::Regex(regex) => regex.is_match(&String::from_utf8_lossy(value)),
         }
     }
@@ -174,13 +177,12 @@ impl Matchers {
     pub fn matches(&self, headers: &HeaderMap, query: Option<&str>) -> bool {
         self.headers
             .iter()
-            .all(|(name, matcher)| has(headers, name, matcher))
+            .all(|(name, matcher)| any_value_matches(headers, name, matcher))
             && self.matches_query(query)
     }
 
-    /// Whether the request after a CORS preflight may meet the conditions. A preflight contains only the names of most
-    /// headers, and not even the names of some. Unless the result must be `certain`, conditions on the latter count as
-    /// met.
+    /// Predicts whether the request that follows a CORS preflight may match. A preflight lists only header names, and may omit `Cookie`, `Authorization` and `Content-Type`. Conditions on these three are assumed to match unless `certain` is set.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn may_match(&self, preflight: &HeaderMap, query: Option<&str>, certain: bool) -> bool {
         const UNNAMED: [HeaderName; 3] =
@@ -196,7 +198,9 @@ impl Matchers {
             })
         };
         let may_hold = |(name, matcher): &(HeaderName, Matcher)| {
-            has(preflight, name, matcher) || named(name) || (!certain && UNNAMED.contains(name))
+            any_value_matches(preflight, name, matcher)
+                || named(name)
+                || (!certain && UNNAMED.contains(name))
         };
         self.headers.iter().all(may_hold) && self.matches_query(query)
     }
@@ -209,7 +213,8 @@ impl Matchers {
         })
     }
 
-    /// A value that is equal for two sets with the same conditions, in any order.
+    /// Returns a key for comparing sets of conditions regardless of their order.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn comparison_key(&self) -> Vec<(bool, String, bool, String)> {
         let entry = |is_query, name: &str, matcher: &Matcher| {
@@ -278,12 +283,12 @@ pub fn condition_warnings(
     warnings
 }
 
-/// The advice for a regex in the syntax of another program. It does not show the value, which may be a key.
+/// Returns a hint if the value looks like a regex in another tool's syntax. The hint omits the value, which may be a secret.
 fn regex_hint(value: &str) -> Option<&'static str> {
     if regex_text(value).is_some() {
         return None;
     }
-    // With other flags, paths such as `/en/us` would count.
+    // Accept only these flags, so that paths such as `/en/us` are not mistaken for regexes.
     if let Some(rest) = value.strip_prefix('/')
         && let Some((_, "i" | "g" | "gi" | "ig")) = rest.rsplit_once('/')
     {
@@ -302,7 +307,7 @@ fn regex_hint(value: &str) -> Option<&'static str> {
 
 fn wildcard_hint(header: &str, value: &str) -> Option<&'static str> {
     let header = header.to_ascii_lowercase();
-    // Clients do send `*` in these.
+    // A literal `*` is a legitimate value in these headers.
     if header.starts_with("accept") || header.starts_with("if-") {
         return None;
     }
@@ -311,13 +316,15 @@ fn wildcard_hint(header: &str, value: &str) -> Option<&'static str> {
         .then_some("`*` is not a wildcard, so write `/^start/`, `/part/`, or `//` for any value")
 }
 
-/// The text between the slashes of `/regex/`.
+/// Returns the pattern between the slashes of `/regex/`.
+// Used by `dgate-pattern` and `dgate-snapshot`.
 #[doc(hidden)]
 pub fn regex_text(text: &str) -> Option<&str> {
     text.strip_prefix('/')?.strip_suffix('/')
 }
 
 /// Compiles the result of [`regex_text`]. Columns in errors include the first slash.
+// Used by `dgate-pattern`.
 #[doc(hidden)]
 pub fn compile_regex(text: &str, ignore_case: bool) -> Result<Regex, PatternError> {
     RegexBuilder::new(text)
@@ -328,7 +335,8 @@ pub fn compile_regex(text: &str, ignore_case: bool) -> Result<Regex, PatternErro
         .map_err(regex_error)
 }
 
-/// The error of a regex whose text begins at column 2.
+/// Converts a regex error, assuming that the pattern starts at column 2.
+// Used by `dgate-pattern`.
 #[doc(hidden)]
 pub fn regex_error(error: regex::Error) -> PatternError {
     match error {
@@ -338,14 +346,14 @@ pub fn regex_error(error: regex::Error) -> PatternError {
         error => {
             // The error text of `regex` contains the pattern, indented by four characters, a caret below the error,
             // and the cause in the last line.
-            let drawn = error.to_string();
-            let caret = drawn
+            let rendered = error.to_string();
+            let caret = rendered
                 .lines()
                 .rfind(|line| line.trim_start().starts_with('^'));
             let column = caret
                 .and_then(|line| line.find('^'))
                 .map_or(1, |at| at.max(4) - 2);
-            let cause = drawn.lines().last().unwrap_or_default();
+            let cause = rendered.lines().last().unwrap_or_default();
             let cause = cause.strip_prefix("error: ").unwrap_or(cause);
             PatternError::new(column, format!("regex: {cause}"))
         }
@@ -357,7 +365,7 @@ pub fn decode_query(text: &str) -> Cow<'_, str> {
     query::decode(text)
 }
 
-fn has(headers: &HeaderMap, name: &HeaderName, matcher: &Matcher) -> bool {
+fn any_value_matches(headers: &HeaderMap, name: &HeaderName, matcher: &Matcher) -> bool {
     let mut values = headers.get_all(name).iter();
     values.any(|value| matcher.matches_bytes(value.as_bytes()))
 }
@@ -371,7 +379,7 @@ mod tests {
     const NONE: [(&str, &str); 0] = [];
 
     #[test]
-    fn an_expression_sees_a_value_that_is_not_utf_8() {
+    fn regex_matches_values_with_invalid_utf_8() {
         let matcher = Matcher::Regex(Regex::new("bot").unwrap());
         assert!(matcher.matches_bytes(b"\xffbot"));
         assert!(!matcher.matches_bytes(b"\xffbo\xfft"));
@@ -470,9 +478,9 @@ mod tests {
             [("q", "/\\w{1000}{1000}/")],
         )
         .unwrap_err();
-        let told: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        let messages: Vec<_> = errors.iter().map(ToString::to_string).collect();
         assert_eq!(
-            told,
+            messages,
             [
                 "headers.x a: not a header name",
                 "headers.x-b: column 2: regex: unclosed group",

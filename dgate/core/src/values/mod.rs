@@ -1,4 +1,4 @@
-//! The values that configurations contain.
+//! Configuration value types and their parsers, such as units, networks and patterns.
 
 pub mod backoff;
 pub mod base64;

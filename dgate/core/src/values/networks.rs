@@ -38,7 +38,7 @@ pub struct Networks {
     v6: Vec<(u128, u128)>,
 }
 
-fn number(ip: IpAddr) -> u128 {
+fn address_bits(ip: IpAddr) -> u128 {
     match ip {
         IpAddr::V4(ip) => ip.to_bits().into(),
         IpAddr::V6(ip) => ip.to_bits(),
@@ -67,7 +67,10 @@ impl Networks {
                 IpNet::V4(_) => &mut all.v4,
                 IpNet::V6(_) => &mut all.v6,
             };
-            ranges.push((number(network.network()), number(network.broadcast())));
+            ranges.push((
+                address_bits(network.network()),
+                address_bits(network.broadcast()),
+            ));
         }
         for ranges in [&mut all.v4, &mut all.v6] {
             ranges.sort_unstable();
@@ -89,7 +92,7 @@ impl Networks {
             IpAddr::V4(_) => &self.v4,
             IpAddr::V6(_) => &self.v6,
         };
-        let ip = number(ip);
+        let ip = address_bits(ip);
         let after = ranges.partition_point(|(first, _)| *first <= ip);
         after > 0 && ip <= ranges[after - 1].1
     }
@@ -101,12 +104,13 @@ impl Networks {
             IpNet::V4(_) => &self.v4,
             IpNet::V6(_) => &self.v6,
         };
-        let after = ranges.partition_point(|(first, _)| *first <= number(network.network()));
-        after > 0 && number(network.broadcast()) <= ranges[after - 1].1
+        let after = ranges.partition_point(|(first, _)| *first <= address_bits(network.network()));
+        after > 0 && address_bits(network.broadcast()) <= ranges[after - 1].1
     }
 
     /// Returns whether the set covers the entire IPv4 or IPv6 address space, which makes it
     /// ineffective as an allowlist.
+    #[doc(alias = "covers_address_family")]
     pub fn covers_a_protocol(&self) -> bool {
         self.v4 == [(0, u32::MAX.into())] || self.v6 == [(0, u128::MAX)]
     }
@@ -122,7 +126,7 @@ impl Networks {
     }
 }
 
-/// Both lists are sorted and disjoint.
+/// Returns whether two sorted lists of disjoint ranges overlap.
 fn ranges_overlap(ranges: &[(u128, u128)], others: &[(u128, u128)]) -> bool {
     ranges.iter().any(|(first, last)| {
         let after = others.partition_point(|(other_first, _)| other_first <= last);

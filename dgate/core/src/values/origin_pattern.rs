@@ -5,10 +5,10 @@ use regex::Regex;
 /// A pattern for the `Origin` header: `*`, an exact origin, `*.x` for any subdomain of x, or
 /// `/regex/`.
 #[derive(Clone, Debug)]
-pub struct OriginPattern(Form);
+pub struct OriginPattern(PatternKind);
 
 #[derive(Clone, Debug)]
-enum Form {
+enum PatternKind {
     Any,
     Exact(String),
     /// The scheme, if the entry has one, and the part after the `*`: `.example.com:8443`.
@@ -22,7 +22,7 @@ impl OriginPattern {
     /// # Errors
     /// Returns a message with a suggested fix if the pattern is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
-        Form::parse(text).map(Self)
+        PatternKind::parse(text).map(Self)
     }
 
     /// Whether an `Origin` header matches.
@@ -33,7 +33,7 @@ impl OriginPattern {
     /// Returns a warning if the pattern is a regular expression that cannot match the `://` in an
     /// origin.
     pub fn warning(&self) -> Option<&'static str> {
-        let Form::Regex(regex) = &self.0 else {
+        let PatternKind::Regex(regex) = &self.0 else {
             return None;
         };
         let text = regex.as_str().replace("(?:", "").replace(r"\.", "");
@@ -60,7 +60,7 @@ impl OriginPattern {
     }
 }
 
-impl Form {
+impl PatternKind {
     fn parse(text: &str) -> Result<Self, String> {
         if text == "*" {
             return Ok(Self::Any);
@@ -72,7 +72,7 @@ impl Form {
                 .map(Self::Regex)
                 .map_err(|error| format!("invalid regular expression `{text}`: {error}"));
         }
-        let wrong = || {
+        let invalid = || {
             format!(
                 "invalid origin `{text}`: write `https://host`, `https://host:port`, `*.host`, `/regex/` or `*`, \
                  without a path"
@@ -83,9 +83,9 @@ impl Form {
             Some((scheme, authority)) => (Some(scheme), authority),
             None => (None, lower.as_str()),
         };
-        let scheme_is_one = |s: &str| s.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-        if scheme.is_some_and(|s| s.is_empty() || !scheme_is_one(s)) {
-            return Err(wrong());
+        let is_valid_scheme = |s: &str| s.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+        if scheme.is_some_and(|s| s.is_empty() || !is_valid_scheme(s)) {
+            return Err(invalid());
         }
         // Browsers omit the default port.
         let authority = match scheme {
@@ -100,7 +100,7 @@ impl Form {
             (Some(scheme), None) if is_authority(authority) => {
                 Ok(Self::Exact(format!("{scheme}://{authority}")))
             }
-            _ => Err(wrong()),
+            _ => Err(invalid()),
         }
     }
 
@@ -109,26 +109,26 @@ impl Form {
             Self::Any => true,
             Self::Exact(exact) => origin == exact,
             Self::Below(scheme, end) => {
-                let Some((its_scheme, authority)) = origin.split_once("://") else {
+                let Some((origin_scheme, authority)) = origin.split_once("://") else {
                     return false;
                 };
-                let schemes = match scheme {
-                    Some(scheme) => its_scheme == scheme,
-                    None => matches!(its_scheme, "http" | "https"),
+                let scheme_matches = match scheme {
+                    Some(scheme) => origin_scheme == scheme,
+                    None => matches!(origin_scheme, "http" | "https"),
                 };
-                let below = authority.strip_suffix(end.as_str()).unwrap_or_default();
-                schemes && !below.is_empty() && below.bytes().all(in_name)
+                let subdomain = authority.strip_suffix(end.as_str()).unwrap_or_default();
+                scheme_matches && !subdomain.is_empty() && subdomain.bytes().all(is_host_byte)
             }
             Self::Regex(regex) => regex.is_match(origin),
         }
     }
 }
 
-fn in_name(byte: u8) -> bool {
+fn is_host_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')
 }
 
-/// A host or an IPv6 address in brackets, with an optional port.
+/// Whether `text` is a host name or bracketed IPv6 address, with an optional port.
 fn is_authority(text: &str) -> bool {
     let bracketed = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
     let (host, port) = match bracketed {
@@ -142,7 +142,7 @@ fn is_authority(text: &str) -> bool {
     !host.is_empty()
         && host
             .bytes()
-            .all(|byte| in_name(byte) || (bracketed.is_some() && byte == b':'))
+            .all(|byte| is_host_byte(byte) || (bracketed.is_some() && byte == b':'))
         && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }
 
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn matches_origins_by_entry() {
-        for (entry, origin, meant) in [
+        for (entry, origin, expected) in [
             ("*", "https://any.test", true),
             ("https://app.test", "https://app.test", true),
             ("HTTPS://App.test:443", "https://app.test", true),
@@ -181,7 +181,7 @@ mod tests {
         ] {
             assert_eq!(
                 OriginPattern::parse(entry).unwrap().matches(origin),
-                meant,
+                expected,
                 "{entry} {origin}"
             );
         }

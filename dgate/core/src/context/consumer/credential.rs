@@ -1,4 +1,4 @@
-//! Credentials, and ids that name them without revealing them.
+//! Consumer credentials, and IDs that identify a credential without revealing its secret.
 
 use data_encoding::HEXLOWER;
 use schemars::JsonSchema;

@@ -1,4 +1,4 @@
-//! Finds consumers by their credentials.
+//! [`Consumers`], the index in which authentication plugins look up a consumer by credential.
 
 use super::identity::{Identity, IdentitySource};
 use super::{BasicCredential, Consumer, Credential};
@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
-/// Identifies a credential in the map. API keys are found by a hash with a secret seed and compared only if it matches,
-/// so the time of a search reveals nothing about them.
+/// A credential's key in the index. API keys are looked up by a secretly seeded hash and compared only if the hash matches, so lookup timing reveals nothing about them.
 #[derive(PartialEq, Eq)]
 enum LookupKey {
     Key([u64; 2]),
@@ -31,8 +30,7 @@ impl LookupKey {
         }
     }
 
-    /// SipHash is a keyed hash (Aumasson and Bernstein, 2012). SHA-256 in software took a tenth of the time of a
-    /// request.
+    /// Uses SipHash, a keyed hash (Aumasson and Bernstein, 2012), because SHA-256 in software costs a tenth of a request's processing time.
     fn for_api_key(key: &[u8], hasher: &RandomState) -> Self {
         Self::Key([0, 1].map(|half: u8| hasher.hash_one((half, key))))
     }
@@ -52,16 +50,15 @@ struct IndexedConsumer {
     metrics: ConsumerMetrics,
 }
 
-/// A credential of a consumer.
+/// An index entry for one credential.
 struct IndexedCredential {
     lookup: LookupKey,
     owner: Arc<IndexedConsumer>,
-    /// Its index in the credentials.
+    /// The position in the owner's list of credentials.
     credential: usize,
     id: Option<HeaderValue>,
-    /// The time at which it expires.
     expires_at: Option<SystemTime>,
-    /// The time of its last use, in seconds since 1970, or 0. Shared with the [`Consumers`] that replace these.
+    /// The last-used Unix time in seconds, or 0 if unused. Shared with later versions of the index.
     last_used: Arc<AtomicU64>,
 }
 
@@ -71,7 +68,7 @@ impl IndexedCredential {
     }
 }
 
-/// The first password among these credentials, in the order of the consumers' names.
+/// Returns the first password credential, ordered by consumer name.
 fn first_password<'a>(
     entries: impl Iterator<Item = &'a Arc<IndexedCredential>>,
 ) -> Option<Arc<IndexedCredential>> {
@@ -106,6 +103,7 @@ impl fmt::Debug for Consumers {
 /// The result of a consumer lookup: the consumer and the matching credential.
 #[non_exhaustive]
 #[derive(Clone, Copy)]
+#[doc(alias = "CredentialMatch")]
 pub struct Found<'a> {
     /// The consumer that owns the credential.
     pub consumer: &'a Consumer,
@@ -117,7 +115,7 @@ pub struct Found<'a> {
 /// The error returned when two consumers share a credential, which would make authentication
 /// ambiguous.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} the same {what}", self.who())]
+#[error("{} the same {what}", self.message_prefix())]
 pub struct Duplicate {
     /// Name of the first consumer with the credential.
     pub first: String,
@@ -131,9 +129,9 @@ pub struct Duplicate {
 }
 
 impl Duplicate {
-    fn who(&self) -> String {
+    fn message_prefix(&self) -> String {
         if self.first == self.second {
-            format!("consumer `{}` has twice", self.first)
+            format!("consumer `{}` repeats", self.first)
         } else {
             format!("consumers `{}` and `{}` have", self.first, self.second)
         }
@@ -162,10 +160,11 @@ impl Consumers {
         empty.with_consumers(all, self)
     }
 
-    /// A copy without the `removed` consumers and with the `added` ones. It shares all others with the original.
+    /// Returns a copy of the index with consumers removed and added. Unchanged entries are shared with the original.
     ///
     /// # Errors
-    /// Duplicate credentials.
+    /// Returns every credential that is used more than once.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn with_changes(
         &self,
@@ -184,19 +183,19 @@ impl Consumers {
                 next.set_entry(&LookupKey::new(credential, &self.hasher), None);
             }
         }
-        let is_gone =
+        let is_removed =
             |entry: &Arc<IndexedCredential>| next.consumer(&entry.owner.consumer.name).is_none();
-        if self.any_password.as_ref().is_some_and(is_gone) {
+        if self.any_password.as_ref().is_some_and(is_removed) {
             next.any_password = first_password(next.credentials.values());
         }
         next.with_consumers(added, self)
     }
 
-    /// Adds consumers. They take over their counters and times of use from those `before`.
+    /// Adds consumers, carrying over their metrics and last-used times from the index `previous`.
     fn with_consumers(
         mut self,
         added: Vec<Consumer>,
-        before: &Self,
+        previous: &Self,
     ) -> Result<Self, Vec<Duplicate>> {
         let mut duplicates = Vec::new();
         for consumer in added {
@@ -208,11 +207,11 @@ impl Consumers {
                     routes: consumer.routes.as_slice().into(),
                     source: IdentitySource::Declared,
                     is_disabled: consumer.disabled,
-                    serial: before.serial_for(&consumer),
+                    serial: previous.serial_for(&consumer),
                     ..Identity::default()
                 }),
-                metrics: before
-                    .metrics_of(&consumer.name)
+                metrics: previous
+                    .metrics_for(&consumer.name)
                     .cloned()
                     .unwrap_or_default(),
                 consumer,
@@ -221,7 +220,7 @@ impl Consumers {
             for (at, credential) in consumer.credentials.iter().enumerate() {
                 let id = credential.id();
                 let lookup = LookupKey::new(credential, &self.hasher);
-                let unchanged = before.entry(&lookup).filter(|entry| {
+                let unchanged = previous.entry(&lookup).filter(|entry| {
                     let old = &entry.owner.consumer;
                     old.name == consumer.name && old.credentials[entry.credential] == *credential
                 });
@@ -259,7 +258,7 @@ impl Consumers {
         }
     }
 
-    /// A consumer keeps its serial number while it keeps its credentials, groups and metadata.
+    /// Returns the consumer's existing serial number, or a new one if its credentials, groups or metadata have changed.
     fn serial_for(&self, consumer: &Consumer) -> u64 {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let is_same = |old: &Consumer| {
@@ -323,7 +322,7 @@ impl Consumers {
         })
     }
 
-    pub(crate) fn metrics_of(&self, name: &str) -> Option<&ConsumerMetrics> {
+    pub(crate) fn metrics_for(&self, name: &str) -> Option<&ConsumerMetrics> {
         Some(&self.consumer(name)?.metrics)
     }
 
@@ -419,8 +418,8 @@ impl Found<'_> {
         self.entry.id.clone()
     }
 
-    /// Sets the time of the last use of the credential to the present time.
-    pub(crate) fn note_use(&self) {
+    /// Sets the credential's last-used time to now.
+    pub(crate) fn record_use(&self) {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.map_or(0, |since| since.as_secs());
         // All workers read this value, so it is written once a second at most.
@@ -494,18 +493,18 @@ mod tests {
     fn unchanged_credentials_keep_the_time_of_their_last_use() {
         let ann = |keys: &[&str]| Consumer::new("ann", keys.iter().copied().map(key).collect());
         let first = Consumers::new(vec![ann(&["a", "b"])]).unwrap();
-        first.by_key("a").unwrap().note_use();
+        first.by_key("a").unwrap().record_use();
         assert!(first.last_used(&key("a")).is_some());
         assert_eq!(first.last_used(&key("b")), None);
         let second = first.renewed(vec![ann(&["b", "a"])]).unwrap();
         assert_eq!(second.last_used(&key("a")), first.last_used(&key("a")));
         // A request that started before the change counts too.
-        first.by_key("b").unwrap().note_use();
+        first.by_key("b").unwrap().record_use();
         assert!(second.last_used(&key("b")).is_some());
         let without = second.renewed(vec![ann(&["b"])]).unwrap();
         let again = without.renewed(vec![ann(&["a", "b"])]).unwrap();
         assert_eq!(again.last_used(&key("a")), None);
-        let of_another = again.renewed(vec![Consumer::new("bob", vec![key("b")])]);
-        assert_eq!(of_another.unwrap().last_used(&key("b")), None);
+        let reassigned = again.renewed(vec![Consumer::new("bob", vec![key("b")])]);
+        assert_eq!(reassigned.unwrap().last_used(&key("b")), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The consumer of a request, as hooks see it in the exchange.
+//! The identity of a request's consumer, which authentication stores in the exchange for hooks to read.
 
 use http::HeaderValue;
 use std::fmt;
@@ -18,9 +18,9 @@ pub struct Identity {
     /// separate quotas.
     pub source: IdentitySource,
     pub(crate) is_disabled: bool,
-    /// Tells a declared consumer from earlier ones with its name. 0 for other identities.
+    /// Distinguishes a declared consumer from earlier consumers with the same name. 0 for other identities.
     pub(crate) serial: u64,
-    /// The only routes that it can use. Empty for all.
+    /// The routes that the consumer may use. An empty list allows all routes.
     pub(crate) routes: Box<[String]>,
     pub(crate) headers: IdentityHeaders,
 }
@@ -78,8 +78,7 @@ impl From<&str> for IdentitySource {
     }
 }
 
-/// Name and groups of an [`Identity`] as header values, created at the first use. A clone starts empty, because it may
-/// be changed.
+/// Lazily caches an [`Identity`]'s name and groups as header values. A clone starts empty, because the cloned identity may be modified.
 #[derive(Debug, Default)]
 pub(crate) struct IdentityHeaders(pub(crate) OnceLock<Option<(HeaderValue, Option<HeaderValue>)>>);
 

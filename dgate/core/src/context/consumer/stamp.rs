@@ -1,5 +1,4 @@
-//! Lets a cache notice that a response was fetched for a consumer that has since changed or gone. Its name or its key may
-//! belong to somebody else by then.
+//! Lets a cache detect that a response was fetched for a consumer that has since been changed or deleted. The consumer's name or key may have been reassigned to someone else.
 
 use super::Consumers;
 use std::sync::{Arc, Weak};
@@ -8,9 +7,9 @@ use std::sync::{Arc, Weak};
 #[derive(Debug)]
 pub struct ConsumerStamp {
     name: Box<str>,
-    /// `None` for a name that only a token has.
+    /// `None` if the name comes from a token and matches no declared consumer.
     serial: Option<u64>,
-    /// Saves the search by name until any consumer changes.
+    /// The index at the time of creation. While it is current, the lookup by name can be skipped.
     index: Weak<Consumers>,
 }
 

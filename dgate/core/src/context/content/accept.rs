@@ -17,7 +17,7 @@ pub fn accepted_encodings(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], f
     })
 }
 
-/// The number in `q=0.5`.
+/// Parses a quality parameter such as `q=0.5`.
 fn weight(parameter: &[u8]) -> Option<f32> {
     let (name, value) = str::from_utf8(parameter).ok()?.split_once('=')?;
     if !name.trim().eq_ignore_ascii_case("q") {

@@ -1,4 +1,4 @@
-//! Lets a cache store the compressed forms of a response body, which the plugin `compress` makes outside the cache.
+//! Lets a cache store the compressed variants of a response body, which the `compress` plugin produces in an outer layer.
 
 use crate::exchange::Exchange;
 use bytes::Bytes;
@@ -9,36 +9,36 @@ use tokio::sync::OnceCell;
 pub struct Encodings {
     plain: Bytes,
     forms: [OnceCell<Bytes>; Self::FORMS],
-    grown: Box<dyn Fn() + Send + Sync>,
+    on_variant_added: Box<dyn Fn() + Send + Sync>,
 }
 
-/// Whether the innermost layer for compression is on.
+/// Whether the innermost compression layer is enabled.
 #[derive(Clone)]
-struct Announced(bool);
+struct CompressionEnabled(bool);
 
 impl Encodings {
     /// The maximum number of compressed variants per body.
     pub const FORMS: usize = 3;
 
-    /// Wraps an uncompressed body. `grown` is called each time a compressed variant is added.
-    pub fn new(plain: Bytes, grown: impl Fn() + Send + Sync + 'static) -> Self {
+    /// Wraps an uncompressed body. `on_variant_added` is called each time a compressed variant is added.
+    pub fn new(plain: Bytes, on_variant_added: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             plain,
             forms: Default::default(),
-            grown: Box::new(grown),
+            on_variant_added: Box::new(on_variant_added),
         }
     }
 
     /// Tells inner layers whether an outer layer will compress the response.
     pub fn announce(ctx: &Exchange, compresses: bool) {
-        ctx.locals().insert(Announced(compresses));
+        ctx.locals().insert(CompressionEnabled(compresses));
     }
 
     /// Returns whether an outer layer will compress the response, in which case a cache needs to
     /// store only the uncompressed body.
     pub fn is_announced(ctx: &Exchange) -> bool {
         ctx.locals()
-            .get::<Announced>()
+            .get::<CompressionEnabled>()
             .is_some_and(|announced| announced.0)
     }
 
@@ -74,7 +74,7 @@ impl Encodings {
         });
         let bytes = made.await?.clone();
         if is_new {
-            (self.grown)();
+            (self.on_variant_added)();
         }
         Ok(bytes)
     }

@@ -1,4 +1,4 @@
-//! The names of files that are never served.
+//! Identifies dotfiles, which static file serving must never expose.
 
 /// Returns whether a file or directory is hidden and must not be served: its name starts with a dot
 /// and is not `.well-known`. The `files` plugin and module assets apply this rule to every path

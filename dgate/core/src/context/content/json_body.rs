@@ -117,7 +117,7 @@ impl JsonBody {
         };
         let text = self.text().ok_or_else(|| invalid(&"invalid UTF-8"))?;
         let mut parser = serde_json::Deserializer::from_str(&text);
-        let value = Unambiguous
+        let value = StrictValueVisitor
             .deserialize(&mut parser)
             .map_err(|error| invalid(&error))?;
         parser.end().map_err(|error| invalid(&error))?;
@@ -192,9 +192,9 @@ fn require_plain_utf_8(headers: &HeaderMap) -> Result<(), Error> {
 }
 
 /// Builds a value, and rejects repeated keys, because the upstream might use the unchecked one.
-struct Unambiguous;
+struct StrictValueVisitor;
 
-impl<'de> DeserializeSeed<'de> for Unambiguous {
+impl<'de> DeserializeSeed<'de> for StrictValueVisitor {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
@@ -210,7 +210,7 @@ macro_rules! accept {
     )*};
 }
 
-impl<'de> Visitor<'de> for Unambiguous {
+impl<'de> Visitor<'de> for StrictValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -235,7 +235,7 @@ impl<'de> Visitor<'de> for Unambiguous {
         let mut object = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
             match object.entry(key) {
-                // serde_json would parse the text below its own key as the value of the object.
+                // serde_json treats `$serde_json::` keys specially: it would parse their string value as a replacement for the whole object.
                 Entry::Vacant(entry) if !entry.key().starts_with("$serde_json::") => {
                     entry.insert(entries.next_value_seed(Self)?);
                 }

@@ -1,4 +1,4 @@
-//! Lists of media types.
+//! Matches `Content-Type` values against configured media type patterns, and detects streaming types.
 
 use super::content_type::ContentType;
 use http::HeaderValue;
@@ -17,7 +17,7 @@ pub struct MediaTypes(Vec<Pattern>);
 #[derive(Clone, Debug)]
 enum Pattern {
     Exact(Box<str>),
-    /// The texts before and after the `*`.
+    /// A pattern split at its `*`.
     Wildcard {
         prefix: Box<str>,
         suffix: Box<str>,
@@ -60,7 +60,7 @@ impl Pattern {
     }
 }
 
-/// Whether a text is valid as a type or subtype in a pattern.
+/// Returns whether `text` is a valid type or subtype in a pattern.
 fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$&^_.+-*".contains(&byte);
     !text.is_empty() && text.bytes().all(is_allowed)

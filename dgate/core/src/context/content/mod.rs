@@ -2,7 +2,6 @@
 //! cache or serve bodies.
 
 mod accept;
-mod changed;
 mod charset;
 mod content_type;
 mod encodings;
@@ -13,10 +12,9 @@ mod private;
 mod range;
 mod signed;
 pub mod tag_suffix;
+mod validators;
 
 pub use accept::accepted_encodings;
-pub(crate) use changed::remove_digests;
-pub use changed::{about_another_body, restore_if_match};
 pub(crate) use content_type::ContentType;
 pub use content_type::media_type;
 pub use encodings::Encodings;
@@ -28,6 +26,8 @@ pub(crate) use private::make_private;
 pub use range::cut_to_range;
 pub use signed::is_signed;
 pub(crate) use signed::signs_expect;
+pub(crate) use validators::remove_digests;
+pub use validators::{about_another_body, restore_if_match};
 
 use http::HeaderMap;
 use http::header::{AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH};

@@ -1,4 +1,4 @@
-//! Applies the `Range` of a request to a body that is in memory (RFC 9110 §14), for the cache and for assets.
+//! Applies a request's `Range` header to an in-memory body (RFC 9110 §14), for cached responses and assets.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -19,7 +19,7 @@ pub fn cut_to_range(
     let text = if range.is_empty() {
         *status = StatusCode::RANGE_NOT_SATISFIABLE;
         *body = Bytes::new();
-        // Other caches must not store it under the terms of the whole response.
+        // Downstream caches must not store the 416 using the full response's caching headers.
         headers.clear();
         format!("bytes */{length}")
     } else {
@@ -32,7 +32,7 @@ pub fn cut_to_range(
     headers.extend(HeaderValue::try_from(text).map(|value| (header::CONTENT_RANGE, value)));
 }
 
-/// The bytes in `Range`, which are none if they are beyond the end. `None` for the whole body, also for several ranges.
+/// Returns the requested byte range, which is empty if it is unsatisfiable. Returns `None` if the whole body should be sent, including for multi-range requests.
 fn requested_range(
     request: &HeaderMap,
     response: &HeaderMap,
@@ -65,7 +65,7 @@ fn requested_range(
     }
 }
 
-/// A number that consists of digits. It stops growing at `usize::MAX`.
+/// Parses a decimal byte position, saturating at `usize::MAX`.
 fn position(text: &str) -> Option<usize> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

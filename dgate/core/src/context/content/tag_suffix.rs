@@ -6,7 +6,7 @@
 
 use http::header::{Entry, HeaderMap, HeaderValue, IF_MATCH};
 
-/// The start of the suffix. 16 hex digits follow.
+/// The marker that starts a suffix. It is followed by 16 hex digits.
 const START: &str = "~dg";
 
 /// Returns the ETag with a suffix containing `hash`, which identifies the transformation.
@@ -28,7 +28,7 @@ pub fn lists(known: &HeaderValue, tag: &HeaderValue) -> bool {
         tag.strip_prefix(b"W/").unwrap_or(tag)
     }
     let mut known = known.as_bytes().split(|b| *b == b',');
-    known.any(|one| opaque(one.trim_ascii()) == opaque(tag.as_bytes()))
+    known.any(|candidate| opaque(candidate.trim_ascii()) == opaque(tag.as_bytes()))
 }
 
 /// Removes the suffixes from `If-Match`, so that the upstream recognises its tag in a conditional write.

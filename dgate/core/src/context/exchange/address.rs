@@ -1,4 +1,4 @@
-//! The address at which a client reached the gateway.
+//! The gateway's public address as seen by the client, which may differ behind a proxy.
 
 use http::HeaderValue;
 
@@ -16,6 +16,7 @@ pub struct PublicAddress {
     /// Whether the request's `Origin` header matches the requested host.
     pub same_origin: bool,
     /// Whether a trusted proxy has sent `X-Forwarded-Host`.
+    // Used by `dgate-gateway`.
     #[doc(hidden)]
     pub has_reported_host: bool,
 }

@@ -126,7 +126,7 @@ impl Exchange {
         record.all().next()?;
         match self.verified_consumer() {
             Some(consumer) => Some(consumer),
-            None => record.find(|one| one.is_anonymous)?.identity.as_deref(),
+            None => record.find(|auth| auth.is_anonymous)?.identity.as_deref(),
         }
     }
 
@@ -201,14 +201,14 @@ impl Exchange {
     pub(crate) fn primary_authentication(&self) -> Option<&Authentication> {
         let own = || self.authentications().with_role(Role::Own);
         own()
-            .find(|one| one.consumer().is_some())
-            .or_else(|| own().find(|one| one.is_anonymous))
+            .find(|auth| auth.consumer().is_some())
+            .or_else(|| own().find(|auth| auth.is_anonymous))
     }
 
     /// The consumer whose credentials were verified.
     pub(crate) fn verified_consumer(&self) -> Option<&Arc<Identity>> {
         self.authentications()
-            .find(|one| one.consumer().is_some())?
+            .find(|auth| auth.consumer().is_some())?
             .consumer()
     }
 
@@ -223,7 +223,9 @@ impl Exchange {
     pub(crate) fn consumers_may_use_route(&self, name: &str) -> bool {
         self.identity()
             .is_none_or(|first| first.may_use_route(name))
-            && self.verified_consumers().all(|one| one.may_use_route(name))
+            && self
+                .verified_consumers()
+                .all(|auth| auth.may_use_route(name))
     }
 
     /// Keeps authentications from satisfying `require_auth` until [`Self::resume_verification`].
@@ -239,11 +241,11 @@ impl Exchange {
         }
     }
 
-    /// The credential because of which one of this call's authentications did not count.
+    /// Returns the plugin-supplied credential that prevented one of this call's authentications from satisfying `require_auth`.
     pub(crate) fn supplied_credential(&self) -> Option<&Arc<SuppliedCredential>> {
         self.authentications()
             .with_role(Role::Own)
-            .find_map(|one| one.supplied.as_ref())
+            .find_map(|auth| auth.supplied.as_ref())
     }
 
     fn has_own_consumer(&self) -> bool {

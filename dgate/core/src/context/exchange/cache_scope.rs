@@ -1,6 +1,4 @@
-//! Decides how long the cached responses of a route stay valid when the configuration changes. All versions of a route that
-//! get the same responses have one [`CacheScope`]. It also has the recent misses, so that a rollout can allow for a cold
-//! cache.
+//! Determines whether a route's cached responses survive a configuration change. All versions of a route that produce the same responses share one [`CacheScope`]. The scope also records recent misses, so that rollout analysis can compensate for a cold cache.
 
 use super::{Exchange, RouteInfo};
 use parking_lot::Mutex;
@@ -25,7 +23,7 @@ pub struct CacheScope {
 #[derive(Debug, Default)]
 struct MissHistory {
     recent: VecDeque<Miss>,
-    /// Failures take no place in `recent`, because one broken page would push out all others.
+    /// Whether the latest miss failed. Failures are not stored in `recent`, because one broken page would evict all other entries.
     has_just_failed: bool,
 }
 
@@ -62,14 +60,15 @@ impl CacheScope {
         })
     }
 
-    /// The last misses on this node.
+    /// Returns the most recent misses on this node.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn recent_misses(&self) -> Vec<Miss> {
         self.history.lock().recent.iter().copied().collect()
     }
 
     fn record(&self, started: Instant, has_failed: bool) {
-        // A sample is enough, so no request waits.
+        // A sample is sufficient, so skip this miss rather than wait for the lock.
         let Some(mut history) = self.history.try_lock() else {
             return;
         };

@@ -1,5 +1,4 @@
-//! What other layers tell a response cache about an exchange, such as its deadline, and the result that the cache reports
-//! to the log.
+//! Exchange state for response caches: inputs from other layers, such as the response deadline, and the cache result for the access log.
 
 use super::Exchange;
 use std::collections::BTreeSet;
@@ -203,7 +202,7 @@ impl Exchange {
         (Instant::now() < deadline.at).then_some(deadline)
     }
 
-    /// The length of the timeout for the whole response head, if that has run out.
+    /// Returns the duration of the overall response header timeout, if it has expired.
     #[cold]
     pub(crate) fn expired_timeout(&self) -> Option<Duration> {
         let deadline = *self.locals().get::<ResponseDeadline>()?;

@@ -62,7 +62,7 @@ pub(super) struct Results {
     pub(super) rare: RarelySet<RareResults>,
 }
 
-/// The results that most calls do not have.
+/// Results that most calls never set, stored separately to keep calls small.
 #[derive(Clone, Default)]
 pub(super) struct RareResults {
     queue_time: Duration,

@@ -1,4 +1,4 @@
-//! Records the service that a request handler has chosen instead of that of the route, for caches, the log and timeouts.
+//! Records the service that a request handler selected in place of the route's service. Caches, the access log and timeouts depend on the selection.
 
 use super::Exchange;
 use std::sync::Arc;
@@ -34,12 +34,12 @@ impl ServiceChoice {
 }
 
 impl Exchange {
-    /// Records the service to which a handler has last passed a request. `None` stands for that of the route.
+    /// Records the service that a handler most recently forwarded to. `None` means the route's own service.
     pub(crate) fn note_service_choice(&self, choice: Option<ServiceChoice>) {
-        self.request().notes.service_choice.set(choice);
+        self.request().diagnostics.service_choice.set(choice);
     }
 
-    /// `timeouts.idle` of the route, or else of the service that was last called. `None` without a route.
+    /// Returns the route's `timeouts.idle` setting, falling back to the most recently called service's. Returns `None` if there is no route.
     pub(crate) fn idle_timeout(&self) -> Option<Option<Duration>> {
         match self.service_choice() {
             Some(choice) => Some(choice.idle_timeout),
@@ -47,9 +47,9 @@ impl Exchange {
         }
     }
 
-    /// What [`Self::note_service_choice`] has recorded.
+    /// Returns the service that a handler most recently selected.
     #[inline]
     pub(crate) fn service_choice(&self) -> Option<ServiceChoice> {
-        self.request().notes.service_choice.cloned()
+        self.request().diagnostics.service_choice.cloned()
     }
 }

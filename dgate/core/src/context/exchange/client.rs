@@ -1,4 +1,4 @@
-//! The origin of a request: its addresses and its TLS session.
+//! Information about a request's client: its IP address, connection and TLS session.
 
 use super::address::PublicAddress;
 use super::connection::Connection;
@@ -24,15 +24,19 @@ pub struct Client {
     pub address: Option<PublicAddress>,
     /// Set if a load balancer terminated the client's TLS and reported that through the PROXY
     /// protocol.
+    // Used by `dgate-gateway` and `dgate-server`.
     #[doc(hidden)]
     pub balancer_tls: Option<TlsVersion>,
     /// The port of the gateway's listener. 0 for a unix socket, and without a listener.
+    // Used by `dgate-server` and `dgate-gateway`.
     #[doc(hidden)]
     pub listener_port: u16,
     /// The headers in which a trusted proxy reports the client's IP address, if not the defaults.
+    // Used by `dgate-gateway`.
     #[doc(hidden)]
     pub ip_headers: Option<Arc<[http::HeaderName]>>,
     /// Whether the headers that this client must not set have been removed from its request.
+    // Used by `dgate-gateway`.
     #[doc(hidden)]
     pub has_clean_headers: bool,
 }
@@ -48,7 +52,7 @@ impl Client {
     }
 }
 
-// Programs pass a `Client` to `catch_unwind`.
+// `Client` must stay unwind safe, because applications pass it to `catch_unwind`.
 const _: () = {
     const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
     is_unwind_safe::<Client>();

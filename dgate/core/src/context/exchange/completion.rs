@@ -45,11 +45,11 @@ type Listener = Box<dyn FnOnce(&Exchange, ResponseEnd, Arc<()>) + Send>;
 /// The completion hooks of one client request.
 #[derive(Default)]
 pub(super) struct CompletionState {
-    /// By the address of their hooks.
+    /// Each listener with its ID, which is the memory address of its hooks.
     listeners: Vec<(usize, Listener)>,
     /// Set when the listeners are called, and alive while their hooks run.
     running: Option<Weak<()>>,
-    /// Has a receiver for each open tunnel.
+    /// Each open tunnel holds a receiver of this channel.
     tunnels: Option<watch::Sender<()>>,
 }
 

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// The interface through which a listener exposes a client connection.
+#[doc(alias = "ClientConnection")]
 pub trait Link: Send + Sync + 'static {
     /// Sends an interim response (1xx) for the current request. `false` if that is not possible.
     fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool;
@@ -19,19 +20,23 @@ pub trait Link: Send + Sync + 'static {
         false
     }
     /// The address to which the client has connected.
+    // Used by `dgate-server`.
     #[doc(hidden)]
     fn destination(&self) -> Option<SocketAddr> {
         None
     }
-    /// Records that the upstream has the current request. Called only if the response takes a while.
+    /// Records that the current request has been sent upstream. Called only if the response is slow.
+    // Used by `dgate-server`.
     #[doc(hidden)]
     fn note_forwarded(&self) {}
     /// Returns a guard that delays graceful shutdown, even after the connection closes.
+    // Used by `dgate-server`.
     #[doc(hidden)]
     fn shutdown_guard(&self) -> Option<Box<dyn Send>> {
         None
     }
     /// Returns a token that delays graceful shutdown while a module works after its response. It takes no lock.
+    // Used by `dgate-server`.
     #[doc(hidden)]
     fn background_token(&self) -> Option<Arc<()>> {
         None
@@ -43,12 +48,12 @@ pub trait Link: Send + Sync + 'static {
 pub struct Connection {
     link: Weak<dyn Link>,
     version: Version,
-    /// The stream of the request, from HTTP/2 on.
+    /// The request's stream ID in HTTP/2 and HTTP/3.
     stream: u32,
-    owns: bool,
+    had_state: bool,
 }
 
-// A link has only flags and a queue, which stay valid if a handler panics.
+// A `Link` contains only flags and a queue, which remain valid if a handler panics.
 impl std::panic::UnwindSafe for Connection {}
 impl std::panic::RefUnwindSafe for Connection {}
 
@@ -57,7 +62,7 @@ impl Connection {
     pub fn new<L: Link>(link: &Arc<L>, version: Version) -> Self {
         let weak = Arc::downgrade(link);
         Self {
-            owns: link.belongings().0.get().is_some(),
+            had_state: link.belongings().0.get().is_some(),
             link: weak,
             version,
             stream: interim::running_stream(),
@@ -69,12 +74,12 @@ impl Connection {
         self.version
     }
 
-    /// Whether the connection had such state when the request began.
+    /// Whether per-connection upstream state already existed when the request began.
     pub(crate) fn had_state(&self) -> bool {
-        self.owns
+        self.had_state
     }
 
-    /// Whether the client can get interim responses: HTTP/1.0 has none (RFC 9110 §15.2).
+    /// Whether the client supports interim responses, which HTTP/1.0 does not (RFC 9110 §15.2).
     pub(crate) fn accepts_interim(&self) -> bool {
         self.version >= Version::HTTP_11
     }
@@ -89,19 +94,19 @@ impl Connection {
         self.link.upgrade()?.destination()
     }
 
-    /// Tells the listener that the upstream has the current request.
+    /// Notifies the listener that the current request has been sent upstream.
     pub(crate) fn note_forwarded(&self) {
         if let Some(link) = self.link.upgrade() {
             link.note_forwarded();
         }
     }
 
-    /// A value that a graceful shutdown waits for.
+    /// Returns a guard that delays graceful shutdown until it is dropped.
     pub(crate) fn shutdown_guard(&self) -> Option<Box<dyn Send>> {
         self.link.upgrade()?.shutdown_guard()
     }
 
-    /// Sends an interim response to the client, if possible. Streams of HTTP/2 and HTTP/3 get only 103.
+    /// Sends an interim response to the client, if possible. Only 103 is supported over HTTP/2 and HTTP/3.
     pub(crate) fn send_interim(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         if self.version >= Version::HTTP_2 {
             let address = (self.link.as_ptr().addr(), self.stream);
@@ -114,24 +119,27 @@ impl Connection {
                 .is_some_and(|link| link.inform(status, headers))
     }
 
-    /// Uses the state of type `T`. `None` if there is none, or if the connection cannot keep state.
-    pub(crate) fn with_existing_state<T: Any, R>(&self, act: impl FnOnce(&T) -> R) -> Option<R> {
+    /// Calls `use_state` with the per-connection state. Returns `None` if there is no state of type `T`, or if the connection cannot store state.
+    pub(crate) fn with_existing_state<T: Any, R>(
+        &self,
+        use_state: impl FnOnce(&T) -> R,
+    ) -> Option<R> {
         let link = self.stateful_link()?;
         let state = link.belongings().0.get()?;
-        state.downcast_ref().map(act)
+        state.downcast_ref().map(use_state)
     }
 
     /// Like [`Self::with_existing_state`], but it creates the state if there is none.
-    pub(crate) fn with_state_or_default<T, R>(&self, act: impl FnOnce(&T) -> R) -> Option<R>
+    pub(crate) fn with_state_or_default<T, R>(&self, use_state: impl FnOnce(&T) -> R) -> Option<R>
     where
         T: Any + Default + Send + Sync,
     {
         let link = self.stateful_link()?;
         let state = link.belongings().0.get_or_init(|| Box::new(T::default()));
-        state.downcast_ref().map(act)
+        state.downcast_ref().map(use_state)
     }
 
-    /// `None` if the connection has ended, and over HTTP/2, where requests of several users may share a connection.
+    /// Returns `None` if the connection is closed or uses HTTP/2 or later, where several users' requests may share a connection.
     fn stateful_link(&self) -> Option<Arc<dyn Link>> {
         if self.version >= Version::HTTP_2 {
             return None;
@@ -158,6 +166,7 @@ impl std::fmt::Debug for Connection {
 
 /// Opaque state that the upstream client in `dgate-core` stores for each client connection.
 #[derive(Default)]
+#[doc(alias = "ConnectionState")]
 pub struct Belongings(OnceLock<Box<dyn Any + Send + Sync>>);
 
 impl std::fmt::Debug for Belongings {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub(crate) struct ErrorSlot {
-    /// Empty while an error handler or a retry has the error.
+    /// Empty while an error handler or the retry layer owns the error.
     pub(crate) error: Mutex<Option<Error>>,
     is_superseded: AtomicBool,
 }
@@ -35,12 +35,12 @@ impl ErrorSlot {
 
 impl Exchange {
     pub(crate) fn set_last_error(&self, slot: Arc<ErrorSlot>) {
-        self.request().notes.last_error.set(Some(slot));
+        self.request().diagnostics.last_error.set(Some(slot));
     }
 
     #[inline]
     pub(crate) fn last_error(&self) -> Option<Arc<ErrorSlot>> {
-        self.request().notes.last_error.cloned()
+        self.request().diagnostics.last_error.cloned()
     }
 
     pub(super) fn supersede_last_error(&self) {

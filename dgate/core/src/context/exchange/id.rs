@@ -1,4 +1,4 @@
-//! Request ids.
+//! Generates and stores request IDs.
 
 use super::Exchange;
 use http::HeaderValue;
@@ -76,7 +76,7 @@ pub fn random_id() -> HeaderValue {
     HeaderValue::from_bytes(&digits).expect("hex digits are a valid header value")
 }
 
-/// The number behind [`random_id`]. Its lower half is not 0, as W3C requires of trace ids.
+/// Generates the value for [`random_id`]. The lower half is never 0, because W3C trace IDs must be nonzero.
 pub(crate) fn random_u128() -> u128 {
     (u128::from(fastrand::u64(..)) << 64) | u128::from(fastrand::u64(1..))
 }
@@ -88,7 +88,7 @@ pub(crate) fn write_hex(to: &mut [u8], value: u64) {
         .chunks_exact_mut(8)
         .zip([value >> 32, value & 0xffff_ffff])
     {
-        // Spreads the half bytes over one byte each, then turns all eight into digits at once.
+        // Spread each nibble into its own byte, then convert all eight to ASCII digits in parallel.
         let bits = (bits | (bits << 16)) & 0x0000_ffff_0000_ffff;
         let bits = (bits | (bits << 8)) & 0x00ff_00ff_00ff_00ff;
         let bits = (bits | (bits << 4)) & 0x0f0f_0f0f_0f0f_0f0f;

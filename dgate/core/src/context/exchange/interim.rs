@@ -1,7 +1,6 @@
-//! Brings `103 Early Hints` from the upstream client to the stream of an HTTP/2 or HTTP/3 request.
+//! Relays `103 Early Hints` from the upstream client to an HTTP/2 or HTTP/3 client stream.
 //!
-//! The future of a stream polls the upstream client itself. The hints are therefore passed within the thread, and a request
-//! needs no channel. A request that a layer has moved to another task gets none.
+//! A stream's future polls the upstream client directly, so hints are passed through thread-local storage instead of a per-request channel. Hints are dropped if a layer has moved the request to another task.
 
 use http::{HeaderMap, Response, StatusCode};
 use std::cell::{Cell, RefCell};
@@ -10,35 +9,35 @@ use std::sync::Arc;
 /// Maximum number of hints for a request. Older Go clients fail at the sixth interim response.
 const MAX_RESPONSES: u8 = 5;
 
-/// The address of a connection's link, and the number of a stream on it.
+/// Identifies a stream by the memory address of its connection's `Link` and its stream ID.
 type StreamAddress = (usize, u32);
 
 thread_local! {
     /// The stream whose handler runs on this thread.
-    static RUNNING: Cell<StreamAddress> = const { Cell::new((0, 0)) };
-    /// Whether `WAITING` has entries. A value without a destructor is cheaper to read.
-    static ANY: Cell<bool> = const { Cell::new(false) };
-    static WAITING: RefCell<Vec<(StreamAddress, HeaderMap)>> = const { RefCell::new(Vec::new()) };
+    static RUNNING_STREAM: Cell<StreamAddress> = const { Cell::new((0, 0)) };
+    /// Whether `QUEUED_HINTS` has entries. A value without a destructor is cheaper to read.
+    static HAS_QUEUED_HINTS: Cell<bool> = const { Cell::new(false) };
+    static QUEUED_HINTS: RefCell<Vec<(StreamAddress, HeaderMap)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The `103 Early Hints` state for one stream.
 #[derive(Debug)]
 pub struct EarlyHints {
     stream: u32,
-    left: u8,
+    remaining: u8,
 }
 
 impl EarlyHints {
-    /// `stream` is unique among the open streams of the connection.
+    /// Creates the state for `stream`, which must be unique among the connection's open streams.
     #[inline]
     pub fn new(stream: u32) -> Self {
         Self {
             stream,
-            left: MAX_RESPONSES,
+            remaining: MAX_RESPONSES,
         }
     }
 
-    /// Runs the call of the handler, or one poll of its future. `send` then gets the hints that have arrived.
+    /// Runs `work`, which calls the handler or polls its future once, then passes any queued hints to `send`.
     #[inline]
     pub fn during<L, T>(
         &mut self,
@@ -47,10 +46,10 @@ impl EarlyHints {
         mut send: impl FnMut(Response<()>),
     ) -> T {
         let address = (Arc::as_ptr(link).addr(), self.stream);
-        RUNNING.set(address);
+        RUNNING_STREAM.set(address);
         let result = work();
-        RUNNING.set((0, 0));
-        if ANY.get() {
+        RUNNING_STREAM.set((0, 0));
+        if HAS_QUEUED_HINTS.get() {
             self.deliver(address, &mut send);
         }
         result
@@ -58,13 +57,17 @@ impl EarlyHints {
 
     #[cold]
     fn deliver(&mut self, address: StreamAddress, send: &mut dyn FnMut(Response<()>)) {
-        ANY.set(false);
-        // A handler that has panicked leaves its hints behind.
-        for (_, headers) in WAITING.take().into_iter().filter(|(to, _)| *to == address) {
-            let Some(left) = self.left.checked_sub(1) else {
+        HAS_QUEUED_HINTS.set(false);
+        // Filter by stream, because a handler that panicked may have left hints in the queue.
+        for (_, headers) in QUEUED_HINTS
+            .take()
+            .into_iter()
+            .filter(|(to, _)| *to == address)
+        {
+            let Some(remaining) = self.remaining.checked_sub(1) else {
                 return;
             };
-            self.left = left;
+            self.remaining = remaining;
             let mut head = Response::new(());
             *head.status_mut() = StatusCode::EARLY_HINTS;
             *head.headers_mut() = headers;
@@ -73,20 +76,20 @@ impl EarlyHints {
     }
 }
 
-/// The number of the stream whose handler runs.
+/// Returns the ID of the stream whose handler is running on this thread.
 #[inline]
 pub(super) fn running_stream() -> u32 {
-    RUNNING.get().1
+    RUNNING_STREAM.get().1
 }
 
-/// Keeps hints for a stream, if its handler runs.
+/// Queues hints for a stream. Returns `false` if the stream's handler is not running on this thread, or if the queue is full.
 pub(super) fn queue(address: StreamAddress, headers: &HeaderMap) -> bool {
-    RUNNING.get() == address
-        && WAITING.with_borrow_mut(|waiting| {
+    RUNNING_STREAM.get() == address
+        && QUEUED_HINTS.with_borrow_mut(|waiting| {
             let has_room = waiting.len() < usize::from(MAX_RESPONSES);
             if has_room {
                 waiting.push((address, headers.clone()));
-                ANY.set(true);
+                HAS_QUEUED_HINTS.set(true);
             }
             has_room
         })

@@ -4,8 +4,7 @@ use super::Exchange;
 use crate::timeline::live::{Capture, Phase, Step};
 use crate::timeline::{Decision, LiveRecording, Recording, Timing};
 
-/// The step of the plugin that most recently got a call. It is in the call's locals, so concurrent
-/// calls cannot confuse their notes.
+/// The trace step of the plugin that a call most recently entered. It is stored per call, so that notes from concurrent calls are not mixed up.
 #[derive(Clone)]
 struct CurrentStep(Option<Step>);
 
@@ -100,7 +99,7 @@ impl Exchange {
     pub(crate) fn with_live_recording(mut self, live: LiveRecording) -> Self {
         if let Some(request) = self.request_mut() {
             let recording = request
-                .notes
+                .diagnostics
                 .recording
                 .get_or_insert_with(|| Box::new(Recording::new(Decision::default(), None)));
             recording.live = Some(Box::new(live));

@@ -1,22 +1,22 @@
-//! The fields that modules and plugins add to the access record of an exchange.
+//! Custom access log fields, which modules and plugins set on an exchange.
 
 use super::Exchange;
 use crate::secrets::{self, Scope};
 use serde_json::Value;
 
-/// Maximum number of fields that code adds to one record.
+/// Maximum number of custom fields in one record.
 const MAX_FIELDS: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
-/// Longer texts are cut, because a client may decide their length, and the request must not fail for that.
+/// Longer strings are truncated rather than rejected, because a client may control their length.
 const MAX_TEXT_BYTES: usize = 1024;
 
-/// The names that a line of the log has already, with `_` for `.`, as `dgate logs` writes them.
+/// The built-in log field names, with `.` replaced by `_` as in the output of `dgate logs`.
 const RESERVED: &str = "attempt bytes cache client consumer endpoint error error_detail error_kind exchange_id fields \
     grpc_status host kind latency_ms level message method module namespace path peer protocol referer request_bytes revision rollout \
     route service severity span_id status target time timestamp timing tokens_cached tokens_estimated tokens_input \
     tokens_output trace_id upstream_ms user_agent";
 
-/// Names with a text, a number or a boolean.
+/// Field names and their values, which are strings, numbers or booleans.
 pub(crate) type LogFields = Vec<(Box<str>, Value)>;
 
 /// The error returned when a custom field cannot be added to the access log record.
@@ -45,7 +45,7 @@ impl Exchange {
     /// Fails if the name is invalid or reserved, or if the record has too many fields.
     pub fn set_log_field(&self, name: &str, value: Value) -> Result<(), LogFieldError> {
         check_name(name)?;
-        let value = self.hide_secrets_before_cut(value);
+        let value = self.redact_before_truncation(value);
         let mut extras = self.extras();
         let fields = &mut extras.log_fields;
         let is_new = fields.iter().all(|(known, _)| **known != *name);
@@ -56,8 +56,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// The log could not find a secret that the cut of a long text has split.
-    fn hide_secrets_before_cut(&self, value: Value) -> Value {
+    /// Redacts secrets in a value that will be truncated, because the logger cannot recognise a partial secret.
+    fn redact_before_truncation(&self, value: Value) -> Value {
         if !secrets::exist() {
             return value;
         }
@@ -95,11 +95,11 @@ impl Exchange {
 }
 
 fn check_name(name: &str) -> Result<(), LogFieldError> {
-    let is_word = name.starts_with(|first: char| first.is_ascii_alphabetic())
+    let is_identifier = name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if !is_word || name.len() > MAX_NAME_BYTES {
+    if !is_identifier || name.len() > MAX_NAME_BYTES {
         return Err(LogFieldError::InvalidName);
     }
     if RESERVED
@@ -111,19 +111,19 @@ fn check_name(name: &str) -> Result<(), LogFieldError> {
     Ok(())
 }
 
-/// Sets a field without a check of its name.
+/// Sets a field without validating its name.
 pub(super) fn set(fields: &mut LogFields, name: &str, value: Value) {
     fields.retain(|(known, _)| **known != *name);
     let flat = match value {
         Value::Null => return,
         Value::Bool(_) | Value::Number(_) => value,
-        Value::String(text) => shortened(&text),
-        Value::Array(_) | Value::Object(_) => shortened(&value.to_string()),
+        Value::String(text) => truncated(&text),
+        Value::Array(_) | Value::Object(_) => truncated(&value.to_string()),
     };
     fields.push((name.into(), flat));
 }
 
-fn shortened(text: &str) -> Value {
+fn truncated(text: &str) -> Value {
     if text.len() <= MAX_TEXT_BYTES {
         return text.into();
     }

@@ -18,13 +18,13 @@ mod choice;
 mod client;
 pub(crate) mod completion;
 mod connection;
+mod diagnostics;
 mod error_slot;
 mod id;
 pub(crate) mod interim;
 mod live_trace;
 pub(crate) mod locals;
 mod log_fields;
-mod notes;
 mod observer;
 pub(crate) mod origin;
 mod original_path;
@@ -47,13 +47,13 @@ pub use choice::ServiceChoice;
 pub use client::{Client, ClientCert, ClientTls};
 pub(crate) use completion::{Completion, ResponseEnd};
 pub use connection::{Belongings, Connection, Link};
+pub(crate) use diagnostics::{AttemptFailure, AttemptState, Destination, LastAttempt};
 pub(crate) use error_slot::ErrorSlot;
 pub use id::random_id;
 pub(crate) use id::{ExchangeId, random_u128, write_hex};
 pub(crate) use locals::Locals;
 pub use log_fields::LogFieldError;
 pub(crate) use log_fields::LogFields;
-pub(crate) use notes::{AttemptFailure, AttemptState, Destination, LastAttempt};
 pub use observer::Observer;
 pub(crate) use origin::{is_origin_header, is_spelling_of};
 pub(crate) use route_internals::Extractors;
@@ -153,7 +153,7 @@ struct ClientRequest {
     client: Client,
     revision: AtomicU64,
     /// See [`Exchange::has_recorded_hook`].
-    hooked: AtomicBool,
+    has_deferred_hook: AtomicBool,
     /// See [`Exchange::set_passed_module`].
     has_passed_module: AtomicBool,
     /// See [`Exchange::set_personal`].
@@ -163,12 +163,12 @@ struct ClientRequest {
     buffer_limit_is_fixed: AtomicBool,
     /// The gateway's limit for request bodies.
     max_body: AtomicU64,
-    notes: notes::Notes,
+    diagnostics: diagnostics::Diagnostics,
     observers: OnceLock<Box<observer::Observers>>,
     shadow: OnceLock<Box<shadow::Shadow>>,
     upgrade: RarelySet<OnUpgrade>,
     /// See [`Exchange::client_left`].
-    left: OnceLock<watch::Sender<bool>>,
+    client_disconnected: OnceLock<watch::Sender<bool>>,
     progress: progress::Progress,
     vars: Mutex<http::Extensions>,
     locals: Mutex<Locals>,
@@ -217,12 +217,14 @@ pub struct RouteInfo {
     pub body_timeout: Option<Duration>,
     /// The idle timeout for response bodies (`timeouts.idle`), or `None` for no limit.
     pub idle_timeout: Option<Duration>,
+    // Used by `dgate-snapshot`, `dgate-gateway` and `dgate-js`.
     #[doc(hidden)]
     pub internals: RouteInternals,
 }
 
 impl RouteInfo {
-    /// A copy with other consumers and the same counters.
+    /// Returns a copy that uses different consumers but shares this route's metrics.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn with_consumers(&self, consumers: Option<Arc<Consumers>>) -> Self {
         Self {
@@ -259,7 +261,7 @@ impl Exchange {
         Self::with_trace(ExchangeId::new(id, true), client, None)
     }
 
-    /// Like [`Self::with_id`], with the id of a trace.
+    /// Like [`Self::with_id`], but also sets the trace ID.
     pub(crate) fn with_trace(id: ExchangeId, client: Client, trace: Option<[u8; 32]>) -> Self {
         let started = Instant::now();
         // `new_cyclic` allocates first, so the large value is written in place instead of being copied.
@@ -270,17 +272,17 @@ impl Exchange {
                 started,
                 client,
                 revision: AtomicU64::new(0),
-                hooked: AtomicBool::new(false),
+                has_deferred_hook: AtomicBool::new(false),
                 has_passed_module: AtomicBool::new(false),
                 is_personal: AtomicBool::new(false),
                 max_buffered_body: AtomicU64::new(u64::MAX),
                 buffer_limit_is_fixed: AtomicBool::new(false),
                 max_body: AtomicU64::new(u64::MAX),
-                notes: notes::Notes::new(trace),
+                diagnostics: diagnostics::Diagnostics::new(trace),
                 observers: OnceLock::new(),
                 shadow: OnceLock::new(),
                 upgrade: RarelySet::none(),
-                left: OnceLock::new(),
+                client_disconnected: OnceLock::new(),
                 progress: progress::Progress::default(),
                 vars: Mutex::new(http::Extensions::new()),
                 locals: Mutex::default(),
@@ -365,7 +367,7 @@ impl Exchange {
     /// response ends.
     pub fn client_left(&self) -> watch::Receiver<bool> {
         self.request()
-            .left
+            .client_disconnected
             .get_or_init(Default::default)
             .subscribe()
     }
@@ -373,7 +375,8 @@ impl Exchange {
     /// such a client may still read, and the listener needs a moment to rule that out.
     #[inline]
     pub(crate) fn notice_closed_client(&self) {
-        let is_watched = self.has_recorded_hook() || self.request().left.get().is_some();
+        let is_watched =
+            self.has_recorded_hook() || self.request().client_disconnected.get().is_some();
         if is_watched
             && let Some(connection) = &self.request().client.connection
             && connection.has_ended()
@@ -384,7 +387,7 @@ impl Exchange {
     /// Records that the client has disconnected.
     pub(crate) fn set_client_left(&self) {
         self.request()
-            .left
+            .client_disconnected
             .get_or_init(Default::default)
             .send_replace(true);
     }
@@ -412,14 +415,13 @@ impl Exchange {
     pub fn state(&self) -> parking_lot::MutexGuard<'_, serde_json::Map<String, serde_json::Value>> {
         self.request().state.lock()
     }
-    /// Whether a module has recorded a hook for the end of the stack. One atomic load, so that a plain proxy pays
-    /// almost nothing.
+    /// Whether a module has registered a hook to run at the end of the stack. This is a single atomic load, to keep the fast path cheap.
     pub(crate) fn has_recorded_hook(&self) -> bool {
-        self.request().hooked.load(Relaxed)
+        self.request().has_deferred_hook.load(Relaxed)
     }
     /// Records that a call has a hook for the end of its stack.
     pub(crate) fn note_recorded_hook(&self) {
-        self.request().hooked.store(true, Relaxed);
+        self.request().has_deferred_hook.store(true, Relaxed);
     }
 }
 

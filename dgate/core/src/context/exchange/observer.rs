@@ -25,16 +25,19 @@ pub trait Observer: Send + Sync + 'static {
     fn candidate(&self) -> Option<(u64, &RouteMetrics)>;
 
     /// Returns the counter for this exchange's cache misses that a warm cache might have served.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     fn cache_misses(&self) -> Option<&AtomicU32> {
         None
     }
 
     /// Called before a failure is reported if the client caused it by stalling its upload.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     fn client_caused_failure(&self) {}
 
-    /// The exchange now appears in the log under this ID.
+    /// Called when the request ID used in logs changes.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     fn id_replaced(&self, _id: &http::HeaderValue) {}
 }
@@ -96,7 +99,7 @@ impl Exchange {
             .is_some_and(|observer| observer.candidate().is_some())
     }
 
-    /// The counters of the route. The candidate of a rollout has its own, and a copy has none.
+    /// Returns the route metrics to update. A rollout candidate uses separate metrics, and shadow requests are not counted.
     pub(crate) fn route_metrics(&self) -> Option<&RouteMetrics> {
         if self.is_shadow() {
             return None;

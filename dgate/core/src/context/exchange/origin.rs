@@ -1,14 +1,12 @@
-//! The names of the headers that describe the origin of a request, such as `X-Forwarded-For`. A gateway removes forged
-//! ones, and a service with `hide_client` gets none.
+//! Recognises headers that describe a request's origin, such as `X-Forwarded-For`. The gateway strips them from untrusted requests, and never sends them to a service that sets `hide_client`.
 
 use http::HeaderName;
 
-/// Whether applications may read the client's address, scheme or host from a header. Other spellings count too, because
-/// CGI and similar interfaces replace every character other than letters and digits with `_`.
+/// Returns whether applications may read the client's IP address, scheme or host from this header. Any separator matches, because CGI and similar interfaces replace every non-alphanumeric character with `_`.
 #[inline]
 pub fn is_origin_header(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
-    // Selected by the first letter, because this runs for every header of every request.
+    // Dispatch on the first letter, because this runs for every header of every request.
     let known: &[&str] = match name {
         [b'x', separator, b'f', ..] if !separator.is_ascii_alphanumeric() => {
             let family = "x-forwarded";
@@ -74,7 +72,7 @@ pub fn is_misspelt(name: &HeaderName) -> bool {
     name.iter().any(|b| is_separator(b) && *b != b'-')
 }
 
-/// Whether applications may read a header as the `known` one.
+/// Returns whether `name` equals `known` when any separator is treated as a hyphen.
 #[inline]
 pub fn is_spelling_of(name: &HeaderName, known: impl AsRef<str>) -> bool {
     equals_ignoring_separators(name.as_str().as_bytes(), known.as_ref())

@@ -1,5 +1,4 @@
-//! Reports the end of an exchange. Background work of a hook holds a reference to the exchange, so it cannot wait for that
-//! to be dropped.
+//! Signals the end of an exchange. A hook's background work holds a reference to the exchange, so the end cannot be detected by waiting for the exchange to be dropped.
 
 use super::Exchange;
 use std::sync::OnceLock;
@@ -7,10 +6,10 @@ use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use tokio::sync::Notify;
 
-/// Some layer will report the end.
-const BEGUN: u8 = 1;
+/// An outer layer is tracking the exchange and will signal its end.
+const TRACKED: u8 = 1;
 const ENDED: u8 = 2;
-/// A task waits for the end.
+/// A task is waiting for the exchange to end.
 const AWAITED: u8 = 4;
 
 #[derive(Default)]
@@ -20,12 +19,12 @@ pub(super) struct Progress {
 }
 
 impl Exchange {
-    /// Promises a call of [`Self::set_ended`]. It comes before any hook.
+    /// Declares that [`Self::set_ended`] will be called. Must be called before any hook runs.
     pub(crate) fn set_begun(&self) {
-        self.request().progress.flags.store(BEGUN, Relaxed);
+        self.request().progress.flags.store(TRACKED, Relaxed);
     }
 
-    /// Records that the response is complete, or that nobody waits for it any more.
+    /// Records that the response is complete or has been abandoned.
     pub(crate) fn set_ended(&self) {
         let progress = &self.request().progress;
         if progress.flags.fetch_or(ENDED, AcqRel) & AWAITED != 0
@@ -35,12 +34,12 @@ impl Exchange {
         }
     }
 
-    /// Whether [`Self::ended`] will return. It does not in a stack without DGate's outer layers.
+    /// Whether [`Self::ended`] will ever complete. This is false in a stack without DGate's outer layers.
     pub(crate) fn reports_its_end(&self) -> bool {
-        self.request().progress.flags.load(Relaxed) & BEGUN != 0
+        self.request().progress.flags.load(Relaxed) & TRACKED != 0
     }
 
-    /// Whether the response is complete, or the client has left.
+    /// Whether the response is complete or the client has disconnected.
     pub(crate) fn has_ended(&self) -> bool {
         self.request().progress.flags.load(Acquire) & ENDED != 0
     }

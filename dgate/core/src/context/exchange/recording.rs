@@ -1,14 +1,14 @@
-//! The [timeline](crate::timeline) of an exchange, and the trace context for the requests that its hooks send.
+//! Records an exchange's [timeline](crate::timeline) of spans, and propagates its trace context to the subrequests that hooks send.
 
 use super::{Client, Exchange, RouteInfo};
-use crate::timeline::live::{Audience, Phase};
+use crate::timeline::live::{Phase, Subscribers};
 use crate::timeline::{Context, Decision, LiveRecording, Recording, Timeline, Timing};
 use http::HeaderMap;
 use std::sync::Arc;
 
 /// # Tracing
 impl Exchange {
-    /// Present if the request is sampled, has a debug token or is traced live. A copy has none.
+    /// Returns the timeline if the request is sampled, carries a debug token or is traced live. Shadow requests are never recorded.
     #[inline]
     pub(crate) fn timeline(&self) -> Option<&Timeline> {
         self.recording()?.timeline()
@@ -16,15 +16,15 @@ impl Exchange {
 
     #[inline]
     pub(crate) fn recording(&self) -> Option<&Recording> {
-        self.request().notes.recording.as_deref()
+        self.request().diagnostics.recording.as_deref()
     }
 
-    /// Present if the gateway exports traces.
+    /// Returns the trace context if trace export is enabled.
     fn trace_context(&self) -> Option<&Context> {
         self.recording()?.current().context.as_ref()
     }
 
-    /// Starts the span of a wait, if the exchange is recorded.
+    /// Starts a span for time spent waiting, if the exchange is being recorded.
     #[inline]
     pub(crate) fn start_span(&self, metric: &'static str, description: &str) -> Option<Timing> {
         let mut timing = self.timeline()?.begin(metric, description);
@@ -39,12 +39,12 @@ impl Exchange {
     /// Sets the recording of a new exchange.
     pub(crate) fn with_recording(mut self, recording: Recording) -> Self {
         if let Some(request) = self.request_mut() {
-            request.notes.recording = Some(Box::new(recording));
+            request.diagnostics.recording = Some(Box::new(recording));
         }
         self
     }
 
-    /// Tells the trace, if there is one, which path pattern the router has matched.
+    /// Records the matched path pattern in the trace, if any.
     #[inline]
     pub(crate) fn note_pattern(&self, route: &RouteInfo, pattern: &str) {
         if let Some(recording) = self.recording() {
@@ -58,7 +58,7 @@ impl Exchange {
         self.timeline().is_some_and(Timeline::has_token)
     }
 
-    /// Adds `Server-Timing` to the response to a request with a debug token, and forbids caches to store it.
+    /// If the request carries a debug token, adds `Server-Timing` to the response and makes it uncacheable.
     #[inline]
     pub(crate) fn show_timings(&self, headers: &mut HeaderMap) {
         if let Some(timeline) = self.timeline().filter(|timeline| timeline.has_token()) {
@@ -66,7 +66,7 @@ impl Exchange {
         }
     }
 
-    /// Notes that the debug token is that of a team, and is valid for this request because of its namespace.
+    /// Records that the debug token is namespace-scoped, and was accepted for `namespace`.
     pub(crate) fn limit_debug_token(&self, namespace: Arc<str>) {
         if let Some(timeline) = self.timeline() {
             timeline.limit_token(namespace);
@@ -88,7 +88,7 @@ impl Exchange {
             let own = own.with_live_recording(LiveRecording {
                 timeline: timeline.for_subrequest(owner),
                 capture: capture.clone(),
-                audience: Audience::default(),
+                audience: Subscribers::default(),
             });
             own.set_current_step(self.step_of(owner));
             return own;
@@ -100,7 +100,7 @@ impl Exchange {
         own.with_recording(Recording::new(decision, None))
     }
 
-    /// The trace id for an exemplar of a metric. If the gateway exports traces, an exemplar leads to a sampled one.
+    /// Returns the trace ID to use as a metric exemplar. If trace export is enabled, only sampled traces qualify.
     pub(crate) fn exemplar(&self) -> Option<[u8; 32]> {
         if !self.trace_context().is_none_or(Context::is_sampled) {
             return None;

@@ -1,4 +1,4 @@
-//! The route of a call, and its path parameters.
+//! Stores the matched route and its path parameters for each call of an exchange.
 
 use super::append_list::AppendList;
 use super::{Exchange, MAX_REPORTS, Params, RouteInfo};
@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 #[derive(Default)]
 pub(super) struct Routing {
     own: OnceLock<RouteMatch>,
-    /// Routes that supersede `own`, the latest last.
+    /// Routes that supersede `own`, in chronological order.
     changes: AppendList<RouteChange>,
 }
 
@@ -32,7 +32,7 @@ impl Routing {
     }
 }
 
-/// The namespace in which a request has no route.
+/// The namespace that the router searched without finding a route.
 struct SearchedNamespace(Arc<str>);
 
 /// # Route and path parameters
@@ -99,7 +99,7 @@ impl Exchange {
         Some(self.request_locals().get::<SearchedNamespace>()?.0.clone())
     }
 
-    /// Records the namespace in which a request has no route, for the log.
+    /// Records, for the access log, the namespace that the router searched without finding a route.
     pub(crate) fn set_searched_namespace(&self, namespace: Arc<str>) {
         self.request_locals().insert(SearchedNamespace(namespace));
     }

@@ -1,4 +1,4 @@
-//! The facts about a route that only the crates of DGate itself read and write.
+//! Route metadata that is private to DGate's own crates.
 
 use super::Exchange;
 use super::cache_scope::CacheScope;
@@ -16,25 +16,25 @@ pub struct RouteInternals {
     pub extractors: Option<Arc<dyn Extractors>>,
     /// The upstreams of the services that plugins of the route have declared, for `ServiceRef::upstream`.
     pub referenced_services: Option<Arc<dyn std::any::Any + Send + Sync>>,
-    /// The services that its request handlers can choose, for `Next::find_service`.
+    /// The services that the route's request handlers can select with `Next::find_service`.
     pub choosable_services: Option<Arc<dyn std::any::Any + Send + Sync>>,
-    /// Whether one of the services that can get its requests has `hide_client`.
+    /// Whether any service that the route can forward to sets `hide_client`.
     pub may_hide_client: bool,
     /// Whether the route's `clients` is an IP allowlist, which satisfies `require_auth`.
     pub has_allowlist: bool,
-    /// Whether the route has `normalize_path`.
+    /// Whether the route sets `normalize_path`.
     pub normalizes_path: bool,
-    /// Whether the route has `allow_dot_segments`.
+    /// Whether the route sets `allow_dot_segments`.
     pub allows_dot_segments: bool,
     /// The route's `trace_sample`, from 0 to 1.
     pub trace_sample: Option<f64>,
     /// The scope of the route's cached responses, if it has a cache.
     pub cache_scope: OnceLock<Arc<CacheScope>>,
-    /// Whether only the candidate of a rollout has this version of the route.
+    /// Whether this version of the route exists only in a rollout's candidate configuration.
     pub is_candidate: bool,
 }
 
-/// Provides what the extractors of axum read from a request.
+/// Adds the request extensions that axum extractors require.
 pub trait Extractors: std::fmt::Debug + Send + Sync {
     /// Adds the peer address, and the matched path and its parameters if the recipient needs them.
     fn prepare(&self, ctx: &Exchange, req: &mut Request, recipient: Recipient);

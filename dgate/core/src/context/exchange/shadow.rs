@@ -1,4 +1,4 @@
-//! Marks an exchange as the copy of a request, as rollouts and the plugin `mirror` send them. No client gets its response.
+//! Exchange support for shadow requests: copies of client requests, sent by rollouts and the `mirror` plugin, whose responses never reach a client.
 
 use super::{Client, Exchange};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -12,7 +12,7 @@ pub(super) struct Shadow {
     /// The value of [`X_DGATE_SHADOW`].
     mark: HeaderValue,
     discarded: AtomicBool,
-    /// Has a receiver for each [`Background`].
+    /// Each [`Background`] holds a receiver of this channel.
     background: watch::Sender<()>,
 }
 
@@ -53,13 +53,13 @@ impl Exchange {
         }
     }
 
-    /// Whether this is a copy whose result was discarded.
+    /// Whether this is a shadow request with a discarded result.
     pub(crate) fn is_discarded(&self) -> bool {
         let shadow = self.request().shadow.get();
         shadow.is_some_and(|shadow| shadow.discarded.load(Relaxed))
     }
 
-    /// Sets `X-DGate-Shadow` if this is a copy.
+    /// Sets `X-DGate-Shadow` if this is a shadow request.
     #[inline]
     pub(crate) fn mark_shadow(&self, headers: &mut HeaderMap) {
         if let Some(shadow) = self.request().shadow.get() {
@@ -68,21 +68,21 @@ impl Exchange {
         }
     }
 
-    /// Registers work that continues after the response, if this is a copy.
+    /// Registers work that continues after the response, if this is a shadow request.
     pub(crate) fn shadow_background(&self) -> Option<Background> {
         let _running = self.request().shadow.get()?.background.subscribe();
         Some(Background { _running })
     }
 
-    /// Waits until no [`Background`] is left.
+    /// Waits until every [`Background`] has been dropped.
     pub(crate) async fn background_ended(&self) {
         if let Some(shadow) = self.request().shadow.get() {
             shadow.background.closed().await;
         }
     }
 
-    /// The exchange for a copy of this request. It has no access to the client's connection, and no hooks.
-    pub(crate) fn bare_copy(&self, mark: HeaderValue) -> Self {
+    /// Creates an exchange for a shadow copy of this request, without the client connection or any registered hooks.
+    pub(crate) fn bare_shadow_copy(&self, mark: HeaderValue) -> Self {
         let client = Client {
             connection: None,
             ..self.request().client.clone()
@@ -106,15 +106,15 @@ impl Exchange {
         copy
     }
 
-    /// Like [`Self::bare_copy`], with what layers in front of the router have stored.
+    /// Like [`Self::bare_shadow_copy`], but also copies the state that layers stored before routing.
     pub(crate) fn copy(&self, mark: HeaderValue) -> Self {
-        let mut copy = self.bare_copy(mark);
+        let mut copy = self.bare_shadow_copy(mark);
         copy.0.call.target.set(self.target());
         *copy.locals() = self.locals().clone();
         let from = self.request();
         let to = copy.unshared();
         to.revision = from.revision.load(Relaxed).into();
-        to.hooked = from.hooked.load(Relaxed).into();
+        to.has_deferred_hook = from.has_deferred_hook.load(Relaxed).into();
         to.max_buffered_body = from.max_buffered_body.load(Relaxed).into();
         to.buffer_limit_is_fixed = from.buffer_limit_is_fixed.load(Relaxed).into();
         to.max_body = from.max_body.load(Relaxed).into();
@@ -125,8 +125,8 @@ impl Exchange {
         copy
     }
 
-    /// Starts the time of a new [copy](Self::copy).
-    pub(crate) fn start_copy(&mut self) {
+    /// Resets the start time of a new [copy](Self::copy) to now.
+    pub(crate) fn reset_start_time(&mut self) {
         self.unshared().started = Instant::now();
     }
 

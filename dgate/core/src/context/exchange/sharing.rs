@@ -1,4 +1,4 @@
-//! What a cache must know about an exchange before it shares the response with other clients.
+//! Tracks whether a response may be specific to one user, so that a cache can decide whether to share it with other clients.
 
 use super::{Connection, Exchange};
 use http::HeaderName;
@@ -23,7 +23,7 @@ impl Hash for ConsumerKey<'_> {
             identity.serial.hash(state);
             identity.name.hash(state);
             identity.groups.hash(state);
-            // For a token, these are all claims, and the issuer is one of them.
+            // For a token, the metadata contains all claims, including the issuer.
             identity.metadata.hash(state);
         }
     }
@@ -99,7 +99,7 @@ impl Exchange {
         names.push(name.clone());
     }
 
-    /// Records that the request passes a hook that may authenticate it without declaring that.
+    /// Records that the request passed through a hook that may perform undeclared authentication.
     #[inline]
     pub(crate) fn set_passed_module(&self) {
         self.request().has_passed_module.store(true, Relaxed);
@@ -126,7 +126,7 @@ impl Exchange {
         self.lineage().any(|call| call.is_detached.load(Relaxed))
     }
 
-    /// The connection of a client that waits for the upstream.
+    /// Returns the client connection, unless this call is background work.
     #[inline]
     pub(crate) fn waiting_client(&self) -> Option<&Connection> {
         let connection = self.request().client.connection.as_ref()?;

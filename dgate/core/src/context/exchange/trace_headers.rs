@@ -1,9 +1,9 @@
-//! The headers that carry a trace context.
+//! Recognises distributed tracing headers.
 
 use super::origin::is_spelling_of;
 use http::HeaderName;
 
-/// The formats of the W3C and of other tracers.
+/// Header names from W3C Trace Context and from vendor formats.
 const NAMES: [&str; 8] = [
     "b3",
     "baggage",
@@ -15,11 +15,11 @@ const NAMES: [&str; 8] = [
     "x-cloud-trace-context",
 ];
 
-/// The starts of further such names.
-const FAMILIES: [&str; 4] = ["uberctx-", "x-amzn-trace-", "x-b3-", "x-datadog-"];
+/// Prefixes of vendor-specific tracing headers.
+const PREFIXES: [&str; 4] = ["uberctx-", "x-amzn-trace-", "x-b3-", "x-datadog-"];
 
 /// Whether a header carries a trace context in any known format.
 pub(crate) fn carries_trace(name: &HeaderName) -> bool {
-    let is_in_family = |start: &&str| name.as_str().starts_with(start);
-    NAMES.iter().any(|known| is_spelling_of(name, known)) || FAMILIES.iter().any(is_in_family)
+    let has_prefix = |prefix: &&str| name.as_str().starts_with(prefix);
+    NAMES.iter().any(|known| is_spelling_of(name, known)) || PREFIXES.iter().any(has_prefix)
 }

@@ -1,6 +1,6 @@
-//! The tokens of language models that an exchange has used.
+//! Tracks an exchange's LLM token usage.
 //!
-//! `token-usage` reports them, and budgets pay for them. Neither needs to know where the other one is listed.
+//! The `token-usage` plugin reports usage to the exchange, which charges the registered budgets. The two sides therefore work in any plugin order.
 
 use super::Exchange;
 use super::log_fields;
@@ -31,14 +31,14 @@ pub trait UsagePayer: Send + Sync {
     fn refusal(&self, service: Option<&str>) -> Option<Error>;
 }
 
-/// What an exchange knows about tokens.
+/// An exchange's token accounting state.
 #[derive(Default)]
 pub(super) struct Usage {
     payers: Vec<Arc<dyn UsagePayer>>,
-    /// Weak, because a meter has the exchange.
+    /// Weak references, because each meter holds the exchange.
     meters: Vec<Weak<dyn UsageMeter>>,
     total: TokenUsage,
-    /// Attempts that got no response and were repeated. No meter has counted them yet.
+    /// The number of attempts that were retried without a response and have not been metered yet.
     lost_attempts: u64,
 }
 
@@ -84,7 +84,7 @@ impl Exchange {
         }
         let mut payers = extras.usage.payers.clone();
         drop(extras);
-        // The last payer of each account pays.
+        // Charge only the most recently registered payer for each account.
         payers.reverse();
         payers.sort_by_key(|payer| payer.account());
         payers.dedup_by_key(|payer| payer.account());
@@ -118,7 +118,7 @@ impl Exchange {
         self.extras().usage.meters.push(meter);
     }
 
-    /// Notes that a request is sent again although the upstream may have worked on it.
+    /// Records a retry of an attempt that the upstream may already have processed.
     pub(crate) fn note_lost_attempt(&self) {
         if let Some(mut extras) = self.existing_extras() {
             extras.usage.lost_attempts += 1;
@@ -131,7 +131,7 @@ impl Exchange {
         std::mem::take(&mut self.extras().usage.lost_attempts)
     }
 
-    /// The meters of unfinished responses. A body may be dropped only after the record, as when a module reads it.
+    /// Returns the meters of unfinished responses. A body can outlive the access log record, for example when a module is reading it.
     #[inline]
     pub(crate) fn usage_meters(&self) -> Vec<Arc<dyn UsageMeter>> {
         let Some(extras) = self.existing_extras() else {

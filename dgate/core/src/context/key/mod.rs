@@ -76,6 +76,7 @@ impl FromStr for Key {
 
 impl Key {
     /// Returns the key's type without its argument, such as `header` for `header:x-api-key`.
+    #[doc(alias = "kind")]
     pub fn word(&self) -> &'static str {
         match self {
             Self::ClientIp => "client_ip",
@@ -130,6 +131,7 @@ impl JsonSchema for Key {
 ///
 /// The hash has a random seed that clients do not know. A collision is as unlikely as two equal random UUIDs.
 #[derive(Clone, Debug)]
+#[doc(alias = "KeyHasher")]
 pub struct Keys {
     by: Key,
     /// `None` if `by` does not distinguish clients.
@@ -184,8 +186,7 @@ impl Keys {
         })
     }
 
-    /// Calls `hash` with a kind, a namespace and a value. The kind separates an address from a header value with the
-    /// same bytes. Names of consumers and routes are unique only within a namespace.
+    /// Calls `hash` with a kind, a namespace and a value. The kind distinguishes an IP address from a header value with the same bytes. The namespace is needed because consumer and route names are unique only within it.
     fn hashed(
         &self,
         ctx: &Exchange,
@@ -212,7 +213,7 @@ pub(crate) fn hash_client(
 ) -> u128 {
     match value {
         Some(KeyValue::Bytes(bytes)) => hash(2, "", &bytes),
-        // An anonymous consumer stands for any client.
+        // The anonymous consumer is shared by many clients, so it falls back to the IP address.
         Some(KeyValue::Consumer(identity)) if ctx.verified_consumer().is_some() => {
             match &identity.source {
                 IdentitySource::Module(module) => {
@@ -230,7 +231,7 @@ pub(crate) fn hash_client(
 /// Stored quota accounts and sticky traffic splits depend on this function, so it must not change.
 pub(crate) fn stable_digest(purpose: &str, kind: u8, namespace: &str, value: &[u8]) -> u128 {
     let mut hasher = Sha256::new();
-    // No text contains the byte 0xff.
+    // 0xff is a safe separator because it never occurs in UTF-8.
     for part in [
         purpose.as_bytes(),
         &[0xff, kind],
@@ -264,6 +265,7 @@ fn network(ctx: &Exchange) -> u64 {
 /// A pass-through hasher for the values produced by [`Keys`]. They are already hashed, so it uses
 /// 64 of their bits directly.
 #[derive(Clone, Copy, Debug, Default)]
+#[doc(alias = "IdentityHasher")]
 pub struct Bits(u64);
 
 impl Hasher for Bits {

@@ -1,7 +1,6 @@
 //! A request body that a retry can send again, as long as no earlier attempt has read from it.
 //!
-//! For requests that must not be sent twice. They are retried only if no connection was possible, and then the body is
-//! untouched. Frames pass without the lock and the buffer of a [`Replay`](super::replay).
+//! Used for requests that must not be sent twice. They are retried only after a connection failure, which leaves the body unread. This avoids the per-frame locking and buffering of a [`Replay`](super::replay).
 
 use crate::body::Body;
 use bytes::Bytes;
@@ -19,28 +18,28 @@ impl Lender {
         Self(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// Lends the body to one attempt. If an earlier attempt did not return it, the body fails.
+    /// Lends the body to one attempt, which returns it by dropping it unread. If an earlier attempt did not return the body, reading it fails.
     pub(crate) fn lend(&self) -> Body {
-        Body::new(Lent {
+        Body::new(LentBody {
             body: self.0.lock().take(),
             lender: self.0.clone(),
             was_polled: false,
         })
     }
 
-    /// Whether the next attempt can have the body.
+    /// Whether the body is available for the next attempt.
     pub(crate) fn is_whole(&self) -> bool {
         self.0.lock().is_some()
     }
 }
 
-struct Lent {
+struct LentBody {
     body: Option<Body>,
     lender: Arc<Mutex<Option<Body>>>,
     was_polled: bool,
 }
 
-impl http_body::Body for Lent {
+impl http_body::Body for LentBody {
     type Data = Bytes;
     type Error = axum_core::Error;
 
@@ -51,7 +50,7 @@ impl http_body::Body for Lent {
         self.was_polled = true;
         match &mut self.body {
             Some(body) => Pin::new(body).poll_frame(cx),
-            // Not `None`, because the body would then seem complete.
+            // Return an error, because `None` would make the body appear complete.
             None => Poll::Ready(Some(Err(axum_core::Error::new(
                 "another attempt has taken over the request body",
             )))),
@@ -69,7 +68,7 @@ impl http_body::Body for Lent {
     }
 }
 
-impl Drop for Lent {
+impl Drop for LentBody {
     fn drop(&mut self) {
         if !self.was_polled {
             *self.lender.lock() = self.body.take();

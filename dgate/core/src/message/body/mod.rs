@@ -1,4 +1,4 @@
-//! The basic HTTP types.
+//! Request, response and body types, and adapters for streaming bodies.
 //!
 //! `Body` is axum's, so a DGate pipeline and an axum handler exchange requests without conversion.
 
@@ -30,7 +30,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 /// A boxed future, as returned by object-safe traits.
 pub type BoxFuture<T> = futures_util::future::BoxFuture<'static, T>;
 
-/// Creates a large future in its box. `Box::pin` would create it on the stack and copy it, with all its unused space.
+/// Constructs a large future directly on the heap. `Box::pin` would build it on the stack and then copy it, including its uninitialized state.
+// Used by `dgate-server`.
 #[doc(hidden)]
 #[inline(always)]
 pub fn pin_in_place<F>(create: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
@@ -76,9 +77,9 @@ pub fn hold<G: Send + Unpin + 'static>(response: &mut Response, guard: G) {
     });
 }
 
-/// The size of a body that has `bytes` more before `rest`.
+/// Adds the length of a `bytes`-long prefix to the size hint `rest`.
 pub(crate) fn size_with(bytes: u64, mut rest: SizeHint) -> SizeHint {
-    // The upper bound first, because the lower one must never exceed it.
+    // Set the upper bound first, because the lower bound must never exceed it.
     if let Some(upper) = rest.upper() {
         rest.set_upper(upper.saturating_add(bytes));
     }
@@ -138,15 +139,17 @@ impl<F: FnMut(&PolledFrame, &Body) + Unpin> http_body::Body for Observed<F> {
 /// assert_eq!(error.status(), 408);
 /// # }
 /// ```
+#[doc(alias = "with_read_timeout")]
 pub fn patient(body: Body, limit: Option<Duration>) -> Body {
     limit_pauses(body, limit, |limit| {
-        let cause = format!("no data of the request body for {limit:?}");
+        let cause = format!("no request body data received for {limit:?}");
         Error::new(ErrorKind::RequestTimeout).with_cause(cause)
     })
 }
 
 /// Adds an idle timeout to a body. If the reader waits longer than `limit` for a frame, the body
 /// fails with the value returned by `error`.
+#[doc(alias = "with_idle_timeout")]
 pub fn limit_pauses(body: Body, limit: Option<Duration>, error: fn(Duration) -> Error) -> Body {
     match limit {
         Some(limit) if !body.is_end_stream() => Body::new(IdleTimeoutBody {

@@ -1,4 +1,4 @@
-//! A body that can be read again from the start, as long as the data read so far fits into a buffer.
+//! Buffers a request body as it streams, so that a retry can replay it. Replay is possible until the buffer limit is exceeded.
 
 use crate::body::{Body, size_with};
 use bytes::Bytes;
@@ -17,22 +17,22 @@ struct ReplayBuffer {
     buffered_bytes: u64,
     limit: u64,
     was_polled: bool,
-    /// The buffer was too small, so the start of the body is gone.
-    lost: bool,
+    /// Whether replay has become impossible because of a buffer overflow, trailers or a read error.
+    is_unreplayable: bool,
     ended: bool,
     /// The current attempt. Earlier attempts that are still being dropped must not read.
     attempt: u64,
 }
 
 impl ReplayBuffer {
-    fn whole(&self) -> bool {
-        !self.was_polled || !self.lost
+    fn can_replay(&self) -> bool {
+        !self.was_polled || !self.is_unreplayable
     }
 }
 
 impl Replay {
     pub(super) fn new(body: Body, limit: u64) -> Self {
-        // Checked before the body is touched: if the declared length exceeds the limit, nothing is buffered.
+        // Buffer nothing if the declared length already exceeds the limit.
         let limit = if body.size_hint().lower() > limit {
             0
         } else {
@@ -44,23 +44,23 @@ impl Replay {
             buffered_bytes: 0,
             limit,
             was_polled: false,
-            lost: false,
+            is_unreplayable: false,
             ended: false,
             attempt: 0,
         })))
     }
 
-    pub(super) fn attempt(&self) -> Attempt {
+    pub(super) fn attempt(&self) -> ReplayReader {
         let attempt = self.0.lock().attempt;
-        Attempt {
+        ReplayReader {
             buffer: self.0.clone(),
             attempt,
             next_chunk: 0,
         }
     }
 
-    /// Whether the whole body will fit, according to its declared length.
-    pub(super) fn fits(&self) -> bool {
+    /// Whether the declared body length is within the buffer limit.
+    pub(super) fn fits_in_buffer(&self) -> bool {
         let buffer = self.0.lock();
         buffer
             .body
@@ -71,28 +71,28 @@ impl Replay {
 
     /// Whether the body can be read from the start. This may change while an attempt reads.
     pub(super) fn is_whole(&self) -> bool {
-        self.0.lock().whole()
+        self.0.lock().can_replay()
     }
 
-    /// Moves the body from the last attempt to the next one, if it can be read from the start.
+    /// Hands the body over to the next attempt. Returns `false` if it can no longer be replayed.
     pub(super) fn rewind(&self) -> bool {
         let mut buffer = self.0.lock();
-        let whole = buffer.whole();
-        if whole {
+        let can_replay = buffer.can_replay();
+        if can_replay {
             buffer.attempt += 1;
         }
-        whole
+        can_replay
     }
 }
 
-/// One reading of the body.
-pub(super) struct Attempt {
+/// The body as seen by one attempt: the buffered chunks, followed by the unread remainder.
+pub(super) struct ReplayReader {
     buffer: Arc<Mutex<ReplayBuffer>>,
     attempt: u64,
     next_chunk: usize,
 }
 
-impl http_body::Body for Attempt {
+impl http_body::Body for ReplayReader {
     type Data = Bytes;
     type Error = axum_core::Error;
 
@@ -104,7 +104,7 @@ impl http_body::Body for Attempt {
         let mut guard = this.buffer.lock();
         let buffer = &mut *guard;
         if buffer.attempt != this.attempt {
-            // Not `None`: an HTTP/2 stream that is about to be reset would end as if the body were complete.
+            // Return an error, because `None` would end an HTTP/2 stream as if the body were complete before it is reset.
             return Poll::Ready(Some(Err(axum_core::Error::new(
                 "another attempt has taken over the request body",
             ))));
@@ -121,7 +121,7 @@ impl http_body::Body for Attempt {
         match &polled {
             Some(Ok(frame)) => match frame.data_ref() {
                 Some(data)
-                    if !buffer.lost
+                    if !buffer.is_unreplayable
                         && buffer.buffered_bytes + data.len() as u64 <= buffer.limit =>
                 {
                     buffer.buffered_bytes += data.len() as u64;
@@ -130,12 +130,12 @@ impl http_body::Body for Attempt {
                 }
                 // Trailers on requests are too rare to be buffered. Such requests are not retried.
                 _ => {
-                    buffer.lost = true;
+                    buffer.is_unreplayable = true;
                     buffer.chunks = Vec::new();
                     this.next_chunk = 0;
                 }
             },
-            Some(Err(_)) => buffer.lost = true,
+            Some(Err(_)) => buffer.is_unreplayable = true,
             None => buffer.ended = true,
         }
         Poll::Ready(polled)
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
     use http_body_util::BodyExt;
 
-    async fn read(body: Attempt) -> Bytes {
+    async fn read(body: ReplayReader) -> Bytes {
         body.collect()
             .await
             .expect("a body from memory cannot fail")

@@ -1,4 +1,4 @@
-//! The body of a request that may be sent more than once.
+//! Manages a request body across upstream attempts, by sending it once, lending it or buffering it for replay.
 
 use super::Body;
 use super::lent::Lender;
@@ -8,7 +8,7 @@ use http_body::Body as _;
 /// Provides the body for each attempt.
 pub(crate) enum RequestBody {
     Empty,
-    /// Only the first attempt gets it.
+    /// Available only to the first attempt.
     Once(Body),
     Replay(Replay),
     /// Available again only if no attempt has read from it.
@@ -25,28 +25,28 @@ impl RequestBody {
         }
     }
 
-    /// Keeps up to `limit` bytes for further attempts. Only the first call of this or [`Self::lend`] has an effect.
+    /// Buffers up to `limit` bytes for retries. Only the first call of this method or [`Self::lend`] has an effect.
     pub(crate) fn keep(&mut self, limit: u64) {
         if let Self::Once(_) = self {
             *self = Self::Replay(Replay::new(self.take(), limit));
         }
     }
 
-    /// Keeps the body for further attempts, as long as none reads from it.
+    /// Makes the body available to retries until an attempt reads from it.
     pub(crate) fn lend(&mut self) {
         if let Self::Once(_) = self {
             *self = Self::Lent(Lender::new(self.take()));
         }
     }
 
-    /// Keeps up to `limit` bytes of a lent body, for a reader that runs before anything is sent.
+    /// Switches a lent body to buffering up to `limit` bytes, so that it can be read before anything is sent.
     pub(crate) fn keep_lent(&mut self, limit: u64) {
         if let Self::Lent(_) = self {
             *self = Self::Replay(Replay::new(self.take(), limit));
         }
     }
 
-    /// The body for an attempt.
+    /// Returns the body to send in the current attempt.
     pub(crate) fn take(&mut self) -> Body {
         match self {
             Self::Empty | Self::Gone => Body::empty(),
@@ -60,7 +60,7 @@ impl RequestBody {
         }
     }
 
-    /// Whether the next attempt can have the whole body.
+    /// Whether the complete body is available for the next attempt.
     pub(crate) fn is_whole(&self) -> bool {
         match self {
             Self::Empty | Self::Once(_) => true,
@@ -70,7 +70,7 @@ impl RequestBody {
         }
     }
 
-    /// Starts again from the beginning of the body, if possible. An earlier attempt that still reads gets an error.
+    /// Rewinds the body, and returns whether that was possible. An earlier attempt that is still reading receives an error.
     pub(crate) fn rewind(&self) -> bool {
         match self {
             Self::Replay(replay) => replay.rewind(),
@@ -78,21 +78,21 @@ impl RequestBody {
         }
     }
 
-    /// Whether the body will probably still be available after it was sent.
+    /// Whether the body is expected to remain replayable after it has been sent.
     pub(crate) fn is_kept(&self) -> bool {
         match self {
             Self::Empty => true,
-            Self::Replay(replay) => replay.fits(),
+            Self::Replay(replay) => replay.fits_in_buffer(),
             Self::Once(_) | Self::Lent(_) | Self::Gone => false,
         }
     }
 
-    /// Whether an attempt that reads from the body is the last one.
+    /// Whether reading from the body rules out further attempts.
     pub(crate) fn is_read_once(&self) -> bool {
         matches!(self, Self::Once(_) | Self::Lent(_) | Self::Gone)
     }
 
-    /// The whole body again, for the same attempt.
+    /// Rewinds and returns the body, to resend it within the same attempt.
     pub(crate) fn again(&mut self) -> Option<Body> {
         self.rewind().then(|| self.take())
     }

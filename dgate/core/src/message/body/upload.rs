@@ -1,8 +1,6 @@
-//! Tracks the progress of a request body, for timeouts and for the outcome of an attempt.
+//! Tracks the progress of a request body upload, for timeouts and for classifying an attempt's outcome.
 //!
-//! Timeouts are meant for upstreams that do not respond. An upstream cannot respond while the body still arrives, so
-//! each frame restarts the time. If the time is over while the client's next frame is missing, the error belongs to the
-//! client. An interrupted upload therefore opens no circuit and ejects no endpoint.
+//! Response timeouts are meant to detect unresponsive upstreams. An upstream cannot respond while the body is still arriving, so each frame restarts the timeout. If it expires while waiting for the client, the error is attributed to the client. A stalled upload therefore never opens a circuit or ejects an endpoint.
 
 use super::{Body, observe};
 use http_body::Body as _;
@@ -15,21 +13,21 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The value of [`UploadProgress::awaited_since`] while the upstream does not wait for the client.
+/// The value of [`UploadProgress::awaited_since`] when the upstream is not waiting for the client.
 const NOT_AWAITED: u64 = u64::MAX;
 
-/// The state of a request body that is being sent. `None` for requests without a body, which cost nothing.
+/// A handle to an upload's progress. `None` for requests without a body, to avoid an allocation.
 #[derive(Clone, Default)]
 pub(crate) struct Upload(Option<Arc<UploadProgress>>);
 
-/// All times are in microseconds after the start.
+/// Durations are in microseconds, and timestamps are in microseconds since `started`.
 struct UploadProgress {
     started: Instant,
-    /// When the last frame was taken.
+    /// When the last frame was read.
     last_frame: AtomicU64,
-    /// Since when the upstream waits for a frame that has not arrived.
+    /// When the current wait for the client's next frame began.
     awaited_since: AtomicU64,
-    /// The sum of all such waits that have ended.
+    /// The total duration of completed waits.
     earlier_waits: AtomicU64,
     has_failed: AtomicBool,
 }
@@ -62,7 +60,7 @@ impl UploadProgress {
 }
 
 impl Upload {
-    /// Starts to track a body.
+    /// Wraps `body` to track its progress.
     pub(crate) fn track(body: &mut Body) -> Self {
         if body.is_end_stream() {
             return Self(None);
@@ -89,17 +87,17 @@ impl Upload {
         upload
     }
 
-    /// Whether the upstream waits for the client.
+    /// Whether the upstream is waiting for the client's next frame.
     pub(crate) fn is_awaited(&self) -> bool {
         self.current_wait().is_some()
     }
 
-    /// How long the upstream has been waiting for the next frame. `None` if it does not wait.
+    /// Returns how long the upstream has been waiting for the next frame, or `None` if it is not waiting.
     pub(crate) fn current_wait(&self) -> Option<Duration> {
         self.0.as_ref()?.current_wait().map(Duration::from_micros)
     }
 
-    /// How long upstreams have waited for the client in all, in microseconds.
+    /// Returns the total time that all attempts have waited for the client, in microseconds.
     #[inline]
     pub(crate) fn total_wait_micros(&self) -> u64 {
         let Some(progress) = &self.0 else {
@@ -108,21 +106,21 @@ impl Upload {
         progress.earlier_waits.load(Relaxed) + progress.current_wait().unwrap_or(0)
     }
 
-    /// Records that the attempt which was reading the body has ended, so that nobody waits for the client.
+    /// Ends the current wait, because the attempt that was reading the body has finished.
     pub(crate) fn end_wait(&self) {
         if let Some(progress) = &self.0 {
             progress.end_wait(progress.now());
         }
     }
 
-    /// Whether the body has broken off, or has exceeded a limit.
+    /// Whether the body was truncated or exceeded a limit.
     pub(crate) fn has_failed(&self) -> bool {
         self.0
             .as_ref()
             .is_some_and(|progress| progress.has_failed.load(Relaxed))
     }
 
-    /// The time at which the last frame was taken. `None` without a body.
+    /// Returns when the last frame was read, or `None` if the request has no body.
     pub(crate) fn last_progress(&self) -> Option<Instant> {
         let progress = self.0.as_ref()?;
         Some(progress.started + Duration::from_micros(progress.last_frame.load(Acquire)))

@@ -1,9 +1,9 @@
-//! The status codes of gRPC, and their counterparts in HTTP.
+//! gRPC status codes and their mapping to and from HTTP statuses.
 
 use super::STATUS;
 use http::{HeaderMap, StatusCode};
 
-/// The result of a call that has failed: a `grpc-status` other than OK.
+/// A failed call's `grpc-status`. Never OK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Code(u8);
 
@@ -15,7 +15,7 @@ impl Code {
     /// The highest code that gRPC defines.
     const MAX: u8 = 16;
 
-    /// The code in a head or in trailers. `None` without one, and for OK. Clients read an invalid one as UNKNOWN.
+    /// Reads the code from headers or trailers. Returns `None` if it is absent or OK. An invalid code becomes UNKNOWN, as in gRPC clients.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let text = headers.get(STATUS)?.to_str().unwrap_or_default();
         match text.parse() {
@@ -25,7 +25,7 @@ impl Code {
         }
     }
 
-    /// The code with which an HTTP error of the gateway ends a call.
+    /// Maps the HTTP status of a gateway error to a gRPC code.
     pub(crate) fn from_http_status(status: StatusCode) -> Self {
         Self(match status.as_u16() {
             401 => 16,             // UNAUTHENTICATED

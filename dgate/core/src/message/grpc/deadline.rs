@@ -1,18 +1,18 @@
-//! The header `grpc-timeout`, and the moment at which it ends a call.
+//! Parses the `grpc-timeout` header and propagates the resulting deadline to upstreams.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::Duration;
 use tokio::time::Instant;
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-/// Longer timeouts mean that there is none.
+/// Longer timeouts are treated as unlimited.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
-/// The header has at most eight digits.
+/// The header allows at most eight digits.
 const MAX_COUNT: u128 = 99_999_999;
-/// The least time before a deadline at which a server may give up, because timers are coarse.
+/// The minimum margin for `Deadline::is_near`, because servers' coarse timers can fire early.
 const MIN_MARGIN: Duration = Duration::from_millis(5);
 
-/// The end of a call. It is in the extensions of the request. In those of a response, it shows that the body ends there.
+/// A gRPC call's deadline, stored in the request extensions. In the response extensions, it indicates that the body is terminated at the deadline.
 #[derive(Clone, Copy)]
 pub(crate) struct Deadline {
     pub(crate) at: Instant,
@@ -20,17 +20,17 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// The timeout of a call. `None` without a valid header. The upstream decides about an invalid one.
+    /// Parses `grpc-timeout`. Returns `None` if the header is missing or invalid, leaving an invalid value for the upstream to handle.
     pub(crate) fn requested_timeout(headers: &HeaderMap) -> Option<Duration> {
         parse(headers.get(GRPC_TIMEOUT)?.as_bytes())
     }
 
-    /// Whether at most a tenth of the time is left. Servers give up a little before a deadline, and in many ways.
+    /// Whether at most a tenth of the timeout remains. Servers abort calls shortly before the deadline, with a variety of errors.
     pub(crate) fn is_near(self) -> bool {
         self.remaining() <= MIN_MARGIN.max(self.timeout / 10)
     }
 
-    /// Shortens the timeout of a request to the time that is left.
+    /// Reduces the request's `grpc-timeout` to the remaining time.
     pub(crate) fn pass_on(self, headers: &mut HeaderMap) {
         let remaining = self.remaining();
         if Self::requested_timeout(headers).is_some_and(|requested| requested > remaining) {
@@ -43,7 +43,7 @@ impl Deadline {
     }
 }
 
-/// Reads a number with a unit, such as `300m`.
+/// Parses a number with a unit, such as `300m`.
 fn parse(value: &[u8]) -> Option<Duration> {
     let (unit, digits) = value.split_last()?;
     let unit = match unit {
@@ -60,7 +60,7 @@ fn parse(value: &[u8]) -> Option<Duration> {
     (timeout <= MAX_TIMEOUT).then_some(timeout)
 }
 
-/// Writes a timeout in the finest unit that fits. The protocol has no timeout of zero.
+/// Formats a timeout in the most precise unit that fits in eight digits. The protocol does not allow zero.
 fn format(timeout: Duration) -> HeaderValue {
     let text = if timeout.as_micros() <= MAX_COUNT {
         format!("{}u", timeout.as_micros().max(1))

@@ -1,10 +1,10 @@
-//! The fuzz target for the bodies of gRPC. The input is a sequence of messages, and also a text in base64.
+//! Fuzzes gRPC message framing and the gRPC-Web base64 codec. Each input is interpreted both as a message sequence and as base64.
 
 use super::{Decoder, Encoder, MessageFramer};
 use crate::fuzz::{FuzzTarget, cuts};
 use bytes::Bytes;
 
-/// The target `grpc`.
+/// The `grpc` fuzz target.
 pub const TARGET: FuzzTarget = FuzzTarget {
     name: "grpc",
     check,
@@ -27,7 +27,7 @@ fn check(input: &[u8]) {
         let parts = reads.iter().map(|read| Bytes::copy_from_slice(read));
         let sent: Vec<u8> = parts.flat_map(|part| messages.push(part)).collect();
         assert_eq!((sent.len(), messages.is_partly_sent()), model(input));
-        assert_eq!([&sent[..], &messages.take_held()[..]].concat(), input);
+        assert_eq!([&sent[..], &messages.take_buffered()[..]].concat(), input);
 
         assert_eq!(decode(&reads), decode(&[input]), "reads do not matter");
 
@@ -44,13 +44,13 @@ fn check(input: &[u8]) {
     }
 }
 
-/// The number of bytes that need not wait, and whether they end inside a message.
+/// A reference implementation of the framer. Returns how many bytes can be forwarded, and whether they end mid-message.
 fn model(input: &[u8]) -> (usize, bool) {
     let mut at = 0;
     while let [_, a, b, c, d, ref rest @ ..] = input[at..] {
         match u32::from_be_bytes([a, b, c, d]) as usize {
             length if length <= rest.len() => at += 5 + length,
-            length if length > super::messages::MAX_HELD => return (input.len(), true),
+            length if length > super::messages::MAX_BUFFERED_MESSAGE => return (input.len(), true),
             _ => break,
         }
     }

@@ -1,45 +1,44 @@
-//! Finds the ends of the messages in a body. Each message has a prefix with one byte of flags and its length.
+//! Finds message boundaries in a gRPC body. Each message is prefixed with a flags byte and a four-byte length.
 //!
-//! A status that follows half a message is lost: gRPC-Web clients read it as part of the message, and some gRPC clients
-//! report an internal error instead. So a message waits until it is complete. Clients cannot use it earlier anyway.
+//! A status sent after a partial message is lost: gRPC-Web clients read it as part of the message, and some gRPC clients report an internal error instead. Messages are therefore buffered until complete, which costs no latency because clients cannot use a partial message.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::HeaderMap;
 use std::mem::take;
 
 const PREFIX: usize = 5;
-/// The flag of the frame with the trailers in gRPC-Web.
+/// The flag that marks a gRPC-Web trailers frame.
 const TRAILERS: u8 = 0x80;
-/// Maximum size of a message that waits for its end. Longer ones stream.
-pub(super) const MAX_HELD: usize = 1024 * 1024;
+/// The maximum size of a buffered message. Larger messages are streamed.
+pub(super) const MAX_BUFFERED_MESSAGE: usize = 1024 * 1024;
 
-/// The position in a sequence of messages, with the start of an incomplete one.
+/// Tracks message boundaries and buffers the current incomplete message.
 #[derive(Default)]
 pub(crate) struct MessageFramer {
     prefix: [u8; PREFIX],
     /// The number of bytes in `prefix`. 0 between two messages.
     prefix_len: usize,
-    /// The missing bytes of the message, once its prefix is complete.
+    /// The number of payload bytes still expected, once the prefix is complete.
     remaining: usize,
-    /// Whether the message is longer than [`MAX_HELD`].
+    /// Whether the message is longer than [`MAX_BUFFERED_MESSAGE`].
     is_long: bool,
     has_trailers: bool,
-    held: BytesMut,
+    buffered: BytesMut,
 }
 
 impl MessageFramer {
-    /// Takes the next part of the body, and returns what can be sent now. Complete messages are not copied.
+    /// Consumes the next body chunk and returns the bytes that can be forwarded now. Complete messages are not copied.
     pub(crate) fn push(&mut self, mut data: Bytes) -> Bytes {
         let rest = data.split_off(self.follow(&data));
-        if !data.is_empty() && !self.held.is_empty() {
-            self.held.extend_from_slice(&data);
-            data = take(&mut self.held).freeze();
+        if !data.is_empty() && !self.buffered.is_empty() {
+            self.buffered.extend_from_slice(&data);
+            data = take(&mut self.buffered).freeze();
         }
-        self.held.extend_from_slice(&rest);
+        self.buffered.extend_from_slice(&rest);
         data
     }
 
-    /// Follows the next part of the body without keeping anything. Returns how many of its bytes need not wait.
+    /// Advances over a body chunk without buffering it. Returns how many of its bytes can be forwarded immediately.
     pub(crate) fn follow(&mut self, data: &[u8]) -> usize {
         let mut offset = 0;
         let mut ready = 0;
@@ -53,7 +52,7 @@ impl MessageFramer {
                 }
                 let [_, length @ ..] = self.prefix;
                 self.remaining = u32::from_be_bytes(length) as usize;
-                self.is_long = self.remaining > MAX_HELD;
+                self.is_long = self.remaining > MAX_BUFFERED_MESSAGE;
             }
             let taken = self.remaining.min(data.len() - offset);
             offset += taken;
@@ -69,28 +68,28 @@ impl MessageFramer {
         ready
     }
 
-    /// Whether a message has begun and not ended.
+    /// Whether the input so far ends mid-message.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.prefix_len != 0
     }
 
-    /// Whether a part of an incomplete message was sent.
+    /// Whether part of the incomplete message has already been forwarded.
     pub(crate) fn is_partly_sent(&self) -> bool {
-        self.is_incomplete() && self.held.is_empty()
+        self.is_incomplete() && self.buffered.is_empty()
     }
 
-    /// Whether the trailers of gRPC-Web have passed.
+    /// Whether a gRPC-Web trailers frame has been seen.
     pub(crate) fn has_trailers(&self) -> bool {
         self.has_trailers
     }
 
-    /// Takes the start of an incomplete message.
-    pub(crate) fn take_held(&mut self) -> Bytes {
-        take(&mut self.held).freeze()
+    /// Takes the buffered part of the incomplete message.
+    pub(crate) fn take_buffered(&mut self) -> Bytes {
+        take(&mut self.buffered).freeze()
     }
 }
 
-/// The last frame of a gRPC-Web body.
+/// Encodes trailers as the final frame of a gRPC-Web body.
 pub(crate) fn trailer_frame(trailers: &HeaderMap) -> Bytes {
     let lines = || {
         // Some clients would take a space after the colon as part of the value.

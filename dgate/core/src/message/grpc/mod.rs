@@ -58,7 +58,7 @@ impl Variant {
         Self::parse(value).map(|(variant, _)| variant)
     }
 
-    /// The variant, and the suffix that names the format of the messages, such as `+proto`.
+    /// Parses a media type into its variant and message format suffix, such as `+proto`.
     pub(crate) fn parse(value: &HeaderValue) -> Option<(Self, &[u8])> {
         let (start, rest) = value.as_bytes().split_at_checked(NATIVE.len())?;
         if !start.eq_ignore_ascii_case(NATIVE.as_bytes()) {
@@ -116,11 +116,11 @@ pub(crate) fn has_failed(trailers: &HeaderMap) -> bool {
     Code::from_headers(trailers).is_some()
 }
 
-/// Marks the response of a service to a call. Its HTTP status is no error of the gateway.
+/// Marks a response to a gRPC call as coming from the upstream service, so that its HTTP status is not treated as a gateway error.
 #[derive(Clone, Copy)]
 pub(crate) struct FromService;
 
-/// Marks a response that the stack of a service has made itself.
+/// Marks a response that a service's layers generated in place of the upstream's response.
 #[derive(Clone, Copy)]
 pub(crate) struct Substitute;
 

@@ -1,11 +1,11 @@
-//! The base64 of `application/grpc-web-text`, for bodies that arrive in parts.
+//! Streaming base64 encoding and decoding for `application/grpc-web-text` bodies.
 //!
-//! A sender pads its text whenever it flushes, so padding can follow any group of four characters.
+//! Senders add padding whenever they flush, so any four-character group may be padded.
 
 use bytes::Bytes;
 use data_encoding::BASE64;
 
-/// Encodes a body.
+/// An incremental base64 encoder.
 #[derive(Default)]
 pub(crate) struct Encoder {
     /// Up to two bytes that do not fill a group.
@@ -31,7 +31,7 @@ impl Encoder {
     }
 }
 
-/// Decodes a body.
+/// An incremental base64 decoder.
 #[derive(Default)]
 pub(crate) struct Decoder {
     /// Up to three characters that do not fill a group.
@@ -39,8 +39,7 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// Decodes the complete groups. It skips white space, because the program `base64` writes line breaks. `None` if the
-    /// text is invalid.
+    /// Decodes all complete groups, or returns `None` if the input is invalid. Whitespace is skipped, because the `base64` command inserts line breaks.
     pub(crate) fn push(&mut self, text: &[u8]) -> Option<Bytes> {
         let mut all = std::mem::take(&mut self.rest);
         all.reserve(text.len());
@@ -49,7 +48,7 @@ impl Decoder {
         BASE64.decode(&all).ok().map(Bytes::from)
     }
 
-    /// Whether the text so far ends inside a group.
+    /// Whether the input so far ends in the middle of a group.
     pub(crate) fn is_incomplete(&self) -> bool {
         !self.rest.is_empty()
     }

@@ -1,13 +1,11 @@
-//! Fails a request that has lost a deferred handler which may authenticate it.
+//! Fails a request that would skip a deferred request handler, because that handler may perform authentication.
 //!
-//! Deferred handlers are stored in the exchange, so a layer that builds a new request without the extensions loses them.
-//! A layer that is added to a pipeline gets a [`Checkpoint`] as its inner service. Layers within a service offer no such
-//! place, so [`Tracked`] tells the end of the stack whether the original request still exists.
+//! Deferred handlers are stored in the exchange, so a layer that rebuilds the request without its extensions loses them. A layer added to a pipeline gets a [`Checkpoint`] as its inner service to detect this. No checkpoint can be inserted between layers inside a prebuilt service, so there [`Tracked`] lets the end of the stack check whether the original request still exists.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::pipeline::next::{awaits_authentication, count_of_calls};
+use crate::pipeline::next::{awaits_authentication, handler_run_count};
 use crate::pipeline::{Answer, Pipeline};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -22,13 +20,13 @@ pub(crate) fn reject() -> ResponseFuture {
     Box::pin(std::future::ready(Err(error.into())))
 }
 
-/// The service of a layer. It arms the layer's [`Checkpoint`] when the first deferred handler passes.
-pub(crate) struct Arming<A> {
+/// Wraps a layer's service, and arms the layer's [`Checkpoint`] on the first request with a deferred handler.
+pub(crate) struct CheckpointTrigger<A> {
     pub(crate) layer: A,
     pub(crate) is_armed: Arc<AtomicBool>,
 }
 
-impl<A: Answer> Answer for Arming<A> {
+impl<A: Answer> Answer for CheckpointTrigger<A> {
     fn answer(&self, mut req: Request) -> ResponseFuture {
         if self.is_armed.load(Relaxed) {
             // Callers without a deferred handler may share this stack, and must pass the checkpoint too.
@@ -91,7 +89,7 @@ impl<A: Answer> Answer for Tracked<A> {
         };
         let token = req.extensions_mut().get_or_insert_with(|| Arc::new(Token));
         let tracked = TrackedRequest {
-            calls_before: count_of_calls(&ctx),
+            calls_before: handler_run_count(&ctx),
             token: Arc::downgrade(token),
             ctx,
         };
@@ -102,7 +100,7 @@ impl<A: Answer> Answer for Tracked<A> {
 /// Whether the tracked request was dropped before its handlers ran. While it exists, other requests are subrequests.
 pub(crate) fn has_lost_handler() -> bool {
     let is_lost = TRACKED.try_with(|tracked| {
-        tracked.token.strong_count() == 0 && count_of_calls(&tracked.ctx) == tracked.calls_before
+        tracked.token.strong_count() == 0 && handler_run_count(&tracked.ctx) == tracked.calls_before
     });
     is_lost.unwrap_or(false)
 }

@@ -1,12 +1,12 @@
 //! Compatibility with deferred request handlers in stacks that an application builds.
 //!
 //! `ModuleLayer` and `plugin::layer` defer their request handler to the end of the stack, as configured routes do. A
-//! configured route declares its end, but an arbitrary tower service does not, so this module has to guess it.
+//! configured route declares its end, but an arbitrary tower service does not, so this module infers it heuristically.
 //!
-//! **The guesses are frozen.** Released applications depend on them, and no list of types can make them right.
+//! **The heuristics are frozen.** Existing applications depend on them, and no list of types can make them fully correct.
 //! `HookLayer` runs its handler in place and does not depend on them.
 //!
-//! - `nesting`, `opaque`: the guesses
+//! - `nesting`, `opaque`: the heuristics
 //! - `warnings`: reports an ambiguous stack when it is built
 //! - `lost`: fails a request that would skip its deferred handler
 
@@ -20,14 +20,14 @@ use super::outline::{End, Outline};
 use super::{Answer, Pipeline};
 use nesting::Nesting;
 
-/// How deferred handlers and axum's extractors treat a tower service.
+/// A heuristic classification of a tower service, which determines where deferred handlers run and which axum extractors are supported.
 #[derive(Clone, Copy)]
-pub(crate) struct Guess {
+pub(crate) struct ServiceShape {
     nesting: Nesting,
     pub(super) recipient: Recipient,
 }
 
-impl Guess {
+impl ServiceShape {
     pub(crate) fn from_service<S: Clone>(service: &S) -> Self {
         Self {
             nesting: Nesting::from_service(service),
@@ -35,7 +35,7 @@ impl Guess {
         }
     }
 
-    /// Boxes the service together with whatever makes deferred handlers run.
+    /// Boxes the service with the wrapper that its deferred handlers need.
     pub(super) fn into_pipeline(self, service: impl Answer) -> Pipeline {
         let (pipeline, end) = match self.nesting {
             Nesting::Native => (Pipeline::of(service), End::Declared),
@@ -50,7 +50,7 @@ impl Guess {
     }
 }
 
-/// Keeps the extractors of released applications unchanged where the type of a service shows what it contains.
+/// Classifies a service by its type name, which preserves extractor behaviour for existing applications.
 pub(super) fn recipient<S>() -> Recipient {
     nesting::recipient(std::any::type_name::<S>())
 }

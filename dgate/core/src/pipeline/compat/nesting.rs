@@ -1,30 +1,27 @@
-//! Tells the end of a stack from further layers, for a service that a program gives to a pipeline. This happens once,
-//! when the stack is built.
+//! Infers whether an application's service is the end of a stack or contains further layers. This runs once, when the stack is built.
 //!
-//! Request handlers run in front of the end, after all layers. A tower layer has its inner service as a type argument,
-//! so the type decides wherever it can:
+//! Deferred request handlers must run after all layers, just before the innermost service. A tower layer takes its inner service as a type argument, so the type usually reveals the structure:
 //!
-//! | Type | Is |
+//! | Type | Classification |
 //! | --- | --- |
 //! | `Timeout<MapRequest<Upstream, F>>` | layers, because the `Upstream` calls the handlers |
-//! | `ServiceFn<F>`, `Router` | the end, also with an `Upstream` in a closure or a state |
-//! | `BoxCloneSyncService`, `Shop` | the end, or [opaque](super::opaque) if it holds a pipeline or an upstream |
+//! | `ServiceFn<F>`, `Router` | the end, even if a closure or state contains an `Upstream` |
+//! | `BoxCloneSyncService`, a custom type | the end, or [opaque](super::opaque) if it holds a pipeline or an upstream |
 //!
-//! The name of the type is read, because traits cannot be required of the layers of other crates.
-//! `tests/it/program/handlers.rs` has a case for each name here.
+//! The type name is parsed because third-party layers cannot be required to implement a trait. `tests/it/program/handlers.rs` tests each name listed here.
 
 use super::opaque::holds_marker;
 use crate::pipeline::foreign::Recipient;
 
-/// The types that answer with a function of the program.
-const FUNCTIONS: [&str; 3] = [
+/// Module prefixes of services that respond by calling an application function.
+const FUNCTION_MODULES: [&str; 3] = [
     "axum::handler::",
     "axum::routing::",
     "tower::util::service_fn::",
 ];
 
-/// The services that see to it that request handlers are called, whatever is inside of them.
-const CALL_HANDLERS: [&str; 10] = [
+/// Services that guarantee that deferred request handlers run, regardless of their inner service.
+const HANDLER_RUNNERS: [&str; 10] = [
     "dgate_core::hook::error_handler::ErrorHandler",
     "dgate_core::hook::fetch_upstream::FetchUpstream",
     "dgate_core::hook::request_handler::RequestHandler",
@@ -34,12 +31,12 @@ const CALL_HANDLERS: [&str; 10] = [
     "dgate_core::pipeline::Pipeline",
     "dgate_core::upstream::Upstream",
     "dgate_gateway::for_axum::Adapter",
-    // Its released type has no argument for its pipeline.
+    // This public type contains a pipeline, but not as a type argument.
     "dgate_plugin_cors::Cors",
 ];
 
-/// The modules of types that are no layers. Their arguments are a content, a state or a fallback.
-const NO_LAYERS: [&str; 7] = [
+/// Module prefixes of types that are not layers. Their type arguments are contents, state or fallbacks.
+const NON_LAYER_MODULES: [&str; 7] = [
     "alloc::sync::",
     "alloc::vec::",
     "axum::handler::",
@@ -49,7 +46,7 @@ const NO_LAYERS: [&str; 7] = [
     "tower_http::services::",
 ];
 
-/// The layers that have a value of the program as a type argument too, with the position of their inner service.
+/// Layers that also take application state as a type argument, each with the index of its inner service argument.
 const LAYERS_WITH_STATE: [(&str, usize); 6] = [
     ("axum::extension::AddExtension", 0),
     ("axum::middleware::from_extractor::FromExtractor", 0),
@@ -59,7 +56,7 @@ const LAYERS_WITH_STATE: [(&str, usize); 6] = [
     ("tower_http::add_extension::AddExtension", 0),
 ];
 
-/// What a service is to the request handlers in front of it.
+/// A service's structure, which determines where deferred request handlers run.
 #[derive(Clone, Copy)]
 pub(super) enum Nesting {
     /// A pipeline or an upstream, with nothing but DGate's hook layers around it.
@@ -100,30 +97,36 @@ pub(super) fn recipient(name: &str) -> Recipient {
 
 fn is_native(name: &str) -> bool {
     let (path, arguments) = split_arguments(name);
-    CALL_HANDLERS.contains(&path) && arguments.into_iter().all(is_native)
+    HANDLER_RUNNERS.contains(&path) && arguments.into_iter().all(is_native)
 }
 
-/// Whether a type answers with a function, or is a layer around one that does.
+/// Whether a type responds by calling a function, or wraps a type that does.
 fn leads_to_function(name: &str) -> bool {
     let (path, arguments) = split_arguments(name);
-    FUNCTIONS.iter().any(|module| path.starts_with(module))
+    FUNCTION_MODULES
+        .iter()
+        .any(|module| path.starts_with(module))
         || arguments.into_iter().any(leads_to_function)
 }
 
 /// Whether a type calls request handlers, or is a layer around one that does.
 fn leads_to_handlers(name: &str) -> bool {
     let (path, arguments) = split_arguments(name);
-    if CALL_HANDLERS.contains(&path) {
+    if HANDLER_RUNNERS.contains(&path) {
         return true;
     }
-    if !is_named_type(path) || NO_LAYERS.iter().any(|module| path.starts_with(module)) {
+    if !is_named_type(path)
+        || NON_LAYER_MODULES
+            .iter()
+            .any(|module| path.starts_with(module))
+    {
         return false;
     }
     if let Some((_, position)) = LAYERS_WITH_STATE.iter().find(|(layer, _)| *layer == path) {
         let inner = arguments.get(*position);
         return inner.is_some_and(|inner| leads_to_handlers(inner));
     }
-    // Only one of its two services exists.
+    // Either variant may be the active one, so both must call the handlers.
     if path == "tower::util::either::Either" {
         return arguments.into_iter().all(leads_to_handlers);
     }
@@ -147,15 +150,15 @@ fn split_arguments(name: &str) -> (&str, Vec<&str>) {
     let mut arguments = Vec::new();
     let mut end = unclosed.len();
     let mut depth = 0;
-    for (at, letter) in unclosed.char_indices().rev() {
-        match letter {
+    for (at, character) in unclosed.char_indices().rev() {
+        match character {
             '>' if unclosed[..at].ends_with('-') => {}
             '>' | ')' | ']' => depth += 1,
             '<' | '(' | '[' if depth > 0 => depth -= 1,
             ',' | '<' if depth == 0 => {
                 arguments.insert(0, unclosed[at + 1..end].trim());
                 end = at;
-                if letter == '<' {
+                if character == '<' {
                     return (&unclosed[..at], arguments);
                 }
             }

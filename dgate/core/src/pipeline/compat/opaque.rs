@@ -1,13 +1,10 @@
-//! Runs request handlers correctly around a service of a program that hides a pipeline or an upstream, such as a boxed
-//! service. That service may be a login, which no handler must bypass. It may also respond itself, and the handlers must
-//! run then too.
+//! Runs deferred request handlers around an opaque application service, such as a boxed service that contains a pipeline or upstream. The service may perform authentication, which no handler may bypass. It may also respond directly, in which case the handlers must still run.
 //!
-//! So the service gets the request first. If it answers with success although no handler has run, the handlers run then,
-//! and its response is what follows them.
+//! The service is therefore called first. If it responds successfully without any handler having run, the handlers run afterwards and receive its response from `Next`.
 
 use crate::body::{BoxError, BoxFuture, Lender, Request, Response};
 use crate::exchange::Exchange;
-use crate::pipeline::next::{count_of_calls, recorded};
+use crate::pipeline::next::{handler_run_count, recorded};
 use crate::pipeline::{Answer, Pipeline};
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -17,7 +14,7 @@ thread_local! {
     static CLONED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A field of every service that calls request handlers.
+/// Embedded in every service that calls request handlers. Cloning it sets a thread-local flag, which reveals it even through type erasure.
 pub(crate) struct Marker;
 
 impl Clone for Marker {
@@ -28,7 +25,7 @@ impl Clone for Marker {
     }
 }
 
-/// Whether a service has a [`Marker`] somewhere inside, which cloning it shows.
+/// Detects whether a service contains a [`Marker`] by cloning the service.
 pub(super) fn holds_marker<S: Clone>(service: &S) -> bool {
     CLONED.set(false);
     drop(service.clone());
@@ -46,19 +43,19 @@ impl Answer for Opaque {
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let Some(calls_before) = count_of_calls(&ctx) else {
+        let Some(calls_before) = handler_run_count(&ctx) else {
             return self.0.answer_in(ctx, req);
         };
         let service = self.0.clone();
         let (head, body) = req.into_parts();
         let body = Lender::new(body);
-        let answer = service.answer_in(ctx.clone(), Request::from_parts(head.clone(), body.lend()));
+        let future = service.answer_in(ctx.clone(), Request::from_parts(head.clone(), body.lend()));
         Box::pin(async move {
-            let response = answer.await?;
-            if !response.status().is_success() || count_of_calls(&ctx) != Some(calls_before) {
+            let response = future.await?;
+            if !response.status().is_success() || handler_run_count(&ctx) != Some(calls_before) {
                 return Ok(response);
             }
-            let rest = Pipeline::of(Answered {
+            let rest = Pipeline::of(PrefetchedResponse {
                 response: Mutex::new(Some(response)),
                 service,
             });
@@ -71,13 +68,13 @@ impl Answer for Opaque {
     }
 }
 
-/// A service that has answered already. Only further calls reach it again.
-struct Answered {
+/// Returns an existing response on the first call, and forwards later calls to the service.
+struct PrefetchedResponse {
     response: Mutex<Option<Response>>,
     service: Pipeline,
 }
 
-impl Answer for Answered {
+impl Answer for PrefetchedResponse {
     fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let first = self.response.lock().take();
         match first {

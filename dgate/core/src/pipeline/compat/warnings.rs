@@ -5,9 +5,9 @@ use crate::pipeline::outline::{End, WarnOnce};
 
 /// A request handler that runs at the end of its stack.
 pub struct DeferredHandler<'a> {
-    /// The name of its module or plugin.
+    /// The name of the handler's module or plugin.
     pub name: &'a str,
-    /// Whether it may authenticate requests.
+    /// Whether the handler may authenticate requests.
     pub may_authenticate: bool,
 }
 

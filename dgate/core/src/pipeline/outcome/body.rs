@@ -29,7 +29,7 @@ impl Outcome {
 }
 
 impl Judge {
-    /// Calls `report` once, when the body of the response ends, fails or is dropped. `at_head` is the outcome so far.
+    /// Calls `report` once, when the response body ends, fails or is dropped. `at_head` is the provisional outcome based on the response headers.
     pub(crate) fn follow(
         &self,
         call: &Call,
@@ -38,14 +38,14 @@ impl Judge {
         report: impl FnOnce(Outcome) + Send + Unpin + 'static,
     ) {
         let has_stream_type = response.headers().get(CONTENT_TYPE).is_some_and(is_stream);
-        let may_be_quiet = has_stream_type || response.body().size_hint().exact().is_none();
+        let may_be_idle = has_stream_type || response.body().size_hint().exact().is_none();
         let needs_trailers = call.is_grpc && grpc::needs_trailers(response);
         let mut pending = Some(PendingOutcome {
             judge: self.clone(),
             request: call.into(),
             head_status: response.status(),
             needs_trailers,
-            may_be_quiet,
+            may_be_idle,
             head_time: Instant::now(),
             has_data: false,
             last_frame: None,
@@ -71,11 +71,11 @@ struct PendingOutcome<F: FnOnce(Outcome)> {
     head_status: StatusCode,
     /// Whether the response is incomplete without a `grpc-status` in its trailers.
     needs_trailers: bool,
-    /// Whether the response may be silent for a long time, as an event stream or a watch is.
-    may_be_quiet: bool,
+    /// Whether the response may legitimately be idle for a long time, like an event stream or a watch.
+    may_be_idle: bool,
     head_time: Instant,
     has_data: bool,
-    /// When the client got the last frame, until it asks for the next one.
+    /// When the last frame was yielded. Cleared when the client polls for the next one.
     last_frame: Option<Instant>,
     /// The total time spent waiting for the client to read.
     unread_time: Duration,
@@ -84,7 +84,7 @@ struct PendingOutcome<F: FnOnce(Outcome)> {
 }
 
 impl<F: FnOnce(Outcome)> PendingOutcome<F> {
-    /// Returns whether the response has ended.
+    /// Records the result of polling the body, and returns whether the response has ended.
     fn note_poll(
         &mut self,
         polled: &Poll<Option<Result<Frame<Bytes>, axum_core::Error>>>,
@@ -103,7 +103,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             Poll::Ready(Some(Ok(frame))) => self.end(frame.trailers_ref()),
             Poll::Ready(None) => self.end(None),
             Poll::Ready(Some(Err(error))) => {
-                self.break_off(ErrorKind::of(error).unwrap_or(ErrorKind::UpstreamReset));
+                self.record_body_failure(ErrorKind::of(error).unwrap_or(ErrorKind::UpstreamReset));
             }
         }
         true
@@ -114,7 +114,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             return;
         }
         let Some(trailers) = trailers.filter(|trailers| trailers.contains_key(grpc::STATUS)) else {
-            return self.break_off(ErrorKind::UpstreamProtocol);
+            return self.record_body_failure(ErrorKind::UpstreamProtocol);
         };
         let Some(code) = Code::from_headers(trailers) else {
             return;
@@ -128,7 +128,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
     }
 
     #[cold]
-    fn break_off(&mut self, kind: ErrorKind) {
+    fn record_body_failure(&mut self, kind: ErrorKind) {
         let mut outcome = Outcome {
             ending: Ending::BrokenResponse(self.head_status),
             blame: match kind.origin() {
@@ -141,13 +141,13 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
         if outcome.is_failure() {
             self.judge.check_client(self.request, &mut outcome);
         }
-        let is_usual_end = if kind == ErrorKind::UpstreamTimeout {
-            self.may_be_quiet
+        let is_expected_end = if kind == ErrorKind::UpstreamTimeout {
+            self.may_be_idle
         } else {
             self.is_long()
         };
         let has_slow_reader = self.unread_time >= SLOW_CLIENT;
-        if outcome.is_failure() && (is_usual_end || has_slow_reader) {
+        if outcome.is_failure() && (is_expected_end || has_slow_reader) {
             outcome.blame = Blame::Unclear;
         }
         self.outcome = outcome;

@@ -1,4 +1,4 @@
-//! Derives the [`Outcome`] of an attempt at an upstream from its response or its error.
+//! Classifies an upstream attempt's response or error as an [`Outcome`], and decides which party is responsible for a failure.
 
 use super::{Blame, Ending, Outcome, is_unsupported_request};
 use crate::body::{Response, Upload};
@@ -10,7 +10,7 @@ use http::StatusCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A client is slow if it keeps the upstream waiting for this time. No server gives up on a client sooner.
+/// A client that keeps the upstream waiting this long is considered slow. Servers do not time out clients any sooner.
 pub(super) const SLOW_CLIENT: Duration = Duration::from_millis(250);
 
 /// Times one attempt and determines its outcome.
@@ -94,7 +94,7 @@ impl Judge {
         }
     }
 
-    /// Whether the attempt is waiting for the client's request body, or has lost it.
+    /// Whether the attempt is waiting for the client's request body, or the upload has failed.
     pub(crate) fn is_uploading(&self) -> bool {
         self.upload.is_awaited() || self.upload.has_failed()
     }
@@ -104,7 +104,7 @@ impl Judge {
         self.begun += time;
     }
 
-    /// The outcome at a response head that has arrived at `time`. [`Self::follow`] may still change it.
+    /// Returns the provisional outcome for response headers received at `time`. [`Self::follow`] may revise it.
     #[inline]
     pub(crate) fn response(&self, call: &Call, response: &Response, time: Instant) -> Outcome {
         let status = response.status();
@@ -122,8 +122,7 @@ impl Judge {
         }
     }
 
-    /// The outcome without a response. If the upstream has given up on a stalled upload, the error becomes the 408 that the
-    /// gateway's own timeout would have caused a little later.
+    /// Returns the outcome of an attempt that failed without a response. If the upstream aborted a stalled upload, `error` is replaced with the 408 that the gateway's own timeout would soon have produced.
     #[cold]
     pub(crate) fn error(&self, call: &Call, error: &mut Error) -> Outcome {
         if error.kind() == ErrorKind::UpstreamReset && self.is_stalled(call.is_grpc) {
@@ -155,7 +154,7 @@ impl Judge {
     #[cold]
     pub(crate) fn dropped(&self, ctx: &Exchange) -> Outcome {
         let mut outcome = self.abandoned();
-        // Plugins and the upload may have used up most of the time.
+        // Blame the upstream only if it had at least half of the timeout, because plugins and the upload may have consumed most of it.
         let has_had_time = |limit: Duration| outcome.waited >= limit / 2;
         if ctx.expired_timeout().is_some_and(has_had_time) && !self.upload.is_awaited() {
             outcome.ending = Ending::NoResponse(ErrorKind::UpstreamTimeout);
@@ -164,7 +163,7 @@ impl Judge {
         outcome
     }
 
-    /// The outcome of an attempt that nobody waits for any more.
+    /// Returns the outcome of an attempt that the client abandoned.
     #[cold]
     pub(crate) fn abandoned(&self) -> Outcome {
         Outcome {
@@ -191,7 +190,7 @@ impl Judge {
         outcome
     }
 
-    /// The outcome of a gRPC call that the upstream has ended with this code.
+    /// Returns the outcome of a gRPC call that the upstream failed with `code`.
     #[cold]
     pub(super) fn failed_call(
         &self,
@@ -206,7 +205,7 @@ impl Judge {
             blame: blame_for(status, is_bad_request),
             waited,
         };
-        // The client of a stream keeps its side open, so its pause explains only a timeout.
+        // Streaming clients normally keep their side open, so an idle client can explain only a timeout.
         let may_be_caused_by_client = code == Code::DEADLINE_EXCEEDED
             || request.deadline.is_some_and(Deadline::is_near)
             || self.upload.has_failed();
@@ -228,7 +227,7 @@ impl Judge {
         }
     }
 
-    /// Whether the client has stopped in the middle of its body. In a gRPC stream, such a pause is normal.
+    /// Whether the client has stalled mid-upload. Always false for gRPC, where idle streams are normal.
     fn is_stalled(&self, is_grpc: bool) -> bool {
         !is_grpc && self.upload.current_wait() >= Some(SLOW_CLIENT)
     }

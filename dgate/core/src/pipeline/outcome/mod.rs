@@ -1,4 +1,4 @@
-//! The outcome of an attempt: how it ended, whose fault that was, and how long the upstream was awaited.
+//! The outcome of an upstream attempt: how it ended, which party was responsible, and the upstream's latency.
 //!
 //! Only a [`Judge`] creates outcomes. Circuit breakers, passive health checks, unresponsive
 //! endpoint detection, load balancers and endpoint metrics all use them instead of defining their
@@ -23,7 +23,7 @@ pub(crate) struct Outcome {
     pub(crate) waited: Duration,
 }
 
-/// How an attempt has ended.
+/// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// The upstream responded, and the client read as much as it wanted. gRPC codes are mapped to
@@ -49,12 +49,12 @@ pub(crate) enum Blame {
     Client,
     /// A limit, a module, or a lack of file descriptors.
     Gateway,
-    /// The upstream has failed, but a slow client may have made it give up.
+    /// The upstream failed, but possibly because it timed out a slow client.
     Unclear,
 }
 
 impl Outcome {
-    /// Whether it counts against the upstream.
+    /// Whether the outcome counts as an upstream failure.
     pub(crate) fn is_failure(&self) -> bool {
         self.blame == Blame::Upstream
     }
@@ -65,7 +65,7 @@ impl Outcome {
     }
 }
 
-/// Whether an HTTP status is one of [`Blame::Request`].
+/// Whether an HTTP status is classified as [`Blame::Request`].
 pub(crate) fn is_unsupported_request(status: StatusCode) -> bool {
     status == StatusCode::NOT_IMPLEMENTED || status == StatusCode::HTTP_VERSION_NOT_SUPPORTED
 }

@@ -1,4 +1,4 @@
-//! The metrics of a service: of its endpoints, its circuit breakers and its host names.
+//! Upstream metrics for endpoints, circuit breakers and DNS resolution.
 
 use super::family::{Family, labels};
 use super::in_flight::{EndpointLoad, InFlight};
@@ -11,31 +11,31 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 const LABEL_KEYS: [&str; 3] = ["namespace", "service", "endpoint"];
-/// The index of attempts whose response is missing or has broken off.
+/// The counter index for attempts with a missing or truncated response.
 const FAILED: usize = CLASSES.len();
-/// The index of attempts that say nothing about the endpoint.
+/// The counter index for attempts that reveal nothing about the endpoint's health.
 const INCONCLUSIVE: usize = 0;
-/// An endpoint is unreachable after this number of attempts in a row without a response. One slow path is not enough.
+/// The number of consecutive attempts without a response that marks an endpoint unreachable. It exceeds 1 so that one slow path is not enough.
 const UNREACHABLE_AFTER: u32 = 3;
-/// Attempts that are older say nothing about an endpoint.
+/// Failures older than this no longer mark an endpoint unreachable.
 const MAX_FAILURE_AGE: Duration = Duration::from_secs(300);
 
 static ENDPOINTS: Family<EndpointMetrics> = Family::new();
 static BREAKERS: Family<BreakerMetrics> = Family::new();
 static HOSTS: Family<NameMetrics> = Family::new();
 
-/// The attempts at an endpoint.
+/// Attempt metrics and reachability state for one endpoint.
 #[derive(Default)]
 pub(crate) struct EndpointMetrics {
     names: Names,
     tally: Option<Arc<Tally>>,
     requests: [OnceLock<Counter>; FAILED + 1],
     duration: OnceLock<Histogram>,
-    /// Whether the last attempt has got a response. Only changes are written, because all workers read it.
-    responds: AtomicBool,
-    /// The number of attempts in a row without a response, and the time of the last one. `None` before the first attempt.
+    /// Whether the last attempt received a response. Written only when it changes, because all workers read it.
+    is_responding: AtomicBool,
+    /// The number of consecutive attempts without a response, and the time of the latest. `None` before the first attempt.
     failure_streak: Mutex<Option<(u32, Instant)>>,
-    /// The number of current versions of the service that have the endpoint. 0 for the URLs of hooks.
+    /// The number of current service versions that include this endpoint. 0 for URLs selected by hooks.
     pub(crate) listings: AtomicUsize,
     /// The service URL that the endpoint was resolved from.
     pub(crate) url: OnceLock<String>,
@@ -65,7 +65,7 @@ impl Drop for StreamingGuard {
 }
 
 impl EndpointMetrics {
-    /// The endpoint label for all URLs that hooks choose, whose number has no limit.
+    /// The endpoint label for all URLs selected by hooks, which have unbounded cardinality.
     pub(crate) const DYNAMIC: &str = "dynamic";
 
     pub(crate) fn new(names: Names) -> Arc<Self> {
@@ -80,7 +80,7 @@ impl EndpointMetrics {
         })
     }
 
-    /// Records a response, with the time until its head.
+    /// Records a response and the time until its headers arrived.
     #[inline]
     pub(crate) fn answered(&self, status: StatusCode, latency: Duration) {
         let class = class_of(status);
@@ -93,7 +93,7 @@ impl EndpointMetrics {
         }
     }
 
-    /// Records an attempt whose response is missing or has broken off, by the fault of the endpoint.
+    /// Records a missing or truncated response that is attributed to the endpoint.
     #[cold]
     pub(crate) fn failed(&self, latency: Duration) {
         self.count(FAILED, latency);
@@ -116,21 +116,20 @@ impl EndpointMetrics {
     #[inline]
     pub(crate) fn note_response(&self) {
         self.in_flight.note_response();
-        if !self.responds.load(Relaxed) {
+        if !self.is_responding.load(Relaxed) {
             let mut failure_streak = self.failure_streak.lock();
-            self.responds.store(true, Relaxed);
+            self.is_responding.store(true, Relaxed);
             *failure_streak = Some((0, Instant::now()));
             *self.failure_cause.lock() = None;
         }
     }
 
-    /// Records an attempt without a response head. If the very first one fails, the endpoint probably has a wrong address,
-    /// unless the request `may_be_slow`.
+    /// Records an attempt that received no response headers. If an endpoint's very first attempt fails, it is marked unreachable immediately because its address is probably wrong, unless `may_be_slow` is set.
     #[cold]
     pub(crate) fn note_no_response(&self, may_be_slow: bool) {
         let initial_count = if may_be_slow { 1 } else { UNREACHABLE_AFTER };
         let mut failure_streak = self.failure_streak.lock();
-        self.responds.store(false, Relaxed);
+        self.is_responding.store(false, Relaxed);
         let count = failure_streak.map_or(initial_count, |(count, _)| count.saturating_add(1));
         *failure_streak = Some((count, Instant::now()));
     }
@@ -174,14 +173,14 @@ impl EndpointMetrics {
     }
 }
 
-/// The openings of a circuit breaker.
+/// Counts how often a circuit breaker opens.
 #[derive(Debug)]
 pub(crate) struct BreakerMetrics {
     pub(crate) names: Names,
     opened: OnceLock<Counter>,
 }
 
-// A counter has no state that a panic could break, and programs may rely on this trait of a breaker.
+// Applications may rely on circuit breakers being unwind safe. A panic cannot corrupt a counter.
 impl std::panic::RefUnwindSafe for BreakerMetrics {}
 
 impl BreakerMetrics {
@@ -199,7 +198,7 @@ impl BreakerMetrics {
     }
 }
 
-/// Whether DNS knows a host name of a service.
+/// The DNS resolution status of a service's host name.
 #[derive(Default)]
 pub(crate) struct NameMetrics {
     names: Names,
@@ -208,7 +207,7 @@ pub(crate) struct NameMetrics {
 }
 
 impl NameMetrics {
-    /// A service without a name has no series.
+    /// Pass `None` for an unnamed service, which exports no series.
     pub(crate) fn new(names: Option<Names>) -> Arc<Self> {
         names.map_or_else(Arc::default, |names| {
             HOSTS.get(names, |names| Self {
@@ -218,7 +217,7 @@ impl NameMetrics {
         })
     }
 
-    /// Records the result of a lookup, and returns whether lookups have begun or ceased to fail.
+    /// Records a lookup result, and returns whether it changed between success and failure.
     pub(crate) fn set_failure(&self, reason: Option<String>) -> bool {
         let mut failure = self.failure.lock();
         let has_changed = failure.is_some() != reason.is_some();
@@ -274,7 +273,7 @@ pub fn busy_endpoints() -> Vec<EndpointLoad> {
         .collect()
 }
 
-/// Lets the counters of errors and openings start at 0, and sets the gauges of names.
+/// Initializes the error and circuit breaker counters to 0, and updates the DNS gauges.
 pub(super) fn publish() {
     for endpoint in ENDPOINTS.live_values() {
         (5..=FAILED).for_each(|class| endpoint.requests(class).increment(0));

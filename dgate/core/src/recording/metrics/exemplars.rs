@@ -1,4 +1,4 @@
-//! One recent request for each bucket of a duration, which leads from a chart to a trace.
+//! Exemplars: one recent request per duration histogram bucket, linking the metric to a trace.
 
 use super::BUCKETS;
 use parking_lot::Mutex;
@@ -18,10 +18,10 @@ pub struct Exemplar {
     pub time: SystemTime,
 }
 
-/// Keeps the first request of each bucket after each scrape. All others cost one load.
+/// Stores the first request in each bucket after each scrape. Later requests cost only one atomic load.
 #[derive(Default)]
 pub(super) struct Exemplars {
-    /// A bit for each bucket.
+    /// A bit mask of the buckets that have been filled since the last scrape.
     filled_buckets: AtomicU32,
     stored: Mutex<Vec<Exemplar>>,
 }
@@ -55,7 +55,7 @@ impl Exemplars {
         });
     }
 
-    /// The exemplars. The next requests replace them.
+    /// Returns the current exemplars, and allows subsequent requests to replace them.
     pub(super) fn read(&self) -> Vec<Exemplar> {
         let stored = self.stored.lock().clone();
         self.filled_buckets.store(0, Relaxed);

@@ -1,5 +1,4 @@
-//! The durations of a route's requests by method, scheme and result, for `http.server.request.duration`. They are
-//! recorded only while the process exports metrics, and `/metrics` does not show them.
+//! Per-route request durations by method, scheme and result, for OpenTelemetry's `http.server.request.duration`. They are recorded only while OTLP export is enabled, and do not appear at `/metrics`.
 
 use super::exemplars::{Exemplar, Exemplars};
 use crate::error::ErrorKind;
@@ -9,16 +8,16 @@ use metrics::{Histogram, Label, histogram};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The name of these series in the recorder. Labels with a dot are attributes of the conventions.
+/// The metric's name in the recorder. Labels that contain a dot are OpenTelemetry semantic convention attributes.
 pub const EXPORTED_DURATION: &str = "dgate_exported_request_duration_seconds";
 
 const SERIES_PER_BLOCK: usize = 8;
-/// A route has at most 256 series, and one for all further requests.
+/// Limits a route to 256 series, plus one overflow series.
 const MAX_BLOCKS: usize = 32;
 
 static IS_EXPORTED: AtomicBool = AtomicBool::new(false);
 
-/// Starts or ends the recording of these series.
+/// Enables or disables recording of request durations for OTLP export.
 pub fn set_exports_durations(is_exported: bool) {
     IS_EXPORTED.store(is_exported, Relaxed);
 }
@@ -28,7 +27,7 @@ pub(crate) fn exports_durations() -> bool {
     IS_EXPORTED.load(Relaxed)
 }
 
-/// What tells the series of one route apart.
+/// The attributes that distinguish a route's series.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct RequestAttributes {
     status: Option<StatusCode>,
@@ -44,7 +43,7 @@ impl RequestAttributes {
         status: StatusCode,
         error: Option<ErrorKind>,
     ) -> Self {
-        // The status of a client that has left exists only in the log.
+        // Status 499 for a disconnected client is only a logging convention, and was never sent.
         let closed = ErrorKind::ClientClosed;
         let is_unanswered = error == Some(closed) && status == closed.status();
         Self {
@@ -74,7 +73,7 @@ impl RequestAttributes {
     }
 }
 
-/// The series of one route, in the order of their first requests. The list only grows, so readers need no lock.
+/// One route's series, in creation order. The list is append-only, so readers need no lock.
 #[derive(Default)]
 pub(super) struct ExportedDurations {
     first: Block,
@@ -94,7 +93,7 @@ pub(super) struct Series {
 }
 
 impl ExportedDurations {
-    /// Finds or creates a series. `with_route` adds the labels of the route to others.
+    /// Finds or creates a series. `with_route` adds the route's labels to the attribute labels.
     pub(super) fn series(
         &self,
         attributes: RequestAttributes,
@@ -116,7 +115,7 @@ impl ExportedDurations {
         })
     }
 
-    /// The exemplars, with the labels of their series.
+    /// Returns each series' labels and exemplars.
     pub(super) fn exemplars(&self) -> Vec<(Vec<Label>, Vec<Exemplar>)> {
         let mut all = Vec::new();
         let mut next = Some(&self.first);

@@ -1,7 +1,6 @@
-//! A registry of metric values by name. A value stays in it for as long as somebody holds it.
+//! A registry of metric handles, indexed by labels. An entry lives as long as it is referenced.
 //!
-//! A change of a route or service creates its successor while the old version still exists. Both get the same handles,
-//! so the counters go on. The handles end with the last version, and the recorder then removes their series.
+//! When a route or service changes, the new version is created while the old one still exists. Both get the same handles, so counters do not reset. The handles are dropped with the last version, and the recorder then removes their series.
 
 use super::Names;
 use metrics::Label;
@@ -19,7 +18,7 @@ impl<T> Default for Family<T> {
 }
 
 impl<T> Family<T> {
-    /// A family without members.
+    /// Creates an empty registry.
     pub const fn new() -> Self {
         Self(Mutex::new((BTreeMap::new(), Pruning::new())))
     }
@@ -27,8 +26,8 @@ impl<T> Family<T> {
     /// Returns the existing value for these labels, or creates one with `make`.
     pub fn get(&self, names: Names, make: impl FnOnce(Names) -> T) -> Arc<T> {
         let (members, pruning) = &mut *self.0.lock();
-        if let Some(living) = members.get(&names).and_then(Weak::upgrade) {
-            return living;
+        if let Some(existing) = members.get(&names).and_then(Weak::upgrade) {
+            return existing;
         }
         pruning.prune(members, |value| value.strong_count() > 0);
         let created = Arc::new(make(names.clone()));
@@ -42,14 +41,13 @@ impl<T> Family<T> {
     }
 }
 
-/// Removes the unused entries of a map so rarely that an insert takes constant time on average.
+/// Removes unused entries from a map, rarely enough that insertion takes amortized constant time.
 pub(super) struct Pruning {
-    /// The number of entries after the last time.
     len_after_pruning: usize,
 }
 
 impl Pruning {
-    /// The number of unused entries that a small map may have.
+    /// The minimum growth between prunings, so that small maps are not pruned constantly.
     const SLACK: usize = 256;
 
     pub(super) const fn new() -> Self {
@@ -70,7 +68,7 @@ impl Pruning {
     }
 }
 
-/// Labels that share the memory of their values.
+/// Pairs keys with values to build labels, without copying the strings.
 pub(super) fn labels(keys: &[&'static str], values: &[Arc<str>]) -> Vec<Label> {
     let pairs = keys.iter().zip(values);
     pairs
@@ -83,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_successor_shares_the_value_and_unused_ones_go() {
+    fn shares_live_values_and_prunes_unused_ones() {
         let family = Family::new();
         let names = |n: usize| ["a".into(), n.to_string().into(), "".into()];
         let first = family.get(names(0), |_| 1);

@@ -1,4 +1,4 @@
-//! A histogram of response times. The statistics, the dashboard and the guard of rollouts take their percentiles from it.
+//! A log-linear latency histogram, which provides percentiles for statistics, the dashboard and rollout analysis.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -16,10 +16,10 @@ pub(super) const DOUBLINGS: usize = (u32::BITS - PRECISION + 1) as usize;
 #[serde(from = "Vec<u64>", into = "Vec<u64>")]
 pub struct Latencies(Vec<(usize, u64)>);
 
-/// The bucket of a latency. It is below `BUCKETS_PER_DOUBLING * DOUBLINGS`.
+/// Returns a latency's bucket index, which is less than `BUCKETS_PER_DOUBLING * DOUBLINGS`.
 #[inline]
 pub(super) fn bucket(latency: Duration) -> usize {
-    /// This number of seconds is in the last bucket. Below it, the microseconds fit into 32 bits.
+    /// Latencies of at least this many seconds go in the last bucket. Shorter ones fit in 32 bits as microseconds.
     const MAX_SECONDS: u64 = u32::MAX as u64 / 1_000_000;
     if latency.as_secs() >= MAX_SECONDS {
         return BUCKETS_PER_DOUBLING * DOUBLINGS - 1;
@@ -30,7 +30,7 @@ pub(super) fn bucket(latency: Duration) -> usize {
 }
 
 impl Latencies {
-    /// The histogram with these counts, whose buckets must ascend.
+    /// Builds a histogram from `(bucket, count)` pairs in ascending bucket order.
     pub(super) fn from_counts(counts: impl Iterator<Item = (usize, u64)>) -> Self {
         Self(counts.filter(|(_, count)| *count > 0).collect())
     }
@@ -59,14 +59,14 @@ impl Latencies {
         self.count(bucket(latency), requests);
     }
 
-    /// Adds the requests of another histogram.
+    /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         for (bucket, count) in &other.0 {
             self.count(*bucket, *count);
         }
     }
 
-    /// The requests that came after an earlier state of this histogram, or that were waiting then.
+    /// Subtracts an `earlier` snapshot, leaving the requests that started after it or were still pending then.
     pub fn since(&self, earlier: &Self) -> Self {
         Self::from_counts(self.0.iter().map(|&(bucket, count)| {
             let before = earlier.find(bucket).map_or(0, |at| earlier.0[at].1);
@@ -79,7 +79,7 @@ impl Latencies {
         self.0.iter().map(|(_, count)| count).sum()
     }
 
-    /// Each measured latency in microseconds with the number of requests that took at least as long, slowest first.
+    /// Yields each recorded latency in microseconds, slowest first, with the number of requests that took at least that long.
     pub fn tail(&self) -> impl Iterator<Item = (f64, u64)> {
         self.0.iter().rev().scan(0, |cumulative, (bucket, count)| {
             *cumulative += count;
@@ -91,7 +91,7 @@ impl Latencies {
 
     /// Returns the latency at quantile `q` in microseconds. The result may be up to 3% too low.
     pub fn quantile(&self, q: f64) -> Option<f64> {
-        // Whole numbers, because `1.0 - 0.9` is less than a tenth.
+        // Use integers, because `1.0 - 0.9` is slightly less than 0.1 in floating point.
         let millionths = ((1.0 - q) * 1e6).round() as u32;
         let total = u128::from(self.total());
         let above = (total * u128::from(millionths) / 1_000_000).min(total.checked_sub(1)?);
@@ -107,7 +107,7 @@ impl Latencies {
     }
 }
 
-/// Collects latencies without the search of [`Latencies::record`]. It has only the doublings that were used.
+/// A directly indexed histogram that avoids the binary search in [`Latencies::record`]. Each doubling's buckets are allocated on first use.
 #[derive(Default)]
 pub(super) struct LatencyCounts([Option<Box<[u64; BUCKETS_PER_DOUBLING]>>; DOUBLINGS]);
 

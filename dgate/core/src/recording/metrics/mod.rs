@@ -41,7 +41,8 @@ pub(crate) use {
 /// value, such as an endpoint URL.
 pub type Names = [std::sync::Arc<str>; 3];
 
-/// The upper bounds of the buckets of all durations in seconds, from a cached response on loopback to a long timeout.
+/// The upper bounds of the duration histogram buckets, in seconds. They range from a cached response on loopback to a long timeout.
+// Used by `dgate-js` and `dgate-telemetry`.
 #[doc(hidden)]
 pub const BUCKETS: [f64; 17] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 7.5, 10.0,
@@ -49,51 +50,54 @@ pub const BUCKETS: [f64; 17] = [
 ];
 
 /// The name prefix for metrics that modules create. They are removed with their module.
+// Used by `dgate-js` and `dgate-telemetry`.
 #[doc(hidden)]
 pub const FUNCTION_PREFIX: &str = "dgate_function_";
 
-/// The target of a series that is set for each scrape, and ends when it is not set.
+/// The metadata target for series that are set on every scrape, and removed once they are no longer set.
+// Used by `dgate-admin` and `dgate-telemetry`.
 #[doc(hidden)]
 pub const CURRENT: &str = "dgate::current";
 
-/// The target of the last value of such a series, for recorders that cannot remove it.
+/// The metadata target for the final value of a `CURRENT` series, for recorders that cannot remove series.
+// Used by `dgate-telemetry`.
 #[doc(hidden)]
 pub const GONE: &str = "dgate::gone";
 
-/// The values of the label `status`.
+/// The values of the `status` label.
 const CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// The index in [`CLASSES`].
+/// Returns a status code's index in [`CLASSES`].
 #[inline]
 fn class_of(status: http::StatusCode) -> usize {
     usize::from(status.as_u16() / 100).min(5)
 }
 
-/// The number of this thread among those that count. It chooses memory that other threads rarely write.
+/// Returns a unique number for the current thread, used to select a shard and avoid contention.
 #[inline]
 fn thread() -> usize {
     use std::cell::Cell;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
     static NEXT: AtomicUsize = AtomicUsize::new(1);
     thread_local! {
-        /// 0 until the thread counts for the first time.
-        static MINE: Cell<usize> = const { Cell::new(0) };
+        /// 0 until a number is assigned.
+        static THREAD_NUMBER: Cell<usize> = const { Cell::new(0) };
     }
     #[cold]
     fn assign() -> usize {
-        MINE.set(NEXT.fetch_add(1, Relaxed));
-        MINE.get()
+        THREAD_NUMBER.set(NEXT.fetch_add(1, Relaxed));
+        THREAD_NUMBER.get()
     }
-    match MINE.get() {
+    match THREAD_NUMBER.get() {
         0 => assign(),
         number => number,
     }
 }
 
-/// The reason for an upload that was cut off after its response.
+/// The `reason` label for an upload that was aborted after its response was sent.
 pub(crate) const UPLOAD_STALLED: &str = "upload_stalled";
 
-/// The counter of the connections of clients that were cut for this reason.
+/// Returns the counter of client connections that the gateway closed for `reason`.
 pub(crate) fn closed_connections_counter(reason: &'static str) -> metrics::Counter {
     metrics::counter!("dgate_connections_closed_total", "reason" => reason)
 }
@@ -105,7 +109,7 @@ pub(crate) fn closed_connections_counter(reason: &'static str) -> metrics::Count
 /// `dgate_upstream_waiting_requests`. Removed objects are reported as healthy, closed and idle.
 /// Also updates plugin metrics and initializes error counters to 0.
 pub fn publish() {
-    // Before the plugins, because it can give routes their own series.
+    // Publish routes before plugins, because this may give routes their own series.
     routes::publish();
     plugins::publish();
     watch::publish();

@@ -1,5 +1,4 @@
-//! The counters and gauges of plugins. They have their own values, which [`publish`](super::publish) passes on. A
-//! handle of the `metrics` facade would stay silent, because plugins are created before the recorder is installed.
+//! Counters and gauges for plugins. They store their own values, which [`publish`](super::publish) copies to the recorder. A `metrics` facade handle would be a no-op, because plugins are created before the recorder is installed.
 
 use super::CURRENT;
 use super::family::Pruning;
@@ -10,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-/// A name with sorted labels.
+/// A metric name and its sorted labels.
 type SeriesKey = (String, Vec<(String, String)>);
-/// The values. Each stays while a plugin has its handle.
+/// Metric values, each retained while a plugin holds its handle.
 type Series<T> = Mutex<(BTreeMap<SeriesKey, Arc<T>>, Pruning)>;
 
 static COUNTERS: Series<AtomicU64> = Mutex::new((BTreeMap::new(), Pruning::new()));
@@ -79,7 +78,7 @@ pub(super) fn publish() {
     let summed_labels = |labels: &[(String, String)]| named_routes.as_ref()?.summed_labels(labels);
     for_each_used(&COUNTERS, |(name, labels), value| {
         if let Some(labels) = summed_labels(labels) {
-            // The count moves into the sum, which therefore does not fall when a route is deleted.
+            // Move the count into the aggregate, so that the aggregate does not decrease when a route is deleted.
             counter!(target: CURRENT, name.clone(), &labels).increment(value.swap(0, Relaxed));
         } else {
             counter!(target: CURRENT, name.clone(), labels).absolute(value.load(Relaxed));

@@ -1,7 +1,6 @@
-//! The requests since a [`TrafficReader`] last took them, by route. Nothing is counted without a reader.
+//! Per-route request statistics that accumulate until a [`TrafficReader`] drains them. Nothing is recorded without a reader.
 //!
-//! A [`Tally`](super::Tally) cannot serve here: it knows neither [faults](Fault) nor the time of the response head, and
-//! a reader would have to visit the idle routes too. Each thread has its own shard, so its lock is almost always free.
+//! A [`Tally`](super::Tally) is not suitable for this, because it records neither [faults](Fault) nor the time to response headers, and a reader would also have to visit idle routes. Each thread has its own shard, so locks are rarely contended.
 
 use super::latencies::LatencyCounts;
 use super::{CLASSES, Fault, Latencies, Names, class_of};
@@ -14,18 +13,18 @@ use std::time::{Duration, Instant};
 
 static READERS: AtomicUsize = AtomicUsize::new(0);
 static UPSTREAM_ERRORS: AtomicU64 = AtomicU64::new(0);
-/// Further threads use these shards too.
+/// Threads share shards only if there are more threads than shards.
 static SHARDS: [Shard; 128] = [const { Shard(Mutex::new(BTreeMap::new())) }; 128];
 
-/// By the id of the route.
+/// One thread's statistics, indexed by route ID.
 #[repr(align(128))]
 struct Shard(Mutex<BTreeMap<u64, Box<RouteTraffic>>>);
 
-/// The requests of a route in one shard.
+/// One route's statistics within a shard.
 #[derive(Default)]
 struct RouteTraffic {
     names: Names,
-    /// Its latencies are empty until a reader takes it.
+    /// `traffic.latency` stays empty until `finish` fills it from `latencies`.
     traffic: Traffic,
     latencies: LatencyCounts,
 }
@@ -89,7 +88,7 @@ impl TrafficReader {
         Self(())
     }
 
-    /// The requests since the last call. A route can appear several times. Requests without one have empty names.
+    /// Drains the statistics recorded since the last call. A route may appear several times, and unrouted requests have empty names.
     pub fn requests(&self) -> impl Iterator<Item = (Names, Traffic)> {
         let routes = SHARDS
             .iter()
@@ -118,21 +117,21 @@ fn has_reader() -> bool {
     READERS.load(Relaxed) != 0
 }
 
-/// What the end of an exchange no longer shows of its response.
+/// Timing that is captured with the response headers, because it is no longer available when the exchange ends.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Head {
-    /// The time until the head, if a body follows.
+    /// The time to response headers, if a body follows.
     latency: Option<Duration>,
 }
 
-/// A [`Head`] with the time of the whole exchange.
-pub(crate) struct Timing {
+/// The time to response headers and the total duration of an exchange.
+pub(crate) struct ResponseTiming {
     head: Head,
     pub(super) total: Duration,
 }
 
 impl Head {
-    /// Looks at the response to a request that arrived at `started`.
+    /// Measures the time to response headers for a request that arrived at `started`.
     #[inline]
     pub(crate) fn from_response(
         response: &http::Response<impl http_body::Body>,
@@ -145,29 +144,29 @@ impl Head {
     }
 
     #[inline]
-    pub(crate) fn until(self, total: Duration) -> Timing {
-        Timing { head: self, total }
+    pub(crate) fn until(self, total: Duration) -> ResponseTiming {
+        ResponseTiming { head: self, total }
     }
 }
 
-impl From<Duration> for Timing {
+impl From<Duration> for ResponseTiming {
     fn from(total: Duration) -> Self {
         Head::default().until(total)
     }
 }
 
-/// Counts a request of the route with this id.
+/// Records a finished request for the route with this ID.
 #[inline]
 pub(super) fn request(
     (id, names): (u64, &Names),
     status: StatusCode,
     error: Option<ErrorKind>,
-    timing: &Timing,
+    timing: &ResponseTiming,
 ) {
     if !has_reader() {
         return;
     }
-    // A client that leaves during the body does not undo the status.
+    // If the client disconnects during the body, classify the request by the status already sent.
     let closed = ErrorKind::ClientClosed;
     let error = error.filter(|kind| *kind != closed || status == closed.status());
     let fault = Fault::from_outcome(status, error, false);

@@ -1,7 +1,6 @@
-//! The setting `metrics.max_routes`: which routes have series of their own, and which are summed as `(other)`.
+//! Implements `metrics.max_routes`, which limits how many routes get their own series. The remaining routes are aggregated as `(other)`.
 //!
-//! A route is decided at its first use, and keeps the result until it is deleted, so that no counter ever falls. The limit
-//! concerns only labels. The statistics of the dashboard and of rollouts have each route.
+//! A route is assigned on first use and keeps its assignment until it is deleted, so counters never decrease. The limit affects only exported labels: dashboard and rollout statistics still cover each route.
 
 use super::Names;
 use super::family::Family;
@@ -9,17 +8,17 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Once};
 
-/// The value of the labels that would tell the summed routes apart. A resource cannot have this name.
+/// The label value for aggregated routes. It is not a valid resource name.
 pub(super) const OTHER: &str = "(other)";
 const UNLIMITED: usize = usize::MAX;
-/// A route has about 30 series, so this many make a scrape of 6 MB.
+/// Each route has about 30 series, so this many routes produce a 6 MB scrape.
 const WARN_ABOVE_ROUTES: usize = 2000;
 
 static MAX_ROUTES: AtomicUsize = AtomicUsize::new(UNLIMITED);
 /// The number of routes that have their own series under the limit.
 static NAMED_ROUTES: AtomicUsize = AtomicUsize::new(0);
-/// By namespace and route, so the candidate of a rollout shares the decision of the live route.
-static DECISIONS: Family<Decision> = Family::new();
+/// Indexed by namespace and route, so that a rollout candidate shares the live route's assignment.
+static ASSIGNMENTS: Family<SeriesAssignment> = Family::new();
 
 /// Limits the number of routes that have their own series in this process, as `metrics.max_routes` does. Further routes are
 /// summed under the label `(other)`. Call it before the first request.
@@ -31,48 +30,55 @@ pub(super) fn max_routes() -> Option<usize> {
     Some(MAX_ROUTES.load(Relaxed)).filter(|max| *max != UNLIMITED)
 }
 
-/// Whether a route has its own series. Dropping it makes room for another route.
-pub(super) struct Decision {
+/// Records whether a route has its own series. Dropping it frees the slot for another route.
+pub(super) struct SeriesAssignment {
     names: Names,
-    pub(super) is_named: bool,
+    pub(super) has_own_series: bool,
 }
 
-impl Drop for Decision {
+impl Drop for SeriesAssignment {
     fn drop(&mut self) {
-        if self.is_named {
+        if self.has_own_series {
             NAMED_ROUTES.fetch_sub(1, Relaxed);
         }
     }
 }
 
-/// The decision for a route. `None` without a limit, and for the requests without a route.
-pub(super) fn decide([namespace, route, _]: &Names) -> Option<Arc<Decision>> {
+/// Returns a route's assignment, or `None` if there is no limit or the names denote unrouted requests.
+pub(super) fn assign([namespace, route, _]: &Names) -> Option<Arc<SeriesAssignment>> {
     let max = max_routes()?;
     if route.is_empty() {
         return None;
     }
     let names = [namespace.clone(), route.clone(), Arc::default()];
-    Some(DECISIONS.get(names, |names| {
-        let is_named = NAMED_ROUTES
+    Some(ASSIGNMENTS.get(names, |names| {
+        let has_own_series = NAMED_ROUTES
             .fetch_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1))
             .is_ok();
-        Decision { names, is_named }
+        SeriesAssignment {
+            names,
+            has_own_series,
+        }
     }))
 }
 
-/// The routes that have their own series at one moment. A route whose first request still runs is not among them yet.
+/// A snapshot of the routes that have their own series. It excludes routes whose first request is still in flight.
 pub(super) struct NamedRoutes(BTreeSet<Names>);
 
 impl NamedRoutes {
-    /// `None` without a limit.
+    /// Takes a snapshot, or returns `None` if there is no limit.
     pub(super) fn read() -> Option<Self> {
         max_routes()?;
-        let decisions = DECISIONS.live_values();
-        let named = decisions.iter().filter(|decision| decision.is_named);
-        Some(Self(named.map(|decision| decision.names.clone()).collect()))
+        let assignments = ASSIGNMENTS.live_values();
+        let named = assignments
+            .iter()
+            .filter(|assignment| assignment.has_own_series);
+        Some(Self(
+            named.map(|assignment| assignment.names.clone()).collect(),
+        ))
     }
 
-    /// The labels under which a series of a plugin is summed, if its label `place` names a route beyond the limit.
+    /// Returns the aggregate labels for a plugin series whose `place` label names a route beyond the limit.
     pub(super) fn summed_labels(
         &self,
         labels: &[(String, String)],
@@ -94,7 +100,7 @@ impl NamedRoutes {
     }
 }
 
-/// Names the setting in the log, once, if very many routes have series.
+/// Logs a one-time warning that suggests `metrics.max_routes` if too many routes have series.
 pub(super) fn suggest_limit(routes: usize) {
     static WARNING: Once = Once::new();
     if routes > WARN_ABOVE_ROUTES && max_routes().is_none() {

@@ -1,10 +1,10 @@
-//! The metrics of each route.
+//! Per-route metrics: request counts, durations, errors, retries and LLM token usage.
 
 use super::exemplars::{Exemplar, Exemplars};
 use super::exported::{ExportedDurations, RequestAttributes};
 use super::family::{Family, labels};
-use super::recent::{self, Timing};
-use super::route_limit::{self, Decision, OTHER};
+use super::recent::{self, ResponseTiming};
+use super::route_limit::{self, OTHER, SeriesAssignment};
 use super::tokens::{ConsumerUsage, RouteTokens, TokenUsage};
 use super::{CLASSES, Names, Subject, Tally, class_of, tally};
 use crate::error::ErrorKind;
@@ -15,17 +15,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::time::Duration;
 
-/// With more routes than this, the counters of a route start at 0 only after its first request. Each route has about
-/// ten of them, and Prometheus would store them all.
+/// Above this many routes, a route's counters are initialized to 0 only after its first request. Each route has about ten such counters, and Prometheus would store them all.
 const MANY_ROUTES: usize = 1000;
 const KINDS: usize = ErrorKind::ALL.len();
 const _: () = assert!(KINDS <= u64::BITS as usize);
 
-/// By namespace, route and rollout.
+/// All routes, indexed by namespace, route name and rollout ID.
 static ROUTES: Family<Route> = Family::new();
 
-/// The tokens of all routes beyond `metrics.max_routes`. They stay when such a route is deleted, so the sum never falls.
-/// Only scrapes take this lock.
+/// Aggregate token usage for routes beyond `metrics.max_routes`. It outlives deleted routes, so the total never decreases. Only scrapes take this lock.
 static SUMMED_TOKENS: LazyLock<Mutex<RouteTokens>> = LazyLock::new(Mutex::default);
 
 static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
@@ -42,22 +40,22 @@ static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
 /// The metric handles of one route.
 pub struct RouteMetrics(Arc<RouteWithService>);
 
-/// The handles that stay if the route gets another service.
+/// The part of a route's metrics that survives a change of service.
 #[derive(Default)]
 struct Route {
-    /// Unique in this process, and quicker to compare than the names.
+    /// A process-unique ID, which is faster to compare than `names`.
     id: u64,
     names: Names,
-    /// One for each service. There are several while the service changes.
+    /// Per-service metrics. There are several entries while the route's service is being changed.
     services: Mutex<Vec<Weak<RouteWithService>>>,
     handles: OnceLock<Box<Handles>>,
 }
 
-/// Created at the first use, so that a route without requests takes little memory.
+/// A route's metric handles, allocated on first use so that idle routes take little memory.
 #[derive(Default)]
 struct Handles {
-    /// Only with `metrics.max_routes`.
-    decision: Option<Arc<Decision>>,
+    /// Set only if `metrics.max_routes` is configured.
+    assignment: Option<Arc<SeriesAssignment>>,
     requests: [OnceLock<Counter>; CLASSES.len()],
     duration: OnceLock<Histogram>,
     exemplars: Exemplars,
@@ -67,22 +65,22 @@ struct Handles {
     too_large: OnceLock<Counter>,
     no_budget: OnceLock<Counter>,
     tokens: OnceLock<Box<Mutex<RouteTokens>>>,
-    /// The tokens of a summed route since the last scrape.
+    /// An aggregated route's token usage since the last scrape.
     unsummed_tokens: OnceLock<Box<Mutex<RouteTokens>>>,
 }
 
-/// A route with one service.
+/// The metrics for one combination of route and service.
 struct RouteWithService {
     route: Arc<Route>,
     service: Arc<str>,
     tally: OnceLock<Arc<Tally>>,
     errors: OnceLock<Box<[OnceLock<Counter>; KINDS]>>,
-    /// A bit for each kind of error whose counter starts at 0.
+    /// A bit mask of the error kinds whose counters are initialized to 0.
     expected: AtomicU64,
 }
 
 impl Default for RouteMetrics {
-    /// The handles for requests without a route.
+    /// Returns the handles for requests that match no route.
     fn default() -> Self {
         Self(UNROUTED.0.clone())
     }
@@ -104,7 +102,7 @@ impl RouteMetrics {
         Self(route.with_service(service))
     }
 
-    /// The same handles.
+    /// Returns another reference to the same handles.
     pub(crate) fn share(&self) -> Self {
         Self(self.0.clone())
     }
@@ -112,13 +110,14 @@ impl RouteMetrics {
     /// Associates these route metrics with the named service.
     pub fn to_service(self, service: Arc<str>) -> Self {
         let route = self.0.route.clone();
-        // Otherwise the list of the route would keep the memory of these handles.
+        // Drop first, so that `with_service` prunes the weak reference that would otherwise retain this allocation.
         drop(self);
         Self(route.with_service(service))
     }
 
     /// Initializes the counters for these errors to 0, because Prometheus sees no increase in a
     /// counter that first appears at, say, 30.
+    // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn expecting(self, kinds: &[ErrorKind]) -> Self {
         let bits = kinds.iter().fold(0, |bits, kind| bits | 1 << *kind as u32);
@@ -138,8 +137,9 @@ impl RouteMetrics {
     }
 
     /// Records one finished response.
+    #[doc(alias = "record_response")]
     pub fn answered(&self, status: StatusCode, bytes: u64, latency: Duration) {
-        self.0.answered(status, bytes, latency, || None);
+        self.0.record_response(status, bytes, latency, || None);
     }
 
     /// Records the end of an exchange.
@@ -147,20 +147,21 @@ impl RouteMetrics {
         &self,
         status: StatusCode,
         bytes: u64,
-        timing: impl Into<Timing>,
+        timing: impl Into<ResponseTiming>,
         error: Option<ErrorKind>,
         trace_id: impl FnOnce() -> Option<[u8; 32]>,
     ) {
         let route = &self.0.route;
-        let timing: Timing = timing.into();
-        self.0.answered(status, bytes, timing.total, trace_id);
+        let timing: ResponseTiming = timing.into();
+        self.0
+            .record_response(status, bytes, timing.total, trace_id);
         recent::request((route.id, &route.names), status, error, &timing);
         if let Some(kind) = error {
             self.0.errors(kind).increment(1);
         }
     }
 
-    /// Records the duration of an exchange for the export by OTLP.
+    /// Records an exchange's duration for OTLP export.
     pub(crate) fn export_duration(
         &self,
         attributes: RequestAttributes,
@@ -210,11 +211,11 @@ impl RouteMetrics {
 }
 
 impl Route {
-    /// The living handles for a service, or else new ones.
+    /// Returns the existing handles for a service, or creates them.
     fn with_service(self: &Arc<Self>, service: Arc<str>) -> Arc<RouteWithService> {
         let mut all = self.services.lock();
-        let mut living = all.iter().filter_map(Weak::upgrade);
-        if let Some(existing) = living.find(|existing| existing.service == service) {
+        let mut live_entries = all.iter().filter_map(Weak::upgrade);
+        if let Some(existing) = live_entries.find(|existing| existing.service == service) {
             return existing;
         }
         let created = Arc::new(RouteWithService {
@@ -233,23 +234,23 @@ impl Route {
     fn handles(&self) -> &Handles {
         self.handles.get_or_init(|| {
             Box::new(Handles {
-                decision: route_limit::decide(&self.names),
+                assignment: route_limit::assign(&self.names),
                 ..Handles::default()
             })
         })
     }
 
-    /// Whether the route shares its series with the others beyond `metrics.max_routes`.
+    /// Whether the route is aggregated because it exceeds `metrics.max_routes`.
     fn is_summed(&self) -> bool {
-        let decision = self.handles().decision.as_ref();
-        decision.is_some_and(|decision| !decision.is_named)
+        let assignment = self.handles().assignment.as_ref();
+        assignment.is_some_and(|assignment| !assignment.has_own_series)
     }
 
     fn tokens(&self) -> Option<&Mutex<RouteTokens>> {
         Some(self.handles.get()?.tokens.get()?)
     }
 
-    /// `None` if the route has its own series.
+    /// Returns the token usage that has yet to be aggregated, or `None` if the route has its own series.
     fn unsummed_tokens(&self) -> Option<&Mutex<RouteTokens>> {
         if !self.is_summed() {
             return None;
@@ -257,7 +258,7 @@ impl Route {
         Some(self.handles().unsummed_tokens.get_or_init(Box::default))
     }
 
-    fn has_answered(&self) -> bool {
+    fn has_responses(&self) -> bool {
         self.handles
             .get()
             .is_some_and(|handles| handles.duration.get().is_some())
@@ -319,7 +320,7 @@ impl Route {
 
 impl RouteWithService {
     #[inline]
-    fn answered(
+    fn record_response(
         &self,
         status: StatusCode,
         bytes: u64,
@@ -378,7 +379,7 @@ fn summed_labels() -> [Label; 2] {
     [Label::new("namespace", OTHER), Label::new("route", OTHER)]
 }
 
-/// Lets the counters of errors start at 0.
+/// Publishes token usage and initializes error counters to 0.
 pub(super) fn publish() {
     publish_tokens();
     LazyLock::force(&UNROUTED);
@@ -388,15 +389,15 @@ pub(super) fn publish() {
     }
     route_limit::suggest_limit(
         all.iter()
-            .filter(|entry| entry.route.has_answered())
+            .filter(|entry| entry.route.has_responses())
             .count(),
     );
-    // Routes without requests must not take the room of busy ones. One entry is for the requests without a route.
+    // Idle routes must not use up the slots that busy routes need. The extra entry is for unrouted requests.
     let has_room = route_limit::max_routes().is_none_or(|max| all.len() <= max + 1);
     let has_few_routes = all.len() <= MANY_ROUTES && has_room;
     for entry in &all {
         let route = &entry.route;
-        if !has_few_routes && !route.has_answered() {
+        if !has_few_routes && !route.has_responses() {
             continue;
         }
         (4..=5).for_each(|class| route.requests(class).increment(0));
@@ -414,17 +415,17 @@ pub(super) fn publish() {
     }
 }
 
-/// The exemplars of `dgate_request_duration_seconds`, with the labels of their series.
+/// Returns the labels and exemplars of each `dgate_request_duration_seconds` series.
 pub fn exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
     let used = ROUTES
         .live_values()
         .into_iter()
-        .filter(|route| route.has_answered() && !route.is_summed());
+        .filter(|route| route.has_responses() && !route.is_summed());
     used.map(|route| (route.labels([]), route.handles().exemplars.read()))
         .collect()
 }
 
-/// The exemplars of [`EXPORTED_DURATION`](super::exported::EXPORTED_DURATION), with the labels of their series.
+/// Returns the labels and exemplars of each [`EXPORTED_DURATION`](super::exported::EXPORTED_DURATION) series.
 pub fn exported_exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
     let mut all = Vec::new();
     for route in ROUTES.live_values() {
@@ -460,7 +461,7 @@ fn publish_tokens() {
     SUMMED_TOKENS.lock().publish(&summed_labels());
 }
 
-/// The tokens that the routes of this process have counted. A consumer and a model have one row for each route.
+/// Returns this process's LLM token usage, with one row per route, consumer and model.
 pub fn token_usage() -> Vec<ConsumerUsage> {
     let mut rows = Vec::new();
     for route in ROUTES.live_values() {

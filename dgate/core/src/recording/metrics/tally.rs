@@ -1,7 +1,6 @@
-//! Counts and latency quantiles since the start of the process, for the gateway's own statistics without Prometheus.
+//! Request counts and latency quantiles since startup, for the gateway's built-in statistics, which do not require Prometheus.
 //!
-//! A [`Tally`] is looked up by name once, when its subject is compiled or first used. Counting costs two additions to
-//! memory that other threads rarely write, because each thread has its own shard.
+//! A [`Tally`] is looked up by name once, when its route, endpoint or module is compiled or first used. Recording takes two atomic additions, which are rarely contended because each thread has its own shard.
 //!
 //! ```
 //! use dgate_core::metrics::Tally;
@@ -25,9 +24,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
-/// Number of threads with their own shard. Further threads use these shards too.
+/// Threads share shards only if there are more threads than this.
 const SHARDS: usize = 16;
-/// No response; 1xx to 5xx; success, for subjects without a status.
+/// The result classes: no response (0), 1xx to 5xx (1 to 5), and success without an HTTP status (6).
 const CLASSES: usize = 7;
 const SUCCESS_CLASS: usize = 6;
 
@@ -70,7 +69,7 @@ pub fn tallies(subject: Subject) -> Vec<(Names, Counts)> {
     let found: Vec<_> = of_subject
         .map(|((_, names), tally)| (names.clone(), tally.clone()))
         .collect();
-    // The first request of a route waits for this lock.
+    // Release the lock before reading, because a route's first request waits for it.
     drop(registry);
     found
         .into_iter()
@@ -86,16 +85,17 @@ pub fn since() -> SystemTime {
 
 /// Result counts and latencies for one route, endpoint or module.
 #[derive(Default)]
+#[doc(alias = "Stats")]
 pub struct Tally {
     shards: [OnceLock<Box<Shard>>; SHARDS],
 }
 
-/// The counts of one thread, on a cache line of their own (64 or 128 bytes).
+/// One thread's counters, aligned to their own cache line (64 or 128 bytes).
 #[derive(Default)]
 #[repr(align(128))]
 struct Shard {
     classes: [AtomicU64; CLASSES],
-    /// The buckets of each doubling of the latency. Most subjects use only a few.
+    /// The latency buckets for each power of two, allocated lazily because most are never used.
     doublings: [OnceLock<Box<[AtomicU64; BUCKETS_PER_DOUBLING]>>; DOUBLINGS],
 }
 
@@ -111,7 +111,7 @@ impl Tally {
         self.record(if done { SUCCESS_CLASS } else { 0 }, latency);
     }
 
-    /// Inlined, so that it shares the class and the number of the thread with the other metrics of a request.
+    /// Inlined, so that the status class and thread number are computed once for all of a request's metrics.
     #[inline(always)]
     pub(super) fn record(&self, class: usize, latency: Duration) {
         let shard = self.shards[thread() % SHARDS].get_or_init(Box::default);
@@ -199,9 +199,9 @@ mod tests {
         for micros in [4, 5, 17, 250, 999, 1_000, 31_415, 1_000_000, 59_000_000] {
             let tally = Tally::default();
             tally.ended(true, Duration::from_micros(micros));
-            let is = tally.read().quantile(0.99).expect("one was counted") * 1e6;
-            let off = (is / micros as f64 - 1.0).abs();
-            assert!(off <= 0.032, "{micros} is {is}");
+            let actual = tally.read().quantile(0.99).expect("one was counted") * 1e6;
+            let relative_error = (actual / micros as f64 - 1.0).abs();
+            assert!(relative_error <= 0.032, "{micros} is {actual}");
         }
     }
 

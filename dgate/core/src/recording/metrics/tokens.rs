@@ -1,17 +1,17 @@
-//! The tokens of language models that a route has counted, for `/metrics` and for the dashboard.
+//! Per-route LLM token usage, for `/metrics` and the dashboard.
 
 use super::CURRENT;
 use metrics::{Label, counter, gauge};
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-/// Maximum number of models that a route names. Further ones count as [`OTHER`].
+/// The maximum number of distinct models per route. Additional models are grouped as [`OTHER`].
 const MAX_MODELS: usize = 100;
-/// Maximum number of pairs of consumer and model on a route. Further consumers count as [`OTHER`].
+/// The maximum number of consumer and model pairs per route. Additional consumers are grouped as [`OTHER`].
 const MAX_ROWS: usize = 10_000;
-/// The name for a model without a price, and for what exceeds a limit.
+/// The label for models without a configured price, and for entries beyond the limits above.
 const OTHER: &str = "other";
-/// How the tokens of a call can be counted. All three series start with the first call.
+/// The values of the `accuracy` label. All three series are initialized on the first call.
 const ACCURACIES: [&str; 3] = ["exact", "estimated", "uncounted"];
 
 /// LLM token counts and their cost. The input, cached and output counts do not overlap.
@@ -65,7 +65,7 @@ pub struct ConsumerUsage {
     pub usage: TokenUsage,
 }
 
-/// The sums of one route.
+/// One route's token usage totals.
 #[derive(Default)]
 pub(super) struct RouteTokens {
     by_model: BTreeMap<String, TokenUsage>,
@@ -74,7 +74,7 @@ pub(super) struct RouteTokens {
 }
 
 impl RouteTokens {
-    /// Returns the new number of calls with this accuracy.
+    /// Counts a model call, and returns the new number of calls with this accuracy.
     pub(super) fn add_call(&mut self, accuracy: &'static str) -> u64 {
         if self.calls_by_accuracy.is_empty() {
             self.calls_by_accuracy
@@ -97,7 +97,7 @@ impl RouteTokens {
         *self.by_consumer.entry(row).or_default() += usage;
     }
 
-    /// Adds the sums of another route, without its consumers.
+    /// Adds another route's totals, without its per-consumer breakdown.
     pub(super) fn add_totals(&mut self, other: &Self) {
         for (model, usage) in &other.by_model {
             self.add(None, Some(model), *usage);
@@ -118,7 +118,7 @@ impl RouteTokens {
             })
     }
 
-    /// Sets the series for a scrape.
+    /// Publishes the totals to the recorder before a scrape.
     pub(super) fn publish(&self, route_labels: &[Label]) {
         for (&accuracy, &calls) in &self.calls_by_accuracy {
             let mut labels = route_labels.to_vec();
@@ -138,7 +138,7 @@ impl RouteTokens {
                 labels.push(Label::new("kind", kind));
                 counter!(target: CURRENT, "dgate_tokens_total", labels).absolute(tokens);
             }
-            // Counters of the facade have no fractions.
+            // Use a gauge, because `metrics` counters support only integers.
             gauge!(target: CURRENT, "dgate_token_cost_total", labels).set(usage.rounded_cost());
         }
     }

@@ -1,6 +1,6 @@
-//! The current state of endpoints and services for statistics: circuit breakers, health, requests in flight.
+//! Reports the runtime state of endpoints and services: circuit breakers, health and requests in flight.
 //!
-//! Requests write nothing here. Each object with a state is asked for it when the statistics are read.
+//! Registered objects are polled when the statistics are read, so this adds no cost to requests.
 
 use super::family::{Pruning, labels};
 use super::{CURRENT, GONE, Names};
@@ -13,6 +13,7 @@ use std::sync::Weak;
 /// that do not apply are `None`.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "EndpointState")]
 pub struct Seen {
     /// The endpoint's health: `healthy`, `unhealthy` or `ejected`.
     pub health: Option<&'static str>,
@@ -22,15 +23,18 @@ pub struct Seen {
     pub inflight: Option<u64>,
     /// Requests waiting in a queue.
     pub waiting: Option<u64>,
-    /// During a slow start, the percentage of its weight that the endpoint has.
+    /// The endpoint's effective weight during slow start, as a percentage of its full weight.
+    // Used by `dgate-admin`.
     #[doc(hidden)]
     pub slow_start: Option<u8>,
     /// The reason that active health checks marked the endpoint unhealthy.
     pub reason: Option<String>,
     /// The SRV record that the endpoint comes from.
+    // Used by `dgate-admin`.
     #[doc(hidden)]
     pub srv: Option<SrvSeen>,
     /// Whether the endpoint is a backup.
+    // Used by `dgate-admin`.
     #[doc(hidden)]
     pub is_backup: bool,
 }
@@ -38,7 +42,7 @@ pub struct Seen {
 /// The SRV record of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SrvSeen {
-    /// The host in the URL of the service.
+    /// The SRV name from the service's URL.
     pub name: Box<str>,
     /// The SRV priority. Lower values are preferred.
     pub priority: u16,
@@ -61,12 +65,12 @@ static REGISTRY: Mutex<(Registry, Pruning)> = Mutex::new((BTreeMap::new(), Pruni
 /// If several objects have the same labels, the newest one that is still alive is reported. They
 /// can coexist because an older object may still be serving requests, and a newer one may exist
 /// only to validate a configuration.
-pub fn watch(names: Names, what: Weak<dyn Watched>) {
+pub fn watch(names: Names, object: Weak<dyn Watched>) {
     let (registry, pruning) = &mut *REGISTRY.lock();
     pruning.prune(registry, |all| all.iter().any(|w| w.strong_count() > 0));
     let versions = registry.entry(names).or_default();
     versions.retain(|w| w.strong_count() > 0);
-    versions.push(what);
+    versions.push(object);
 }
 
 /// Returns the state of every registered service and endpoint, sorted by name.
@@ -77,13 +81,13 @@ pub fn watched() -> Vec<(Names, Seen)> {
         alive.extend(versions.last().map(|w| (names.clone(), w.clone())));
         !versions.is_empty()
     });
-    // The lock is released first, because an object that ends here may need it.
+    // Upgrade outside the lock, because an object that is dropped here may need the lock.
     let seen =
         |(names, object): (Names, Weak<dyn Watched>)| Some((names, object.upgrade()?.seen()));
     alive.into_iter().filter_map(seen).collect()
 }
 
-/// Sets the gauges of all states.
+/// Updates the state gauges, and resets the gauges of objects that no longer exist.
 pub(super) fn publish() {
     static PUBLISHED: Mutex<BTreeSet<(&str, Names)>> = Mutex::new(BTreeSet::new());
     let mut current = BTreeSet::new();
@@ -126,8 +130,8 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    struct Open(u64);
-    impl Watched for Open {
+    struct FixedLoad(u64);
+    impl Watched for FixedLoad {
         fn seen(&self) -> Seen {
             Seen {
                 inflight: Some(self.0),
@@ -137,18 +141,18 @@ mod tests {
     }
 
     #[test]
-    fn shows_the_newest_living_object() {
+    fn reports_the_newest_live_object() {
         let names: Names = ["watch-test".into(), "s".into(), "".into()];
         let shown = || {
             let mine = watched().into_iter().filter(|(n, _)| n[0] == names[0]);
             mine.filter_map(|(_, s)| s.inflight).collect::<Vec<_>>()
         };
-        let first: Arc<dyn Watched> = Arc::new(Open(1));
+        let first: Arc<dyn Watched> = Arc::new(FixedLoad(1));
         watch(names.clone(), Arc::downgrade(&first));
-        let trial: Arc<dyn Watched> = Arc::new(Open(2));
-        watch(names.clone(), Arc::downgrade(&trial));
+        let newer: Arc<dyn Watched> = Arc::new(FixedLoad(2));
+        watch(names.clone(), Arc::downgrade(&newer));
         assert_eq!(shown(), [2]);
-        drop(trial);
+        drop(newer);
         assert_eq!(shown(), [1]);
         drop(first);
         assert_eq!(shown(), [0; 0]);

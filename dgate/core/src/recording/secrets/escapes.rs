@@ -1,12 +1,11 @@
-//! Decodes the escapes in a text, so that an escaped secret is found too. It remembers where each byte came from, so that
-//! the secret can be hidden in the original.
+//! Decodes percent and backslash escapes, so that redaction also finds escaped secrets. Each decoded byte is mapped back to its source position, so that the secret can be redacted in the original string.
 //!
-//! Encoders differ in the characters that they escape. Decoding the text finds a secret whichever they choose.
+//! Encoders differ in which characters they escape, so decoding the string is more reliable than encoding the secret.
 
 use smallvec::{SmallVec, smallvec};
 use std::ops::Range;
 
-/// The meaning of an escape, and its length in the text.
+/// An escape sequence's decoded bytes and encoded length.
 struct Escape {
     bytes: SmallVec<[u8; 4]>,
     length: usize,
@@ -14,13 +13,13 @@ struct Escape {
 
 pub(super) struct Decoded {
     pub(super) bytes: Vec<u8>,
-    /// For each byte and for the end, the position in the original text.
+    /// The source offset of each decoded byte, followed by the source length.
     positions: Vec<usize>,
 }
 
 impl Decoded {
-    /// The text without percent-encoding, and the text without backslash escapes, as far as it has them.
-    pub(super) fn readings(text: &[u8]) -> impl Iterator<Item = Self> {
+    /// Yields the percent-decoded and the backslash-decoded form of `text`, each only if it contains that escape character.
+    pub(super) fn decodings(text: &[u8]) -> impl Iterator<Item = Self> {
         let percent = Self::new(text, b'%', percent_escape);
         let backslash = Self::new(text, b'\\', backslash_escape);
         percent.into_iter().chain(backslash)
@@ -47,7 +46,7 @@ impl Decoded {
         Some(Self { bytes, positions })
     }
 
-    /// The part of the original text that a part of this one came from.
+    /// Maps a range of decoded bytes to the corresponding range in the source.
     pub(super) fn original(&self, range: Range<usize>) -> Range<usize> {
         self.positions[range.start]..self.positions[range.end]
     }
@@ -77,7 +76,7 @@ fn percent_escape(text: &[u8]) -> Option<Escape> {
     Some(Escape::from_byte(byte as u8, 3))
 }
 
-/// An escape of JSON, or of `Debug` in Rust.
+/// Parses a backslash escape from JSON or Rust `Debug` output.
 fn backslash_escape(text: &[u8]) -> Option<Escape> {
     let byte = match *text.get(1)? {
         b'u' if text.get(2) == Some(&b'{') => return braced_escape(text),
@@ -94,14 +93,14 @@ fn backslash_escape(text: &[u8]) -> Option<Escape> {
     Some(Escape::from_byte(byte, 2))
 }
 
-/// `\u{1f600}`
+/// Parses a Rust Unicode escape such as `\u{1f600}`.
 fn braced_escape(text: &[u8]) -> Option<Escape> {
     let end = text.iter().take(10).position(|byte| *byte == b'}')?;
     let character = char::from_u32(hex(text.get(3..end)?)?)?;
     Some(Escape::from_char(character, end + 1))
 }
 
-/// `\u00e9`, or a pair such as `\ud83d\ude00`.
+/// Parses a JSON Unicode escape such as `\u00e9`, or a surrogate pair such as `\ud83d\ude00`.
 fn utf16_escape(text: &[u8]) -> Option<Escape> {
     const LENGTH: usize = 6;
     let units = text.chunks(LENGTH).take(2).map_while(|escape| {

@@ -1,18 +1,16 @@
-//! Finds all known secrets in a text, in a time that does not grow with their number.
+//! An index that finds all registered secrets in a string, in time independent of the number of secrets.
 //!
-//! The hash of its first bytes gives each text a shard. A search locks a shard only where it meets such a hash, and only
-//! for reading. An automaton would have to be built again for each plugin that the compiler creates.
+//! Secrets are sharded by a hash of their first bytes. A search hashes each position in the input, and takes a read lock only if that shard is not empty. A multi-pattern automaton would have to be rebuilt for every plugin that the route compiler creates.
 
 use parking_lot::RwLock;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-/// A shorter text is found only where it is the whole value, because ordinary words and numbers contain it by chance.
+/// Shorter secrets match only an entire input, because they would occur by chance in ordinary words and numbers.
 pub(super) const MIN_SEARCHED_BYTES: usize = 6;
 const SHARD_BITS: u32 = 12;
-/// The limit for one search. A team can choose a secret and a text that almost match at every byte, and all teams share
-/// the threads that search.
+/// The base work limit for one search. A team could craft a secret and an input that almost match at every byte, and thereby stall threads that all teams share.
 const BASE_COMPARISONS: usize = 1 << 20;
 const COMPARISONS_PER_BYTE: usize = 8;
 
@@ -23,14 +21,14 @@ static SHARDS: [Shard; 1 << SHARD_BITS] = [const { Shard::new() }; 1 << SHARD_BI
 /// scope except [`Self::Team`].
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
-    /// The text is about the gateway itself.
+    /// The string concerns the gateway itself.
     Gateway,
-    /// The text is about this namespace.
+    /// The string concerns this namespace.
     Namespace(&'a str),
     /// The namespace's team controls the string, and global plugins do not. Global secrets are not
     /// redacted, because redaction would confirm a correct guess.
     Team(&'a str),
-    /// Any plugin may have written the text. No team must be able to read it.
+    /// Any plugin may have produced the string, so all secrets are redacted. The result must not be shown to teams.
     Unknown,
 }
 
@@ -41,7 +39,7 @@ impl<'a> From<Option<&'a str>> for Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// The scope for a part of the text that clients or modules have chosen.
+    /// Returns the scope to use for content that clients or modules control.
     #[must_use]
     pub fn without_global_plugins(self) -> Self {
         match self {
@@ -87,7 +85,7 @@ struct Secret {
     folded: Vec<u8>,
 }
 
-/// Host names lose their case, and forms write a space as `+`.
+/// Normalizes a byte for matching, because host names get lowercased and form encoding writes a space as `+`.
 fn fold(byte: u8) -> u8 {
     match byte {
         b'+' => b' ',
@@ -95,7 +93,7 @@ fn fold(byte: u8) -> u8 {
     }
 }
 
-/// A text in the index, which leaves it with its last entry. Many plugins may have the same one.
+/// A guard that keeps a secret in the index. Several plugins may register the same secret, which is removed when its last guard is dropped.
 pub(super) struct Entry(Option<Arc<Secret>>);
 
 impl Entry {
@@ -124,7 +122,7 @@ impl Drop for Entry {
         };
         let shard = Shard::for_text(&secret.folded);
         let mut secrets = shard.secrets.write();
-        // Under the lock, so that the last of two entries knows that it is the last.
+        // Release the reference under the lock, so that one of two concurrent drops always sees itself as the last.
         drop(secret);
         let before = secrets.len();
         secrets.retain(|secret| Arc::strong_count(secret) > 1);
@@ -138,8 +136,7 @@ pub(super) fn is_empty() -> bool {
     ENTRIES.load(Relaxed) == 0
 }
 
-/// The positions of the secrets of a scope. They may overlap. If the search is too expensive, the rest of the text counts
-/// as a secret.
+/// Returns the possibly overlapping ranges of the scope's secrets in `text`. If the work limit is exceeded, the remaining input is treated as secret.
 pub(super) fn find(text: &[u8], scope: Scope<'_>) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let max_comparisons = BASE_COMPARISONS + text.len().saturating_mul(COMPARISONS_PER_BYTE);
@@ -170,7 +167,7 @@ pub(super) fn find(text: &[u8], scope: Scope<'_>) -> Vec<Range<usize>> {
     found
 }
 
-/// The number of bytes at the start of a text that are also the start of a secret.
+/// Returns the length of the common prefix of `text` and a normalized secret.
 fn common_length(text: &[u8], folded: &[u8]) -> usize {
     let pairs = text.iter().zip(folded);
     pairs

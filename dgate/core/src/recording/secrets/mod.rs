@@ -1,16 +1,14 @@
-//! Keeps the secrets of plugins and modules out of everything that the gateway reports.
+//! Redacts plugin and module secrets from everything that the gateway reports.
 //!
-//! The compiler registers the secrets of a plugin before it creates the plugin. Whatever writes a log line, a span, a
-//! warning or an explanation calls [`hide`]. So a plugin needs no code for this.
+//! The route compiler registers a plugin's secrets before creating the plugin. All code that emits a log line, span, warning or explanation calls [`hide`], so plugins need no redaction logic of their own.
 //!
-//! A secret counts only in the texts of its namespace. Otherwise a team could blank out the lines of others, or test
-//! whether a text is one of their secrets.
+//! A secret is redacted only in output from its own namespace. Otherwise, a team could blank out other teams' logs or test guesses against their secrets.
 //!
-//! This module is public for the package `dgate` only.
+//! This module is public only for DGate's internal crates.
 
 mod escapes;
+mod fragments;
 mod index;
-mod spellings;
 
 use escapes::Decoded;
 use parking_lot::Mutex;
@@ -26,7 +24,7 @@ pub use index::Scope;
 pub(super) const REPLACEMENT: &str = "<hidden>";
 /// A URL in the query of another URL is encoded twice.
 const MAX_ENCODINGS: usize = 2;
-/// How long a secret stays hidden after its plugin has ended. Its tasks and its queued records may outlast it.
+/// How long a secret stays redacted after its plugin is dropped, because the plugin's tasks and queued log records may outlive it.
 const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 static RETAINED: Mutex<Vec<Retained>> = Mutex::new(Vec::new());
@@ -54,8 +52,8 @@ pub fn hide_in(text: &mut String, scope: Scope<'_>) {
     }
 }
 
-/// The start of a text, for a span. The export could not find a secret that the cut has split.
-pub(super) fn cut(text: &str, limit: usize) -> String {
+/// Truncates a span string to `limit` bytes. Secrets are redacted first, because the exporter cannot recognise a partial secret.
+pub(super) fn redact_and_truncate(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();
     }
@@ -82,14 +80,14 @@ fn find(text: &[u8], search: Search<'_>, encodings: usize) -> Vec<Range<usize>> 
     if encodings == 0 {
         return found;
     }
-    for decoded in Decoded::readings(text) {
+    for decoded in Decoded::decodings(text) {
         let inside = find(&decoded.bytes, search, encodings - 1);
         found.extend(inside.into_iter().map(|range| decoded.original(range)));
     }
     found
 }
 
-/// Looks up each quoted string that is too short to be found by a search.
+/// Finds secrets that are too short for a substring search by looking up each short quoted string as a whole.
 fn find_short_strings(text: &[u8], scope: Scope<'_>) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut previous_quote: Option<usize> = None;
@@ -113,7 +111,7 @@ pub(super) fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> Cow<'_, str>
     let mut hidden = Vec::with_capacity(bytes.len());
     let mut copied = 0;
     for range in ranges {
-        // Secrets that overlap get one replacement.
+        // Overlapping secrets share one replacement.
         if range.start >= copied {
             hidden.extend_from_slice(&bytes[copied..range.start]);
             hidden.extend_from_slice(REPLACEMENT.as_bytes());
@@ -124,15 +122,15 @@ pub(super) fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> Cow<'_, str>
     Cow::Owned(String::from_utf8_lossy(&hidden).into_owned())
 }
 
-/// A secret, and the text in the configuration of a plugin that it is a part of.
+/// A secret and the plugin configuration value that contains it.
 pub struct SecretUse {
     /// The value of the secret.
     pub secret: String,
-    /// The whole field.
+    /// The complete value of the configuration field.
     pub field: String,
 }
 
-/// The secrets of one plugin or module. They are hidden while this value exists.
+/// A guard that keeps one plugin's or module's secrets registered for redaction.
 pub struct Registration {
     entries: Vec<index::Entry>,
     is_retained: AtomicBool,
@@ -141,10 +139,10 @@ pub struct Registration {
 impl Registration {
     /// Registers the secrets of a plugin. A global plugin has no namespace.
     pub fn new(namespace: Option<&str>, uses: &[SecretUse]) -> Arc<Self> {
-        let texts = uses
+        let strings = uses
             .iter()
-            .flat_map(|usage| spellings::list(&usage.secret, &usage.field));
-        let entries = texts.map(|text| index::Entry::insert(namespace, text));
+            .flat_map(|usage| fragments::list(&usage.secret, &usage.field));
+        let entries = strings.map(|text| index::Entry::insert(namespace, text));
         Arc::new(Self {
             entries: entries.collect(),
             is_retained: AtomicBool::new(false),
@@ -153,16 +151,15 @@ impl Registration {
 
     /// Registers secrets that a module has read.
     pub fn for_module<'a>(namespace: &str, secrets: impl IntoIterator<Item = &'a str>) -> Self {
-        let texts = secrets.into_iter().flat_map(spellings::list_for_module);
-        let entries = texts.map(|text| index::Entry::insert(Some(namespace), &text));
+        let strings = secrets.into_iter().flat_map(fragments::list_for_module);
+        let entries = strings.map(|text| index::Entry::insert(Some(namespace), &text));
         Self {
             entries: entries.collect(),
             is_retained: AtomicBool::new(false),
         }
     }
 
-    /// Keeps the secrets hidden until some time after the end of `plugin`, which requests in flight may still use.
-    /// This is for plugins that have served. The secrets of a dry run must end with it.
+    /// Keeps the secrets redacted until a grace period after `plugin` is dropped, since in-flight requests may still use it. Call this only for plugins that serve traffic, because a dry run's secrets must be removed when it ends.
     pub fn retain<P: ?Sized + Send + Sync + 'static>(self: &Arc<Self>, plugin: &Arc<P>) {
         if self.entries.is_empty() || self.is_retained.swap(true, Relaxed) {
             return;
@@ -182,7 +179,7 @@ struct Retained {
     unused_since: Option<Instant>,
 }
 
-/// Forgets the [retained](Registration::retain) secrets that have not been in use for a while.
+/// Unregisters the [retained](Registration::retain) secrets whose grace period has expired.
 pub fn forget_unused() {
     RETAINED.lock().retain_mut(|retained| {
         if (retained.is_in_use)() {

@@ -1,4 +1,4 @@
-//! The trace context of a request (<https://www.w3.org/TR/trace-context/>), as the gateway passes it on.
+//! Propagates a request's W3C Trace Context (<https://www.w3.org/TR/trace-context/>) to upstreams and subrequests.
 
 use super::span::Link;
 use data_encoding::HEXLOWER;
@@ -8,19 +8,19 @@ use std::ops::Range;
 pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 pub(crate) const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
-/// Where the ids are in a `traceparent`.
+/// The byte ranges of the IDs in a `traceparent` value.
 const TRACE_ID: Range<usize> = 3..35;
 const SPAN_ID: Range<usize> = 36..52;
 const LENGTH: usize = 55;
-/// A longer `tracestate` still reaches the upstream, but no span and no `fetch`.
+/// A longer `tracestate` is still forwarded upstream, but is omitted from spans and `fetch` subrequests.
 const MAX_STATE_LENGTH: usize = 512;
 
-/// The trace of a request before the gateway has decided whether to sample it.
+/// An incoming request's trace context, before the sampling decision.
 pub(crate) struct Arrival {
     pub(crate) context: Context,
     /// Whether the context came with the request.
     pub(crate) is_inherited: bool,
-    /// The parent that the request has named, if the gateway ignores it.
+    /// The request's parent span, if the gateway ignored it.
     pub(crate) ignored: Option<Link>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// `parent` must be valid. The additional fields of later versions are left out.
+    /// Creates a context from a valid `traceparent`, dropping any extra fields from later versions.
     pub(crate) fn new(parent: &HeaderValue) -> Option<Self> {
         let mut parent: [u8; LENGTH] = *parent.as_bytes().first_chunk()?;
         parent[..2].copy_from_slice(b"00");
@@ -42,7 +42,7 @@ impl Context {
         })
     }
 
-    /// Copies the `tracestate` of a request, which may have several lines.
+    /// Copies a request's `tracestate`, joining multiple header lines.
     pub(crate) fn keep_state(&mut self, headers: &HeaderMap) {
         let mut state = Vec::new();
         for line in headers.get_all(TRACESTATE) {
@@ -66,7 +66,7 @@ impl Context {
         digit.unwrap_or(0) as u8 & 3
     }
 
-    /// The last 16 digits of the trace id. The ids of some tracers have only zeros before them.
+    /// Returns the last 16 hex digits of the trace ID, because some tracers fill the first 16 with zeros.
     pub(super) fn last_digits(&self) -> u128 {
         let digits = self.parent[TRACE_ID].last_chunk();
         digits.map_or(0, |digits| u128::from_le_bytes(*digits))
@@ -104,7 +104,7 @@ impl Context {
         child
     }
 
-    /// Replaces a `traceparent` of the same trace. A hook that has removed the header, or has set another trace, decides.
+    /// Updates a `traceparent` that belongs to this trace. Does nothing if a hook has removed the header or set a different trace.
     pub(crate) fn update(&self, headers: &mut HeaderMap) {
         let existing = headers.get(TRACEPARENT).map(HeaderValue::as_bytes);
         if existing.and_then(|existing| existing.get(TRACE_ID)) == Some(&self.parent[TRACE_ID]) {
@@ -112,7 +112,7 @@ impl Context {
         }
     }
 
-    /// Adds both headers to a request without a trace.
+    /// Adds `traceparent` and `tracestate`, unless the request already has a `traceparent`.
     pub(crate) fn add(&self, headers: &mut HeaderMap) {
         if headers.contains_key(TRACEPARENT) {
             return;
@@ -131,7 +131,7 @@ impl Context {
     }
 }
 
-/// Reads twice `N` valid hex digits.
+/// Decodes `2 * N` valid hex digits.
 fn decode<const N: usize>(digits: &[u8]) -> [u8; N] {
     let mut bytes = [0; N];
     let _ = HEXLOWER.decode_mut(digits, &mut bytes);

@@ -1,20 +1,19 @@
-//! Whether the spans of a request are recorded. The gateway decides when the request arrives, and a route with
-//! `trace_sample` decides again.
+//! Stores a request's sampling decision. The gateway decides when the request arrives, and a route with `trace_sample` can override that decision.
 
 use super::Timeline;
 use super::context::{Arrival, Context};
-use super::live::{Audience, Capture};
+use super::live::{Capture, Subscribers};
 use parking_lot::Mutex;
 use std::mem::take;
 use std::sync::OnceLock;
 
-/// The decisions about one exchange.
+/// The tracing state of one exchange.
 pub(crate) struct Recording {
-    first: Decision,
-    of_route: OnceLock<Decision>,
-    /// The matched path patterns, for a timeline that begins after the router.
+    initial: Decision,
+    route_override: OnceLock<Decision>,
+    /// The matched path patterns, saved in case the route starts a timeline after routing.
     patterns: Mutex<Vec<Box<str>>>,
-    /// Present if a route may decide again.
+    /// Present if a route may override the decision.
     pub(crate) arrival: Option<Arrival>,
     /// Present if a live trace may show the request. Sampling does not depend on it.
     pub(crate) live: Option<Box<LiveRecording>>,
@@ -24,22 +23,22 @@ pub(crate) struct LiveRecording {
     /// Used while the request is neither sampled nor has a debug token.
     pub(crate) timeline: Timeline,
     pub(crate) capture: Capture,
-    pub(crate) audience: Audience,
+    pub(crate) audience: Subscribers,
 }
 
 #[derive(Default)]
 pub(crate) struct Decision {
     /// Present if the request is sampled or has a debug token.
     pub(crate) timeline: Option<Timeline>,
-    /// For the requests that hooks send. Present if the gateway exports traces.
+    /// The context to propagate to subrequests. Present if trace export is enabled.
     pub(crate) context: Option<Context>,
 }
 
 impl Recording {
-    pub(crate) fn new(first: Decision, arrival: Option<Arrival>) -> Self {
+    pub(crate) fn new(initial: Decision, arrival: Option<Arrival>) -> Self {
         Self {
-            first,
-            of_route: OnceLock::new(),
+            initial,
+            route_override: OnceLock::new(),
             patterns: Mutex::default(),
             arrival,
             live: None,
@@ -47,7 +46,7 @@ impl Recording {
     }
 
     pub(crate) fn current(&self) -> &Decision {
-        self.of_route.get().unwrap_or(&self.first)
+        self.route_override.get().unwrap_or(&self.initial)
     }
 
     pub(crate) fn timeline(&self) -> Option<&Timeline> {
@@ -55,7 +54,7 @@ impl Recording {
         decided.or_else(|| Some(&self.live.as_ref()?.timeline))
     }
 
-    /// `may_revise`: the route with this pattern has its own share.
+    /// Records a matched path pattern. Set `may_revise` if its route has its own sampling ratio.
     pub(crate) fn note_pattern(&self, pattern: &str, may_revise: bool) {
         if let Some(timeline) = &self.current().timeline {
             timeline.note_pattern(pattern);
@@ -64,7 +63,7 @@ impl Recording {
         }
     }
 
-    /// Only the first call has an effect. The spans of the first decision are not exported.
+    /// Overrides the initial decision, whose spans are then not exported. Only the first call has an effect.
     pub(crate) fn revise(&self, decision: Decision) {
         if let Some(timeline) = &decision.timeline {
             let patterns = take(&mut *self.patterns.lock());
@@ -72,6 +71,6 @@ impl Recording {
                 timeline.note_pattern(pattern);
             }
         }
-        let _ = self.of_route.set(decision);
+        let _ = self.route_override.set(decision);
     }
 }

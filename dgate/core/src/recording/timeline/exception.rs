@@ -1,28 +1,27 @@
-//! Why a span has failed, as the event `exception` of the
-//! [semantic conventions](https://opentelemetry.io/docs/specs/semconv/exceptions/exceptions-spans/).
+//! Records why a span failed, as an OpenTelemetry [`exception` event](https://opentelemetry.io/docs/specs/semconv/exceptions/exceptions-spans/).
 
 use crate::error::{Error, ErrorKind, chain};
-use crate::recording::secrets::cut;
+use crate::recording::secrets::redact_and_truncate;
 use std::fmt;
 
-/// Maximum sizes in a span, in bytes.
+// Size limits for the fields of an exported exception.
 const MAX_NAME_BYTES: usize = 256;
 const MAX_MESSAGE_BYTES: usize = 1024;
 const MAX_STACK_BYTES: usize = 4096;
 
-/// An exception of a module, or an error of the gateway with its causes. The former is also the cause of an [`Error`].
+/// A module's JavaScript exception, or a gateway error with its causes. Module exceptions are also used as the source of an [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exception {
-    /// The class, such as `RangeError`, or the code of an error of the gateway.
+    /// The exception class, such as `RangeError`, or the gateway's error code.
     pub name: String,
     /// The exception's message.
     pub message: String,
-    /// One frame in each line. Only modules have frames.
+    /// The stack trace, with one frame per line. Empty for gateway errors.
     pub stack: String,
 }
 
 impl Exception {
-    /// The exception among the causes of an error, or else the error itself, within the limits of a span.
+    /// Extracts the module exception from an error's source chain, or else converts the error itself. The fields are truncated to their size limits.
     pub(crate) fn from_error(kind: ErrorKind, error: &(dyn std::error::Error + 'static)) -> Self {
         if let Some(thrown) = chain(Some(error)).find_map(|link| link.downcast_ref::<Self>()) {
             return Self::limited(&thrown.name, &thrown.message, &thrown.stack);
@@ -43,19 +42,19 @@ impl Exception {
 
     fn limited(name: &str, message: &str, stack: &str) -> Self {
         Self {
-            name: cut(name, MAX_NAME_BYTES),
-            message: cut(message, MAX_MESSAGE_BYTES),
-            stack: cut(stack, MAX_STACK_BYTES),
+            name: redact_and_truncate(name, MAX_NAME_BYTES),
+            message: redact_and_truncate(message, MAX_MESSAGE_BYTES),
+            stack: redact_and_truncate(stack, MAX_STACK_BYTES),
         }
     }
 
-    /// Its memory in bytes.
+    /// Returns the exception's memory usage in bytes.
     pub(super) fn weight(&self) -> usize {
         size_of::<Self>() + self.name.capacity() + self.message.capacity() + self.stack.capacity()
     }
 }
 
-/// As JavaScript writes `error.stack`.
+/// Formats the exception like JavaScript's `error.stack`.
 impl fmt::Display for Exception {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.name, self.message)?;

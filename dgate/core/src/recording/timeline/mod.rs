@@ -1,18 +1,17 @@
-//! Records what takes time in a request. The same spans become an exported trace, `Server-Timing`
-//! for a debug token, and the steps of a [live] trace.
+//! Records a request's timeline as a tree of spans. The same spans feed trace export, the `Server-Timing` header for debug tokens, and [live] traces.
 //!
 //! ```text
-//! GET /orders/{id}               the exchange, until the end of the response body    layer/trace/span.rs
-//! ├─ plugin rate-limit           the layer of a plugin, until it passes the request  plugin/timed.rs
-//! ├─ module shop request         a hook                                              hook/timed.rs
-//! │  └─ GET                      its `fetch`                                         upstream/endpoint/span.rs
-//! ├─ queue max_inflight          a wait                                              layer/inflight.rs
-//! └─ GET                         an attempt, until the response head                 upstream/endpoint/span.rs
+//! GET /orders/{id}        root span, until the body ends      layer/trace/span.rs
+//! ├─ plugin rate-limit    plugin layer, until it forwards     plugin/timed.rs
+//! ├─ module shop request  hook                                hook/timed.rs
+//! │  └─ GET               the hook's `fetch`                  upstream/endpoint/span.rs
+//! ├─ queue max_inflight   queue wait                          layer/inflight.rs
+//! └─ GET                  attempt, until response headers     upstream/endpoint/span.rs
 //! ```
 //!
-//! Most exchanges have no `Timeline`. Each of these places then costs one branch.
+//! Most exchanges have no `Timeline`, in which case each instrumentation point costs one branch.
 //!
-//! This module is public for the package `dgate` only.
+//! This module is public only for DGate's internal crates.
 
 mod context;
 mod decision;
@@ -38,26 +37,26 @@ use std::mem::take;
 use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Maximum number of spans of an exchange, without its own.
+/// The maximum number of spans per exchange, excluding the root span.
 const MAX_SPANS: u32 = 128;
 
-/// The spans of a request.
+/// A handle for recording a request's spans.
 #[derive(Clone)]
 pub(crate) struct Timeline {
-    shared: Arc<Shared>,
-    /// The parent of all spans, in a request that a hook sends.
+    shared: Arc<TimelineState>,
+    /// For a subrequest, the ID of the span that is the parent of all its spans.
     caller: Option<[u8; 8]>,
 }
 
-struct Shared {
-    /// For the children of the exchange's span.
+struct TimelineState {
+    /// The trace context for children of the root span.
     context: Context,
     /// `None` if the request is not sampled.
     sink: Option<tracer::Sink>,
     has_token: bool,
-    /// All times count from here, so that a change of the clock cannot reorder them.
+    /// The monotonic origin of all timestamps, so that system clock changes cannot reorder spans.
     started: Instant,
-    /// The same moment in nanoseconds since 1970.
+    /// `started` as Unix time in nanoseconds.
     start: u64,
     server_timing: OnceLock<String>,
     state: Mutex<RecordedSpans>,
@@ -65,22 +64,22 @@ struct Shared {
 
 #[derive(Default)]
 struct RecordedSpans {
-    /// The span of the exchange, until it has ended.
+    /// The root span, or `None` once it has ended.
     root: Option<Span>,
     ended: Vec<Entry>,
-    /// With a debug token, the names and starts of the other spans. They show what a request has waited for in vain.
+    /// The spans that are still open, tracked only with a debug token. They show what the request was still waiting for.
     unfinished: Vec<Entry>,
-    hooks: Vec<Hook>,
+    hooks: Vec<HookSpan>,
     /// The path patterns that the router has matched: one, or one for each version in a rollout.
     patterns: Vec<Box<str>>,
-    /// Set if the debug token is that of a team.
+    /// Set if the debug token is limited to one namespace.
     token_namespace: Option<Arc<str>>,
     span_count: u32,
     dropped: u32,
 }
 
-/// The span of a hook, which can be a parent.
-struct Hook {
+/// A hook's span, tracked so that it can be the parent of later spans.
+struct HookSpan {
     id: [u8; 8],
     /// The name of the module or the plugin.
     owner: Box<str>,
@@ -88,8 +87,8 @@ struct Hook {
 }
 
 impl RecordedSpans {
-    /// Removes the addresses that plugins have called from `Server-Timing`, because a plugin may be global.
-    fn remove_addresses_of_plugins(&mut self) {
+    /// Removes the destinations of plugin subrequests from `Server-Timing`, because teams must not see what a global plugin calls.
+    fn remove_plugin_destinations(&mut self) {
         let entries = self.ended.iter().chain(&self.unfinished);
         let modules = entries.filter(|entry| entry.metric == "module");
         let modules: Vec<_> = modules.map(|entry| Some(entry.span.id)).collect();
@@ -102,7 +101,7 @@ impl RecordedSpans {
         }
     }
 
-    /// The innermost hook that runs. A handler can run twice at once, and is not its own parent.
+    /// Returns the innermost running hook that is not owned by `except`, so that concurrent runs of one handler are not nested in each other.
     fn running_hook(&self, except: &str) -> Option<[u8; 8]> {
         let mut hooks = self.hooks.iter().rev();
         let innermost = hooks.find(|hook| hook.is_running && *hook.owner != *except)?;
@@ -111,7 +110,7 @@ impl RecordedSpans {
 }
 
 impl Timeline {
-    /// Starts a timeline with the span of its exchange. Without a tracer, the spans are only for the debug token.
+    /// Starts a timeline with the given root span. Without a tracer, the spans are not exported.
     pub(crate) fn new(
         mut root: Span,
         context: &Context,
@@ -123,7 +122,7 @@ impl Timeline {
         let start = now.unwrap_or_default().saturating_sub(started.elapsed());
         root.id = span_id();
         root.start = start.as_nanos() as u64;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(TimelineState {
             context: context.child_context(root.id),
             sink: tracer.map(|tracer| tracer.sink.clone()),
             has_token,
@@ -141,7 +140,7 @@ impl Timeline {
         }
     }
 
-    /// The context for the children of the exchange's span, if the request is sampled.
+    /// Returns the trace context for children of the root span, if the request is sampled.
     pub(crate) fn sampled(&self) -> Option<&Context> {
         self.shared.sink.is_some().then_some(&self.shared.context)
     }
@@ -150,7 +149,7 @@ impl Timeline {
         self.shared.has_token
     }
 
-    /// The timeline for a request that a module or a plugin sends. Its hook may have returned, as with `waitUntil`.
+    /// Returns the timeline for a subrequest sent by `owner`. The sending hook may already have returned, as with `waitUntil`.
     pub(crate) fn for_subrequest(&self, owner: &str) -> Self {
         let state = self.shared.state.lock();
         let hook = state.hooks.iter().rfind(|hook| *hook.owner == *owner);
@@ -164,7 +163,7 @@ impl Timeline {
         self.caller.is_some()
     }
 
-    /// Starts a span. `metric` and `description` name it in `Server-Timing`. `None` above the limit.
+    /// Starts a span, which `metric` and `description` identify in `Server-Timing`. Returns `None` once the span limit is reached.
     #[cold]
     pub(crate) fn begin(&self, metric: &'static str, description: &str) -> Option<Timing> {
         self.begin_for(None, metric, description)
@@ -191,7 +190,7 @@ impl Timeline {
         let mut state = self.shared.state.lock();
         if state.span_count >= MAX_SPANS {
             state.dropped = state.dropped.saturating_add(1);
-            // After the end of the exchange, no later span may come that reports the number.
+            // The exchange has ended, so report the dropped span now: there may be no later export.
             if state.root.is_none() {
                 let dropped = take(&mut state.dropped);
                 drop(state);
@@ -206,7 +205,7 @@ impl Timeline {
         span.id = span_id();
         span.parent = parent.or_else(|| Some(shared.context.span_id()));
         if let Some(owner) = owner {
-            state.hooks.push(Hook {
+            state.hooks.push(HookSpan {
                 id: span.id,
                 owner: owner.into(),
                 is_running: true,
@@ -241,7 +240,7 @@ impl Timeline {
         self.shared.state.lock().patterns.push(pattern.into());
     }
 
-    /// Keeps the cause for the span of the exchange, which has it only if it ends as failed.
+    /// Attaches an exception to the root span. It is exported only if the span ends with an error.
     #[cold]
     pub(crate) fn note_failure(&self, kind: ErrorKind, error: &(dyn std::error::Error + 'static)) {
         if self.shared.sink.is_none() {
@@ -253,7 +252,7 @@ impl Timeline {
         }
     }
 
-    /// The path pattern of a route that has matched the request.
+    /// Returns which of a route's path patterns matched the request.
     pub(crate) fn pattern_among<'a>(&self, patterns: &'a [String]) -> Option<&'a str> {
         if let [only] = patterns {
             return Some(only);
@@ -268,7 +267,7 @@ impl Timeline {
         found.map(String::as_str)
     }
 
-    /// The value of `Server-Timing`. The first call decides, so that the response and the log have the same one.
+    /// Returns the `Server-Timing` value. It is computed once, so that the response and the log agree.
     pub(crate) fn server_timing(&self) -> &str {
         let shared = &*self.shared;
         shared.server_timing.get_or_init(|| {
@@ -278,44 +277,43 @@ impl Timeline {
                 entry.span.end = now;
             }
             if state.token_namespace.is_some() {
-                state.remove_addresses_of_plugins();
+                state.remove_plugin_destinations();
             }
             let entries = state.ended.iter().chain(&state.unfinished);
             server_timing::value(entries, state.dropped, now - shared.start)
         })
     }
 
-    /// Adds `Server-Timing` to a response, and forbids caches to store it.
+    /// Adds `Server-Timing` to a response and makes the response uncacheable.
     pub(crate) fn show(&self, headers: &mut HeaderMap, namespace: Option<&str>) {
         let allowed = self.shared.state.lock().token_namespace.clone();
-        // A layer of the program may have led the request to another team.
+        // An application layer may have routed the request to another team's namespace.
         if allowed.is_some_and(|allowed| namespace.is_some_and(|actual| *actual != *allowed)) {
             return;
         }
         server_timing::add(headers, &self.timing_without_secrets(namespace));
     }
 
-    /// The value of `Server-Timing`, as the response and the log have it.
+    /// Returns the redacted `Server-Timing` value for the response and the log.
     pub(crate) fn timing_without_secrets(&self, namespace: Option<&str>) -> Cow<'_, str> {
         let mut scope = Scope::from(namespace);
-        // The token of a team does not show the addresses that plugins have called.
+        // Plugin destinations have already been removed for a namespace-scoped token.
         if self.shared.state.lock().token_namespace.is_some() {
             scope = scope.without_global_plugins();
         }
         secrets::hide(self.server_timing(), scope)
     }
 
-    /// Limits what the debug token shows to that which the team of a namespace may know.
+    /// Restricts the debug token's output to what the namespace's team may see.
     pub(crate) fn limit_token(&self, namespace: Arc<str>) {
         self.shared.state.lock().token_namespace = Some(namespace);
     }
 
-    /// Ends the span of the exchange, and exports it with all spans that have ended.
-    /// `hide` removes from the messages of their exceptions what the log does not show.
+    /// Ends the root span and exports it with all finished spans. `hide` applies the log's redaction to exception messages.
     pub(crate) fn end(&self, hide: impl Fn(&str) -> String, complete: impl FnOnce(&mut Span)) {
         let shared = &*self.shared;
         if shared.has_token {
-            // The spans are gone afterwards.
+            // Compute the value now, before the spans are moved out.
             self.server_timing();
         }
         let mut state = shared.state.lock();
@@ -339,7 +337,7 @@ impl Timeline {
     }
 }
 
-impl Shared {
+impl TimelineState {
     fn now(&self) -> u64 {
         let elapsed = self.started.elapsed().as_nanos() as u64;
         self.start.saturating_add(elapsed)
@@ -357,11 +355,11 @@ impl Shared {
     }
 }
 
-/// A span that has begun. If it is dropped before [`Self::end`], its work was cancelled.
+/// A guard for an open span. Dropping it without calling [`Self::end`] marks the span as cancelled.
 pub(crate) struct Timing(Box<OpenSpan>);
 
 struct OpenSpan {
-    shared: Arc<Shared>,
+    shared: Arc<TimelineState>,
     entry: Entry,
     outcome: Outcome,
     /// The details of the span, if a live trace may show them.
@@ -393,7 +391,7 @@ impl Timing {
         self.0.entry.describe(result);
     }
 
-    /// Names the error with which the work has ended.
+    /// Records the error that ended the span's operation.
     pub(crate) fn fail(&mut self, kind: ErrorKind, error: &(dyn std::error::Error + 'static)) {
         self.describe(kind.code());
         if let Some(step) = self.step() {
@@ -419,7 +417,7 @@ impl Timing {
         self.0.outcome = Outcome::Ended;
     }
 
-    /// Leaves the span out. It must have no children.
+    /// Discards the span, which must have no children.
     pub(crate) fn discard(mut self) {
         self.0.outcome = Outcome::Discarded;
     }

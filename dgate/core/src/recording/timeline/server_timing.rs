@@ -1,4 +1,4 @@
-//! Writes spans as `Server-Timing` (<https://www.w3.org/TR/server-timing/>), and keeps that response out of caches.
+//! Formats spans as a `Server-Timing` header (<https://www.w3.org/TR/server-timing/>), and makes the response uncacheable.
 
 use super::span::Span;
 use http::header::CACHE_CONTROL;
@@ -7,13 +7,13 @@ use std::cmp::Reverse;
 
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// Maximum size of the value. By default, nginx accepts 4 KiB for all headers of a response.
+/// The maximum header value length. By default, nginx accepts only 4 KiB of response headers in total.
 const MAX_LENGTH: usize = 2048;
-/// The space for the entries `omitted` and `total`.
+/// Bytes reserved for the `omitted` and `total` entries.
 const RESERVED: usize = 64;
 const MAX_DESCRIPTION: usize = 96;
 
-/// A span with its name in the header.
+/// A span with its `Server-Timing` metric name and description.
 #[derive(Default)]
 pub(super) struct Entry {
     pub(super) metric: &'static str,
@@ -59,7 +59,7 @@ impl Entry {
     }
 }
 
-/// The entries in the order of their start, and the total time. If they do not fit, the shortest times are left out.
+/// Formats the entries in start order, followed by the total time. If the value would be too long, the shortest spans are omitted.
 pub(super) fn value<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     dropped: u32,
@@ -86,7 +86,7 @@ fn millis(nanos: u64) -> String {
     format!("{}.{:03}", nanos / 1_000_000, nanos / 1000 % 1000)
 }
 
-/// Adds the value after those of the upstream.
+/// Appends `value` after any `Server-Timing` headers from the upstream, and sets `Cache-Control: no-store`.
 pub(super) fn add(headers: &mut HeaderMap, value: &str) {
     crate::cache_overrides::remove(headers);
     let directives = headers.get_all(CACHE_CONTROL).iter();

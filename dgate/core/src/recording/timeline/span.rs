@@ -1,24 +1,23 @@
-//! Finished spans as plain data, for an exporter. Attributes have the names of the semantic conventions of OpenTelemetry
-//! (<https://opentelemetry.io/docs/specs/semconv/http/http-spans/>), or start with `dgate.`.
+//! The span data passed to trace exporters. Attribute names follow the OpenTelemetry semantic conventions (<https://opentelemetry.io/docs/specs/semconv/http/http-spans/>) or start with `dgate.`.
 
 use super::exception::Exception;
 use crate::error::ErrorKind;
 use crate::recording::conventions::{OTHER_METHOD, is_failure, known_method};
 use http::{Method, StatusCode, Version};
 
-/// Maximum size of a name or a text, in bytes.
+/// The maximum length of a span name or string attribute, in bytes.
 const MAX_TEXT_LENGTH: usize = 256;
 
-/// Spans of one exchange.
+/// A batch of spans from one exchange.
 #[derive(Debug)]
 pub struct Trace {
     /// The trace id.
     pub id: [u8; 16],
     /// The `tracestate` of the request.
     pub state: Option<String>,
-    /// The span of the exchange comes first. A span that ends after it arrives alone, and so does a later `dropped`.
+    /// The spans, starting with the root span. Spans that end or are dropped after the root span are reported in separate batches.
     pub spans: Vec<Span>,
-    /// The number of spans above the limit of the exchange.
+    /// The number of spans dropped because of the per-exchange limit.
     pub dropped: u32,
 }
 
@@ -35,32 +34,32 @@ impl Trace {
 pub struct Span {
     /// The span id.
     pub id: [u8; 8],
-    /// The parent of a [`Kind::Server`] is in another process.
+    /// The parent span's ID. A [`Kind::Server`] span's parent is in another process.
     pub parent: Option<[u8; 8]>,
     /// A low-cardinality span name, which may include the route but never the path.
     pub name: String,
     /// Whether this is a server, client or internal span.
     pub kind: Kind,
-    /// The start, in nanoseconds since 1970.
+    /// The start time, in nanoseconds since the Unix epoch.
     pub start: u64,
-    /// The end, in nanoseconds since 1970.
+    /// The end time, in nanoseconds since the Unix epoch.
     pub end: u64,
-    /// Present if the work has failed. The message may be empty.
+    /// The error message, if the operation failed. It may be empty.
     pub error: Option<String>,
     /// The cause of the failure, if more than a status is known.
     pub exception: Option<Box<Exception>>,
-    /// The parent that the client has named, if the gateway ignores it.
+    /// A link to the client's parent span, if the gateway ignored it.
     pub link: Option<Link>,
     /// The span's attributes, which never contain queries, credentials or error causes.
     pub attributes: Vec<(&'static str, Value)>,
 }
 
-/// A span of another trace.
+/// A link to a span in another trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
     /// The linked trace's ID.
     pub trace_id: [u8; 16],
-    /// The id of the span.
+    /// The linked span's ID.
     pub span_id: [u8; 8],
 }
 
@@ -94,7 +93,7 @@ impl Span {
     }
 
     pub(crate) fn add_text(&mut self, key: &'static str, text: &str) {
-        let text = crate::recording::secrets::cut(text, MAX_TEXT_LENGTH);
+        let text = crate::recording::secrets::redact_and_truncate(text, MAX_TEXT_LENGTH);
         self.attributes.push((key, Value::Text(text)));
     }
 
@@ -103,7 +102,7 @@ impl Span {
         self.attributes.push((key, Value::Int(number)));
     }
 
-    /// Sets the method, also as the name. Clients can invent methods, so the unknown ones share a name.
+    /// Records the method and uses it as the span name. Unknown methods share one name, to bound cardinality.
     pub(crate) fn set_method(&mut self, method: &Method) {
         let method = method.as_str();
         if known_method(method).is_some() {
@@ -127,7 +126,7 @@ impl Span {
         self.add_text("network.protocol.version", version);
     }
 
-    /// A status of 4xx is a failure of the side that has sent the request.
+    /// Records the response status. A 4xx status marks only client spans as failed.
     pub(crate) fn set_status(&mut self, status: StatusCode) {
         self.add_number("http.response.status_code", status.as_u16());
         let first_failure = if self.kind == Kind::Client { 400 } else { 500 };
@@ -137,7 +136,7 @@ impl Span {
         }
     }
 
-    /// Records an error of the gateway. An error that the client has caused does not mark the span as failed.
+    /// Records a gateway error. Errors caused by the client do not mark the span as failed.
     pub(crate) fn set_error(&mut self, kind: ErrorKind) {
         self.add_text("dgate.error.kind", kind.code());
         if is_failure(kind) {

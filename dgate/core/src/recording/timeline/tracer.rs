@@ -1,4 +1,4 @@
-//! Decides which requests are sampled, and knows where their spans go.
+//! Makes trace sampling decisions and holds the sink that receives finished spans.
 
 use super::context::Context;
 use super::span::Trace;
@@ -6,23 +6,23 @@ use crate::log_limit::LogRateLimit;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Maximum number of requests per second that are sampled because their clients ask for it. Any client can set the flag.
+/// Limits how many requests per second are sampled because of their `traceparent` flag, which any client can set.
 const MAX_FLAGGED_PER_SECOND: u32 = 1000;
-/// The log reports one in this many seconds in which that limit applies.
+/// A warning is logged once per this many rate-limited seconds.
 const REPORT_EVERY: u64 = 60;
 
 pub(super) type Sink = Arc<dyn Fn(Trace) + Send + Sync>;
 
-/// Which requests are sampled.
+/// The trace sampling settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampling {
     /// The fraction of traces to sample, from 0 to 1.
     pub ratio: f64,
-    /// Whether the sampled flag of a valid `traceparent` decides instead. Otherwise the trace id decides, so all nodes agree.
+    /// Whether to follow the sampled flag of a valid `traceparent`. Otherwise, the decision is derived from the trace ID, so that all nodes agree.
     pub parent_based: bool,
 }
 
-/// A sampler with the receiver of its spans.
+/// A sampler combined with the sink for sampled spans.
 pub struct Tracer {
     sampling: Sampling,
     pub(super) sink: Sink,
@@ -43,10 +43,10 @@ impl Tracer {
         }
     }
 
-    /// `is_inherited`: the context came with the request.
+    /// Decides whether to sample a request. `is_inherited` is true if the client sent the context.
     pub(crate) fn samples(&self, context: &Context, is_inherited: bool) -> bool {
         let ratio = self.sampling.ratio;
-        // By chance and not by the id, because a client may always send the same one, also as its request id.
+        // Sample randomly rather than by trace ID, because a client may always send the same ID, including as its request ID.
         let is_sampled_by_chance = || fastrand::f64() < ratio;
         if !self.sampling.parent_based {
             return fraction(context.last_digits()) < ratio;
@@ -60,7 +60,7 @@ impl Tracer {
         ratio >= 1.0 || self.admits_flagged() || is_sampled_by_chance()
     }
 
-    /// The decision of a route with its own share. The flag of a parent does not count.
+    /// Decides whether to sample a request on a route with its own ratio, ignoring the parent's sampled flag.
     pub(crate) fn samples_share(&self, context: &Context, ratio: f64) -> bool {
         if self.sampling.parent_based {
             fastrand::f64() < ratio
@@ -70,25 +70,25 @@ impl Tracer {
     }
 
     fn admits_flagged(&self) -> bool {
-        let Some(refused) = self.flagged_rate.admit() else {
+        let Some(limited) = self.flagged_rate.admit() else {
             return false;
         };
-        if refused > 0 {
-            self.report(refused);
+        if limited > 0 {
+            self.report(limited);
         }
         true
     }
 
     #[cold]
-    fn report(&self, refused: u64) {
-        self.limited_requests.fetch_add(refused, Relaxed);
+    fn report(&self, limited: u64) {
+        self.limited_requests.fetch_add(limited, Relaxed);
         let seconds = self.limited_seconds.fetch_add(1, Relaxed);
         if seconds.is_multiple_of(REPORT_EVERY) {
             tracing::warn!(
                 target: "dgate_core::timeline::tracer",
                 requests = self.limited_requests.swap(0, Relaxed),
                 limit = MAX_FLAGGED_PER_SECOND,
-                "too many requests per second have the sampled flag, so the configured share applies to the others"
+                "too many requests per second have the sampled flag, so the configured sampling ratio applies to the excess"
             );
         }
     }
@@ -100,7 +100,7 @@ impl std::fmt::Debug for Tracer {
     }
 }
 
-/// Spreads ids evenly from 0 to below 1, also those that count up.
+/// Maps trace IDs uniformly to `0.0..1.0`, even if they are sequential.
 fn fraction(digits: u128) -> f64 {
     let mix = |bits: u64| (bits ^ (bits >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = mix(mix(mix(digits as u64) ^ (digits >> 64) as u64));

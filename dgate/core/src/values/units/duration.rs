@@ -1,4 +1,4 @@
-//! Durations as a configuration writes them, such as `30s`.
+//! Parses and formats human-readable durations, such as `30s`.
 
 use super::{DURATION_FORMAT, UnitError, scaled};
 use schemars::JsonSchema;
@@ -33,7 +33,7 @@ const TIME_UNITS: [(&str, u128, bool); 7] = [
     ("ns", 1, false),
 ];
 
-const LONGEST: u128 = 36_500 * 86_400_000_000_000;
+const MAX_NANOS: u128 = 36_500 * 86_400_000_000_000;
 
 impl Duration {
     /// A duration of zero.
@@ -79,7 +79,7 @@ impl FromStr for Duration {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        let wrong = || {
+        let invalid = || {
             UnitError::new(format!(
                 "invalid duration `{text}`: write a number with one of the units ns, us, ms, s, m, h \
                  and d, for example `250ms` or `1m30s`"
@@ -95,7 +95,7 @@ impl FromStr for Duration {
         while !rest.is_empty() {
             let digits = rest
                 .find(|c: char| !c.is_ascii_digit() && c != '.')
-                .ok_or_else(wrong)?;
+                .ok_or_else(invalid)?;
             let (number, after) = rest.split_at(digits);
             let letters = after
                 .find(|c: char| c.is_ascii_digit())
@@ -105,22 +105,22 @@ impl FromStr for Duration {
             let (_, nanos, _) = TIME_UNITS
                 .iter()
                 .find(|(name, ..)| *name == unit)
-                .ok_or_else(wrong)?;
+                .ok_or_else(invalid)?;
             if *nanos >= limit {
-                return Err(wrong());
+                return Err(invalid());
             }
             limit = *nanos;
             total = scaled(number, *nanos)
-                .ok_or_else(wrong)?
+                .ok_or_else(invalid)?
                 .and_then(|part| total.checked_add(part))
-                .filter(|sum| *sum <= LONGEST)
+                .filter(|sum| *sum <= MAX_NANOS)
                 .ok_or_else(|| UnitError::new(format!("`{text}` is longer than 36500d")))?;
             rest = next;
         }
         if limit == u128::MAX {
-            return Err(wrong());
+            return Err(invalid());
         }
-        let nanos = u64::try_from(total).map_err(|_| wrong())?;
+        let nanos = u64::try_from(total).map_err(|_| invalid())?;
         Ok(Self(std::time::Duration::from_nanos(nanos)))
     }
 }
@@ -147,8 +147,7 @@ impl fmt::Display for Duration {
                 let fraction = format!("{:0width$}", nanos % unit);
                 format!("{}.{}{name}", nanos / unit, fraction.trim_end_matches('0'))
             });
-        // Of equally short forms, the first one is used: whole numbers before decimals, larger units before smaller
-        // ones.
+        // Ties go to the first form: integers before decimals, and larger units before smaller ones.
         let shortest = whole
             .chain(decimal)
             .min_by_key(String::len)
@@ -165,8 +164,8 @@ impl Serialize for Duration {
 
 impl<'de> Deserialize<'de> for Duration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
+        struct DurationVisitor;
+        impl Visitor<'_> for DurationVisitor {
             type Value = Duration;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -189,7 +188,7 @@ impl<'de> Deserialize<'de> for Duration {
                 Err(E::custom(UnitError::BARE_DURATION))
             }
         }
-        deserializer.deserialize_any(Text)
+        deserializer.deserialize_any(DurationVisitor)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Limits that can be turned off.
+//! [`Limit`], a configuration value that can be disabled with `none`.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, DeserializeOwned, Deserializer};

@@ -51,8 +51,7 @@ impl UnitError {
     }
 }
 
-/// `number` (digits, optionally with decimals) times `factor`. The outer `None` means an invalid number or a fractional
-/// result; the inner `None` means that the result is too large.
+/// Multiplies the decimal `number` by `factor` exactly. The outer `None` means an invalid number or a fractional result, and the inner `None` means overflow.
 fn scaled(number: &str, factor: u128) -> Option<Option<u128>> {
     let (whole, decimals) = number.split_once('.').unwrap_or((number, "0"));
     let digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());

@@ -1,4 +1,4 @@
-//! Sizes in bytes.
+//! Parses and formats byte sizes, such as `64KiB`.
 
 use super::{SIZE_FORMAT, UnitError, scaled};
 use schemars::JsonSchema;
@@ -15,7 +15,7 @@ use std::str::FromStr;
 )]
 pub struct Size(u64);
 
-/// Bytes per unit. Of equally short forms, the first one is used.
+/// Bytes per unit. When formatting, the first unit wins if several forms are equally short.
 const SIZE_UNITS: [(&str, u64); 8] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -72,7 +72,7 @@ impl FromStr for Size {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        let wrong = || {
+        let invalid = || {
             UnitError::new(format!(
                 "invalid size `{text}`: write bytes as a number, or a number with one of the units \
                  KiB, MiB, GiB, TiB, KB, MB, GB and TB, for example `64KiB`"
@@ -88,12 +88,12 @@ impl FromStr for Size {
                 SIZE_UNITS
                     .iter()
                     .find(|(name, _)| name.eq_ignore_ascii_case(unit))
-                    .ok_or_else(wrong)?
+                    .ok_or_else(invalid)?
                     .1
             }
         };
         scaled(number, u128::from(factor))
-            .ok_or_else(wrong)?
+            .ok_or_else(invalid)?
             .and_then(|bytes| u64::try_from(bytes).ok())
             .map(Self)
             .ok_or_else(|| UnitError::new(format!("`{text}` does not fit into 64 bits")))
@@ -129,8 +129,8 @@ impl Serialize for Size {
 
 impl<'de> Deserialize<'de> for Size {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bytes;
-        impl Visitor<'_> for Bytes {
+        struct SizeVisitor;
+        impl Visitor<'_> for SizeVisitor {
             type Value = Size;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -151,7 +151,7 @@ impl<'de> Deserialize<'de> for Size {
                     .map_err(|_| E::invalid_value(de::Unexpected::Signed(bytes), &self))
             }
         }
-        deserializer.deserialize_any(Bytes)
+        deserializer.deserialize_any(SizeVisitor)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sets of HTTP statuses.
+//! Parses and formats HTTP status ranges, such as `500-599`.
 
 use super::{STATUS_FORMAT, UnitError};
 use http::StatusCode;
@@ -79,8 +79,8 @@ impl Serialize for Statuses {
 
 impl<'de> Deserialize<'de> for Statuses {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
+        struct StatusesVisitor;
+        impl Visitor<'_> for StatusesVisitor {
             type Value = Statuses;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,7 +96,7 @@ impl<'de> Deserialize<'de> for Statuses {
                 self.visit_str(&status.to_string())
             }
         }
-        from.deserialize_any(Text)
+        from.deserialize_any(StatusesVisitor)
     }
 }
 
@@ -117,8 +117,8 @@ mod tests {
             let has = |status| set.contains(StatusCode::from_u16(status).expect("a status"));
             assert!(has(inside) && !has(outside), "{value}");
         }
-        for wrong in [json!("599-500"), json!(99), json!("5xx"), json!("500-600")] {
-            assert!(serde_json::from_value::<Statuses>(wrong).is_err());
+        for invalid in [json!("599-500"), json!(99), json!("5xx"), json!("500-600")] {
+            assert!(serde_json::from_value::<Statuses>(invalid).is_err());
         }
     }
 }

@@ -99,7 +99,7 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     }
 }
 
-/// Cuts a long line between tokens, because redaction would not recognize half a credential.
+/// Truncates a long line at a token boundary, because redaction would not recognize a partial credential.
 fn bounded(line: &str) -> String {
     if line.len() <= MAX_LINE_BYTES {
         return line.to_owned();
@@ -119,7 +119,7 @@ fn push_line(lines: &mut Vec<String>, line: &str) {
 
 #[derive(Default)]
 pub(crate) struct CapturedStep {
-    /// The fields that need no comparison.
+    /// The output fields that are known without diffing the messages.
     pub(crate) shown: TraceStep,
     /// The name of the module that runs in this step.
     pub(crate) module: Option<String>,

@@ -1,4 +1,4 @@
-//! Knows which headers and query parameters carry credentials.
+//! Identifies the headers and query parameters that carry credentials, so that live traces can redact them.
 //!
 //! A name that a plugin declares counts in the plugin's whole namespace, because clients also send
 //! their credentials in requests that never reach the plugin, such as those without a route.
@@ -21,7 +21,7 @@ const PUBLIC_HEADERS: [&str; 4] = [
     "x-credential-identifier",
 ];
 
-/// The number of plugins that declare each name, by namespace. Global plugins have an empty one.
+/// The number of plugins that declare each name, by namespace. Global plugins use the empty namespace.
 type Counts = BTreeMap<String, BTreeMap<String, usize>>;
 
 static DECLARED: Mutex<Counts> = Mutex::new(BTreeMap::new());
@@ -96,7 +96,7 @@ impl CredentialNames {
         }))
     }
 
-    /// Without a namespace, the names of all namespaces count.
+    /// Whether `name` carries a credential in the namespace, or in any namespace if that is `None`.
     pub(super) fn contains(&self, namespace: Option<&str>, name: &str) -> bool {
         let name = normalize(name);
         let has_name = |names: &BTreeMap<String, usize>| {

@@ -1,4 +1,4 @@
-//! Selects the requests of a live trace.
+//! The filter that selects which requests appear in a live trace.
 
 use super::record::TraceRecord;
 use crate::networks::parse_network;
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// An IP address or a CIDR range, as a filter of traces and logs.
+/// An IP address or CIDR range for filtering traces and logs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ClientNetwork(IpNet);
@@ -29,8 +29,7 @@ impl TryFrom<String> for ClientNetwork {
     }
 }
 
-/// The conditions that a request must all meet. A node rejects a condition of a later release,
-/// because ignoring it would show other requests.
+/// The conditions that a request must meet to be traced. A node rejects unknown conditions from newer releases, because ignoring them would reveal unrelated requests.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[allow(missing_docs, reason = "the Admin API documents the filters")]
@@ -54,8 +53,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Checks what is known when a request arrives. Without a namespace, an application's layer may
-    /// still lead the request to one.
+    /// Checks the conditions that can be evaluated when a request arrives. A request without a namespace may still match, because an application layer can route it to one.
     pub(super) fn may_match(
         &self,
         namespace: Option<&str>,

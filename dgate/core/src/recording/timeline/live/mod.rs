@@ -1,4 +1,4 @@
-//! Live traces, as `dgate trace` shows them: a timeline's spans with what happened in each.
+//! Live traces for `dgate trace`, which show each step of a request and the changes that it made.
 //!
 //! 1. A reader subscribes to [`Traces`] with a [`Filter`].
 //! 2. Each arriving request that may match gets a `Capture`, and each of its spans gets a `Step`
@@ -21,5 +21,5 @@ pub use filter::{ClientNetwork, Filter};
 pub use record::{HeaderChanges, TraceRecord, TraceStep, UnreachableNode};
 pub(crate) use redact::RequestPrivacy;
 pub(crate) use render::millis;
-pub(crate) use traces::Audience;
+pub(crate) use traces::Subscribers;
 pub use traces::{Batch, Subscription, TooManyTraces, Traces};

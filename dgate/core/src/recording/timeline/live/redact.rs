@@ -17,10 +17,10 @@ const MIN_SEARCHED_BYTES: usize = 6;
 const MAX_SEARCHED_VALUES: usize = 256;
 const MAX_SHOWN_BYTES: usize = 1024;
 const SCHEMES: [&str; 6] = ["basic", "bearer", "digest", "dpop", "negotiate", "ntlm"];
-/// The parameters of single sign-on that are credentials, although their names do not say so.
-const LOGIN_PARAMETERS: [&str; 3] = ["code", "code_verifier", "SAMLResponse"];
+/// Single sign-on parameters that carry credentials but lack a conventional credential name.
+const SSO_PARAMETERS: [&str; 3] = ["code", "code_verifier", "SAMLResponse"];
 
-/// What only the request's exchange knows about its private data.
+/// The redaction inputs that only the request's exchange can provide.
 #[derive(Clone, Copy)]
 pub(crate) struct RequestPrivacy<'a> {
     pub(crate) namespace: Option<&'a str>,
@@ -64,38 +64,38 @@ impl<'a> Redactor<'a> {
             fields.into_values().partition(|(name, _)| **name == COOKIE);
         // Headers come first, so that a flood of parameters or cookies cannot displace them.
         for (name, value) in others {
-            redactor.learn_header(name, value);
+            redactor.register_header(name, value);
         }
         let targets: BTreeSet<_> = requests.iter().map(|request| &request.target).collect();
         for target in targets {
             for range in redactor.credential_parameters(target) {
-                redactor.learn(&target[range]);
+                redactor.register_credential(&target[range]);
             }
         }
         for cookie in cookies
             .into_iter()
             .flat_map(|(_, line)| cookie::in_line(line))
         {
-            redactor.learn_cookie(cookie);
+            redactor.register_cookie(cookie);
         }
         redactor
     }
 
-    fn learn(&mut self, value: &str) {
+    fn register_credential(&mut self, value: &str) {
         let value = value.trim_matches([' ', '"']);
-        for spelling in [value, &*query::decode(value)] {
-            if spelling.len() >= MIN_SEARCHED_BYTES && self.values.len() < MAX_SEARCHED_VALUES {
-                self.values.insert(spelling.to_owned());
+        for variant in [value, &*query::decode(value)] {
+            if variant.len() >= MIN_SEARCHED_BYTES && self.values.len() < MAX_SEARCHED_VALUES {
+                self.values.insert(variant.to_owned());
             }
         }
     }
 
-    fn learn_cookie(&mut self, cookie: cookie::Cookie<'_>) {
+    fn register_cookie(&mut self, cookie: cookie::Cookie<'_>) {
         let value = String::from_utf8_lossy(cookie.value.unwrap_or(cookie.raw));
         if value.len() >= MIN_SEARCHED_BYTES
             && !self.repeats_consumer_or_path(&query::decode(&value))
         {
-            self.learn(&value);
+            self.register_credential(&value);
         }
     }
 
@@ -115,10 +115,10 @@ impl<'a> Redactor<'a> {
             || (is_word && path.split('/').any(|segment| segment == value))
     }
 
-    fn learn_header(&mut self, name: &HeaderName, value: &HeaderValue) {
+    fn register_header(&mut self, name: &HeaderName, value: &HeaderValue) {
         if name == SET_COOKIE {
             if let Some(cookie) = cookie::in_line(value).next() {
-                self.learn_cookie(cookie);
+                self.register_cookie(cookie);
             }
             return;
         }
@@ -127,16 +127,16 @@ impl<'a> Redactor<'a> {
             return;
         }
         let Some((scheme, token)) = text.split_once(' ') else {
-            return self.learn(&text);
+            return self.register_credential(&text);
         };
-        self.learn(&text);
-        self.learn(token);
+        self.register_credential(&text);
+        self.register_credential(token);
         if scheme.eq_ignore_ascii_case("basic")
             && let Ok(pair) = data_encoding::BASE64.decode(token.trim().as_bytes())
             && let Some((user, password)) = String::from_utf8_lossy(&pair).split_once(':')
         {
             // Some APIs take their key as the user name.
-            self.learn(if password.is_empty() { user } else { password });
+            self.register_credential(if password.is_empty() { user } else { password });
         }
     }
 
@@ -167,7 +167,7 @@ impl<'a> Redactor<'a> {
             };
             let name = parameter.name();
             let is_credential = self.is_credential_name(&name)
-                || LOGIN_PARAMETERS.contains(&&*name)
+                || SSO_PARAMETERS.contains(&&*name)
                 || (self.privacy.is_key)(&parameter.value());
             if is_credential && let Some(equals) = pair.find('=') {
                 let end = rest.find(['&', '#', ' ']).unwrap_or(rest.len());
@@ -179,7 +179,7 @@ impl<'a> Redactor<'a> {
         found
     }
 
-    /// Redacts and shortens any string.
+    /// Redacts and truncates an arbitrary string.
     pub(super) fn text(&self, text: &str) -> String {
         let ranges = secrets::find_with(text, Scope::from(self.privacy.namespace), &|bytes| {
             let mut found = Vec::new();
@@ -237,7 +237,7 @@ impl<'a> Redactor<'a> {
         self.text(&text)
     }
 
-    /// All values of one header.
+    /// Redacts and joins all values of one header.
     pub(super) fn header(&self, headers: &HeaderMap, name: &HeaderName) -> String {
         let values = headers
             .get_all(name)

@@ -1,4 +1,4 @@
-//! Turns a captured request into its record, by comparing the heads before and after each step.
+//! Builds a live trace record from a captured request, by diffing the request and response heads before and after each step.
 
 use super::capture::{CapturedRequest, CapturedStep, Phase, Reply};
 use super::record::{HeaderChanges, TraceRecord, TraceStep};

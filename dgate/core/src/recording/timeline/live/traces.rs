@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const MAX_TRACES: usize = 8;
-/// Teams cannot take all places, because an operator has no way to end their traces.
+/// Reserves slots for operators, who cannot stop a team's traces.
 const MAX_TEAM_TRACES: usize = 6;
 const MAX_BUFFERED_RECORDS: usize = 256;
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
@@ -27,7 +27,7 @@ const MAX_BUFFERED_BYTES: usize = 1 << 20;
 #[error("{0} traces are already running: stop one, or try again later")]
 pub struct TooManyTraces(usize);
 
-/// What a reader wants to see.
+/// A reader's request to run a live trace.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Subscription {
     /// A random number that identifies the trace on all nodes.
@@ -49,7 +49,7 @@ impl Subscription {
     }
 }
 
-/// What a trace has collected since it was last read.
+/// The data that a trace has collected since it was last read.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Batch {
@@ -65,7 +65,7 @@ struct RunningTrace {
     subscription: Subscription,
     node: Option<u64>,
     started: Instant,
-    /// In milliseconds after `started`.
+    /// When the lease expires, in milliseconds since `started`.
     lease_end: AtomicU64,
     buffer: Mutex<Batch>,
 }
@@ -194,7 +194,7 @@ impl Traces {
         req: &Request,
         namespace: Option<&str>,
         client: Option<IpAddr>,
-    ) -> Option<Audience> {
+    ) -> Option<Subscribers> {
         let mut interested = Vec::new();
         for trace in self.running.load().iter() {
             let filter = &trace.subscription.filter;
@@ -204,7 +204,7 @@ impl Traces {
                 interested.push(trace.clone());
             }
         }
-        (!interested.is_empty()).then_some(Audience(interested))
+        (!interested.is_empty()).then_some(Subscribers(interested))
     }
 
     fn find(&self, id: u64) -> Option<Arc<RunningTrace>> {
@@ -229,9 +229,9 @@ impl Traces {
 
 /// The traces that are waiting for the end of one request.
 #[derive(Default)]
-pub(crate) struct Audience(Vec<Arc<RunningTrace>>);
+pub(crate) struct Subscribers(Vec<Arc<RunningTrace>>);
 
-impl Audience {
+impl Subscribers {
     /// Ends the capture, and gives its record to each trace that it matches.
     pub(crate) fn publish(
         &self,
@@ -257,7 +257,7 @@ impl Audience {
             if !has_module || !filter.matches_summary(summary) {
                 continue;
             }
-            // Before a loss is counted, because the count would also confirm a guessed credential.
+            // Check before counting a dropped record, because that count could also confirm a guessed credential.
             let reads_values = !filter.path_prefix.is_empty()
                 || !filter.headers.is_empty()
                 || filter.consumer.is_some();

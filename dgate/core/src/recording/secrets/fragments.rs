@@ -1,45 +1,46 @@
-//! The texts that give a secret away. Plugins often log only a part of a setting, such as a URL without its query.
+//! Derives the strings to redact for a secret. Plugins often log only part of a setting, such as a URL without its query, so significant fragments are redacted too.
 
 use super::index::MIN_SEARCHED_BYTES;
 
-/// Shorter lines of a secret, and shorter paths of its URL, are often ordinary words.
+/// The minimum length for redacting a secret's individual lines or URL path, because shorter ones are often ordinary words.
 const MIN_PART_BYTES: usize = 16;
 
-/// The texts for a secret that is a part of `field`.
+/// Returns the strings to redact for a secret that occurs in the configuration value `field`.
 pub(super) fn list<'a>(secret: &'a str, field: &'a str) -> Vec<&'a str> {
     // A secret from a file often ends with a line break.
     let secret = secret.trim();
     if secret.is_empty() {
         return Vec::new();
     }
-    let mut texts = vec![secret];
+    let mut fragments = vec![secret];
     if secret.len() < MIN_SEARCHED_BYTES {
-        // The secret cannot be searched, but the text around it can.
-        texts.extend(
+        // The secret is too short for a substring search, so search for the enclosing value too.
+        fragments.extend(
             [field.trim(), without_query(field)]
                 .into_iter()
                 .filter(|text| text.contains(secret)),
         );
     }
     let lines = secret.lines().map(str::trim);
-    texts.extend(lines.filter(|line| line.len() >= MIN_PART_BYTES && !line.starts_with("-----")));
-    texts.extend(parts_of_url(secret));
-    texts.sort_unstable();
-    texts.dedup();
-    texts
+    fragments
+        .extend(lines.filter(|line| line.len() >= MIN_PART_BYTES && !line.starts_with("-----")));
+    fragments.extend(parts_of_url(secret));
+    fragments.sort_unstable();
+    fragments.dedup();
+    fragments
 }
 
-/// The texts for a secret of a module. A short secret is also found as a JSON string.
+/// Returns the strings to redact for a module's secret. A short secret is also matched as a quoted JSON string.
 pub(super) fn list_for_module(secret: &str) -> Vec<String> {
     let quoted = format!("\"{}\"", secret.trim());
-    let mut texts = list(secret, &quoted);
-    // Connection errors and permission hints are useless without the host of the database.
+    let mut fragments = list(secret, &quoted);
+    // Leave the database host visible, because connection errors and permission hints are useless without it.
     let host = database_host(secret);
-    texts.retain(|text| Some(*text) != host);
-    texts.into_iter().map(str::to_owned).collect()
+    fragments.retain(|text| Some(*text) != host);
+    fragments.into_iter().map(str::to_owned).collect()
 }
 
-/// The host and port of a URL whose scheme is not HTTP.
+/// Returns the host and port of a non-HTTP URL.
 fn database_host(url: &str) -> Option<&str> {
     let (scheme, rest) = without_query(url).split_once("://")?;
     if matches!(scheme, "http" | "https") {

@@ -1,6 +1,6 @@
-//! Sends the copy of a request while the original is still running, and discards the response to the copy.
+//! Mirrors a request, including its body, concurrently with the original. The response to the copy is discarded.
 
-use super::{can_be_copied, head_of};
+use super::{can_be_copied, copy_head};
 use crate::body::{Body, Request, observe};
 use crate::content::declared_length;
 use crate::error::{Error, ErrorKind, panic_to_error};
@@ -14,33 +14,34 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The bytes that all copied request bodies may take together, unless the limit for one body is higher.
+/// The total buffer size for all mirrored request bodies, unless the per-body limit is higher.
 const MIN_BUFFER_BUDGET: usize = 32 << 20;
 
-/// Maximum number of copies in flight. Each may have a connection.
+/// The maximum number of copies in flight, each of which may use a connection.
 const MAX_IN_FLIGHT: usize = 256;
-/// The time for a copy, with its response.
+/// The timeout for a copy, including reading its response.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Mirrors requests to another service, without delaying the original requests.
 ///
 /// A copy has its own [`Exchange`], for which [`Exchange::is_shadow`] is true.
 #[derive(Clone)]
-pub struct RequestCopies(Arc<Shared>);
+#[doc(alias = "Mirror")]
+pub struct RequestCopies(Arc<MirrorState>);
 
-struct Shared {
+struct MirrorState {
     mark: HeaderValue,
     max_body: u64,
-    places: Arc<Semaphore>,
-    bytes: Arc<Semaphore>,
+    in_flight: Arc<Semaphore>,
+    buffer_budget: Arc<Semaphore>,
     report: Box<dyn Fn(&'static str) + Send + Sync>,
 }
 
-/// A copy that waits for its body, or runs. Dropping it reports its result.
+/// A mirrored request that is buffering its body or is in flight. Dropping it reports its result.
 struct RequestCopy {
-    shared: Arc<Shared>,
+    shared: Arc<MirrorState>,
     body: Vec<u8>,
-    bytes: Option<OwnedSemaphorePermit>,
+    buffer_permit: Option<OwnedSemaphorePermit>,
     result: &'static str,
 }
 
@@ -72,18 +73,18 @@ impl RequestCopies {
         let bytes = usize::try_from(max_body)
             .unwrap_or(usize::MAX)
             .clamp(MIN_BUFFER_BUDGET, Semaphore::MAX_PERMITS);
-        Self(Arc::new(Shared {
+        Self(Arc::new(MirrorState {
             mark,
             max_body,
-            places: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
-            bytes: Arc::new(Semaphore::new(bytes)),
+            in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
+            buffer_budget: Arc::new(Semaphore::new(bytes)),
             report: Box::new(report),
         }))
     }
 
     /// Immediately sends a copy of the request without its body.
     pub fn send_head(&self, ctx: &Exchange, req: &Request, service: Pipeline) {
-        let mut head = head_of(req);
+        let mut head = copy_head(req);
         for name in [
             header::CONTENT_LENGTH,
             header::TRANSFER_ENCODING,
@@ -106,11 +107,11 @@ impl RequestCopies {
         let copy = RequestCopy {
             shared: self.0.clone(),
             body: Vec::new(),
-            bytes: None,
+            buffer_permit: None,
             result: "incomplete",
         };
-        let ctx = ctx.bare_copy(self.0.mark.clone());
-        let head = head_of(req);
+        let ctx = ctx.bare_shadow_copy(self.0.mark.clone());
+        let head = copy_head(req);
         if req.body().is_end_stream() {
             return copy.start(ctx, head, service);
         }
@@ -131,7 +132,7 @@ impl RequestCopies {
                 waiting = None;
                 return;
             }
-            // Readers do not poll for the end after the last declared byte.
+            // Readers may stop at the last declared byte without polling for the end of the stream.
             let has_ended =
                 frame.is_none() || rest.is_end_stream() || declared == Some(copy.body.len() as u64);
             if has_ended && let Some((copy, ctx, head, service)) = waiting.take() {
@@ -142,20 +143,25 @@ impl RequestCopies {
 }
 
 impl RequestCopy {
-    /// Returns false if there is no room.
+    /// Buffers a body chunk. Returns `false` if the per-body or total limit is exceeded.
     fn buffer(&mut self, data: &[u8]) -> bool {
         if (self.body.len() + data.len()) as u64 > self.shared.max_body {
             self.result = "too_large";
             return false;
         }
         let count = u32::try_from(data.len()).unwrap_or(u32::MAX);
-        let Ok(permit) = self.shared.bytes.clone().try_acquire_many_owned(count) else {
+        let Ok(permit) = self
+            .shared
+            .buffer_budget
+            .clone()
+            .try_acquire_many_owned(count)
+        else {
             self.result = "busy";
             return false;
         };
-        match &mut self.bytes {
-            Some(bytes) => bytes.merge(permit),
-            None => self.bytes = Some(permit),
+        match &mut self.buffer_permit {
+            Some(existing) => existing.merge(permit),
+            None => self.buffer_permit = Some(permit),
         }
         self.body.extend_from_slice(data);
         true
@@ -163,26 +169,26 @@ impl RequestCopy {
 
     fn start(mut self, mut ctx: Exchange, mut req: Request, service: Pipeline) {
         self.result = "busy";
-        let Ok(place) = self.shared.places.clone().try_acquire_owned() else {
+        let Ok(permit) = self.shared.in_flight.clone().try_acquire_owned() else {
             return;
         };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        ctx.start_copy();
+        ctx.reset_start_time();
         ctx.mark_shadow(req.headers_mut());
         *req.body_mut() = Body::from(std::mem::take(&mut self.body));
         self.result = "failed";
         runtime.spawn(async move {
             let mut copy = self;
-            let _place = place;
+            let _permit = permit;
             let work = panic_to_error(async {
                 let response = service
                     .answer_in(ctx.clone(), req)
                     .await
                     .map_err(Error::classify)?;
                 let (head, mut body) = response.into_parts();
-                // A connection is used again only after its response has been read.
+                // Drain the body, so that the connection can be reused.
                 while let Some(frame) = body.frame().await {
                     frame.map_err(|error| Error::classify(error.into()))?;
                 }
@@ -191,8 +197,8 @@ impl RequestCopy {
             let result = tokio::time::timeout(TIMEOUT, work).await;
             match result.unwrap_or_else(|_| Err(ErrorKind::UpstreamTimeout.into())) {
                 Ok(status) if !status.is_server_error() => copy.result = "sent",
-                Ok(status) => tracing::debug!(exchange.id = ctx.id(), trace_id = ctx.trace_id(), %status, "a copy has failed"),
-                Err(error) => tracing::debug!(exchange.id = ctx.id(), trace_id = ctx.trace_id(), %error, "a copy has failed"),
+                Ok(status) => tracing::debug!(exchange.id = ctx.id(), trace_id = ctx.trace_id(), %status, "mirrored request failed"),
+                Err(error) => tracing::debug!(exchange.id = ctx.id(), trace_id = ctx.trace_id(), %error, "mirrored request failed"),
             }
         });
     }

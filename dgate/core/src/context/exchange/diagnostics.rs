@@ -1,5 +1,4 @@
-//! What the log and the metrics say about an exchange beside its request and response: the trace, the last attempt, and a refusal that
-//! is no error.
+//! Diagnostic data that an exchange collects for the access log and metrics, such as the trace ID, the last upstream attempt and the handler that responded.
 
 use super::completion::CompletionState;
 use super::rare::RarelySet;
@@ -15,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct Diagnostics {
     pub(super) trace: Option<[u8; 32]>,
     /// Present if the gateway exports traces, or the request has a debug token.
     pub(super) recording: Option<Box<Recording>>,
@@ -28,20 +27,20 @@ pub(super) struct Notes {
     extras: OnceLock<Box<Mutex<Extras>>>,
 }
 
-/// What few exchanges have.
+/// Rarely used data, allocated on first use.
 #[derive(Default)]
 pub(super) struct Extras {
     pub(super) log_fields: LogFields,
     pub(super) usage: Usage,
     pub(super) completion: CompletionState,
-    refusal: Option<String>,
+    denial_detail: Option<String>,
     /// The first request handler that returned an error.
     failed_handler: Option<Arc<str>>,
-    /// Who responded, if the final result has named a plugin or was an error.
+    /// The `responded_by` value, if the final result was an error or was attributed to a plugin.
     responder: Option<Arc<str>>,
 }
 
-impl Notes {
+impl Diagnostics {
     pub(super) fn new(trace: Option<[u8; 32]>) -> Self {
         Self {
             trace,
@@ -50,13 +49,13 @@ impl Notes {
     }
 }
 
-/// An endpoint or a request handler, as the log names it.
+/// An endpoint or request handler that can write its name to the access log.
 pub(crate) trait Destination: Send + Sync {
     /// Appends the name. `configured` is false for a URL from a hook, whose path may contain a secret.
     fn write_name(&self, configured: bool, out: &mut Vec<u8>);
 }
 
-/// Follows a response outwards through the request handlers, for `responded_by`.
+/// Tracks which request handler produced the response, for the `responded_by` log field.
 #[derive(Default)]
 pub(crate) struct ResponseSource {
     /// The latest status that an upstream or a handler has returned, or 0.
@@ -123,7 +122,7 @@ impl LastAttempt {
 
 pub(crate) enum AttemptState {
     Running {
-        /// The start, moved back by the time that earlier attempts waited for the upload.
+        /// The start time, moved earlier by the time that previous attempts spent waiting for the upload.
         begun: Instant,
         upload: Upload,
     },
@@ -135,7 +134,7 @@ pub(crate) enum AttemptState {
     },
 }
 
-/// Where an attempt failed, in the terms of the access log.
+/// The access log labels that describe where an attempt failed.
 pub(crate) struct AttemptFailure {
     pub(crate) phase: Option<&'static str>,
     pub(crate) connection: Option<&'static str>,
@@ -145,16 +144,16 @@ impl Exchange {
     /// [`Self::trace_id`] as 32 lower-case hex digits.
     #[inline]
     pub(crate) fn trace_id_bytes(&self) -> Option<[u8; 32]> {
-        self.request().notes.trace
+        self.request().diagnostics.trace
     }
 
     /// Returns the trace ID from the request's `traceparent`, for use as the `trace_id` log field.
     /// Returns `None` unless a gateway or trace layer created the exchange.
     pub fn trace_id(&self) -> Option<&str> {
-        std::str::from_utf8(self.request().notes.trace.as_ref()?).ok()
+        std::str::from_utf8(self.request().diagnostics.trace.as_ref()?).ok()
     }
 
-    /// Keeps the log from showing an earlier route's service and endpoint with a later route.
+    /// Clears the service and endpoint, so that the log does not attribute them to a later route.
     pub(super) fn clear_upstream_notes(&self) {
         self.note_service_choice(None);
         *self.last_attempt() = None;
@@ -171,7 +170,7 @@ impl Exchange {
 
     #[inline]
     pub(crate) fn response_source(&self) -> &ResponseSource {
-        &self.request().notes.response_source
+        &self.request().diagnostics.response_source
     }
 
     #[cold]
@@ -185,24 +184,27 @@ impl Exchange {
         self.existing_extras()?.failed_handler.clone()
     }
 
-    /// Lets the exchange count in `dgate_consumer_requests_total`.
+    /// Includes this exchange in `dgate_consumer_requests_total`.
     pub(crate) fn enable_consumer_metrics(&self) {
-        self.request().notes.counts_consumer.store(true, Relaxed);
+        self.request()
+            .diagnostics
+            .counts_consumer
+            .store(true, Relaxed);
     }
 
-    /// Counts the response for the consumer. Only declared consumers count, because the names in tokens have no limit.
+    /// Counts the response in the consumer's metrics. Only declared consumers are counted, because names from tokens have unbounded cardinality.
     #[inline]
     pub(crate) fn count_for_consumer(&self, status: StatusCode) {
-        if self.request().notes.counts_consumer.load(Relaxed)
+        if self.request().diagnostics.counts_consumer.load(Relaxed)
             && let Some(identity) = self.identity()
             && !matches!(identity.source, IdentitySource::Module(_))
             && let Some(route) = self.route()
             && let Some(metrics) = route
                 .consumers
                 .as_ref()
-                .and_then(|all| all.metrics_of(&identity.name))
+                .and_then(|all| all.metrics_for(&identity.name))
         {
-            metrics.answered(&route.namespace, &identity.name, status);
+            metrics.record_response(&route.namespace, &identity.name, status);
         }
     }
 
@@ -210,25 +212,29 @@ impl Exchange {
     /// Only the first call has an effect.
     pub fn note_refusal(&self, detail: String) {
         self.trace_note(|| &detail);
-        self.extras().refusal.get_or_insert(detail);
+        self.extras().denial_detail.get_or_insert(detail);
     }
 
     pub(crate) fn noted_refusal(&self) -> Option<String> {
-        self.existing_extras()?.refusal.clone()
+        self.existing_extras()?.denial_detail.clone()
     }
 
     pub(super) fn extras(&self) -> MutexGuard<'_, Extras> {
-        self.request().notes.extras.get_or_init(Box::default).lock()
+        self.request()
+            .diagnostics
+            .extras
+            .get_or_init(Box::default)
+            .lock()
     }
 
     #[inline]
     pub(super) fn existing_extras(&self) -> Option<MutexGuard<'_, Extras>> {
-        Some(self.request().notes.extras.get()?.lock())
+        Some(self.request().diagnostics.extras.get()?.lock())
     }
 
-    /// Hold the guard only briefly.
+    /// Locks the record of the last upstream attempt. Hold the guard only briefly.
     #[inline]
     pub(crate) fn last_attempt(&self) -> MutexGuard<'_, Option<LastAttempt>> {
-        self.request().notes.attempt.lock()
+        self.request().diagnostics.attempt.lock()
     }
 }

@@ -1,4 +1,4 @@
-//! The headers of a response whose body a plugin changes, and of the requests that refer to it.
+//! Adjusts validators and other representation headers when a plugin transforms a response body.
 
 use http::{HeaderMap, HeaderValue, header};
 
@@ -25,6 +25,7 @@ pub fn restore_if_match(headers: &mut HeaderMap) {
 ///
 /// Set `empty` for a message without a body, such as a HEAD or 304 response, whose headers describe
 /// a body that would have been transformed.
+#[doc(alias = "invalidate_body_headers")]
 pub fn about_another_body(headers: &mut HeaderMap, empty: bool) {
     if empty {
         let is_zero = |length: &HeaderValue| length == "0";

@@ -1,8 +1,6 @@
-//! A timer for a deadline that is rarely reached, such as the timeout of a request.
+//! Pooled timers for deadlines that rarely expire, such as request timeouts.
 //!
-//! A new tokio timer takes a box, and locks the timer wheel when it starts and when it is dropped. So a worker keeps the
-//! timers of finished requests running, and gives them to later requests. Such a timer ends too early, and only then is
-//! it set to the real deadline.
+//! A new tokio timer needs an allocation, and locks the timer wheel when it is registered and dropped. Each worker therefore leaves the timers of finished requests running and reuses them. A reused timer fires early, and only then is it reset to the real deadline.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -10,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Number of timers that a worker keeps.
+/// The maximum number of pooled timers per worker.
 const MAX_SPARE_TIMERS: usize = 256;
 
 thread_local! {
@@ -20,7 +18,7 @@ thread_local! {
 }
 
 struct SpareTimers {
-    /// The runtime of this thread. `None` if the thread keeps no timers.
+    /// This thread's runtime, or `None` if timer reuse is disabled.
     runtime: Option<runtime::Id>,
     timers: Vec<Pin<Box<Sleep>>>,
 }
@@ -30,15 +28,15 @@ pub fn reuse_timers() {
     SPARE.with_borrow_mut(|spare| spare.runtime = Some(Handle::current().id()));
 }
 
-pub(super) struct Alarm {
+pub(super) struct PooledSleep {
     deadline: Instant,
-    /// Ends at the deadline or before it. `None` only while this is dropped.
+    /// Fires at or before the deadline. `None` only during drop.
     timer: Option<Pin<Box<Sleep>>>,
-    /// The runtime of the timer, if its thread keeps timers.
+    /// The timer's runtime, if it was created on a thread that reuses timers.
     runtime: Option<runtime::Id>,
 }
 
-impl Alarm {
+impl PooledSleep {
     pub(super) fn new(deadline: Instant) -> Self {
         let (runtime, spare) = SPARE.with_borrow_mut(|spare| (spare.runtime, spare.timers.pop()));
         let mut timer = spare.unwrap_or_else(|| Box::pin(sleep_until(deadline)));
@@ -61,7 +59,7 @@ impl Alarm {
         is_later
     }
 
-    /// Ready at the deadline.
+    /// Returns `Ready` once the deadline has passed.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while let Some(timer) = &mut self.timer {
             ready!(timer.as_mut().poll(cx));
@@ -74,12 +72,12 @@ impl Alarm {
     }
 }
 
-impl Drop for Alarm {
+impl Drop for PooledSleep {
     fn drop(&mut self) {
         if self.runtime.is_none() {
             return;
         }
-        // The thread-local storage of an ending thread is already gone.
+        // Thread-local storage may already be destroyed if the thread is exiting.
         let _ = SPARE.try_with(|spare| {
             let mut spare = spare.borrow_mut();
             if spare.runtime == self.runtime
@@ -99,16 +97,16 @@ mod tests {
     use std::future::poll_fn;
     use std::time::Duration;
 
-    /// Starts an alarm and drops it, as a request does that gets its response in time.
-    fn leave_timer(seconds: u64) {
-        let mut alarm = Alarm::new(Instant::now() + Duration::from_secs(seconds));
-        assert!(poll_fn(|cx| alarm.poll(cx)).now_or_never().is_none());
+    /// Starts a timer and drops it before it fires, like a request that completes in time.
+    fn pool_one_timer(seconds: u64) {
+        let mut sleep = PooledSleep::new(Instant::now() + Duration::from_secs(seconds));
+        assert!(poll_fn(|cx| sleep.poll(cx)).now_or_never().is_none());
     }
 
-    async fn seconds_until_alarm(seconds: u64) -> u64 {
+    async fn seconds_until_expiry(seconds: u64) -> u64 {
         let start = Instant::now();
-        let mut alarm = Alarm::new(start + Duration::from_secs(seconds));
-        poll_fn(|cx| alarm.poll(cx)).await;
+        let mut sleep = PooledSleep::new(start + Duration::from_secs(seconds));
+        poll_fn(|cx| sleep.poll(cx)).await;
         start.elapsed().as_secs()
     }
 
@@ -117,20 +115,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_used_timer_ends_at_the_new_deadline() {
+    async fn reused_timer_fires_at_the_new_deadline() {
         reuse_timers();
         for earlier_limit in [1, 10, 60] {
-            leave_timer(earlier_limit);
+            pool_one_timer(earlier_limit);
             assert_eq!(spare_timers(), 1);
-            assert_eq!(seconds_until_alarm(10).await, 10);
+            assert_eq!(seconds_until_expiry(10).await, 10);
         }
-        // This timer has ended already.
-        assert_eq!(seconds_until_alarm(5).await, 5);
+        // The pooled timer has already fired.
+        assert_eq!(seconds_until_expiry(5).await, 5);
     }
 
     #[tokio::test(start_paused = true)]
     async fn other_threads_keep_no_timers() {
-        leave_timer(1);
+        pool_one_timer(1);
         assert_eq!(spare_timers(), 0);
     }
 }
