@@ -1,25 +1,25 @@
-//! The description of a built-in module. `table` lists all of them.
+//! Describes a built-in module: its source, its native functions and how user code reaches it. `table.rs` lists all built-in modules.
 
 use crate::engine::code::Install;
 
 /// A built-in module.
 pub(super) struct Builtin {
     pub(super) name: &'static str,
-    /// Its file below this folder.
+    /// The path of the source file, relative to `builtins/`.
     pub(super) file: &'static str,
     pub(super) source: &'static str,
-    /// Whether it is compiled and loaded only on its first use. Optional modules must not import each other in a circle.
+    /// Whether the module is compiled and loaded on first use. Optional modules must not have circular imports.
     pub(super) is_optional: bool,
     pub(super) natives: &'static [Install],
-    /// Whether user modules may import it by its name.
+    /// Whether user modules may import this module by name.
     pub(super) is_public: bool,
-    /// The name of the module of Node that it is.
+    /// The name of the Node.js module that this module implements.
     pub(super) node: Option<&'static str>,
     pub(super) globals: &'static [&'static str],
     pub(super) hints: &'static [&'static str],
 }
 
-/// A module with this name and this file.
+/// Declares a built-in module and embeds its source file.
 macro_rules! module {
     ($name:expr, $file:expr) => {
         $crate::builtins::builtin::Builtin::new(
@@ -30,7 +30,7 @@ macro_rules! module {
     };
 }
 
-/// An optional module in TypeScript. `part!("node/path")` is `dgate:node/path` in the file `node/path.ts`.
+/// Declares an optional TypeScript module. `part!("node/path")` declares `dgate:node/path` with the source file `node/path.ts`.
 macro_rules! part {
     ($path:literal) => {
         module!(concat!("dgate:", $path), concat!($path, ".ts")).optional()
@@ -59,8 +59,7 @@ impl Builtin {
         }
     }
 
-    /// Its native functions. An optional module gets them from `natives(name)` of `dgate:idl`, and the others from
-    /// `dgate:native`.
+    /// Sets the installers of the module's native functions. Optional modules access the functions through `natives(name)` from `dgate:idl`; other modules import `dgate:native`.
     pub(super) const fn natives(self, natives: &'static [Install]) -> Self {
         Self { natives, ..self }
     }
@@ -72,7 +71,7 @@ impl Builtin {
         }
     }
 
-    /// User modules import it by this name, with and without `node:`.
+    /// Lets user modules import this module as `name` or `node:name`.
     pub(super) const fn node(self, name: &'static str) -> Self {
         Self {
             node: Some(name),
@@ -80,12 +79,12 @@ impl Builtin {
         }
     }
 
-    /// Exports that are globals. Reading one loads the module.
+    /// Exposes these exports as globals. The first access to one of them loads the module.
     pub(super) const fn globals(self, globals: &'static [&'static str]) -> Self {
         Self { globals, ..self }
     }
 
-    /// Code with one of these global variables, properties or strings probably uses the module.
+    /// Sets the global variables, properties and strings that suggest that user code needs this module, so that it can be compiled in advance.
     pub(super) const fn hints(self, hints: &'static [&'static str]) -> Self {
         Self { hints, ..self }
     }

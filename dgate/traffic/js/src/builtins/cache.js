@@ -1,3 +1,5 @@
+// The `dgate/cache` module: an asynchronous API for the in-memory cache in `cache.rs`.
+
 import native from "dgate:native";
 
 export const get = async (key) => native.cacheGet(String(key));

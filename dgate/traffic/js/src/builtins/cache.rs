@@ -1,4 +1,4 @@
-//! `dgate/cache`: a size-limited cache per namespace or private module in the memory of this node.
+//! Native functions for `dgate/cache`, a size-limited in-memory cache. Each node has one cache per namespace or private module.
 
 use crate::engine::cache::{Cache, Key};
 use crate::engine::json;
@@ -23,12 +23,12 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("cacheDelete", Func::from(delete))
 }
 
-/// The store of the current module. `api` is the name of the caller in errors.
+/// Returns the current module's cache. `api` names the calling API in error messages.
 pub(super) fn readable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
     Ok(vm(ctx)?.call(ctx, api)?.module.cache.clone())
 }
 
-/// Like [`readable`], but it fails in a shadow copy of a request.
+/// Like [`readable`], but fails in a shadow request, which must not have side effects.
 pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
     let call = vm(ctx)?.call(ctx, api)?;
     let allowed = call.may_write(&format!("changing {api}"));
@@ -80,7 +80,7 @@ fn delete(ctx: Ctx<'_>, Text(key): Text) -> Result<()> {
     Ok(())
 }
 
-/// A duration as in resources, such as `300ms`. `None` if absent.
+/// Parses a TTL in the configuration's duration syntax, such as `300ms`. Returns `None` if the value is missing, `undefined` or `null`.
 pub(super) fn duration<'js>(ctx: &Ctx<'js>, value: Option<Value<'js>>) -> Result<Option<Duration>> {
     let Some(value) = value.filter(|v| !v.is_undefined() && !v.is_null()) else {
         return Ok(None);

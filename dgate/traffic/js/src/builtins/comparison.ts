@@ -1,6 +1,6 @@
-// Compares two values deeply: their types, their properties, unordered items and cycles.
+// Deep equality of two values, with support for unordered collections and cycles.
 //
-// A subclass has the rules in which `toEqual` of `dgate/test` and the assertions of Node differ.
+// Subclasses supply the rules that differ between `toEqual` in `dgate/test` and Node's assertions.
 
 export const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
 
@@ -9,7 +9,7 @@ export const tagOf = (value: object): string => Object.prototype.toString.call(v
 export const isEnumerable = (object: object, key: PropertyKey): boolean =>
   Object.prototype.propertyIsEnumerable.call(object, key);
 
-/** Whether each item equals a candidate of its own, in any order. Removes these from `candidates`. */
+/** Whether each item equals a distinct candidate, in any order. Removes the matches from `candidates`. */
 export function matchAll<T>(items: T[], candidates: T[], equal: (item: T, candidate: T) => boolean): boolean {
   for (const item of items) {
     const index = candidates.findIndex((candidate) => equal(item, candidate));
@@ -20,13 +20,13 @@ export function matchAll<T>(items: T[], candidates: T[], equal: (item: T, candid
 }
 
 export abstract class Comparison {
-  /** The pairs that are being compared. A cycle that reaches one again adds no difference. */
+  /** The pairs currently being compared. A pair that is reached again through a cycle is treated as equal. */
   readonly #inProgress = new Map<object, Set<object>>();
 
-  /** Compares what is not in enumerable properties, for two objects with the same tag. */
+  /** Compares the internal state (everything but enumerable properties) of two objects with the same tag. */
   protected abstract sameState(a: object, b: object): boolean;
 
-  /** The keys of the properties that count. */
+  /** Returns the keys of the properties to compare. */
   protected abstract keys(object: object): PropertyKey[];
 
   /** Whether two values that are neither objects nor identical count as equal. */

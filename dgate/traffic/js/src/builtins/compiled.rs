@@ -1,4 +1,4 @@
-//! Compiles the built-in modules, once per process: the optional ones one by one, and the others together.
+//! Compiles built-in modules to bytecode and caches the result for the whole process. Optional modules are compiled individually on demand, and all other modules in one batch.
 
 use super::builtin::Builtin;
 use super::table::{all, find};
@@ -10,14 +10,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{LazyLock, OnceLock};
 
-/// What is known about a module so far.
+/// The lazily computed compilation results for one module.
 #[derive(Default)]
 struct CacheEntry {
     code: OnceLock<Bytecode>,
-    names: OnceLock<Names>,
+    names: OnceLock<ModuleInterface>,
 }
 
-struct Names {
+struct ModuleInterface {
     exports: BTreeSet<String>,
     imports: Vec<&'static Builtin>,
 }
@@ -31,10 +31,10 @@ fn cache_entry(module: &Builtin) -> &'static CacheEntry {
     &CACHE[module.name]
 }
 
-/// The bytecode of a module. A source that does not compile fails in the test of all built-in modules.
+/// Returns a module's bytecode, compiling it on first use. Panics if the source is invalid, which the `all_modules_compile` test rules out.
 pub(super) fn code(module: &'static Builtin) -> &'static Bytecode {
     static BASE: OnceLock<()> = OnceLock::new();
-    let own = &cache_entry(module).code;
+    let bytecode = &cache_entry(module).code;
     if !module.is_optional {
         BASE.get_or_init(|| {
             let base: Vec<_> = all().filter(|module| !module.is_optional).collect();
@@ -43,7 +43,7 @@ pub(super) fn code(module: &'static Builtin) -> &'static Bytecode {
             }
         });
     }
-    own.get_or_init(|| compile(&[module]).swap_remove(0))
+    bytecode.get_or_init(|| compile(&[module]).swap_remove(0))
 }
 
 /// The names that a module exports.
@@ -51,7 +51,7 @@ pub(super) fn exports(module: &'static Builtin) -> &'static BTreeSet<String> {
     &names(module).exports
 }
 
-/// Compiles a module and all that it imports, so that no request has to wait for that.
+/// Compiles a module and its transitive imports in advance, so that requests do not wait for the compiler.
 pub(super) fn prepare(module: &'static Builtin) {
     if module.is_optional && cache_entry(module).code.get().is_none() {
         code(module);
@@ -59,16 +59,16 @@ pub(super) fn prepare(module: &'static Builtin) {
     }
 }
 
-fn names(module: &'static Builtin) -> &'static Names {
+fn names(module: &'static Builtin) -> &'static ModuleInterface {
     let names = &cache_entry(module).names;
     if names.get().is_none() {
-        transpiled(module);
+        transpile_module(module);
     }
     names.wait()
 }
 
-/// Transpiles a module, and notes its imports and exports.
-fn transpiled(module: &'static Builtin) -> Transpiled {
+/// Transpiles a module and caches its imports and exports.
+fn transpile_module(module: &'static Builtin) -> Transpiled {
     let language = if is_typescript(module) {
         Language::TypeScript
     } else {
@@ -76,7 +76,7 @@ fn transpiled(module: &'static Builtin) -> Transpiled {
     };
     let out = transpile(module.name, module.source, language)
         .unwrap_or_else(|errors| panic!("the built-in {}:{}", module.file, errors[0]));
-    let mut own: BTreeSet<_> = out
+    let mut exported: BTreeSet<_> = out
         .exports
         .iter()
         .map(|export| export.name.clone())
@@ -87,7 +87,7 @@ fn transpiled(module: &'static Builtin) -> Transpiled {
             continue;
         };
         if import.kind == ImportKind::Star {
-            own.extend(
+            exported.extend(
                 exports(other)
                     .iter()
                     .filter(|name| *name != "default")
@@ -96,8 +96,8 @@ fn transpiled(module: &'static Builtin) -> Transpiled {
         }
         imports.push(other);
     }
-    let _ = cache_entry(module).names.set(Names {
-        exports: own,
+    let _ = cache_entry(module).names.set(ModuleInterface {
+        exports: exported,
         imports,
     });
     out
@@ -110,7 +110,7 @@ fn is_typescript(module: &Builtin) -> bool {
 fn compile(modules: &[&'static Builtin]) -> Vec<Bytecode> {
     let compile = || {
         let runtime = Runtime::new().map_err(|e| e.to_string())?;
-        // The engine checks imported names only when it links a module.
+        // Empty stubs are enough for imports, because the engine only checks imported names when it links a module.
         imports::set(
             &runtime,
             |_, name| Some(name.to_owned()),
@@ -120,7 +120,7 @@ fn compile(modules: &[&'static Builtin]) -> Vec<Bytecode> {
         context.with(|ctx| {
             let compile_one = |module: &&'static Builtin| {
                 let text = if is_typescript(module) {
-                    Cow::Owned(transpiled(module).code)
+                    Cow::Owned(transpile_module(module).code)
                 } else {
                     Cow::Borrowed(module.source)
                 };

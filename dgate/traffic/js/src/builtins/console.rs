@@ -1,4 +1,4 @@
-//! The native functions of `console`.
+//! Native support for `console`: redacts secret values from strings before they are formatted.
 
 use crate::engine::text::text;
 use crate::engine::vm::vm;
@@ -6,15 +6,15 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result, String as JsString};
 
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("hide", Func::from(hide))
+    native.set("hide", Func::from(redact_secrets))
 }
 
-fn hide<'js>(ctx: Ctx<'js>, string: JsString<'js>) -> Result<JsString<'js>> {
+fn redact_secrets<'js>(ctx: Ctx<'js>, string: JsString<'js>) -> Result<JsString<'js>> {
     let vm = vm(&ctx)?;
     let original = text(&string)?;
-    let hidden = vm.without_secrets(&original);
-    if hidden == original {
+    let redacted = vm.without_secrets(&original);
+    if redacted == original {
         return Ok(string);
     }
-    JsString::from_str(ctx.clone(), &hidden)
+    JsString::from_str(ctx.clone(), &redacted)
 }

@@ -1,3 +1,5 @@
+// The runtime exports of the `dgate` module: `sleep`, `retry` and `HttpError`.
+
 import native from "dgate:native";
 
 export const sleep = (ms) => native.sleep(ms > 0 ? Number(ms) : 0);
@@ -37,7 +39,7 @@ export class HttpError extends Error {
     this.headers = new Headers(headers);
   }
 
-  // `engine/rejection.rs` reads this property, because npm packages have errors with the same name.
+  // The gateway recognizes this error by a symbol, because npm packages also define errors named `HttpError`.
   get [Symbol.for("dgate.rejection")]() {
     return { status: this.status, detail: this.detail, reason: this.reason, headers: [...this.headers] };
   }

@@ -1,7 +1,6 @@
-//! `fetch` uses the gateway's own client, with its connection pools, TLS, limits and forwarding rules.
+//! Implements `fetch` on top of the gateway's HTTP client, sharing its connection pools, TLS settings, limits and forwarding rules.
 //!
-//! If a module has no permission for a target, the client connects only to public addresses. It checks them after the
-//! name was resolved, for the first request and for every redirect.
+//! Unless the module has an explicit permission for a target, the client connects only to public IP addresses. It checks the addresses after DNS resolution, for the initial request and for every redirect.
 
 use super::service_binding;
 use super::socket::Connecting;
@@ -48,7 +47,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     ctx.globals().set("fetch", function)
 }
 
-/// `fetch(input, init)`: returns a promise for the response. Invalid arguments reject it too.
+/// Implements `fetch(input, init)`. Invalid arguments reject the returned promise instead of throwing.
 fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let ctx = call.ctx();
     let vm = vm(ctx)?;
@@ -72,19 +71,19 @@ fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result
     })
 }
 
-/// Starts a request of `node:http`, whose target and headers are sent as written.
+/// Starts a `node:http` request. Its target and headers are sent without normalization.
 pub(super) fn begin_verbatim<'js>(
     ctx: &Ctx<'js>,
     mut request: Request<'js>,
     target: Uri,
 ) -> Result<Promise<'js>> {
     let vm = vm(ctx)?;
-    let written = request.header_map();
+    let original_headers = request.header_map();
     operation::begin(ctx, &vm, request.signal_if_any(), || {
         let (call, mut work) =
             prepare_fetch(ctx, &vm, &mut request, Mode::Verbatim(Box::new(target)))?;
         for name in [header::CONTENT_LENGTH, header::HOST, header::TE] {
-            if let Some(value) = written.get(&name) {
+            if let Some(value) = original_headers.get(&name) {
                 framing::set_header(&mut work.headers, name, value.clone());
             }
         }
@@ -97,7 +96,7 @@ pub(super) fn install_bound<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<(
     native.set("fetch", Func::from(fetch_from_module))
 }
 
-/// Like [`fetch`], but the handler of a module answers the request and its redirects.
+/// Like [`fetch`], but sends the request and any redirects to another module's handler.
 fn fetch_from_module<'js>(
     ctx: Ctx<'js>,
     module: String,
@@ -116,7 +115,7 @@ fn fetch_from_module<'js>(
     result.or_else(|error| rejected(&ctx, error))
 }
 
-/// Lets the signal of a `fetch` also end the reading of the response body.
+/// Attaches the request's abort signal to the response, so that aborting also cancels reading the body.
 fn attach_signal<'js>(response: Class<'js, Response<'js>>, signal: Value<'js>) -> Result<()> {
     response.try_borrow_mut()?.body.set_signal(signal);
     Ok(())
@@ -135,10 +134,10 @@ fn prepare_fetch<'js>(
         dropped_headers::check_fetch_host(&call, &sent.url, host);
     }
     let is_binding = matches!(mode, Mode::Binding(_));
-    // A called module shares the exchange: it cannot write in a copy, and tells the cache what it reads.
+    // A service binding needs neither check, because the callee shares the exchange: it cannot write in a shadow request, and it reports its own cache dependencies.
     if !is_binding {
         call.may_send(ctx, &sent.method)?;
-        // The other service may admit the client for its address, which is in no key of a cache.
+        // The remote service may authorize the client by its IP address, which is not part of any cache key.
         if sent.headers.keys().any(is_address_header) {
             call.set_depends_on_client();
         }
@@ -149,7 +148,7 @@ fn prepare_fetch<'js>(
         if Connecting::is_wanted(&call, &protocol, &sent.headers, client.is_some()) {
             socket = Some(Connecting::new(ctx, &call)?);
         } else if is_binding {
-            // A called module shares the exchange, and answers the client's handshake itself.
+            // The callee shares the exchange and responds to the client's handshake itself.
             upgrade = Some((call.exchange().downgrade(), protocol));
         } else {
             upgrade = client.zip(Some(protocol));
@@ -175,13 +174,13 @@ fn prepare_fetch<'js>(
 enum Mode {
     /// The global `fetch`.
     Standard,
-    /// A service binding to this module, which responds instead of the network.
+    /// A service binding. The named module handles the request in process.
     Binding(Box<str>),
     /// `node:http`, with the request target as the caller wrote it.
     Verbatim(Box<Uri>),
 }
 
-/// A running `fetch`.
+/// The state of a `fetch` call across its redirects.
 struct RunningFetch {
     owner: Arc<Call>,
     mode: Mode,
@@ -193,14 +192,15 @@ struct RunningFetch {
     bytes: Option<Bytes>,
     redirect: Redirect,
     upgrade: Option<(WeakExchange, HeaderValue)>,
-    /// Set if the module gets the WebSocket, and not a client.
+    /// Set if the module itself receives the WebSocket, instead of the connection being tunnelled to a client.
     socket: Option<Box<Connecting>>,
 }
 
-/// A request that is on its way.
+/// The response future of an in-flight request.
 enum PendingResponse {
     Network(BoxFuture<std::result::Result<dgate_core::Response, BoxError>>),
-    Outside(BoxFuture<std::result::Result<dgate_core::Response, String>>),
+    /// A service binding or the host environment handles the request.
+    InProcess(BoxFuture<std::result::Result<dgate_core::Response, String>>),
 }
 
 impl RunningFetch {
@@ -209,13 +209,13 @@ impl RunningFetch {
             return fetch_data_url(&self.url, &self.method)
                 .unwrap_or_else(|| failed("the `data:` URL is invalid"));
         }
-        let mut followed = 0;
+        let mut redirects = 0;
         loop {
             let result = match self.send() {
-                Ok(PendingResponse::Network(pending)) => {
-                    pending.await.map_err(|error| self.explain(error))
-                }
-                Ok(PendingResponse::Outside(pending)) => {
+                Ok(PendingResponse::Network(pending)) => pending
+                    .await
+                    .map_err(|error| self.to_operation_error(error)),
+                Ok(PendingResponse::InProcess(pending)) => {
                     pending.await.map_err(OperationError::type_error)
                 }
                 Err(error) => Err(error),
@@ -230,7 +230,7 @@ impl RunningFetch {
                 let answer = Answer {
                     response,
                     url: self.url.into(),
-                    redirected: followed > 0,
+                    redirected: redirects > 0,
                 };
                 return socket.finish(self.owner, answer);
             }
@@ -247,7 +247,7 @@ impl RunningFetch {
                     return Outcome::Object(Box::new(Answer {
                         response,
                         url: self.url.into(),
-                        redirected: followed > 0,
+                        redirected: redirects > 0,
                     }));
                 }
                 (Some(_), Redirect::Error) => {
@@ -255,8 +255,8 @@ impl RunningFetch {
                 }
                 (Some(location), Redirect::Follow) => location,
             };
-            followed += 1;
-            if followed > MAX_REDIRECTS {
+            redirects += 1;
+            if redirects > MAX_REDIRECTS {
                 return failed("too many redirects");
             }
             if let Err(error) = self.follow(response.status(), &location) {
@@ -265,8 +265,7 @@ impl RunningFetch {
         }
     }
 
-    /// A range of a compressed file cannot be decoded, and callers compute their ranges from the
-    /// headers of a response to HEAD.
+    /// Returns whether a `node:http` response keeps its content encoding. A range of a compressed file cannot be decoded, and callers compute ranges from the headers of a HEAD response.
     fn skips_decoding(&self, response: &dgate_core::Response) -> bool {
         matches!(self.mode, Mode::Verbatim(_))
             && (response.status() == StatusCode::PARTIAL_CONTENT
@@ -327,7 +326,7 @@ impl RunningFetch {
         Ok(())
     }
 
-    /// Not `async`, so that the future of a `fetch` needs no room for the request.
+    /// Sends the current request. This is not `async`, so that the request does not increase the size of the `fetch` future.
     fn send(&mut self) -> std::result::Result<PendingResponse, OperationError> {
         let is_verbatim = matches!(self.mode, Mode::Verbatim(_));
         let body = std::mem::take(&mut self.body);
@@ -351,7 +350,7 @@ impl RunningFetch {
             }
             let sent = service_binding::send(&self.owner, callee, &self.url, request);
             return sent
-                .map(PendingResponse::Outside)
+                .map(PendingResponse::InProcess)
                 .map_err(OperationError::type_error);
         }
         let headers = request.headers_mut();
@@ -361,7 +360,7 @@ impl RunningFetch {
         if let Some(host_environment) = &self.owner.module.services.host_environment
             && let Some(pending) = host_environment.fetch(&self.url, &mut request)
         {
-            return Ok(PendingResponse::Outside(pending));
+            return Ok(PendingResponse::InProcess(pending));
         }
         let client = &self.owner.module.services.client;
         let upgrade = self.upgrade.clone();
@@ -393,7 +392,7 @@ impl RunningFetch {
     }
 
     #[cold]
-    fn explain(&self, error: BoxError) -> OperationError {
+    fn to_operation_error(&self, error: BoxError) -> OperationError {
         let error = Error::classify(error);
         tracing::event!(
             target: LOG_TARGET,
@@ -415,20 +414,20 @@ impl RunningFetch {
         }
     }
 
-    /// The origin for error messages. The whole URL may be the secret address of a webhook.
+    /// Returns the origin for error messages. The full URL is omitted because it may be secret, as webhook URLs are.
     fn origin(&self) -> &str {
         &self.url[..url::Position::BeforePath]
     }
 
-    /// The missing permission, if the connection was not attempted because the address is not public.
+    /// Returns a hint about the missing permission if the gateway blocked a non-public address, and an empty string otherwise.
     fn permission_hint(&self, error: &Error) -> String {
         let causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
         let mut causes = causes.filter_map(|e| e.downcast_ref::<std::io::Error>());
-        // Errors of the operating system have an error number.
-        let is_refused_by_gateway = |e: &std::io::Error| {
+        // Unlike the gateway's errors, operating system errors carry an error number.
+        let is_blocked_by_gateway = |e: &std::io::Error| {
             e.kind() == std::io::ErrorKind::PermissionDenied && e.raw_os_error().is_none()
         };
-        if !causes.any(is_refused_by_gateway) {
+        if !causes.any(is_blocked_by_gateway) {
             return String::new();
         }
         let address = &self.url[url::Position::BeforeHost..url::Position::AfterHost];
@@ -438,7 +437,7 @@ impl RunningFetch {
     }
 }
 
-/// The response in a `data:` URL.
+/// Builds the response for a `data:` URL. Returns `None` if the URL is invalid.
 fn fetch_data_url(url: &Url, method: &Method) -> Option<Outcome> {
     let url = &url[..url::Position::AfterQuery];
     let data = data_url::DataUrl::process(url).ok()?;
@@ -464,7 +463,7 @@ fn failed(message: &str) -> Outcome {
     Outcome::Fail(OperationError::type_error(format!("fetch: {message}")))
 }
 
-/// The target of a URL, if the module may access it.
+/// Converts a URL to a connection target and applies the module's network permissions.
 fn permitted_target(url: &Url, module: &ModuleInfo) -> std::result::Result<Target, OperationError> {
     if !matches!(url.scheme(), "http" | "https") {
         return Err(OperationError::type_error(format!(
@@ -473,7 +472,7 @@ fn permitted_target(url: &Url, module: &ModuleInfo) -> std::result::Result<Targe
         )));
     }
     let origin = &url[..url::Position::BeforePath];
-    // A parsed URL needs no second parser, except for parts that a target does not support.
+    // Avoid parsing the URL again, unless it contains parts that `Target` does not support.
     let has_credentials = !url.username().is_empty() || url.password().is_some();
     let root = match url.host_str() {
         Some(host) if !has_credentials => Target::root(url.scheme() == "https", host, url.port()),

@@ -1,4 +1,4 @@
-//! Native functions of `dgate:runtime` and related modules: timers, watched promises and the log.
+//! Native functions for `dgate:runtime` and related modules: timers, promise completion callbacks and logging.
 
 use crate::bridge::request::Request;
 use crate::engine::call::Timeout;
@@ -14,7 +14,7 @@ use rquickjs::function::{Func, Opt};
 use rquickjs::{CaughtError, Class, Ctx, Object, Promise, Result, Value};
 use std::time::Duration;
 
-/// The longest timer, as in Node: almost 25 days.
+/// The maximum timer delay, as in Node: almost 25 days.
 const MAX_TIMER_MILLIS: f64 = i32::MAX as f64;
 
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
@@ -40,19 +40,19 @@ async fn elapse(milliseconds: f64) -> Outcome {
         tokio::time::sleep(wait).await;
         return Outcome::Undefined;
     }
-    // Waits for at least one turn of the event loop, as timers of 0 do everywhere. NaN counts as 0.
+    // As in other runtimes, a zero delay waits for at least one event loop iteration. NaN is treated as 0.
     tokio::task::yield_now().await;
     Outcome::Turn
 }
 
-/// A promise that is fulfilled after a time, and rejected if the request ends before.
+/// Returns a promise that is fulfilled after the delay, or rejected if the request ends first.
 fn sleep(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;
     Ok(vm.start(&ctx, &call, elapse(milliseconds))?.1)
 }
 
-/// Returns the id and the promise of a timer. An interval keeps its first id.
+/// Starts a timer and returns its ID and promise. An interval passes `id` to keep the same ID across repetitions.
 fn timer(
     ctx: Ctx<'_>,
     milliseconds: f64,
@@ -65,7 +65,7 @@ fn timer(
     Ok(List((id as f64, promise)))
 }
 
-/// A promise for `AbortSignal.timeout`. It does not keep the invocation running.
+/// Starts the timer for `AbortSignal.timeout`, which does not keep the invocation alive.
 fn timeout(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;
@@ -87,6 +87,7 @@ fn cancel<'js>(ctx: Ctx<'js>, operation: f64, reason: Value<'js>) -> Result<()> 
     vm(&ctx)?.cancel(operation as u64, reason)
 }
 
+/// Receives the result of a promise that Rust is waiting for.
 fn settle<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let [id, is_fulfilled, value] = call.arguments()?;
     let settled = if is_fulfilled.get()? {
@@ -98,6 +99,7 @@ fn settle<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     Ok(Returned::UNDEFINED)
 }
 
+/// Records the end of a `waitUntil` task or an outgoing stream, and logs its error if it failed.
 fn background_ended<'js>(
     ctx: Ctx<'js>,
     call: f64,

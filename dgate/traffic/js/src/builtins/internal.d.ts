@@ -1,4 +1,4 @@
-// The types of the internal modules that are written in JavaScript and that the TypeScript ones import.
+// Type declarations for the internal JavaScript modules that the TypeScript built-ins import.
 
 declare module "dgate:native" {
   // biome-ignore lint/suspicious/noExplicitAny: Rust defines these functions
@@ -10,24 +10,24 @@ declare module "dgate:timers" {
   export type Kind = "timeout" | "interval" | "immediate";
   /** Returns the id of the timer. */
   export function start(kind: Kind, callback: () => void, delay: number | undefined, args: unknown[]): number;
-  /** Queues a callback of `process.nextTick`. */
+  /** Queues a `process.nextTick` callback. */
   export function queueTick(callback: () => void): void;
 }
 
 declare module "dgate:stack" {
-  /** Gives the error of work that fails later the stack of the running code. */
-  export function fromHere<T>(work: Promise<T>): Promise<T>;
+  /** Attaches the caller's stack trace to the error if the promise is rejected. */
+  export function withCallerStack<T>(work: Promise<T>): Promise<T>;
 }
 
 declare module "dgate:idl" {
   type Class = abstract new (...args: never[]) => unknown;
-  /** The native functions of the optional module with this name. */
+  /** Returns the native functions of a lazily loaded built-in module. */
   export function natives<T>(module: string): T;
-  /** The exports of an optional module. */
+  /** Loads a built-in module if necessary, and returns its exports. */
   export function load<T>(module: string): T;
   export function usv(value: unknown): string;
   export function isObject(value: unknown): value is object;
-  export function need(args: ArrayLike<unknown>, count: number, what: string): void;
+  export function requireArguments(args: ArrayLike<unknown>, count: number, what: string): void;
   export function dictionary<T extends object>(value: T | null | undefined, what: string): Partial<T>;
   export function enforceRange(value: unknown, what: string): number;
   export function define(...classes: Class[]): void;

@@ -1,6 +1,6 @@
-// The object `ctx.log`. Each change goes to the access record at once, because a stream may make it after its hook.
+// `ctx.log`, through which a module adds fields to the access log. Each change is written through immediately, because a stream may set a field after its hook has returned.
 
-/** The functions of `bridge/log_fields.rs`. */
+/** Native accessors provided by `bridge/log_fields.rs`. */
 type Get = () => Record<string, unknown>;
 type Set = (name: string, value: unknown) => void;
 
@@ -24,7 +24,7 @@ export function logFields(get: Get, set: Set): object {
   );
 }
 
-/** `ctx.log` of a module that may take it for an object of its own. It holds any value, and logs those that it can. */
+/** A lenient `ctx.log` for modules that may use it for their own data. It stores any value, and logs the values that are valid fields. */
 export function sharedLogFields(get: Get, set: Set): object {
   const tryToLog = (name: string | symbol, value: unknown) => {
     try {
@@ -35,7 +35,7 @@ export function sharedLogFields(get: Get, set: Set): object {
     return true;
   };
   return new Proxy(get(), {
-    set: (own, name, value) => Reflect.set(own, name, value) && tryToLog(name, value),
-    deleteProperty: (own, name) => Reflect.deleteProperty(own, name) && tryToLog(name, undefined),
+    set: (target, name, value) => Reflect.set(target, name, value) && tryToLog(name, value),
+    deleteProperty: (target, name) => Reflect.deleteProperty(target, name) && tryToLog(name, undefined),
   });
 }

@@ -1,4 +1,4 @@
-//! `dgate/metrics`: validates names, labels and buckets. `engine/custom_metrics.rs` holds the values.
+//! Native functions for `dgate/metrics`. They validate names, labels and buckets; `engine/custom_metrics.rs` stores the values.
 
 use crate::engine::custom_metrics::{CustomSeries, Measurement, MetricKind};
 use crate::engine::text::Text;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 const MAX_NAME_BYTES: usize = 64;
 const MAX_LABELS: usize = 10;
-/// Longer values are cut, because a client may decide their length, and the request must not fail for that.
+/// Longer label values are truncated instead of rejected, because they may come from a client and must not fail the request.
 const MAX_VALUE_BYTES: usize = 128;
 
 /// The gateway and Prometheus set these labels.
@@ -65,7 +65,7 @@ fn record(
     ctx: &Ctx<'_>,
     function: &str,
     Text(name): Text,
-    given: LabelPairs,
+    label_pairs: LabelPairs,
     measurement: Measurement<'_>,
 ) -> Result<()> {
     let vm = vm(ctx)?;
@@ -78,14 +78,14 @@ fn record(
             "`_total` is reserved for counters: rename `{name}`"
         )));
     }
-    if given.len() > MAX_LABELS {
+    if label_pairs.len() > MAX_LABELS {
         return Err(throw(format!("a metric has at most {MAX_LABELS} labels")));
     }
     let mut labels = BTreeMap::new();
-    for List((Text(label), Text(value))) in given {
+    for List((Text(label), Text(value))) in label_pairs {
         check_label(&label, kind).map_err(throw)?;
         let value = vm.without_secrets(&value);
-        // For Prometheus, an empty label is the same as none.
+        // Prometheus treats an empty label as absent.
         if !value.is_empty() {
             let end = value.floor_char_boundary(MAX_VALUE_BYTES);
             labels.insert(label, value[..end].to_owned());
@@ -97,7 +97,7 @@ fn record(
     }
     let module = &call.module;
     let series = CustomSeries { kind, name, labels };
-    // A candidate may be rolled back, so it must not replace the live version's buckets.
+    // A rollout candidate may be rolled back, so it must not replace the live version's buckets.
     let revision = if exchange.is_candidate() {
         0
     } else {
@@ -116,9 +116,9 @@ fn record(
 }
 
 fn check_name(name: &str) -> std::result::Result<(), String> {
-    let is_word = name.starts_with(|first: char| first.is_ascii_alphabetic())
+    let is_identifier = name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if is_word && name.len() <= MAX_NAME_BYTES {
+    if is_identifier && name.len() <= MAX_NAME_BYTES {
         return Ok(());
     }
     Err(format!(

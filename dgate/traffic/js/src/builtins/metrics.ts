@@ -32,7 +32,7 @@ export function adjustGauge(name: string, by: number, labels: Labels = {}): void
 
 export function observe(name: string, value: number, labels: Labels = {}, buckets?: number[]): void {
   checkName("observe", name);
-  // One NaN would spoil the sum permanently, and Prometheus takes a falling sum for a restart.
+  // A single NaN would corrupt the sum permanently, and Prometheus interprets a decreasing sum as a restart.
   if (!Number.isFinite(value) || value < 0) throw invalidValue("observe", "a finite number of 0 or more", value);
   const pairs = labelPairs("observe", labels);
   const isMisplaced = Array.isArray(labels) || Array.isArray(labels.buckets);

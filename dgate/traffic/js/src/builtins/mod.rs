@@ -1,7 +1,6 @@
-//! The built-in JavaScript modules and their native functions. `table` lists them, and `compiled` has their code.
+//! The built-in JavaScript modules and their native functions. `table` lists the modules, and `compiled` caches their bytecode.
 //!
-//! Every slot loads a few of them. The others are *optional*: a slot loads one when a module imports it or reads one of
-//! its globals, so they cost nothing until then.
+//! Every engine loads a few core modules. The others are *optional*: they are loaded when user code imports them or reads one of their globals, and cost nothing until then.
 
 #[macro_use]
 mod builtin;
@@ -44,7 +43,7 @@ use table::{RUNTIME, all, find};
 #[cfg(dgate_fuzz)]
 pub use web::fuzz;
 
-/// The most bytes of stack below the evaluation of an optional module.
+/// The maximum stack usage at which an optional module may still be evaluated.
 const MAX_STACK_USED: usize = raw::fiber::JAVASCRIPT_BYTES + 512 * 1024;
 
 /// The names of DGate's own modules that all user modules may import.
@@ -57,7 +56,7 @@ pub(super) fn public() -> impl Iterator<Item = &'static str> {
         .into_iter()
 }
 
-/// The names of the modules of Node that exist, without `node:`.
+/// Returns the names of the supported Node.js modules, without the `node:` prefix.
 pub fn node_modules() -> impl Iterator<Item = &'static str> {
     all()
         .filter_map(|module| module.node)
@@ -65,21 +64,21 @@ pub fn node_modules() -> impl Iterator<Item = &'static str> {
         .into_iter()
 }
 
-/// The internal name of a module of Node, which is given with or without `node:`.
+/// Maps a Node.js module name, with or without `node:`, to the built-in module's internal name.
 fn internal_node_name(name: &str) -> Option<&'static str> {
     let name = name.strip_prefix("node:").unwrap_or(name);
     let module = all().find(|module| module.node == Some(name))?;
     Some(module.name)
 }
 
-/// The module that a user module, or a test if `test` is set, gets with this import.
+/// Finds a built-in module that user code may import as `name`. `test` also allows `dgate/test`.
 fn importable(name: &str, test: bool) -> Option<&'static Builtin> {
     let module = find(name)?;
     let is_allowed = module.name != name || module.is_public && (test || name != TEST);
     is_allowed.then_some(module)
 }
 
-/// The exports of a built-in module. `None` if a user module, or a test if `test` is set, may not import this name.
+/// Returns a built-in module's exports, or `None` if user code may not import it. `test` also allows `dgate/test`.
 pub(super) fn exports(name: &str, test: bool) -> Option<&'static BTreeSet<String>> {
     importable(name, test).map(compiled::exports)
 }
@@ -99,7 +98,7 @@ pub(super) fn exists(name: &str) -> bool {
     find(name).is_some()
 }
 
-/// The code of a built-in module.
+/// Returns a built-in module's bytecode.
 pub(super) fn code(name: &str) -> Option<&'static Bytecode> {
     find(name).map(compiled::code)
 }
@@ -109,12 +108,12 @@ fn sources() -> impl Iterator<Item = &'static str> {
     all().map(|module| module.source)
 }
 
-/// The code of the module that a slot loads first.
+/// Returns the bytecode of `dgate:runtime`, which every engine loads first.
 pub(super) fn runtime() -> &'static Bytecode {
-    code(RUNTIME).expect("it is in the table")
+    code(RUNTIME).expect("the runtime module is in the table")
 }
 
-/// Returns a name if it suggests the use of an optional module.
+/// Returns the interned `name` if its occurrence in user code suggests that an optional module is needed.
 pub(super) fn find_hint(name: &str) -> Option<&'static str> {
     static HINTS: LazyLock<HashSet<&'static str>> = LazyLock::new(|| {
         let names = all().flat_map(|module| module.globals.iter().chain(module.hints));
@@ -123,7 +122,7 @@ pub(super) fn find_hint(name: &str) -> Option<&'static str> {
     HINTS.get(name).copied()
 }
 
-/// Compiles the optional modules for these results of [`find_hint`], so that the first request does not wait for that.
+/// Precompiles the optional modules that match the results of [`find_hint`], so that the first request is not delayed.
 pub(super) fn prepare_for(hints: &BTreeSet<&'static str>) {
     for module in all() {
         let mut names = module.globals.iter().chain(module.hints);
@@ -149,8 +148,7 @@ pub(super) fn resolve(ctx: &Ctx<'_>, base: &str, name: &str, test: bool) -> Opti
     (!is_running).then_some(module.name)
 }
 
-/// Loads a built-in module for an import. An optional one is evaluated at once, so that it exists only once in a slot,
-/// also if one of its globals is read before the importing module runs.
+/// Loads a built-in module for an import. An optional module is evaluated immediately, so that the engine has only one instance of it even if one of its globals is read before the importing module runs.
 pub(super) fn import<'js>(ctx: &Ctx<'js>, name: &str) -> Option<Result<Module<'js, Declared>>> {
     let module = find(name)?;
     Some(if module.is_optional {
@@ -165,7 +163,7 @@ fn evaluate<'js>(
     module: &'static Builtin,
 ) -> Result<(Module<'js, Declared>, Object<'js>)> {
     let vm = vm(ctx)?;
-    // Each evaluation starts the stack limit of the engine anew.
+    // Each evaluation resets the engine's stack limit, so check the total usage here.
     if vm.stack_used() > MAX_STACK_USED {
         return Err(rquickjs::Exception::throw_range(
             ctx,
@@ -180,7 +178,7 @@ fn evaluate<'js>(
     let run = || {
         let declared = raw::load(ctx, compiled::code(module))?;
         let (evaluated, promise) = declared.clone().eval()?;
-        // No built-in module waits at its top level.
+        // No built-in module uses top-level `await`, so the promise has settled.
         let ended = promise.result::<Value>();
         ended.ok_or_else(|| Error::new_loading(module.name))??;
         let exports = evaluated.namespace()?;
@@ -199,7 +197,7 @@ fn evaluate<'js>(
     result
 }
 
-/// The exports of an optional module.
+/// Returns an optional module's exports, evaluating the module on first use.
 pub(super) fn load<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Object<'js>> {
     let known = vm(ctx)?.optional_exports.borrow().get(name).cloned();
     match (known, find(name)) {
@@ -213,7 +211,7 @@ fn load_by_name(ctx: Ctx<'_>, Text(name): Text) -> Result<Object<'_>> {
     load(&ctx, &name)
 }
 
-/// The native functions of an optional module.
+/// Creates an object with an optional module's native functions.
 fn natives(ctx: Ctx<'_>, Text(name): Text) -> Result<Object<'_>> {
     let module = find(&name).ok_or_else(|| Error::new_loading(&name))?;
     let object = Object::new(ctx.clone())?;
@@ -232,7 +230,7 @@ fn globals() -> Vec<Vec<&'static str>> {
         .collect()
 }
 
-/// Installs the native functions that every slot has on `native`.
+/// Installs the native functions of the core modules on `native`.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("load", Func::from(load_by_name))?;
     native.set("natives", Func::from(natives))?;

@@ -1,12 +1,12 @@
-// Removes built-in names from the `ctx` of a module that uses them for values of its own (`compile/own_names.rs`).
-import { readLike } from "dgate:contents";
+// Hides built-in `ctx` properties from a module that uses the same names for its own values. The compiler detects these name conflicts.
+import { aliasPrototype } from "dgate:contents";
 
-/** The prototypes, by the names that they lack. */
+/** Cached `ctx` prototypes, keyed by the names that they omit. */
 const prototypes = new Map<string, object>();
 
-/** `names` are separated by commas. */
+/** Replaces the prototype of `ctx` with a copy that omits the comma-separated `names`. */
 export function hide(ctx: object, names: string): void {
-  // The `ctx` of a plugin entry inherits `config` from an additional prototype.
+  // A plugin entry's `ctx` inherits `config` from an additional prototype.
   const entry = Object.getPrototypeOf(ctx);
   const config = Object.getOwnPropertyDescriptor(entry, "config");
   if (config) {
@@ -19,7 +19,7 @@ export function hide(ctx: object, names: string): void {
     const members = Object.getOwnPropertyDescriptors(original);
     for (const name of names.split(",")) delete members[name];
     prototype = Object.defineProperties({}, members);
-    readLike(prototype, original);
+    aliasPrototype(prototype, original);
     prototypes.set(names, prototype);
   }
   Object.setPrototypeOf(ctx, prototype);

@@ -1,26 +1,28 @@
+// The first module that every engine loads. It sets up the globals, adds JavaScript methods to the native classes, and exports helper functions that Rust looks up by name.
+
 import native from "dgate:native";
-import { fromHere } from "dgate:stack";
+import { withCallerStack } from "dgate:stack";
 import "dgate:timers";
 import "dgate:language/methods";
-import { later, load } from "dgate:idl";
+import { defineLazyGlobals, load } from "dgate:idl";
 import { abortSignal, isDisturbed, isLocked, isUnusable, nativeBodyOf, newSignal, onAbort, paramsFrom, readAll, streamFrom, urlWith } from "dgate:web";
 
 const { Headers, ReadableStream, ReadableStreamDefaultReader, Request, Response } = globalThis;
 
-const methods = (object, values) => {
+const defineMethods = (object, values) => {
   for (const [name, value] of Object.entries(values))
     Object.defineProperty(object, name, { value, writable: true, configurable: true, enumerable: true });
 };
 for (const type of [Headers, Request, Response])
   Object.defineProperty(type.prototype, Symbol.toStringTag, { value: type.name, configurable: true });
 
-const forms = {
-  blob() { return fromHere(load("dgate:web/body").blob(this)); },
-  formData() { return fromHere(load("dgate:web/body").formData(this)); },
+const bodyMethods = {
+  blob() { return withCallerStack(load("dgate:web/body").blob(this)); },
+  formData() { return withCallerStack(load("dgate:web/body").formData(this)); },
 };
-for (const type of [Request, Response]) methods(type.prototype, forms);
+for (const type of [Request, Response]) defineMethods(type.prototype, bodyMethods);
 
-methods(Headers.prototype, {
+defineMethods(Headers.prototype, {
   entries() { return load("dgate:web/headers").entries(this); },
   keys() { return load("dgate:web/headers").keys(this); },
   values() { return load("dgate:web/headers").values(this); },
@@ -28,7 +30,7 @@ methods(Headers.prototype, {
 });
 Object.defineProperty(Headers.prototype, Symbol.iterator, { value: Headers.prototype.entries, writable: true, configurable: true });
 
-// These methods of `ctx` remember their context, because a hook may destructure them. A module may assign its own values.
+// Bind these `ctx` methods on access, because a hook may destructure them. The setter lets a module overwrite them.
 const { Context } = native.prototypes;
 for (const name of native.boundMethods) {
   const method = Context[name];
@@ -39,25 +41,25 @@ for (const name of native.boundMethods) {
         return method.apply(this === context || Context.isPrototypeOf(this) ? this : context, values);
       };
     },
-    set(value) { methods(this, { [name]: value }); },
+    set(value) { defineMethods(this, { [name]: value }); },
     configurable: true,
   });
 }
 
-later("dgate:webcrypto", ["crypto"], true);
-later("dgate:webcrypto", ["Crypto", "CryptoKey", "SubtleCrypto"], false);
-for (const [module, ...names] of native.globals()) later(module, names, false);
+defineLazyGlobals("dgate:webcrypto", ["crypto"], true);
+defineLazyGlobals("dgate:webcrypto", ["Crypto", "CryptoKey", "SubtleCrypto"], false);
+for (const [module, ...names] of native.globals()) defineLazyGlobals(module, names, false);
 
 // Lets a signal abort a `fetch`, and afterwards the reading of its response.
-export const abortable = (signal, operation, answer) => {
-  const arrived = onAbort(signal, () => native.cancel(operation, signal.reason));
-  answer.then((response) => {
-    arrived();
+export const abortable = (signal, operation, pendingResponse) => {
+  const removeListener = onAbort(signal, () => native.cancel(operation, signal.reason));
+  pendingResponse.then((response) => {
+    removeListener();
     native.attachSignal(response, signal);
-  }, arrived);
+  }, removeListener);
 };
 
-// Lets a signal abort an operation that returns a promise. Between two operations, the signal holds no reference.
+// Lets a signal abort a native operation. The listener is removed afterwards, so the signal retains nothing between operations.
 export const abortOnSignal = (signal, operation, work) => {
   const stop = () => native.cancel(operation, signal.reason);
   if (signal.aborted) return stop();
@@ -65,15 +67,15 @@ export const abortOnSignal = (signal, operation, work) => {
   work.then(done, done);
 };
 
-// The signal of a request. `changed` is rejected if the invocation ends, which a disconnect can cause too.
-export const signal = (hasLeft, changed) => {
-  const made = newSignal();
+// Creates `request.signal`. `changed` is rejected when the invocation ends, which a client disconnect can also cause.
+export const signal = (hasDisconnected, changed) => {
+  const requestSignal = newSignal();
   const check = () => {
-    if (hasLeft()) abortSignal(made, new DOMException("the client has disconnected", "AbortError"));
+    if (hasDisconnected()) abortSignal(requestSignal, new DOMException("the client has disconnected", "AbortError"));
   };
   check();
   changed?.then(check, check);
-  return made;
+  return requestSignal;
 };
 
 // Reports the result of a hook. Using `then` would cost two more closures.
@@ -86,6 +88,7 @@ export const watch = async (promise, call) => {
   }
   native.settle(call, fulfilled, value);
 };
+// Notifies Rust when a background task (`waitUntil` or an outgoing stream) completes.
 export const until = (work, call, isStream = false) => {
   Promise.resolve(work).then(() => native.ended(call, isStream), (error) => native.ended(call, isStream, error));
 };
@@ -106,7 +109,7 @@ export const unusable = isUnusable;
 export const stream = streamFrom;
 export const source = nativeBodyOf;
 
-// Reports the reads of members that a Node module lacks (`engine/missing_members.rs`). Only they reach the proxy.
+// Records accesses to unimplemented members of a Node module, for diagnostics. The proxy is the module's prototype, so existing members bypass it.
 export const watchMembers = ({ default: module }, name) => {
   const probes = ["__esModule", "default", "then", "toJSON"];
   const parent = Object.getPrototypeOf(module);
@@ -120,22 +123,23 @@ export const watchMembers = ({ default: module }, name) => {
   Reflect.setPrototypeOf(module, new Proxy(target, { get }));
 };
 
-const readStream = async (from, how, limit) => {
+const readStream = async (from, format, limit) => {
   const bytes = await readAll(from, limit);
-  if (how === "bytes") return bytes;
-  if (how === "arrayBuffer") return bytes.byteLength === bytes.buffer.byteLength ? bytes.buffer : bytes.slice().buffer;
-  return how === "json" ? native.json(bytes) : native.decode(bytes);
+  if (format === "bytes") return bytes;
+  if (format === "arrayBuffer") return bytes.byteLength === bytes.buffer.byteLength ? bytes.buffer : bytes.slice().buffer;
+  return format === "json" ? native.json(bytes) : native.decode(bytes);
 };
-export const read = (from, how, limit) => fromHere(readStream(from, how, limit));
+export const read = (from, format, limit) => withCallerStack(readStream(from, format, limit));
 
+// Copies a `ReadableStream` into a native body sink, and cancels the stream if the receiver disconnects.
 export const pump = async (from, sink) => {
   const reader = new ReadableStreamDefaultReader(from);
-  // The module's code must run only after the borrows of the objects that provided the stream have ended.
+  // Yield first, so that user code only runs after Rust has released its borrows of the objects that provided the stream.
   await undefined;
   let stopped;
   const stop = () => (stopped ??= reader.cancel(new DOMException("the receiver of this stream has closed it", "AbortError")));
   try {
-    sink.left().then((left) => { if (left) stop(); }, () => {});
+    sink.left().then((disconnected) => { if (disconnected) stop(); }, () => {});
     for (;;) {
       const { done, value } = await reader.read();
       if (done) break;

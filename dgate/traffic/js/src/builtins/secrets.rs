@@ -1,4 +1,4 @@
-//! `dgate/secrets`: the secrets of the namespace that the module's permissions list.
+//! The native function behind `dgate/secrets`. It reads a secret from the module's namespace, provided that `permissions.secrets` lists it.
 
 use crate::engine::operation::Outcome;
 use crate::engine::store::StoreError;

@@ -1,4 +1,4 @@
-//! Sends the request of `env.NAME.fetch` to another module. `fetch.rs` does all that is the same as for the network.
+//! Service bindings: dispatches an `env.NAME.fetch` request to another module. `fetch.rs` contains the logic shared with network requests.
 
 use crate::bridge::framing::set_header;
 use crate::bridge::incoming::X_FORWARDED_PROTO;
@@ -11,24 +11,24 @@ use http_body::Body as _;
 use std::sync::Arc;
 use url::Url;
 
-/// Starts the handler of `module` for this call. An error is the message of a `TypeError`.
+/// Invokes `module`'s handler on behalf of `call`. Errors are messages for a `TypeError`.
 pub(super) fn send(
     call: &Arc<Call>,
     module: &str,
     url: &Url,
     mut request: Request,
 ) -> Result<BoxFuture<Result<Response, String>>, String> {
-    let own = &call.module;
-    // Modules that import each other can pass their bindings around.
-    let is_bound = own.env.modules().any(|name| name == module);
+    let calling_module = &call.module;
+    // Check the caller's own bindings, because modules that import each other can pass bindings around.
+    let is_bound = calling_module.env.modules().any(|name| name == module);
     if !is_bound {
         return Err(format!(
             "fetch: module `{module}` is not in `env` of module `{}`",
-            own.name
+            calling_module.name
         ));
     }
-    // The engine outlives the snapshot that connects its module with others.
-    let Some(callees) = own.links.callees.clone() else {
+    // Other modules are only reachable during a request, because the engine outlives the configuration snapshot that links them.
+    let Some(callees) = calling_module.links.callees.clone() else {
         return Err(format!(
             "fetch: only the code of a request can call module `{module}`. A callback of a socket or timer belongs to no \
              request: await it in a hook, and call the module there"
@@ -70,7 +70,7 @@ impl CallingHook for Call {
     }
 }
 
-/// Makes `request.url` of the called handler this URL.
+/// Sets the URL that the callee sees as `request.url`.
 fn set_url(request: &mut Request, url: &Url, client_has_tls: bool) -> Result<(), String> {
     let scheme = match url.scheme() {
         "http" => "http",
@@ -83,7 +83,7 @@ fn set_url(request: &mut Request, url: &Url, client_has_tls: bool) -> Result<(),
     };
     let uri = url[..url::Position::AfterQuery].parse();
     *request.uri_mut() = uri.map_err(|_| "fetch: the URL has no valid host or path")?;
-    // This header and the client's connection both win over the scheme of the URI.
+    // Both `X-Forwarded-Proto` and the client's TLS state take precedence over the URI's scheme.
     let headers = request.headers_mut();
     if headers.contains_key(X_FORWARDED_PROTO) || client_has_tls && scheme == "http" {
         set_header(headers, X_FORWARDED_PROTO, HeaderValue::from_static(scheme));

@@ -1,38 +1,37 @@
-// Gives the `stack` of errors the form of V8 and the positions in the source. `Error.prepareStackTrace` could do that
-// too, but the engine calls it for each exception, and loses the stack of code that it has interrupted.
+// Formats `error.stack` like V8, with positions mapped to the original source. `Error.prepareStackTrace` is not used, because QuickJS calls it for every exception and loses the stack of interrupted code.
 import native from "dgate:native";
 
-const { defineProperty, getOwnPropertyDescriptor: own, setPrototypeOf } = Reflect;
-const { Error, DOMException: Engine } = globalThis;
-const { captureStackTrace: capture } = Error, { get } = own(Error.prototype, "stack"), { toString } = Error.prototype;
+const { defineProperty, getOwnPropertyDescriptor: ownDescriptor, setPrototypeOf } = Reflect;
+const { Error, DOMException: NativeDOMException } = globalThis;
+const { captureStackTrace: capture } = Error, { get } = ownDescriptor(Error.prototype, "stack"), { toString } = Error.prototype;
 
 const replace = (object, name, value) => defineProperty(object, name, { value, writable: true, configurable: true });
 
-// Set while a name or a message is read, because its getter may read the stack.
-let isNaming = false;
+// Prevents recursion when a `name` or `message` getter reads `stack`.
+let isFormattingHeader = false;
 
-function described(error, stack) {
+function formatStack(error, stack) {
   if (typeof stack !== "string" || Error.prepareStackTrace) return stack;
   let head = "Error";
-  if (!isNaming) {
-    isNaming = true;
+  if (!isFormattingHeader) {
+    isFormattingHeader = true;
     try {
       head = toString.call(error);
     } catch {}
-    isNaming = false;
+    isFormattingHeader = false;
   }
   const frames = native.mapStack(stack);
   return frames ? `${head}\n${frames}` : head;
 }
 
-// Most stacks are never read, so they are described on access.
+// Format lazily, because most stacks are never read.
 defineProperty(Error.prototype, "stack", {
-  get() { return described(this, get.call(this)); },
+  get() { return formatStack(this, get.call(this)); },
   set(value) { replace(this, "stack", value); },
 });
 
-// Gives the error of work that fails later the stack of the running code.
-export function fromHere(work) {
+// Attaches the caller's stack trace to the error if the promise is rejected.
+export function withCallerStack(work) {
   const site = new Error();
   return work.catch((error) => {
     native.addCallSite(error, site);
@@ -40,28 +39,28 @@ export function fromHere(work) {
   });
 }
 
-// In the remaining cases, the engine stores the stack in a property of the object.
-function placed(error) {
-  const stack = own(Object(error), "stack")?.value;
-  if (typeof stack === "string") replace(error, "stack", described(error, stack));
+// Formats a stack that the engine stored as an own property, which bypasses the getter above.
+function formatOwnStack(error) {
+  const stack = ownDescriptor(Object(error), "stack")?.value;
+  if (typeof stack === "string") replace(error, "stack", formatStack(error, stack));
   return error;
 }
 
 replace(Error, "captureStackTrace", function captureStackTrace(target, above) {
   capture(target, above);
-  placed(target);
+  formatOwnStack(target);
 });
 
 function DOMException(message = undefined, name = undefined) {
   if (new.target === undefined) throw new TypeError("this class must be constructed with `new`");
-  const error = new Engine(message, name);
+  const error = new NativeDOMException(message, name);
   setPrototypeOf(error, new.target.prototype);
-  return placed(error);
+  return formatOwnStack(error);
 }
 // The constants, such as `ABORT_ERR`, are inherited.
-setPrototypeOf(DOMException, Engine);
-defineProperty(DOMException, "prototype", { value: Engine.prototype, writable: false });
-replace(Engine.prototype, "constructor", DOMException);
+setPrototypeOf(DOMException, NativeDOMException);
+defineProperty(DOMException, "prototype", { value: NativeDOMException.prototype, writable: false });
+replace(NativeDOMException.prototype, "constructor", DOMException);
 replace(globalThis, "DOMException", DOMException);
 
 for (const name of ["atob", "btoa"]) {
@@ -70,7 +69,7 @@ for (const name of ["atob", "btoa"]) {
     try {
       return arguments.length > 0 ? convert(data) : convert();
     } catch (error) {
-      throw placed(error);
+      throw formatOwnStack(error);
     }
   };
   defineProperty(wrapped, "name", { value: name });

@@ -1,4 +1,4 @@
-//! The native functions with which built-in modules add stack traces and hints to errors.
+//! Native functions that improve JavaScript errors: they attach the caller's stack trace to asynchronous failures, and add hints about unimplemented Node.js APIs.
 
 use crate::engine::call_site::CallSite;
 use crate::engine::text::Text;

@@ -1,4 +1,4 @@
-//! `dgate/state`: documents in the collections of the namespace. Public collections of other namespaces can be read.
+//! Native functions and access control for `dgate/state`. A module can read and write the collections in its own namespace, and read public collections in other namespaces.
 
 use super::state_request::{StateRequest, to_outcome};
 use crate::engine::call::Call;
@@ -14,9 +14,9 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("stateIsPersistent", Func::from(is_persistent))
 }
 
-/// Installs `document` for modules of DGate 2, which do not wait for a read.
+/// Installs `document`, the synchronous read that DGate 2 modules expect.
 pub(super) fn install_document<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("document", Func::from(get_now))
+    native.set("document", Func::from(read_sync))
 }
 
 /// A collection that the module may access.
@@ -77,7 +77,7 @@ fn start_request<'js>(
     let vm = vm(&ctx)?;
     let owner = vm.call(&ctx, "dgate/state")?;
     let request = StateRequest::parse(&owner, &request)?;
-    // Outside the future, which is never polled if the hook returns without waiting for it.
+    // Check this outside the future, which is never polled if the hook returns without awaiting it.
     let allowed = if request.is_write() {
         owner.may_write("changing documents")
     } else {
@@ -110,8 +110,8 @@ fn is_persistent(ctx: Ctx<'_>) -> Result<bool> {
     Ok(call.module.services.state.is_persistent())
 }
 
-/// The data of a document. The stores of the gateway read without waiting.
-fn get_now(ctx: Ctx<'_>, Text(name): Text, Text(id): Text) -> Result<Option<String>> {
+/// Reads a document's JSON synchronously. This works because the gateway's stores complete reads immediately.
+fn read_sync(ctx: Ctx<'_>, Text(name): Text, Text(id): Text) -> Result<Option<String>> {
     let call = vm(&ctx)?.call(&ctx, "getDocument")?;
     let read = async {
         let access = CollectionAccess::resolve(&call, &name)?
@@ -123,7 +123,7 @@ fn get_now(ctx: Ctx<'_>, Text(name): Text, Text(id): Text) -> Result<Option<Stri
     };
     let message = match read.now_or_never() {
         Some(Ok(found)) => return Ok(found.map(|document| document.data)),
-        // DGate 2 had no declared collections.
+        // DGate 2 did not require collections to be declared, so a missing collection is not an error.
         Some(Err(error)) if error.code == "not_found" => return Ok(None),
         Some(Err(error)) => error.message,
         None => "the store cannot read without waiting: use `dgate/state`".to_owned(),

@@ -36,7 +36,7 @@ enum Action {
     Increment(Increment),
     Delete(Precondition),
     List(Query),
-    /// A list without the values, which would fill the engine's memory.
+    /// Lists only keys, because the values could exhaust the engine's memory.
     Keys(Query),
 }
 
@@ -74,7 +74,7 @@ impl StateRequest {
             returns_revision: !matches!(action, Action::Delete(_)) && options.flag("revision")?,
             action,
         };
-        options.warn_of_unknown(call, &method)?;
+        options.warn_about_unknown(call, &method)?;
         Ok(parsed)
     }
 
@@ -82,7 +82,7 @@ impl StateRequest {
         !matches!(self.action, Action::Get | Action::List(_) | Action::Keys(_))
     }
 
-    /// Whether the node must catch up first. Writes are always consistent.
+    /// Returns whether this is a consistent read, for which the node must first catch up with the cluster. Writes are always consistent.
     pub(crate) fn needs_catch_up(&self) -> bool {
         self.is_consistent && !self.is_write()
     }
@@ -146,12 +146,12 @@ fn document_json(record: StateRecord, with_revision: bool) -> Json {
 /// A key with its KV metadata. `workers/kv.ts` describes the format.
 fn key_json(record: &StateRecord) -> Json {
     #[derive(serde::Deserialize)]
-    struct Wrapped {
+    struct KvEnvelope {
         #[serde(rename = "$kv")]
         about: serde_json::Map<String, Json>,
     }
     let wrapped = if record.data.starts_with('{') {
-        serde_json::from_str::<Wrapped>(&record.data).ok()
+        serde_json::from_str::<KvEnvelope>(&record.data).ok()
     } else {
         None
     };
@@ -197,7 +197,7 @@ impl<'js> OptionReader<'js> {
         })
     }
 
-    /// Rejects `undefined`, which is the revision of a document that was read without one.
+    /// Reads a revision precondition. Rejects an explicit `undefined`, which results from reading the document without `revision: true`.
     fn revision(&mut self, name: &'static str) -> Result<Option<u64>> {
         let revision = self.integer(name)?;
         if revision.is_none()
@@ -230,7 +230,7 @@ impl<'js> OptionReader<'js> {
     }
 
     /// An unknown option is not an error, because modules for earlier releases may pass some.
-    fn warn_of_unknown(&self, call: &Call, method: &str) -> Result<()> {
+    fn warn_about_unknown(&self, call: &Call, method: &str) -> Result<()> {
         let Some(object) = &self.object else {
             return Ok(());
         };
@@ -273,7 +273,7 @@ fn throw(ctx: &Ctx<'_>, failure: StateFailure) -> rquickjs::Error {
     }
 }
 
-/// Creates the `StateError` of `dgate.d.ts`.
+/// Creates the `StateError` declared in `dgate.d.ts`.
 fn state_error<'js>(ctx: &Ctx<'js>, failure: StateFailure) -> Result<Value<'js>> {
     let error = OperationError {
         class: "Error",

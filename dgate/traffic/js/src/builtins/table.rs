@@ -1,5 +1,4 @@
-//! The list of all built-in modules. User modules can import `dgate`, `dgate/state` and the other names with a slash,
-//! and the modules of Node. Names that start with `dgate:` are internal.
+//! The registry of built-in modules. User code can import `dgate`, `dgate/*`, `cloudflare:*` and the Node.js modules. Names that start with `dgate:` are internal.
 
 use super::builtin::Builtin;
 use super::{
@@ -15,7 +14,7 @@ pub(super) const RUNTIME: &str = "dgate:runtime";
 /// Only tests may import this module. Its native functions are in `testing`.
 pub(crate) const TEST: &str = "dgate/test";
 
-/// A slot installs their native functions in this order.
+/// The core modules and the `dgate/*` APIs. Native functions are installed in this order.
 #[rustfmt::skip]
 const BASE: &[Builtin] = &[
     Builtin::new("dgate:native", "", "export default globalThis.__native; delete globalThis.__native;"),
@@ -65,23 +64,23 @@ const BASE: &[Builtin] = &[
 pub(super) fn all() -> impl Iterator<Item = &'static Builtin> {
     let lists = [
         BASE,
-        caches::PARTS,
-        crypto::PARTS,
-        html::PARTS,
-        http::PARTS,
-        intl::PARTS,
-        language::PARTS,
-        node::PARTS,
-        socket::PARTS,
-        tcp::PARTS,
-        v1::PARTS,
-        web::PARTS,
-        workers::PARTS,
+        caches::MODULES,
+        crypto::MODULES,
+        html::MODULES,
+        http::MODULES,
+        intl::MODULES,
+        language::MODULES,
+        node::MODULES,
+        socket::MODULES,
+        tcp::MODULES,
+        v1::MODULES,
+        web::MODULES,
+        workers::MODULES,
     ];
     lists.into_iter().flatten()
 }
 
-/// Finds a module by its name, or by its name in Node.
+/// Finds a module by its internal or Node.js name.
 pub(super) fn find(name: &str) -> Option<&'static Builtin> {
     static NAMES: LazyLock<HashMap<&str, &Builtin>> =
         LazyLock::new(|| all().map(|module| (module.name, module)).collect());

@@ -1,3 +1,5 @@
+// The `dgate/test` module: a Vitest-style test runner for user modules, with an in-process gateway, mock upstreams and `fetch` mocks. Assertions and spies are in `test/`.
+
 import native from "dgate:native";
 import { load } from "dgate:idl";
 import { abortable } from "dgate:runtime";
@@ -13,7 +15,7 @@ export const fn = spies.fn;
 export const spyOn = spies.spyOn;
 export const vi = spies.vi;
 
-// ---- tests ----
+// ---- Test runner ----
 
 const tests = [];
 const root = { name: "", mode: "run", before: [], after: [], parent: null };
@@ -47,7 +49,7 @@ test.only = (name, fn, options) => add(name, fn, "only", options?.timeout);
 test.todo = (name) => add(name, undefined, "todo");
 export const it = test;
 
-function nest(name, fn, mode) {
+function addGroup(name, fn, mode) {
   requireOutsideTest("describe");
   requireFunction(fn, "describe");
   group = { name: String(name), mode, before: [], after: [], parent: group };
@@ -58,9 +60,9 @@ function nest(name, fn, mode) {
   }
 }
 
-export const describe = (name, fn) => nest(name, fn, "run");
-describe.skip = (name, fn) => nest(name, fn, "skip");
-describe.only = (name, fn) => nest(name, fn, "only");
+export const describe = (name, fn) => addGroup(name, fn, "run");
+describe.skip = (name, fn) => addGroup(name, fn, "skip");
+describe.only = (name, fn) => addGroup(name, fn, "only");
 
 for (const declare of [test, test.skip, test.only, describe, describe.skip, describe.only]) declare.each = each(declare);
 
@@ -86,11 +88,11 @@ const list = () =>
     })),
   });
 
-/** Rejects with `error()` after a time. `work` continues until the test ends. */
+/** Rejects with `error()` after `limit` milliseconds. `work` continues until the test ends. */
 function withTimeout(work, limit, error) {
   let timer;
-  const late = new Promise((_, reject) => {
-    // The time for loading modules is added afterwards.
+  const deadline = new Promise((_, reject) => {
+    // Extend the timeout by the time spent loading modules.
     const wait = (time) => {
       const before = native.testLoadingTime();
       timer = setTimeout(() => {
@@ -101,20 +103,20 @@ function withTimeout(work, limit, error) {
     };
     wait(limit);
   });
-  return Promise.race([work, late]).finally(() => clearTimeout(timer));
+  return Promise.race([work, deadline]).finally(() => clearTimeout(timer));
 }
 
 async function run(at) {
   const { fn, groups, timeout } = tests[at];
   const failures = [];
   const attempt = async (work) => {
-    const late = () => {
+    const timeoutError = () => {
       const error = new Error(`it took longer than ${timeout} ms (test(name, fn, { timeout }))`);
       error.name = "Timeout";
       return error;
     };
     try {
-      await withTimeout(work(), timeout, late);
+      await withTimeout(work(), timeout, timeoutError);
       return true;
     } catch (error) {
       failures.push(error);
@@ -125,17 +127,17 @@ async function run(at) {
   unawaited.clear();
   vi.clearAllMocks();
   running = true;
-  const begun = await attempt(async () => {
+  const isSetUp = await attempt(async () => {
     for (const { before } of groups) for (const hook of before) await hook();
   });
-  if (begun) await attempt(async () => fn());
+  if (isSetUp) await attempt(async () => fn());
   for (const { after } of groups.toReversed()) for (const hook of after) await attempt(async () => hook());
   running = false;
   if (failures.length > 0) throw failures[0];
   for (const error of unawaited) throw error;
 }
 
-// ---- a gateway ----
+// ---- Test gateway ----
 
 function parseDocument({ id, data, version, revision }) {
   const document = { id, data: JSON.parse(data), version };
@@ -188,9 +190,9 @@ class Gateway {
       const request = new Request(url, init);
       const signal = native.signalOf(request);
       if (signal?.aborted) return Promise.reject(signal.reason);
-      const [operation, answer] = native.testFetch(this.#id, request, init?.client?.ip ?? this.#client ?? "127.0.0.1");
-      if (signal) abortable(signal, operation, answer);
-      return answer;
+      const [operation, response] = native.testFetch(this.#id, request, init?.client?.ip ?? this.#client ?? "127.0.0.1");
+      if (signal) abortable(signal, operation, response);
+      return response;
     } catch (error) {
       return Promise.reject(error);
     }
@@ -230,17 +232,17 @@ class Gateway {
 
 export const gateway = (options) => new Gateway(options);
 
-// ---- upstreams and fetch ----
+// ---- Mock upstreams and fetch ----
 
 const upstreams = new Map();
-let next = 1;
+let nextUpstreamId = 1;
 
 class Upstream {
   requests = [];
   constructor(url) {
     this.url = url;
   }
-  // In the options of a gateway, an upstream is its URL.
+  // Serializes as its URL when passed in the gateway options.
   toJSON() {
     return this.url;
   }
@@ -248,10 +250,10 @@ class Upstream {
 
 export const upstream = (handler = () => new Response(null)) => {
   requireFunction(handler, "upstream");
-  const id = next++;
-  const made = new Upstream(native.testUpstream(id));
-  upstreams.set(id, { requests: made.requests, handler });
-  return made;
+  const id = nextUpstreamId++;
+  const server = new Upstream(native.testUpstream(id));
+  upstreams.set(id, { requests: server.requests, handler });
+  return server;
 };
 upstream.down = () => new Upstream(native.testDown());
 
@@ -274,21 +276,21 @@ export function mockFetch(target, handler) {
   };
 }
 
-async function answer({ requests, handler }, request) {
-  // Cloned, so that the test can read the recorded body as well as the handler.
+async function runHandler({ requests, handler }, request) {
+  // The handler gets a clone, so that the test can still read the recorded body.
   requests.push(request);
   const response = await handler(request.clone());
   if (!(response instanceof Response)) throw new TypeError("the handler must return a Response");
   return response;
 }
 
-/** Called by Rust. `id` is an upstream, or 0 for a `fetch`. */
+/** Handles a mocked request. Called from Rust with an upstream's ID, or 0 for a `fetch`. */
 function serve(id, request) {
-  if (id !== 0) return answer(upstreams.get(id), request);
+  if (id !== 0) return runHandler(upstreams.get(id), request);
   const url = request.url.split("#", 1)[0];
   const mock = mocks.findLast(({ pattern }) => url.search(pattern) >= 0);
   if (mock === undefined) throw new TypeError(`no mockFetch for ${request.method} ${url}`);
-  return answer(mock, request);
+  return runHandler(mock, request);
 }
 
 native.testReady(list, run, serve);

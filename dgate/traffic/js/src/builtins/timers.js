@@ -1,12 +1,12 @@
-// The global timers, and the hooks that let `engine/vm/labels.rs` follow promises and microtasks.
+// The global timers and `queueMicrotask`, plus the hooks that let the engine track which request owns each promise and microtask.
 import native from "dgate:native";
-import { later } from "dgate:idl";
+import { defineLazyGlobals } from "dgate:idl";
 
 // A timer is identified by the id of its operation. An interval keeps the id of its first one.
 function arm(callback, delay, args, kind, id) {
   const [timer, elapsed] = native.timer(delay, kind === "immediate", id);
   elapsed.then(() => {
-    // Before the callback, because it may clear the interval.
+    // Reschedule before running the callback, because the callback may clear the interval.
     if (kind === "interval") arm(callback, delay, args, kind, timer);
     callback(...args);
   });
@@ -15,11 +15,11 @@ function arm(callback, delay, args, kind, id) {
 
 export function start(kind, callback, delay, args) {
   if (typeof callback !== "function") throw new TypeError("a timer needs a function");
-  const least = kind === "interval" ? 1 : 0;
-  return arm(callback, delay > least ? Number(delay) : least, args, kind);
+  const minDelay = kind === "interval" ? 1 : 0;
+  return arm(callback, delay > minDelay ? Number(delay) : minDelay, args, kind);
 }
 
-// It also takes the objects of `node:timers`.
+// Accepts a numeric ID or a `node:timers` object.
 function clear(timer) {
   if (typeof timer?.refresh === "function") timer.close();
   else native.dropTimer(Number(timer));
@@ -28,8 +28,8 @@ function clear(timer) {
 const define = (name, value) =>
   Object.defineProperty(globalThis, name, { value, writable: true, configurable: true, enumerable: true });
 if (native.hasSockets) {
-  // Database drivers expect the timers of Node.
-  later("dgate:node/timers", ["setTimeout", "setInterval"], true);
+  // Database drivers expect Node's timer objects.
+  defineLazyGlobals("dgate:node/timers", ["setTimeout", "setInterval"], true);
 } else {
   define("setTimeout", function setTimeout(callback, delay, ...args) { return start("timeout", callback, delay, args); });
   define("setInterval", function setInterval(callback, delay, ...args) { return start("interval", callback, delay, args); });
@@ -41,7 +41,7 @@ function runJob(callback) {
   try {
     callback();
   } catch (error) {
-    // The engine drops the exception of a job. A rejection is reported, like the exception of a timer.
+    // The engine discards exceptions from jobs, so report this as an unhandled rejection, as for timers.
     Promise.reject(error);
   }
 }
@@ -51,6 +51,7 @@ globalThis.queueMicrotask = function queueMicrotask(callback) {
 };
 export const queueTick = (callback) => native.queueTick(runJob, callback);
 
+// `await` and `then` read `constructor`, so the native getter can observe promises as they are used.
 Object.defineProperty(Promise.prototype, "constructor", {
   get: native.promiseClass,
   set(value) {
@@ -62,5 +63,5 @@ Object.defineProperty(Promise.prototype, "constructor", {
   },
 });
 
-// `Performance` is loaded later, and needs the clock of the engine.
+// Save the engine's clock for the lazily loaded `Performance` class.
 native.now = performance.now;

@@ -1,5 +1,6 @@
-//! `caches`, the Cache API of Workers. Responses share the store of `dgate/cache` and its capacity, with keys of their
-//! own. The rules of HTTP are in TypeScript, and this file only stores bytes.
+//! Storage for `caches`, the Cloudflare Workers Cache API.
+//!
+//! Responses share the `dgate/cache` store and its capacity, but use a separate key space. This file only stores bytes; the HTTP caching rules are implemented in TypeScript.
 
 use super::builtin::Builtin;
 use super::cache::{MAX_VALUE_SIZE, readable, writable};
@@ -11,7 +12,7 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result, TypedArray, Value};
 use std::time::Duration;
 
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("caches/caches")
         .natives(&[install])
         .globals(&["caches", "Cache", "CacheStorage"]),
@@ -25,13 +26,13 @@ fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("remove", Func::from(remove))
 }
 
-/// The text has a URL and the values of request headers, so it can be long and can contain credentials.
-fn key(text: &str) -> Key {
+/// Hashes a cache key. Keys contain a URL and request header values, so they can be long and may include credentials.
+fn hashed_key(text: &str) -> Key {
     Key::Response(digest(&SHA256, text.as_bytes()).as_ref().into())
 }
 
 fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Option<TypedArray<'_, u8>>> {
-    let entry = readable(&ctx, "caches")?.0.get(&key(&name));
+    let entry = readable(&ctx, "caches")?.0.get(&hashed_key(&name));
     entry
         .map(|bytes| raw::bytes_array(&ctx, &bytes))
         .transpose()
@@ -41,10 +42,10 @@ fn set<'js>(ctx: Ctx<'js>, Text(name): Text, bytes: Value<'js>, seconds: u32) ->
     let cache = writable(&ctx, "caches")?;
     let bytes = raw::copy_bytes(&bytes).unwrap_or_default();
     let ttl = Duration::from_secs(seconds.into());
-    cache.insert(key(&name), bytes.into(), Some(ttl));
+    cache.insert(hashed_key(&name), bytes.into(), Some(ttl));
     Ok(())
 }
 
 fn remove(ctx: Ctx<'_>, Text(name): Text) -> Result<bool> {
-    Ok(writable(&ctx, "caches")?.0.remove(&key(&name)))
+    Ok(writable(&ctx, "caches")?.0.remove(&hashed_key(&name)))
 }

@@ -1,4 +1,4 @@
-//! AES keys, and their operations on whole messages: the modes of `modes.rs`, and key wrapping (RFC 3394).
+//! AES keys and one-shot operations: encryption with the modes in `modes.rs`, and key wrapping (RFC 3394).
 
 use super::algorithm::CryptoError;
 use super::modes::{
@@ -11,10 +11,10 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 
 /// The initial value of AES-KW (RFC 3394, 2.2.3.1).
 const KEY_WRAP_IV: [u8; 8] = [0xa6; 8];
-/// Maximum size of a wrapped key in bytes. The largest secret key fits, also as a JWK.
+/// Maximum size of a wrapped key. Large enough for the largest secret key, even in JWK format.
 const MAX_WRAPPED_BYTES: usize = 2 * 1024 * 1024;
 
-/// The mode of operation, fixed at the import of a key.
+/// The mode of operation, which is fixed when the key is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Cbc,
@@ -25,14 +25,14 @@ pub(super) enum Mode {
     Kw,
 }
 
-/// The parameters of an encryption. Algorithms ignore those that they do not have.
+/// Encryption parameters. Each algorithm ignores the fields that do not apply to it.
 #[derive(Clone, Copy)]
 pub(super) struct Parameters<'a> {
     /// The `iv`, or the first counter block of AES-CTR.
     pub(super) iv: &'a [u8],
     /// The additional data of AES-GCM, or the label of RSA-OAEP.
     pub(super) extra: &'a [u8],
-    /// The length of the tag of AES-GCM, or of the counter of AES-CTR.
+    /// The AES-GCM tag length or the AES-CTR counter length.
     pub(super) bits: u32,
 }
 
@@ -69,7 +69,7 @@ impl Aes {
         })
     }
 
-    /// Starts a message that arrives in pieces. `bits` is the length of the counter of AES-CTR.
+    /// Starts a streaming encryption or decryption. `bits` is the AES-CTR counter length.
     pub(super) fn start(&self, encrypt: bool, iv: &[u8], bits: u32) -> Result<Cipher, CryptoError> {
         let iv_block = |error| <[u8; 16]>::try_from(iv).map_err(|_| CryptoError::Operation(error));
         Ok(match self.mode {
@@ -87,52 +87,52 @@ impl Aes {
         })
     }
 
-    /// Returns the encrypted text. With AES-GCM, the tag follows it.
+    /// Returns the ciphertext, followed by the authentication tag for AES-GCM.
     pub(super) fn encrypt(
         &self,
         parameters: Parameters<'_>,
-        mut text: Vec<u8>,
+        mut data: Vec<u8>,
     ) -> Result<Vec<u8>, CryptoError> {
         if self.mode == Mode::Kw {
-            return self.wrap_key(text);
+            return self.wrap_key(data);
         }
         if let Some((key, nonce)) = self.fast_gcm_with_nonce(parameters) {
             let sealed =
-                key.seal_in_place_append_tag(nonce, Aad::from(parameters.extra), &mut text);
-            return sealed.map(|()| text).map_err(|_| ENCRYPTION_FAILED);
+                key.seal_in_place_append_tag(nonce, Aad::from(parameters.extra), &mut data);
+            return sealed.map(|()| data).map_err(|_| ENCRYPTION_FAILED);
         }
         let tag = self.tag_len(parameters)?;
         let mut cipher = self.start(true, parameters.iv, parameters.bits)?;
         cipher.authenticate(parameters.extra)?;
-        let mut text = cipher.update(text, true)?;
+        let mut data = cipher.update(data, true)?;
         let last = cipher.finish(true, &[])?;
-        text.extend(last.iter().take(tag.unwrap_or(last.len())));
-        Ok(text)
+        data.extend(last.iter().take(tag.unwrap_or(last.len())));
+        Ok(data)
     }
 
     pub(super) fn decrypt(
         &self,
         parameters: Parameters<'_>,
-        mut text: Vec<u8>,
+        mut data: Vec<u8>,
     ) -> Result<Vec<u8>, CryptoError> {
         if self.mode == Mode::Kw {
-            return self.unwrap_key(text);
+            return self.unwrap_key(data);
         }
         if let Some((key, nonce)) = self.fast_gcm_with_nonce(parameters) {
-            let opened = key.open_in_place(nonce, Aad::from(parameters.extra), &mut text);
+            let opened = key.open_in_place(nonce, Aad::from(parameters.extra), &mut data);
             let len = opened.map_err(|_| DECRYPTION_FAILED)?.len();
-            text.truncate(len);
-            return Ok(text);
+            data.truncate(len);
+            return Ok(data);
         }
-        let end = text
+        let end = data
             .len()
             .checked_sub(self.tag_len(parameters)?.unwrap_or(0));
-        let tag = text.split_off(end.ok_or(DECRYPTION_FAILED)?);
+        let tag = data.split_off(end.ok_or(DECRYPTION_FAILED)?);
         let mut cipher = self.start(false, parameters.iv, parameters.bits)?;
         cipher.authenticate(parameters.extra)?;
-        let mut text = cipher.update(text, true)?;
-        text.extend(cipher.finish(true, &tag)?);
-        Ok(text)
+        let mut data = cipher.update(data, true)?;
+        data.extend(cipher.finish(true, &tag)?);
+        Ok(data)
     }
 
     fn fast_gcm_with_nonce(&self, parameters: Parameters<'_>) -> Option<(&LessSafeKey, Nonce)> {
@@ -157,9 +157,9 @@ impl Aes {
         }
     }
 
-    /// RFC 3394, 2.2.1. aws-lc-rs has no key wrapping with keys of 192 bits.
-    fn wrap_key(&self, mut text: Vec<u8>) -> Result<Vec<u8>, CryptoError> {
-        if !is_wrappable(text.len()) {
+    /// Implements RFC 3394, 2.2.1, because aws-lc-rs does not support key wrapping with 192-bit keys.
+    fn wrap_key(&self, mut data: Vec<u8>) -> Result<Vec<u8>, CryptoError> {
+        if !is_wrappable(data.len()) {
             return Err(CryptoError::Operation(
                 "AES-KW wraps a multiple of 8 bytes, from 16 bytes to 2 MiB",
             ));
@@ -168,18 +168,18 @@ impl Aes {
         let mut check = u64::from_be_bytes(KEY_WRAP_IV);
         let mut step = 0;
         for _ in 0..6 {
-            for part in text.as_chunks_mut::<8>().0 {
+            for part in data.as_chunks_mut::<8>().0 {
                 step += 1;
                 (check, *part) = split_halves(encrypt_block(&key, join_halves(check, *part))?);
                 check ^= step;
             }
         }
-        Ok([&check.to_be_bytes()[..], &text].concat())
+        Ok([&check.to_be_bytes()[..], &data].concat())
     }
 
     /// RFC 3394, 2.2.2.
-    fn unwrap_key(&self, mut text: Vec<u8>) -> Result<Vec<u8>, CryptoError> {
-        let parts = text.split_first_chunk_mut::<8>();
+    fn unwrap_key(&self, mut data: Vec<u8>) -> Result<Vec<u8>, CryptoError> {
+        let parts = data.split_first_chunk_mut::<8>();
         let (check, rest) = parts
             .filter(|(_, rest)| is_wrappable(rest.len()))
             .ok_or(DECRYPTION_FAILED)?;

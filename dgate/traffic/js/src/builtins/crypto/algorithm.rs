@@ -1,5 +1,4 @@
-//! The algorithms and errors of the cryptography for modules. JavaScript passes hashes and curves as an index into the
-//! lists of `crypto.js`.
+//! Hash functions, elliptic curves and the error type shared by the crypto APIs. JavaScript identifies a hash or curve by its index in the lists in `crypto.js`.
 
 use crate::engine::operation::throw_dom;
 use aws_lc_rs::{agreement, digest, hkdf, hmac, pbkdf2, signature};
@@ -44,7 +43,7 @@ impl Hash {
         hash.ok_or(CryptoError::NotSupported("unknown hash"))
     }
 
-    /// Finds a hash by the name that `node:crypto` uses, in any case: `sha256`, `SHA-256`.
+    /// Looks up a hash by its case-insensitive `node:crypto` name, such as `sha256` or `SHA-256`.
     pub(super) fn from_name(name: &str) -> Option<Self> {
         const NAMES: [(&str, &str); 4] = [
             ("sha1", "sha-1"),

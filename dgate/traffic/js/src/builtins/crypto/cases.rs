@@ -1,7 +1,7 @@
-//! The test cases of `crypto` and `dgate/crypto`: a name, the body of an async function, and its result as JSON.
+//! Test cases for `crypto` and `dgate/crypto`: a name, the body of an async function, and its result as JSON.
 //! [`PRELUDE`] and [`vectors`] precede the bodies, in which `dgate/crypto` is `c`.
 
-/// Functions that the bodies use.
+/// JavaScript helper functions that are available to every case.
 pub(crate) const PRELUDE: &str = r#"
 const hex = (b) => [...new Uint8Array(b.buffer ?? b, b.byteOffset ?? 0, b.byteLength)].map((x) => x.toString(16).padStart(2, "0")).join("");
 const unhex = (s) => Uint8Array.from(s.match(/../g) ?? [], (x) => parseInt(x, 16));
@@ -16,12 +16,12 @@ const ED_JWK = { kty: "OKP", crv: "Ed25519", x: "11qYAYKxCrfVS_7TyWQHOg7hcvPapiM
 "#;
 
 /// Keys and signatures created with another implementation (Python's `cryptography`), as `V`. Their names are
-/// `<key>_<format>` and `<key>_<hash>`. The signed text is `m`.
+/// `<key>_<format>` and `<key>_<hash>`. The signed message is `m`.
 pub(crate) fn vectors() -> String {
     format!("const V = {};\n", include_str!("vectors.json"))
 }
 
-/// Name, body, JSON.
+/// The cases as `(name, function body, expected JSON)`.
 pub(crate) const CASES: &[(&str, &str, &str)] = &[
     // Digests: FIPS 180-4
     ("digests_of_abc", "return Promise.all(['SHA-1', 'sha-256', { name: 'SHA-384' }, 'Sha-512'].map(async (a) => hex(await s.digest(a, utf8('abc'))).slice(0, 16)));", r#"["a9993e364706816a","ba7816bf8f01cfea","cb00753f45a35e8b","ddaf35a193617aba"]"#),

@@ -1,9 +1,9 @@
-//! The native object behind `createCipheriv` and `createDecipheriv` of `node:crypto` (`cipher.ts`).
+//! The native object behind `createCipheriv` and `createDecipheriv` in `node:crypto` (see `cipher.ts`).
 
 use super::algorithm::CryptoError;
 use super::key::CryptoKey;
 use super::modes::Cipher;
-use super::{Bytes, Material, charge, operate};
+use super::{Bytes, KeyMaterial, charge, run_operation};
 use crate::engine::long_calls::{self, time_for};
 use crate::engine::raw::{self, MemoryCharge};
 use rquickjs::class::Trace;
@@ -11,7 +11,7 @@ use rquickjs::{ArrayBuffer, Class, Ctx, JsLifetime, Result};
 
 const ALREADY_FINISHED: CryptoError = CryptoError::Operation("final was already called");
 
-/// An unfinished encryption or decryption.
+/// A streaming encryption or decryption in progress.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class(rename = "Cipher")]
 pub(crate) struct CipherHandle {
@@ -21,16 +21,18 @@ pub(crate) struct CipherHandle {
     _charge: Option<MemoryCharge>,
 }
 
+/// Starts a streaming encryption or decryption.
+///
 /// # Errors
-/// The key is not an AES key, or the `iv` does not fit its mode.
+/// Fails if the key is not an AES key, or if `iv` is invalid for its mode.
 pub(super) fn start<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     encrypt: bool,
     iv: Bytes,
 ) -> Result<Class<'js, CipherHandle>> {
     let key = key.try_borrow()?.key.clone();
-    let cipher = operate(&ctx, time_for(iv.0.len()), move || match &*key {
+    let cipher = run_operation(&ctx, time_for(iv.0.len()), move || match &*key {
         CryptoKey::Aes(key) => key.start(encrypt, &iv.0, 128),
         _ => Err(CryptoError::Operation("this key cannot encrypt")),
     })?;
@@ -41,7 +43,7 @@ pub(super) fn start<'js>(
     Class::instance(ctx, handle)
 }
 
-/// Runs a step over this many bytes. The cipher stays usable after an error of the step.
+/// Runs `step` on the cipher, using the input size `bytes` to estimate its duration. The cipher remains usable if the step fails.
 fn run_step<'js, T: Send + 'static>(
     ctx: &Ctx<'js>,
     handle: &Class<'js, CipherHandle>,
@@ -72,13 +74,13 @@ pub(super) fn authenticate<'js>(
 pub(super) fn update<'js>(
     ctx: Ctx<'js>,
     handle: Class<'js, CipherHandle>,
-    text: Bytes,
+    data: Bytes,
     padded: bool,
 ) -> Result<ArrayBuffer<'js>> {
-    let text = run_step(&ctx, &handle, text.0.len(), move |cipher| {
-        cipher.update(text.0, padded)
+    let data = run_step(&ctx, &handle, data.0.len(), move |cipher| {
+        cipher.update(data.0, padded)
     })?;
-    raw::buffer(&ctx, &text)
+    raw::buffer(&ctx, &data)
 }
 
 /// See [`Cipher::finish`].
@@ -93,6 +95,6 @@ pub(super) fn finish<'js>(
         .cipher
         .take()
         .ok_or(ALREADY_FINISHED);
-    let text = cipher.and_then(|cipher| cipher.finish(padded, &tag.0));
-    raw::buffer(&ctx, &text.map_err(|error| error.throw(&ctx))?)
+    let data = cipher.and_then(|cipher| cipher.finish(padded, &tag.0));
+    raw::buffer(&ctx, &data.map_err(|error| error.throw(&ctx))?)
 }

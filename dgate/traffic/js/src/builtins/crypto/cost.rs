@@ -1,4 +1,4 @@
-//! Estimates the time of operations on a fast machine, so that the long ones leave the worker (`engine/long_calls.rs`).
+//! Estimates how long cryptographic operations take on a fast machine, so that slow operations can be moved off the worker thread (see `engine/long_calls.rs`).
 
 use super::algorithm::Hash;
 use super::key::{Algorithm, CryptoKey};
@@ -9,30 +9,30 @@ use std::time::Duration;
 /// One HMAC of a short message.
 const HMAC: Duration = Duration::from_nanos(150);
 
-/// An operation with a private RSA key of 2048 bits. The time grows with the cube of the size.
+/// One operation with a 2048-bit RSA private key. The time grows with the cube of the key size.
 const RSA_2048: Duration = Duration::from_micros(250);
 
-/// The search for the primes of the smallest RSA key. It takes a random time, and seconds for the largest.
+/// Generating the smallest RSA key. The duration of the prime search is random, and reaches seconds for the largest keys.
 const NEW_RSA_KEY: Duration = Duration::from_millis(50);
 
-/// Signing, verifying, encrypting or decrypting this many bytes.
-pub(super) fn of_operation(key: &CryptoKey, bytes: usize) -> Duration {
-    let of_key = match key {
+/// Estimates the time to sign, verify, encrypt or decrypt `bytes` bytes.
+pub(super) fn estimate_operation(key: &CryptoKey, bytes: usize) -> Duration {
+    let key_cost = match key {
         CryptoKey::RsaPrivate(_) => RSA_2048 * (key.bits() as u32 / 1024).pow(3) / 8,
         _ => Duration::ZERO,
     };
-    of_key + time_for(bytes)
+    key_cost + time_for(bytes)
 }
 
-pub(super) fn of_new_key(algorithm: Algorithm) -> Duration {
+pub(super) fn estimate_key_generation(algorithm: Algorithm) -> Duration {
     match algorithm {
         Algorithm::Rsa(_) => NEW_RSA_KEY,
         _ => Duration::ZERO,
     }
 }
 
-/// HKDF or PBKDF2. Each block of the result hashes `bytes_per_block` once, and then iterates.
-pub(super) fn of_derivation(
+/// Estimates the time for HKDF or PBKDF2. Each output block hashes `bytes_per_block` bytes once, and then runs the iterations.
+pub(super) fn estimate_derivation(
     hash: Hash,
     len: u32,
     iterations: u32,
@@ -42,10 +42,10 @@ pub(super) fn of_derivation(
     (HMAC * iterations + time_for(bytes_per_block)).saturating_mul(blocks)
 }
 
-/// scrypt mixes its memory twice for each `p`, between two runs of PBKDF2.
-pub(super) fn of_scrypt(cost: ScryptCost, salt_bytes: usize, len: u32) -> Duration {
+/// Estimates the time for scrypt, which mixes its memory twice for each `p`, between two runs of PBKDF2.
+pub(super) fn estimate_scrypt(cost: ScryptCost, salt_bytes: usize, len: u32) -> Duration {
     let mixing = time_for(cost.memory()).saturating_mul(cost.parallelization);
-    let start = of_derivation(Hash::Sha256, cost.mixed_bytes(), 1, salt_bytes);
-    let end = of_derivation(Hash::Sha256, len, 1, cost.mixed_bytes() as usize);
+    let start = estimate_derivation(Hash::Sha256, cost.mixed_bytes(), 1, salt_bytes);
+    let end = estimate_derivation(Hash::Sha256, len, 1, cost.mixed_bytes() as usize);
     mixing.saturating_add(start).saturating_add(end)
 }

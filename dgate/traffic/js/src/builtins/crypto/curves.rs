@@ -105,7 +105,7 @@ impl EcPrivate {
         Ok((public, Self { curve, pair }))
     }
 
-    /// The shared secret of ECDH.
+    /// Computes the ECDH shared secret.
     pub(super) fn agree(&self, peer: &EcPublic) -> Result<Secret, CryptoError> {
         let algorithm = self.curve.agreement();
         let d: EcPrivateKeyBin<'_> = self
@@ -115,7 +115,7 @@ impl EcPrivate {
             .map_err(|_| INVALID_KEY)?;
         let key = agreement::PrivateKey::from_private_key(algorithm, d.as_ref());
         let peer = UnparsedPublicKey::new(algorithm, &peer.point[..]);
-        let error = CryptoError::Operation("the keys are not of the same curve");
+        let error = CryptoError::Operation("the keys use different curves");
         agreement::agree(&key.map_err(|_| INVALID_KEY)?, peer, error, |shared| {
             Ok(Secret::new(shared.to_vec()))
         })
@@ -148,9 +148,9 @@ impl EcPrivate {
     }
 }
 
-/// The digest as ECDSA uses it (FIPS 186-5, 6.4): a number of as many leftmost bits as the order of the curve has.
-/// Longer digests are truncated, and shorter ones are padded with leading zeros, to the length of the hash that aws-lc
-/// requires for the curve. So every combination of curve and hash uses the same code.
+/// Hashes `data` and resizes the digest to the length that aws-lc requires for the curve, so that any hash works with any curve.
+///
+/// ECDSA treats the leftmost bits of the digest, up to the bit length of the curve's order, as an integer (FIPS 186-5, 6.4). Longer digests are therefore truncated, and shorter digests are padded with leading zeros.
 fn digest_for_curve(curve: Curve, hash: Hash, data: &[u8]) -> Result<Digest, CryptoError> {
     let full = digest::digest(hash.digest(), data);
     let full = full.as_ref();

@@ -16,12 +16,12 @@ pub(super) const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 /// id-X25519, RFC 8410.
 pub(super) const X25519: &[u8] = &[0x2b, 0x65, 0x6e];
 
-/// The remaining bytes.
+/// A cursor over DER-encoded bytes.
 #[derive(Clone, Copy)]
 pub(super) struct DerReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> DerReader<'a> {
-    /// The content of the next element, if it has this tag.
+    /// Reads the next element and returns its content, or `None` if it is malformed or has a different tag.
     pub(super) fn read(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (&[found, first], rest) = self.0.split_first_chunk()?;
         let (len, rest) = match first {
@@ -38,12 +38,12 @@ impl<'a> DerReader<'a> {
         (found == tag).then_some(content)
     }
 
-    /// The next element, which must be a sequence.
+    /// Reads a sequence and returns a reader for its elements.
     pub(super) fn sequence(&mut self) -> Option<Self> {
         self.read(SEQUENCE).map(DerReader)
     }
 
-    /// The next element, which must be a number that is not negative. Without leading zeros.
+    /// Reads an integer, assumed to be non-negative, and strips its leading zeros.
     pub(super) fn number(&mut self) -> Option<&'a [u8]> {
         self.read(INTEGER).map(trim)
     }
@@ -54,13 +54,13 @@ impl<'a> DerReader<'a> {
     }
 }
 
-/// A big-endian number without leading zeros.
+/// Strips the leading zeros from a big-endian integer.
 pub(super) fn trim(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]
 }
 
-/// The key in a `SubjectPublicKeyInfo` (RFC 5280) for this algorithm, and a reader for its parameters.
+/// Parses a `SubjectPublicKeyInfo` (RFC 5280) for `algorithm`. Returns a reader for the algorithm parameters, and the key.
 pub(super) fn spki<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<(DerReader<'a>, &'a [u8])> {
     let mut outer = DerReader(bytes);
     let mut info = outer.sequence()?;
@@ -74,7 +74,7 @@ pub(super) fn spki<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<(DerReader<'
     Some((identifier, key))
 }
 
-/// The key in a `PrivateKeyInfo` (RFC 5208, RFC 5958) for this algorithm, if no bytes follow.
+/// Extracts the key from a `PrivateKeyInfo` (RFC 5208, RFC 5958) for `algorithm`. Rejects trailing bytes.
 pub(super) fn pkcs8<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<&'a [u8]> {
     let mut outer = DerReader(bytes);
     let mut info = outer.sequence()?;
@@ -86,7 +86,7 @@ pub(super) fn pkcs8<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<&'a [u8]> {
     info.read(OCTET_STRING)
 }
 
-/// Whether the parameters are this object identifier.
+/// Returns whether the parameters consist of exactly the object identifier `oid`.
 pub(super) fn is_oid(mut parameters: DerReader<'_>, oid: &[u8]) -> bool {
     parameters.read(OID) == Some(oid) && parameters.end().is_some()
 }

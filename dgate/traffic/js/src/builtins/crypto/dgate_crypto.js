@@ -1,3 +1,5 @@
+// The `dgate/crypto` module: synchronous hashes, HMACs and random values.
+
 import { natives } from "dgate:idl";
 
 const { createHash, createHmac, randomBytes, randomUUID, timingSafeEqual, randomBelow } = natives("dgate/crypto");

@@ -1,23 +1,23 @@
-// Hashes, HMACs and derived keys of `node:crypto`.
-import { secretOf } from "dgate:crypto/keys";
+// Hashes, HMACs and key derivation (PBKDF2 and HKDF) for `node:crypto`.
+import { secretKeyBytes } from "dgate:crypto/keys";
 import {
-  attempt,
-  callBack,
+  EMPTY,
+  encodeOutput,
   HASHES,
   type Hasher,
   hashIndex,
   hashName,
-  input,
-  NONE,
+  inputBytes,
   native,
-  output,
+  runWithCallback,
+  withErrorCode,
 } from "dgate:crypto/native";
 import { Buffer } from "dgate:node/buffer";
-import { coded, needInteger } from "dgate:node/errors";
+import { nodeError, validateInteger } from "dgate:node/errors";
 
-const KEYED = ["md5", "sha224", ...HASHES].sort();
+const HMAC_HASHES = ["md5", "sha224", ...HASHES].sort();
 
-export const getHashes = () => [...KEYED, "sha512-256", "sha3-256", "sha3-384", "sha3-512"].sort();
+export const getHashes = () => [...HMAC_HASHES, "sha512-256", "sha3-256", "sha3-384", "sha3-512"].sort();
 
 class Digest {
   #hasher: Hasher | undefined;
@@ -31,19 +31,19 @@ class Digest {
   }
 
   protected state(): Hasher {
-    if (!this.#hasher) throw coded(Error, "ERR_CRYPTO_HASH_FINALIZED", "Digest already called");
+    if (!this.#hasher) throw nodeError(Error, "ERR_CRYPTO_HASH_FINALIZED", "Digest already called");
     return this.#hasher;
   }
 
   update(data: unknown, encoding?: string): this {
-    this.state().update(typeof data === "string" && !encoding ? data : input(data, "data", encoding));
+    this.state().update(typeof data === "string" && !encoding ? data : inputBytes(data, "data", encoding));
     return this;
   }
 
   digest(encoding?: string): Buffer | string {
     const bytes = this.state().digest();
     this.#hasher = undefined;
-    return output(bytes, encoding);
+    return encodeOutput(bytes, encoding);
   }
 }
 
@@ -62,14 +62,18 @@ export class Hash extends Digest {
 
 export class Hmac extends Digest {
   constructor(algorithm: string, key: unknown, options?: { encoding?: string }) {
-    const hasher = native.startHash(hashName(algorithm, "hmac"), secretOf(key, options?.encoding));
+    const hasher = native.startHash(hashName(algorithm, "hmac"), secretKeyBytes(key, options?.encoding));
     if (!hasher)
-      throw coded(TypeError, "ERR_CRYPTO_INVALID_DIGEST", `Invalid digest: ${algorithm}. Use ${KEYED.join(", ")}`);
+      throw nodeError(
+        TypeError,
+        "ERR_CRYPTO_INVALID_DIGEST",
+        `Invalid digest: ${algorithm}. Use ${HMAC_HASHES.join(", ")}`,
+      );
     super(hasher);
   }
 
   override digest(encoding?: string): Buffer | string {
-    return this.finished ? output(NONE, encoding) : super.digest(encoding);
+    return this.finished ? encodeOutput(EMPTY, encoding) : super.digest(encoding);
   }
 }
 
@@ -79,10 +83,10 @@ export const createHmac = (algorithm: string, key: unknown, options?: { encoding
 export const hash = (algorithm: string, data: unknown, encoding = "hex") =>
   new Hash(algorithm).update(data).digest(encoding);
 
-const MAX = 2 ** 31 - 1;
+const MAX_INT32 = 2 ** 31 - 1;
 
 function derive(secret: Uint8Array, run: (key: ReturnType<typeof native.importKey>) => ArrayBuffer): ArrayBuffer {
-  return attempt("ERR_CRYPTO_OPERATION_FAILED", () => run(native.importKey("HKDF", 0, "raw", secret)));
+  return withErrorCode("ERR_CRYPTO_OPERATION_FAILED", () => run(native.importKey("HKDF", 0, "raw", secret)));
 }
 
 export function pbkdf2Sync(
@@ -93,11 +97,11 @@ export function pbkdf2Sync(
   digest: string,
 ): Buffer {
   const index = hashIndex(digest, "digest");
-  const salted = input(salt, "salt");
-  needInteger(iterations, "iterations", 1, MAX);
-  needInteger(keylen, "keylen", 0, MAX);
+  const saltBytes = inputBytes(salt, "salt");
+  validateInteger(iterations, "iterations", 1, MAX_INT32);
+  validateInteger(keylen, "keylen", 0, MAX_INT32);
   return Buffer.from(
-    derive(input(password, "password"), (key) => native.pbkdf2(key, index, salted, iterations, keylen)),
+    derive(inputBytes(password, "password"), (key) => native.pbkdf2(key, index, saltBytes, iterations, keylen)),
   );
 }
 
@@ -109,14 +113,16 @@ export function pbkdf2(
   digest: string,
   callback: unknown,
 ): void {
-  callBack(callback, () => [pbkdf2Sync(password, salt, iterations, keylen, digest)]);
+  runWithCallback(callback, () => [pbkdf2Sync(password, salt, iterations, keylen, digest)]);
 }
 
 /** Returns an `ArrayBuffer`, as in Node. */
 export function hkdfSync(digest: string, ikm: unknown, salt: unknown, info: unknown, keylen: number): ArrayBuffer {
   const index = hashIndex(digest, "digest");
-  needInteger(keylen, "length", 0, MAX);
-  return derive(secretOf(ikm), (key) => native.hkdf(key, index, input(salt, "salt"), input(info, "info"), keylen));
+  validateInteger(keylen, "length", 0, MAX_INT32);
+  return derive(secretKeyBytes(ikm), (key) =>
+    native.hkdf(key, index, inputBytes(salt, "salt"), inputBytes(info, "info"), keylen),
+  );
 }
 
 export function hkdf(
@@ -127,5 +133,5 @@ export function hkdf(
   keylen: number,
   callback: unknown,
 ): void {
-  callBack(callback, () => [hkdfSync(digest, ikm, salt, info, keylen)]);
+  runWithCallback(callback, () => [hkdfSync(digest, ikm, salt, info, keylen)]);
 }

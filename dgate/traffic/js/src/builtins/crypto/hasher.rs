@@ -1,4 +1,4 @@
-//! The hash objects of `dgate/crypto` and `node:crypto`: `createHash` and `createHmac`.
+//! The objects returned by `createHash` and `createHmac` in `dgate/crypto` and `node:crypto`.
 
 use super::algorithm::Hash;
 use super::text::{self, Encoding};
@@ -11,7 +11,7 @@ use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
 use rquickjs::{Class, Ctx, Exception, IntoJs, JsLifetime, Result, Value};
 
-/// An unfinished hash.
+/// An incremental hash or HMAC computation.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class(rename = "Hash")]
 pub(crate) struct Hasher {
@@ -30,7 +30,7 @@ enum HashState {
 }
 
 impl HashState {
-    /// A hash of `node:crypto`, which has more than `dgate/crypto`.
+    /// Creates the state for `node:crypto`, which supports more algorithms than `dgate/crypto`.
     fn for_node(name: &str, key: Option<&[u8]>) -> Option<Self> {
         let hash = Hash::from_name(name);
         let (plain, keyed) = match name {
@@ -53,7 +53,7 @@ impl HashState {
         Self::Keyed(Box::new(hmac::Context::with_key(&key)))
     }
 
-    /// With a key, the HMAC of RFC 2104.
+    /// Creates the state for MD5, or for HMAC-MD5 (RFC 2104) if a key is given.
     fn md5(key: Option<&[u8]>) -> Self {
         let Some(key) = key else {
             return Self::Md5(Box::new((Md5::new(), None)));
@@ -86,7 +86,7 @@ impl Hasher {
         Class::instance(ctx, hasher)
     }
 
-    /// Starts a hash of `node:crypto`, or an HMAC if there is a key. `None` if the hash is unknown.
+    /// Starts a `node:crypto` hash, or an HMAC if a key is given. Returns `None` if the algorithm is unknown.
     pub(super) fn for_node<'js>(
         ctx: Ctx<'js>,
         name: Value<'js>,
@@ -101,16 +101,14 @@ impl Hasher {
         state.map(|state| Self::create(ctx, state)).transpose()
     }
 
-    /// # Errors
-    /// The hash is unknown.
+    /// Implements `createHash` for `dgate/crypto`. Throws if the algorithm is unknown.
     pub(super) fn plain<'js>(ctx: Ctx<'js>, name: Value<'js>) -> Result<Class<'js, Self>> {
         let hash = parse_hash(&ctx, &name)?;
         let state = HashState::Plain(digest::Context::new(hash.digest()));
         Self::create(ctx, state)
     }
 
-    /// # Errors
-    /// The hash is unknown.
+    /// Implements `createHmac` for `dgate/crypto`. Throws if the algorithm is unknown.
     pub(super) fn keyed<'js>(
         ctx: Ctx<'js>,
         name: Value<'js>,
@@ -126,14 +124,14 @@ impl Hasher {
 
 #[rquickjs::methods]
 impl Hasher {
-    /// Adds bytes or text. Text is UTF-8 unless an encoding is given.
+    /// Hashes bytes or a string. Strings are encoded as UTF-8 unless an encoding is given.
     pub(crate) fn update<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
         data: Value<'js>,
         encoding: Opt<Value<'js>>,
     ) -> Result<Class<'js, Self>> {
-        // Before the borrow, because reading a view can run JavaScript that calls this object.
+        // Read the input before borrowing `this`, because reading a view can run JavaScript that calls this object.
         let data = input_bytes(&ctx, &data, encoding.0.as_ref())?;
         let mut hasher = this.0.try_borrow_mut()?;
         let state = hasher.state.take().ok_or_else(|| already_finished(&ctx))?;
@@ -143,7 +141,7 @@ impl Hasher {
         Ok(this.0)
     }
 
-    /// Returns the digest as text in the encoding, or as a `Uint8Array`. The hash is then finished.
+    /// Finalizes the hash. Returns a string if an encoding is given, and a `Uint8Array` otherwise.
     pub(crate) fn digest<'js>(
         &mut self,
         ctx: Ctx<'js>,
@@ -164,7 +162,7 @@ impl Hasher {
         }
     }
 
-    /// A copy of the hash in its present state.
+    /// Clones the hash in its current state.
     pub(crate) fn copy<'js>(&self, ctx: Ctx<'js>) -> Result<Class<'js, Self>> {
         let state = self.state.clone().ok_or_else(|| already_finished(&ctx))?;
         Self::create(ctx, state)
@@ -206,7 +204,7 @@ fn input_bytes<'js>(
         let text = text::string(ctx, data)?;
         let bytes = long_calls::run(ctx, time_for(text.len()), move || encoding.decode(text))?;
         return bytes.ok_or_else(|| {
-            Exception::throw_type(ctx, "the text is not valid in the given encoding")
+            Exception::throw_type(ctx, "the string is not valid in the given encoding")
         });
     }
     raw::copy_bytes(data).ok_or_else(|| {

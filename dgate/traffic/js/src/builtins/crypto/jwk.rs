@@ -1,13 +1,13 @@
-//! The JSON form of a key, which all algorithms import and export.
+//! JSON Web Keys (JWK), the import and export format shared by the key types.
 
 use super::algorithm::CryptoError;
 use super::text;
 
-/// The members of a JSON Web Key (RFC 7517) that contain the key, in their order.
+/// The members of a JSON Web Key (RFC 7517) that hold key material, in insertion order.
 pub(super) struct Jwk(Vec<(&'static str, String)>);
 
 impl Jwk {
-    /// The members that are numbers or bytes in base64url.
+    /// The members that hold base64url-encoded integers or bytes.
     pub(super) const MEMBERS: [&'static str; 11] =
         ["k", "n", "e", "d", "p", "q", "dp", "dq", "qi", "x", "y"];
 

@@ -1,4 +1,4 @@
-//! Keys of `crypto.subtle`: import, export and generation. This module does not depend on JavaScript.
+//! Imports, exports and generates `crypto.subtle` keys, and dispatches operations by key type. This module does not depend on JavaScript.
 
 use super::aes::{Aes, Mode, Parameters};
 use super::algorithm::{CryptoError, Curve, Hash};
@@ -29,7 +29,7 @@ pub(super) enum CryptoKey {
     XPrivate(x25519::Private),
 }
 
-/// An algorithm with the parameters that belong to its keys.
+/// An algorithm together with the parameters that are bound to a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Algorithm {
     Hmac(Hash),
@@ -65,7 +65,7 @@ impl Algorithm {
     }
 }
 
-/// Key data in a format of the W3C standard.
+/// Key data in one of the Web Crypto formats.
 pub(super) enum Data {
     Raw(Vec<u8>),
     Spki(Vec<u8>),
@@ -196,7 +196,7 @@ impl CryptoKey {
         })
     }
 
-    /// The encoded key. `None` if the key does not support the format.
+    /// Encodes the key. Returns `None` if the key does not support the format.
     pub(super) fn export(&self, format: &str) -> Result<Option<Vec<u8>>, CryptoError> {
         Ok(Some(match (self, format) {
             (Self::Hmac(key), "raw") => key.secret.bytes().to_vec(),
@@ -290,7 +290,7 @@ impl CryptoKey {
         }
     }
 
-    /// The secret that this private key shares with the owner of a public key.
+    /// Computes the shared secret between this private key and the peer's public key.
     pub(super) fn agree(&self, peer: &Self) -> Result<Secret, CryptoError> {
         match (self, peer) {
             (Self::EcPrivate(key), Self::EcPublic(peer)) => key.agree(peer),

@@ -1,12 +1,12 @@
-// `KeyObject` of `node:crypto`, and the functions that create one.
-import { attempt, callBack, input, type Material, native } from "dgate:crypto/native";
+// `KeyObject` for `node:crypto`, and the functions that import and generate keys.
+import { inputBytes, type KeyMaterial, native, runWithCallback, withErrorCode } from "dgate:crypto/native";
 import * as pem from "dgate:crypto/pem";
 import { isObject, load, tag } from "dgate:idl";
 import { Buffer, isArrayBuffer } from "dgate:node/buffer";
-import { coded, invalidType, invalidValue, needInteger } from "dgate:node/errors";
+import { invalidType, invalidValue, nodeError, validateInteger } from "dgate:node/errors";
 
 /** A type of key pair. */
-export interface Kind {
+export interface KeyKind {
   type: "rsa" | "ec" | "ed25519" | "x25519";
   /** The algorithm and its parameter for the native functions. */
   name: string;
@@ -14,11 +14,11 @@ export interface Kind {
   oid: string;
   kty: string;
   crv?: string;
-  /** The name in OpenSSL, the identifier, and the size of a coordinate. */
+  /** The curve's OpenSSL name, object identifier and coordinate size in bytes. */
   curve?: { name: string; oid: string; size: number };
 }
 
-const ec = (parameter: number, crv: string, name: string, oid: string, size: number): Kind => ({
+const ec = (parameter: number, crv: string, name: string, oid: string, size: number): KeyKind => ({
   type: "ec",
   name: "ECDSA",
   parameter,
@@ -28,7 +28,7 @@ const ec = (parameter: number, crv: string, name: string, oid: string, size: num
   curve: { name, oid, size },
 });
 
-const KINDS: Kind[] = [
+const KINDS: KeyKind[] = [
   { type: "rsa", name: "RSASSA-PKCS1-v1_5", parameter: 1, oid: pem.RSA, kty: "RSA" },
   ec(0, "P-256", "prime256v1", "2a8648ce3d030107", 32),
   ec(1, "P-384", "secp384r1", "2b81040022", 48),
@@ -42,39 +42,36 @@ export const getCurves = () => KINDS.flatMap((kind) => kind.curve?.name ?? []);
 const unsupported = () => pem.invalidKey("use RSA, Ed25519, X25519, or EC with P-256, P-384 or P-521");
 const formatOf = (type: pem.KeyType) => (type === "public" ? "spki" : "pkcs8");
 const parse = (name: string, parameter: number, format: string, data: Uint8Array | JsonWebKey) =>
-  attempt("ERR_OSSL_UNSUPPORTED", () => native.importKey(name, parameter, format, data));
+  withErrorCode("ERR_OSSL_UNSUPPORTED", () => native.importKey(name, parameter, format, data));
 
-/**
- * A public or a private key. An unsupported one fails only when it is used: jsonwebtoken would otherwise take the text
- * of the public key as the secret of an HMAC.
- */
-export class Half implements pem.Encoded {
+/** A public or private key. An unsupported key fails on use instead of on import, because jsonwebtoken would otherwise fall back to using the public key's PEM string as an HMAC secret. */
+export class AsymmetricKey implements pem.EncodedKey {
   readonly type: pem.KeyType;
   readonly der: Uint8Array;
-  readonly known: Kind | undefined;
-  /** A native RSA key belongs to one padding and hash. */
-  readonly #parsed = new Map<string, Material>();
-  #public: Half | undefined;
+  readonly supportedKind: KeyKind | undefined;
+  /** Native keys by algorithm and parameter, because a native RSA key is bound to one padding and hash. */
+  readonly #parsed = new Map<string, KeyMaterial>();
+  #public: AsymmetricKey | undefined;
 
-  constructor({ type, der }: pem.Encoded) {
+  constructor({ type, der }: pem.EncodedKey) {
     this.type = type;
     this.der = new Uint8Array(der);
-    const { algorithm, curve } = pem.open(this);
-    this.known = KINDS.find((kind) => kind.oid === algorithm && (kind.curve?.oid ?? "") === curve);
-    if (this.known && this.known.type !== "rsa") this.material();
+    const { algorithm, curve } = pem.parseContainer(this);
+    this.supportedKind = KINDS.find((kind) => kind.oid === algorithm && (kind.curve?.oid ?? "") === curve);
+    if (this.supportedKind && this.supportedKind.type !== "rsa") this.material();
   }
 
-  static of(material: Material): Half {
+  static fromMaterial(material: KeyMaterial): AsymmetricKey {
     const [type] = native.describe(material);
-    return new Half({ type, der: new Uint8Array(native.exportKey(material, formatOf(type))) });
+    return new AsymmetricKey({ type, der: new Uint8Array(native.exportKey(material, formatOf(type))) });
   }
 
-  get kind(): Kind {
-    if (!this.known) throw unsupported();
-    return this.known;
+  get kind(): KeyKind {
+    if (!this.supportedKind) throw unsupported();
+    return this.supportedKind;
   }
 
-  material(name = this.kind.name, parameter = this.kind.parameter): Material {
+  material(name = this.kind.name, parameter = this.kind.parameter): KeyMaterial {
     const material = this.#parsed.get(name + parameter) ?? parse(name, parameter, formatOf(this.type), this.der);
     this.#parsed.set(name + parameter, material);
     return material;
@@ -85,17 +82,17 @@ export class Half implements pem.Encoded {
     return { ...native.exportKey(this.material(), "jwk"), ...(crv && { crv }) };
   }
 
-  toPublic(): Half {
+  toPublic(): AsymmetricKey {
     if (this.type === "public") return this;
     this.#public ??= fromJwk({ ...this.jwk(), d: undefined });
     return this.#public;
   }
 }
 
-function fromJwk(jwk: JsonWebKey): Half {
+function fromJwk(jwk: JsonWebKey): AsymmetricKey {
   const kind = KINDS.find(({ kty, crv }) => kty === jwk.kty && (!crv || crv === jwk.crv));
   if (!kind) throw unsupported();
-  return Half.of(parse(kind.name, kind.parameter, "jwk", jwk));
+  return AsymmetricKey.fromMaterial(parse(kind.name, kind.parameter, "jwk", jwk));
 }
 
 interface ExportOptions {
@@ -105,7 +102,7 @@ interface ExportOptions {
   passphrase?: unknown;
 }
 
-function exportHalf(key: Half, options: ExportOptions | undefined): Buffer | string | JsonWebKey {
+function exportAsymmetricKey(key: AsymmetricKey, options: ExportOptions | undefined): Buffer | string | JsonWebKey {
   if (!isObject(options)) throw invalidType("options", "of type object", options);
   const { type, format, cipher, passphrase } = options;
   if (cipher !== undefined || passphrase !== undefined) throw pem.invalidKey("a passphrase is not supported");
@@ -114,25 +111,25 @@ function exportHalf(key: Half, options: ExportOptions | undefined): Buffer | str
   const encode = (prefix: string, der: Uint8Array) =>
     format === "der" ? Buffer.from(der) : pem.toPem(`${prefix}${key.type.toUpperCase()} KEY`, der);
   if (type === formatOf(key.type)) return encode("", key.der);
-  if (type === "pkcs1" && key.kind.type === "rsa") return encode("RSA ", pem.open(key).key);
+  if (type === "pkcs1" && key.kind.type === "rsa") return encode("RSA ", pem.parseContainer(key).key);
   if (type === "sec1" && key.kind.type === "ec" && key.type === "private") return encode("EC ", pem.toSec1(key));
-  throw invalidValue("options.type", type, "does not fit the key");
+  throw invalidValue("options.type", type, "does not match the key");
 }
 
-let inside: (key: KeyObject) => Half | Uint8Array;
+let keyData: (key: KeyObject) => AsymmetricKey | Uint8Array;
 const TOKEN = Symbol();
 
 export class KeyObject {
-  readonly #key: Half | Uint8Array;
+  readonly #key: AsymmetricKey | Uint8Array;
 
-  constructor(token: symbol, key: Half | Uint8Array) {
+  constructor(token: symbol, key: AsymmetricKey | Uint8Array) {
     if (token !== TOKEN)
       throw new TypeError("Illegal constructor: use createSecretKey, createPublicKey or createPrivateKey");
     this.#key = key;
   }
 
   static {
-    inside = (key) => key.#key;
+    keyData = (key) => key.#key;
   }
 
   /** The key must be extractable. */
@@ -143,30 +140,30 @@ export class KeyObject {
     }
     const { type } = key;
     if (type === "secret") return createSecretKey(exportKey("raw", key));
-    return new KeyObject(TOKEN, new Half({ type, der: new Uint8Array(exportKey(formatOf(type), key)) }));
+    return new KeyObject(TOKEN, new AsymmetricKey({ type, der: new Uint8Array(exportKey(formatOf(type), key)) }));
   }
 
   get type(): string {
-    return this.#key instanceof Half ? this.#key.type : "secret";
+    return this.#key instanceof AsymmetricKey ? this.#key.type : "secret";
   }
 
   get symmetricKeySize(): number | undefined {
-    return this.#key instanceof Half ? undefined : this.#key.length;
+    return this.#key instanceof AsymmetricKey ? undefined : this.#key.length;
   }
 
   get asymmetricKeyType(): string | undefined {
-    return this.#key instanceof Half ? this.#key.known?.type : undefined;
+    return this.#key instanceof AsymmetricKey ? this.#key.supportedKind?.type : undefined;
   }
 
   get asymmetricKeyDetails(): object | undefined {
     const key = this.#key;
-    if (!(key instanceof Half)) return undefined;
-    if (key.known?.type === "rsa") return pem.rsaDetails(key);
-    return key.known?.curve ? { namedCurve: key.known.curve.name } : {};
+    if (!(key instanceof AsymmetricKey)) return undefined;
+    if (key.supportedKind?.type === "rsa") return pem.rsaDetails(key);
+    return key.supportedKind?.curve ? { namedCurve: key.supportedKind.curve.name } : {};
   }
 
   export(options?: ExportOptions): Buffer | string | JsonWebKey {
-    if (this.#key instanceof Half) return exportHalf(this.#key, options);
+    if (this.#key instanceof AsymmetricKey) return exportAsymmetricKey(this.#key, options);
     const { format = "buffer" } = options ?? {};
     if (format === "jwk") return { kty: "oct", k: Buffer.from(this.#key).toString("base64url") };
     if (format !== "buffer") throw invalidValue("options.format", format);
@@ -175,9 +172,9 @@ export class KeyObject {
 
   equals(other: KeyObject): boolean {
     if (!(other instanceof KeyObject)) throw invalidType("otherKeyObject", "an instance of KeyObject", other);
-    // One key can have several encodings in DER.
+    // Compare JWKs, because the same key can have several DER encodings.
     const [a, b] = [this.#key, other.#key].map((key) =>
-      key instanceof Half ? Buffer.from(JSON.stringify(key.jwk())) : key,
+      key instanceof AsymmetricKey ? Buffer.from(JSON.stringify(key.jwk())) : key,
     );
     return this.type === other.type && a.length === b.length && native.timingSafeEqual(a, b);
   }
@@ -185,43 +182,51 @@ export class KeyObject {
 tag(KeyObject);
 
 const wrongType = (key: KeyObject, expected: string) =>
-  coded(TypeError, "ERR_CRYPTO_INVALID_KEY_OBJECT_TYPE", `Invalid key object type ${key.type}, expected ${expected}.`);
+  nodeError(
+    TypeError,
+    "ERR_CRYPTO_INVALID_KEY_OBJECT_TYPE",
+    `Invalid key object type ${key.type}, expected ${expected}.`,
+  );
 
-/** The bytes of an argument that is a secret key. */
-export function secretOf(key: unknown, encoding?: unknown): Uint8Array {
-  if (!(key instanceof KeyObject)) return input(key, "key", encoding);
-  const secret = inside(key);
-  if (secret instanceof Half) throw wrongType(key, "secret");
+/** Converts a secret key argument to bytes. */
+export function secretKeyBytes(key: unknown, encoding?: unknown): Uint8Array {
+  if (!(key instanceof KeyObject)) return inputBytes(key, "key", encoding);
+  const secret = keyData(key);
+  if (secret instanceof AsymmetricKey) throw wrongType(key, "secret");
   return secret;
 }
 
-/** The key of an argument: PEM, a `KeyObject`, or an object with `key` and its format. */
-export function halfOf(given: unknown, wanted: pem.KeyType): Half {
-  const plain = !isObject(given) || given instanceof KeyObject || ArrayBuffer.isView(given) || isArrayBuffer(given);
-  const { key, format = "pem", type, encoding } = (plain ? { key: given } : given) as Record<string, unknown>;
-  let half: Half | Uint8Array;
+/** Parses a key argument: PEM data, a `KeyObject`, or an object with `key` and `format`. */
+export function toAsymmetricKey(argument: unknown, expectedType: pem.KeyType): AsymmetricKey {
+  const isBareKey =
+    !isObject(argument) || argument instanceof KeyObject || ArrayBuffer.isView(argument) || isArrayBuffer(argument);
+  const { key, format = "pem", type, encoding } = (isBareKey ? { key: argument } : argument) as Record<string, unknown>;
+  let parsed: AsymmetricKey | Uint8Array;
   if (key instanceof KeyObject) {
-    half = inside(key);
-    if (!(half instanceof Half) || (wanted === "private" && half.type !== wanted)) throw wrongType(key, wanted);
+    parsed = keyData(key);
+    if (!(parsed instanceof AsymmetricKey) || (expectedType === "private" && parsed.type !== expectedType))
+      throw wrongType(key, expectedType);
   } else if (format === "jwk") {
     if (!isObject(key)) throw invalidType("key.key", "of type object", key);
-    half = fromJwk(wanted === "public" ? { ...key, d: undefined } : key);
+    parsed = fromJwk(expectedType === "public" ? { ...key, d: undefined } : key);
   } else if (format === "der") {
-    half = new Half(pem.fromDer(`${type}`, input(key, "key.key", encoding)));
+    parsed = new AsymmetricKey(pem.fromDer(`${type}`, inputBytes(key, "key.key", encoding)));
   } else if (format === "pem") {
-    half = new Half(pem.fromPem(Buffer.from(input(key, "key", encoding)).toString("latin1"), wanted));
+    parsed = new AsymmetricKey(
+      pem.fromPem(Buffer.from(inputBytes(key, "key", encoding)).toString("latin1"), expectedType),
+    );
   } else {
     throw invalidValue("key.format", format);
   }
-  if (wanted === "public") return half.toPublic();
-  if (half.type !== wanted) throw pem.invalidKey("a private key is expected");
-  return half;
+  if (expectedType === "public") return parsed.toPublic();
+  if (parsed.type !== expectedType) throw pem.invalidKey("a private key is expected");
+  return parsed;
 }
 
 export const createSecretKey = (key: unknown, encoding?: string) =>
-  new KeyObject(TOKEN, new Uint8Array(input(key, "key", encoding)));
-export const createPublicKey = (key: unknown) => new KeyObject(TOKEN, halfOf(key, "public"));
-export const createPrivateKey = (key: unknown) => new KeyObject(TOKEN, halfOf(key, "private"));
+  new KeyObject(TOKEN, new Uint8Array(inputBytes(key, "key", encoding)));
+export const createPublicKey = (key: unknown) => new KeyObject(TOKEN, toAsymmetricKey(key, "public"));
+export const createPrivateKey = (key: unknown) => new KeyObject(TOKEN, toAsymmetricKey(key, "private"));
 
 interface PairOptions {
   modulusLength?: number;
@@ -233,15 +238,15 @@ interface PairOptions {
 
 export function generateKeyPairSync(type: string, options: PairOptions = {}) {
   const { modulusLength, publicExponent = 65537, namedCurve, publicKeyEncoding, privateKeyEncoding } = options;
-  const fits = ({ curve, crv }: Kind) => !curve || curve.name === namedCurve || crv === namedCurve;
-  const kind = KINDS.find((kind) => kind.type === type && fits(kind));
+  const matchesCurve = ({ curve, crv }: KeyKind) => !curve || curve.name === namedCurve || crv === namedCurve;
+  const kind = KINDS.find((kind) => kind.type === type && matchesCurve(kind));
   if (!kind) throw unsupported();
   const bits = type === "rsa" ? modulusLength : 0;
-  needInteger(bits, "options.modulusLength", 0, 2 ** 31);
+  validateInteger(bits, "options.modulusLength", 0, 2 ** 31);
   if (publicExponent !== 65537) throw invalidValue("options.publicExponent", publicExponent, "must be 65537");
-  const pair = attempt("ERR_OSSL_UNSUPPORTED", () => native.generateKey(kind.name, kind.parameter, bits));
+  const pair = withErrorCode("ERR_OSSL_UNSUPPORTED", () => native.generateKey(kind.name, kind.parameter, bits));
   const [publicKey, privateKey] = [publicKeyEncoding, privateKeyEncoding].map((encoding, index) => {
-    const key = new KeyObject(TOKEN, Half.of(pair[index]));
+    const key = new KeyObject(TOKEN, AsymmetricKey.fromMaterial(pair[index]));
     return encoding ? key.export(encoding) : key;
   });
   return { publicKey, privateKey };
@@ -249,7 +254,7 @@ export function generateKeyPairSync(type: string, options: PairOptions = {}) {
 
 export function generateKeyPair(type: string, options: unknown, callback?: unknown): void {
   if (typeof options === "function") [options, callback] = [undefined, options];
-  callBack(callback, () => Object.values(generateKeyPairSync(type, options as PairOptions)));
+  runWithCallback(callback, () => Object.values(generateKeyPairSync(type, options as PairOptions)));
 }
 
 Object.defineProperty(generateKeyPair, Symbol.for("nodejs.util.promisify.custom"), {

@@ -1,12 +1,9 @@
-//! Cryptography for modules on aws-lc-rs: the native half of `crypto` (`crypto.js`, the module `dgate:webcrypto`),
-//! of `dgate/crypto` (`dgate_crypto.js`) and of `node:crypto` (`node.ts` and the other TypeScript files).
+//! Native cryptography functions, based on aws-lc-rs. They back the global `crypto` (`crypto.js`, the module `dgate:webcrypto`), `dgate/crypto` (`dgate_crypto.js`) and `node:crypto` (`node.ts` and the other TypeScript files).
 //!
 //! `crypto.js` implements the W3C interface: names, parameters, usages and formats. The functions here take a parsed
 //! key and bytes, and run one operation per call. Key material never becomes a JavaScript value, except by an export.
 //!
-//! Operations are synchronous for the engine. Most of them take microseconds. Those that `cost.rs` expects to be long leave
-//! the worker. They cannot be interrupted, so each has a limit: imported RSA keys have at most 8192 bits and new ones 4096,
-//! `secret.rs` limits PBKDF2 and HKDF, and `scrypt.ts` limits scrypt. None starts after the CPU time of the invocation is over.
+//! Operations are synchronous from the engine's point of view, and most take microseconds. Operations that `cost.rs` expects to be slow are moved off the worker thread. They cannot be interrupted, so their size is limited: imported RSA keys to 8192 bits, generated RSA keys to 4096 bits, PBKDF2 and HKDF in `secret.rs`, and scrypt in `scrypt.ts`. No operation starts once the invocation has exceeded its CPU limit.
 
 mod aes;
 mod algorithm;
@@ -50,7 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     module!("dgate:webcrypto", "crypto/crypto.js").optional().natives(&[install_basic, install_subtle]).hints(&["crypto", "CryptoKey", "subtle"]),
     module!("dgate/crypto", "crypto/dgate_crypto.js").optional().natives(&[install_basic]).public(),
     part!("crypto/node").node("crypto"),
@@ -66,13 +63,13 @@ pub(super) const PARTS: &[Builtin] = &[
 /// Maximum number of bytes per call of `randomBytes`.
 const MAX_RANDOM_BYTES: usize = 16 * 64 * 1024;
 
-/// The memory that a key, a hash or a cipher holds outside the engine, without its secret. An estimate in bytes.
+/// The estimated memory that a key, hash or cipher uses outside the engine, excluding its secret.
 const OBJECT_OVERHEAD_BYTES: usize = 1024;
 
-/// A key for `crypto.js`, which never exposes it to modules.
+/// An opaque handle to a parsed key. `crypto.js` never exposes it to user modules.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class(rename = "KeyMaterial")]
-pub(crate) struct Material {
+pub(crate) struct KeyMaterial {
     #[qjs(skip_trace)]
     key: Arc<CryptoKey>,
     #[qjs(skip_trace)]
@@ -129,7 +126,7 @@ fn install_subtle<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
-/// Installs the functions that only `node:crypto` has.
+/// Installs the functions that are specific to `node:crypto`.
 fn install_node<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     set! { ctx, native;
         "scrypt": scrypt,
@@ -142,7 +139,7 @@ fn install_node<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
-/// Throws if the CPU time is over. The engine checks only after thousands of calls, and one operation can take seconds.
+/// Throws if the CPU limit is exceeded. The engine itself only checks every few thousand calls, and a single operation can take seconds.
 fn check_cpu_limit(ctx: &Ctx<'_>) -> Result<()> {
     if vm(ctx).is_ok_and(|vm| vm.clock.is_time_up()) {
         Err(time_limit_error(ctx))
@@ -151,8 +148,8 @@ fn check_cpu_limit(ctx: &Ctx<'_>) -> Result<()> {
     }
 }
 
-/// Runs an operation, on another thread if it is expected to be long, and throws its error.
-fn operate<T: Send + 'static>(
+/// Runs an operation, on another thread if it is expected to be slow, and throws any error as a `DOMException`.
+fn run_operation<T: Send + 'static>(
     ctx: &Ctx<'_>,
     estimate: Duration,
     operation: impl FnOnce() -> std::result::Result<T, CryptoError> + Send + 'static,
@@ -160,7 +157,7 @@ fn operate<T: Send + 'static>(
     long_calls::run(ctx, estimate, operation)?.map_err(|error| error.throw(ctx))
 }
 
-/// Counts an object with a secret of this size towards the memory limit. `None` in an engine without limits.
+/// Charges an object that holds `size` bytes of secret data against the memory limit. Returns `None` in an engine without limits.
 fn charge(ctx: &Ctx<'_>, size: usize) -> Result<Option<MemoryCharge>> {
     let vm = vm(ctx).ok();
     vm.map(|vm| vm.charge(ctx, OBJECT_OVERHEAD_BYTES + size))
@@ -168,7 +165,8 @@ fn charge(ctx: &Ctx<'_>, size: usize) -> Result<Option<MemoryCharge>> {
 }
 
 fn fill_random(ctx: &Ctx<'_>, bytes: &mut [u8]) -> Result<()> {
-    getrandom::fill(bytes).map_err(|_| CryptoError::Operation("no random bytes").throw(ctx))
+    getrandom::fill(bytes)
+        .map_err(|_| CryptoError::Operation("the random number generator failed").throw(ctx))
 }
 
 fn random_bytes<'js>(ctx: Ctx<'js>, count: Value<'js>) -> Result<TypedArray<'js, u8>> {
@@ -185,7 +183,7 @@ fn random_bytes<'js>(ctx: Ctx<'js>, count: Value<'js>) -> Result<TypedArray<'js,
     raw::bytes_array(&ctx, &bytes)
 }
 
-/// A UUID of version 4 (RFC 9562).
+/// Generates a version 4 UUID (RFC 9562).
 fn random_uuid(ctx: Ctx<'_>) -> Result<String> {
     let mut bytes = [0; 16];
     fill_random(&ctx, &mut bytes)?;
@@ -198,7 +196,7 @@ fn random_uuid(ctx: Ctx<'_>) -> Result<String> {
     Ok(uuid)
 }
 
-/// A random integer from 0 up to, but not including, the limit, which is at most 2⁴⁸. The distribution is uniform.
+/// Returns a uniformly distributed integer in `0..limit`. `limit` is capped at 2⁴⁸.
 fn random_below(ctx: Ctx<'_>, limit: f64) -> Result<f64> {
     let limit = (limit as u64).clamp(1, 1 << 48);
     let unbiased_limit = u64::MAX - u64::MAX % limit;
@@ -239,7 +237,7 @@ fn import_key<'js>(
     parameter: u32,
     Text(format): Text,
     data: Value<'js>,
-) -> Result<Class<'js, Material>> {
+) -> Result<Class<'js, KeyMaterial>> {
     check_cpu_limit(&ctx)?;
     let data = if format == "jwk" {
         Data::Jwk(read_jwk(&ctx, data)?)
@@ -248,7 +246,7 @@ fn import_key<'js>(
             ("raw", bytes) => Data::Raw(bytes),
             ("spki", bytes) => Data::Spki(bytes),
             ("pkcs8", bytes) => Data::Pkcs8(bytes),
-            _ => return Err(Exception::throw_type(&ctx, "unknown format of a key")),
+            _ => return Err(Exception::throw_type(&ctx, "unknown key format")),
         }
     };
     let key = Algorithm::new(&algorithm, parameter)
@@ -259,7 +257,7 @@ fn import_key<'js>(
 /// Returns an `ArrayBuffer` or the members of a JWK. `null` if the key does not support the format.
 fn export_key<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     Text(format): Text,
 ) -> Result<Value<'js>> {
     let key = key.try_borrow()?;
@@ -283,17 +281,18 @@ fn generate_key<'js>(
     Text(algorithm): Text,
     parameter: u32,
     bits: u32,
-) -> Result<Vec<Class<'js, Material>>> {
+) -> Result<Vec<Class<'js, KeyMaterial>>> {
     check_cpu_limit(&ctx)?;
     let algorithm = Algorithm::new(&algorithm, parameter).map_err(|error| error.throw(&ctx))?;
-    let estimate = cost::of_new_key(algorithm);
-    let (first, second) = operate(&ctx, estimate, move || CryptoKey::generate(algorithm, bits))?;
+    let estimate = cost::estimate_key_generation(algorithm);
+    let (first, second) =
+        run_operation(&ctx, estimate, move || CryptoKey::generate(algorithm, bits))?;
     let keys = std::iter::once(first).chain(second);
     keys.map(|key| material(&ctx, key)).collect()
 }
 
 /// Returns the type of a key, its size in bits and its public exponent.
-fn describe<'js>(ctx: Ctx<'js>, key: Class<'js, Material>) -> Result<Array<'js>> {
+fn describe<'js>(ctx: Ctx<'js>, key: Class<'js, KeyMaterial>) -> Result<Array<'js>> {
     let key = key.try_borrow()?;
     let parts = Array::new(ctx.clone())?;
     parts.set(0, key.key.kind())?;
@@ -306,26 +305,26 @@ fn describe<'js>(ctx: Ctx<'js>, key: Class<'js, Material>) -> Result<Array<'js>>
 
 fn sign<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     data: Bytes,
     option: u32,
 ) -> Result<ArrayBuffer<'js>> {
     let key = key.try_borrow()?.key.clone();
-    let estimate = cost::of_operation(&key, data.0.len());
-    let signature = operate(&ctx, estimate, move || key.sign(&data.0, option))?;
+    let estimate = cost::estimate_operation(&key, data.0.len());
+    let signature = run_operation(&ctx, estimate, move || key.sign(&data.0, option))?;
     raw::buffer(&ctx, &signature)
 }
 
 fn verify<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     signature: Bytes,
     data: Bytes,
     option: u32,
 ) -> Result<bool> {
     let key = key.try_borrow()?.key.clone();
-    let estimate = cost::of_operation(&key, data.0.len());
-    operate(&ctx, estimate, move || {
+    let estimate = cost::estimate_operation(&key, data.0.len());
+    run_operation(&ctx, estimate, move || {
         key.verify(&signature.0, &data.0, option)
     })
 }
@@ -333,15 +332,15 @@ fn verify<'js>(
 /// See [`Parameters`] for `iv`, `extra` and `bits`.
 fn encrypt<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     text: Bytes,
     Bytes(iv): Bytes,
     Bytes(extra): Bytes,
     bits: u32,
 ) -> Result<ArrayBuffer<'js>> {
     let key = key.try_borrow()?.key.clone();
-    let estimate = cost::of_operation(&key, text.0.len() + iv.len() + extra.len());
-    let text = operate(&ctx, estimate, move || {
+    let estimate = cost::estimate_operation(&key, text.0.len() + iv.len() + extra.len());
+    let text = run_operation(&ctx, estimate, move || {
         let parameters = Parameters {
             iv: &iv,
             extra: &extra,
@@ -355,15 +354,15 @@ fn encrypt<'js>(
 /// See [`Parameters`] for `iv`, `extra` and `bits`.
 fn decrypt<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     text: Bytes,
     Bytes(iv): Bytes,
     Bytes(extra): Bytes,
     bits: u32,
 ) -> Result<ArrayBuffer<'js>> {
     let key = key.try_borrow()?.key.clone();
-    let estimate = cost::of_operation(&key, text.0.len() + iv.len() + extra.len());
-    let text = operate(&ctx, estimate, move || {
+    let estimate = cost::estimate_operation(&key, text.0.len() + iv.len() + extra.len());
+    let text = run_operation(&ctx, estimate, move || {
         let parameters = Parameters {
             iv: &iv,
             extra: &extra,
@@ -376,8 +375,8 @@ fn decrypt<'js>(
 
 fn agree<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
-    peer: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
+    peer: Class<'js, KeyMaterial>,
 ) -> Result<ArrayBuffer<'js>> {
     check_cpu_limit(&ctx)?;
     let shared = key.try_borrow()?.key.agree(&peer.try_borrow()?.key);
@@ -386,7 +385,7 @@ fn agree<'js>(
 
 fn hkdf<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     hash: u32,
     salt: Bytes,
     info: Bytes,
@@ -394,9 +393,9 @@ fn hkdf<'js>(
 ) -> Result<ArrayBuffer<'js>> {
     let key = key.try_borrow()?.key.clone();
     let hash = Hash::from_index(hash).map_err(|error| error.throw(&ctx))?;
-    let estimate = cost::of_derivation(hash, len, 1, info.0.len());
-    let estimate = estimate + cost::of_operation(&key, salt.0.len());
-    let derived = operate(&ctx, estimate, move || {
+    let estimate = cost::estimate_derivation(hash, len, 1, info.0.len());
+    let estimate = estimate + cost::estimate_operation(&key, salt.0.len());
+    let derived = run_operation(&ctx, estimate, move || {
         secret::hkdf(
             derivation_secret(&key)?,
             hash,
@@ -410,7 +409,7 @@ fn hkdf<'js>(
 
 fn pbkdf2<'js>(
     ctx: Ctx<'js>,
-    key: Class<'js, Material>,
+    key: Class<'js, KeyMaterial>,
     hash: u32,
     salt: Bytes,
     iterations: u32,
@@ -418,8 +417,8 @@ fn pbkdf2<'js>(
 ) -> Result<ArrayBuffer<'js>> {
     let key = key.try_borrow()?.key.clone();
     let hash = Hash::from_index(hash).map_err(|error| error.throw(&ctx))?;
-    let estimate = cost::of_derivation(hash, len, iterations, salt.0.len());
-    let derived = operate(&ctx, estimate, move || {
+    let estimate = cost::estimate_derivation(hash, len, iterations, salt.0.len());
+    let derived = run_operation(&ctx, estimate, move || {
         secret::pbkdf2(
             derivation_secret(&key)?,
             hash,
@@ -431,7 +430,7 @@ fn pbkdf2<'js>(
     raw::buffer(&ctx, derived.bytes())
 }
 
-/// Its working memory counts towards the memory limit while it runs.
+/// Derives a key with scrypt. The working memory counts towards the memory limit during the call.
 fn scrypt(
     ctx: Ctx<'_>,
     Bytes(password): Bytes,
@@ -448,15 +447,15 @@ fn scrypt(
         parallelization,
     };
     let mixed = cost.mixed_bytes() as usize;
-    if secret::repeats_too_much(Hash::Sha256, mixed, salt.len())
-        || secret::repeats_too_much(Hash::Sha256, len as usize, mixed)
+    if secret::exceeds_rehash_limit(Hash::Sha256, mixed, salt.len())
+        || secret::exceeds_rehash_limit(Hash::Sha256, len as usize, mixed)
     {
         let message =
             "scrypt would hash more than 256 MiB: use a shorter salt or key, or a lower r or p";
         return Err(Exception::throw_range(&ctx, message));
     }
     let working_memory = charge(&ctx, cost.memory())?;
-    let estimate = cost::of_scrypt(cost, salt.len(), len) + time_for(password.bytes().len());
+    let estimate = cost::estimate_scrypt(cost, salt.len(), len) + time_for(password.bytes().len());
     let derived = long_calls::run(&ctx, estimate, move || {
         self::scrypt::derive(password.bytes(), &salt, cost, len as usize).map(secret::Secret::new)
     })?;
@@ -474,8 +473,8 @@ fn derivation_secret(key: &CryptoKey) -> std::result::Result<&secret::Secret, Cr
     }
 }
 
-fn material<'js>(ctx: &Ctx<'js>, key: CryptoKey) -> Result<Class<'js, Material>> {
-    // An RSA key holds its numbers in several forms, and values that are computed from them on the first use.
+fn material<'js>(ctx: &Ctx<'js>, key: CryptoKey) -> Result<Class<'js, KeyMaterial>> {
+    // An RSA key stores its integers in several representations, plus values that are computed on first use.
     let copies = match key {
         CryptoKey::RsaPublic(_) => 12,
         CryptoKey::RsaPrivate(_) => 48,
@@ -483,7 +482,7 @@ fn material<'js>(ctx: &Ctx<'js>, key: CryptoKey) -> Result<Class<'js, Material>>
     };
     let _charge = charge(ctx, copies * (key.bits() / 8))?;
     let key = Arc::new(key);
-    Class::instance(ctx.clone(), Material { key, _charge })
+    Class::instance(ctx.clone(), KeyMaterial { key, _charge })
 }
 
 fn read_jwk<'js>(ctx: &Ctx<'js>, data: Value<'js>) -> Result<Jwk> {

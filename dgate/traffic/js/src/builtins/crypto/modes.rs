@@ -1,7 +1,7 @@
-//! The modes of AES for a message that arrives in pieces: ECB, CBC, CTR (NIST SP 800-38A) and GCM (SP 800-38D).
+//! Streaming AES modes: ECB, CBC, CTR (NIST SP 800-38A) and GCM (SP 800-38D).
 //!
 //! aws-lc encrypts the blocks. This file adds what aws-lc-rs does not offer: counters that are shorter than a block,
-//! optional padding, and GCM in pieces, with any length of `iv` and tag.
+//! optional padding, and streaming GCM with arbitrary IV and tag lengths.
 
 use super::algorithm::CryptoError;
 use super::secret::Secret;
@@ -16,7 +16,7 @@ use ghash::universal_hash::UniversalHash;
 pub(super) const ENCRYPTION_FAILED: CryptoError = CryptoError::Operation("encryption failed");
 pub(super) const DECRYPTION_FAILED: CryptoError = CryptoError::Operation("decryption failed");
 
-/// The key for one of the ciphers of aws-lc.
+/// Converts a secret into an aws-lc AES key of the same size.
 pub(super) fn unbound_key(secret: &Secret) -> Result<UnboundCipherKey, CryptoError> {
     let algorithm = match secret.bits() {
         128 => &AES_128,
@@ -29,7 +29,7 @@ pub(super) fn unbound_key(secret: &Secret) -> Result<UnboundCipherKey, CryptoErr
 const BLOCK: usize = 16;
 type Block = [u8; BLOCK];
 
-/// An unfinished encryption or decryption.
+/// A streaming encryption or decryption in progress.
 pub(super) enum Cipher {
     Blocks(Box<Blocks>),
     Counter(Box<Counter>),
@@ -45,7 +45,7 @@ impl Cipher {
         }
     }
 
-    /// Returns as much of the result as is known. `padded` selects the padding of PKCS#7 for ECB and CBC.
+    /// Processes input and returns the output that is available so far. `padded` enables PKCS#7 padding for ECB and CBC.
     pub(super) fn update(
         &mut self,
         mut text: Vec<u8>,
@@ -59,7 +59,7 @@ impl Cipher {
         Ok(text)
     }
 
-    /// Returns the rest of the result. GCM returns its tag after encrypting, and checks `tag` after decrypting.
+    /// Returns the remaining output. GCM instead returns its tag when encrypting, and verifies `tag` when decrypting.
     pub(super) fn finish(self, padded: bool, tag: &[u8]) -> Result<Vec<u8>, CryptoError> {
         match self {
             Self::Blocks(blocks) => blocks.finish(padded),
@@ -69,7 +69,7 @@ impl Cipher {
     }
 }
 
-/// Encrypts one block with a key for ECB.
+/// Encrypts one block with an ECB key.
 pub(super) fn encrypt_block(key: &EncryptingKey, mut block: Block) -> Result<Block, CryptoError> {
     let result = key.less_safe_encrypt(&mut block, EncryptionContext::None);
     result.map(|_| block).map_err(|_| ENCRYPTION_FAILED)
@@ -80,12 +80,12 @@ enum Direction {
     Decrypt(DecryptingKey),
 }
 
-/// CBC, or ECB if there is no `iv`.
+/// The state of CBC mode, or of ECB mode if `iv` is `None`.
 pub(super) struct Blocks {
     key: Direction,
     iv: Option<Block>,
-    /// The input that waits for more: at most a block.
-    rest: Vec<u8>,
+    /// Input that cannot be processed yet, at most one block.
+    buffered: Vec<u8>,
 }
 
 impl Blocks {
@@ -104,17 +104,17 @@ impl Blocks {
         Ok(Self {
             key: key.map_err(|_| ENCRYPTION_FAILED)?,
             iv,
-            rest: Vec::new(),
+            buffered: Vec::new(),
         })
     }
 
     fn update(&mut self, mut text: Vec<u8>, padded: bool) -> Result<Vec<u8>, CryptoError> {
-        if !self.rest.is_empty() {
-            text = [&self.rest[..], &text].concat();
+        if !self.buffered.is_empty() {
+            text = [&self.buffered[..], &text].concat();
         }
-        // The last block of an encrypted text contains the padding.
+        // Hold back the last ciphertext block, because it contains the padding.
         let held_back = usize::from(padded && matches!(self.key, Direction::Decrypt(_)));
-        self.rest = text.split_off(text.len().saturating_sub(held_back) / BLOCK * BLOCK);
+        self.buffered = text.split_off(text.len().saturating_sub(held_back) / BLOCK * BLOCK);
         self.apply(&mut text)?;
         Ok(text)
     }
@@ -144,7 +144,7 @@ impl Blocks {
     }
 
     fn finish(mut self, padded: bool) -> Result<Vec<u8>, CryptoError> {
-        let mut text = std::mem::take(&mut self.rest);
+        let mut text = std::mem::take(&mut self.buffered);
         let encrypt = matches!(self.key, Direction::Encrypt(_));
         if encrypt && padded {
             text.resize(BLOCK, (BLOCK - text.len()) as u8);
@@ -157,7 +157,7 @@ impl Blocks {
         self.apply(&mut text)?;
         if !encrypt && padded {
             let count = text[BLOCK - 1];
-            // Every byte is read, so that the time does not tell which one is wrong.
+            // Check every byte, so that timing does not reveal which padding byte is invalid.
             let wrong = (1..=BLOCK as u8)
                 .zip(text.iter().rev())
                 .fold((count == 0) | (count > BLOCK as u8), |wrong, (at, byte)| {
@@ -172,11 +172,11 @@ impl Blocks {
     }
 }
 
-/// CTR. Only the last bits of the counter block count, and they wrap around to 0.
+/// The state of CTR mode. Only the low bits of the counter block are incremented, and they wrap around to 0.
 pub(super) struct Counter {
     key: EncryptingKey,
     next: u128,
-    /// The bits that count.
+    /// Selects the bits that are incremented.
     mask: u128,
     /// The number of blocks after which the key stream would repeat.
     blocks_left: u128,
@@ -231,7 +231,7 @@ impl Counter {
             "the data is too long for the counter: use a greater length",
         ))?;
         while !text.is_empty() {
-            // aws-lc carries into the other bits, so it stops where the counter wraps around.
+            // aws-lc would carry into the high bits, so split the input where the counter wraps around.
             let blocks_until_wrap = (self.mask - (self.next & self.mask)).saturating_add(1);
             let count = blocks_until_wrap.min((text.len() / BLOCK) as u128);
             let (now, later) = text.split_at_mut(count as usize * BLOCK);
@@ -245,60 +245,61 @@ impl Counter {
     }
 }
 
-/// GHASH over two texts, each padded to whole blocks, and their lengths.
+/// Computes GHASH over the additional data (AAD) and the ciphertext, each padded to whole blocks, followed by their lengths.
 struct Authenticator {
     hash: GHash,
-    /// The input that waits for a whole block.
-    rest: Vec<u8>,
-    first: u64,
-    /// `None` until the second text starts.
-    second_length: Option<u64>,
+    /// Input that does not fill a block yet.
+    buffered: Vec<u8>,
+    aad_length: u64,
+    /// `None` until the ciphertext starts.
+    ciphertext_length: Option<u64>,
 }
 
 impl Authenticator {
     fn new(key: Block) -> Self {
         Self {
             hash: GHash::new(&key.into()),
-            rest: Vec::new(),
-            first: 0,
-            second_length: None,
+            buffered: Vec::new(),
+            aad_length: 0,
+            ciphertext_length: None,
         }
     }
 
     fn add(&mut self, data: &[u8]) {
-        let missing = (BLOCK - self.rest.len()) % BLOCK;
+        let missing = (BLOCK - self.buffered.len()) % BLOCK;
         let (head, data) = data.split_at(missing.min(data.len()));
-        self.rest.extend_from_slice(head);
-        if self.rest.len() == BLOCK {
+        self.buffered.extend_from_slice(head);
+        if self.buffered.len() == BLOCK {
             self.pad();
         }
         let (whole, tail) = data.split_at(data.len() / BLOCK * BLOCK);
         self.hash.update_padded(whole);
-        self.rest.extend_from_slice(tail);
+        self.buffered.extend_from_slice(tail);
     }
 
     fn pad(&mut self) {
-        self.hash.update_padded(&self.rest);
-        self.rest.clear();
+        self.hash.update_padded(&self.buffered);
+        self.buffered.clear();
     }
 
-    fn add_second(&mut self, data: &[u8]) {
-        if self.second_length.is_none() {
+    fn add_ciphertext(&mut self, data: &[u8]) {
+        if self.ciphertext_length.is_none() {
             self.pad();
         }
-        *self.second_length.get_or_insert(0) += data.len() as u64;
+        *self.ciphertext_length.get_or_insert(0) += data.len() as u64;
         self.add(data);
     }
 
     fn finish(mut self) -> Block {
         self.pad();
-        let bytes = (u128::from(self.first) << 64) | u128::from(self.second_length.unwrap_or(0));
+        let bytes =
+            (u128::from(self.aad_length) << 64) | u128::from(self.ciphertext_length.unwrap_or(0));
         self.hash.update_padded(&(bytes * 8).to_be_bytes());
         self.hash.finalize().into()
     }
 }
 
-/// GCM.
+/// The state of GCM mode.
 pub(super) struct Gcm {
     encrypt: bool,
     counter: Counter,
@@ -323,8 +324,9 @@ impl Gcm {
                 first
             }
             _ => {
+                // Any other IV is hashed like a ciphertext without additional data.
                 let mut authenticator = Authenticator::new(key);
-                authenticator.add_second(iv);
+                authenticator.add_ciphertext(iv);
                 authenticator.finish()
             }
         };
@@ -340,23 +342,23 @@ impl Gcm {
     }
 
     fn authenticate(&mut self, data: &[u8]) -> Result<(), CryptoError> {
-        if self.authenticator.second_length.is_some() {
+        if self.authenticator.ciphertext_length.is_some() {
             return Err(CryptoError::Operation(
                 "additional data must be set before the first update",
             ));
         }
-        self.authenticator.first += data.len() as u64;
+        self.authenticator.aad_length += data.len() as u64;
         self.authenticator.add(data);
         Ok(())
     }
 
     fn update(&mut self, text: &mut [u8]) -> Result<(), CryptoError> {
         if !self.encrypt {
-            self.authenticator.add_second(text);
+            self.authenticator.add_ciphertext(text);
         }
         self.counter.apply(text)?;
         if self.encrypt {
-            self.authenticator.add_second(text);
+            self.authenticator.add_ciphertext(text);
         }
         Ok(())
     }

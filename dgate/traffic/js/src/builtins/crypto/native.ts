@@ -1,13 +1,13 @@
-// The native functions of `node:crypto`, and the conversion of its arguments and results.
+// Declares the native functions behind `node:crypto`, and converts their arguments, results and errors.
 import { natives } from "dgate:idl";
 import { Buffer, isArrayBuffer } from "dgate:node/buffer";
 import { findEncoding } from "dgate:node/codec";
-import { coded, invalidType, needFunction, needString } from "dgate:node/errors";
+import { invalidType, nodeError, validateFunction, validateString } from "dgate:node/errors";
 
 /** A parsed key. */
-export type Material = { readonly brand: "key" };
-/** An unfinished encryption or decryption. */
-export type Running = { readonly brand: "cipher" };
+export type KeyMaterial = { readonly brand: "key" };
+/** A streaming encryption or decryption in progress. */
+export type CipherHandle = { readonly brand: "cipher" };
 
 export interface Hasher {
   update(data: string | Uint8Array): void;
@@ -15,58 +15,58 @@ export interface Hasher {
   copy(): Hasher;
 }
 
-/** Algorithms have their names of WebCrypto. `parameter`, `hash` and `option` are described in `key.rs`. */
+/** Algorithms are identified by their Web Crypto names. `key.rs` describes `parameter`, `hash` and `option`. */
 export const native = natives<{
   startHash(name: string, ...key: Uint8Array[]): Hasher | undefined;
   randomBytes(count: number): Uint8Array;
   randomUUID(): string;
   timingSafeEqual(a: Uint8Array, b: Uint8Array): boolean;
-  importKey(algorithm: string, parameter: number, format: string, data: Uint8Array | JsonWebKey): Material;
-  exportKey(key: Material, format: "jwk"): JsonWebKey;
-  exportKey(key: Material, format: "spki" | "pkcs8"): ArrayBuffer;
-  generateKey(algorithm: string, parameter: number, bits: number): [Material, Material];
-  describe(key: Material): [type: "public" | "private"];
-  sign(key: Material, data: Uint8Array, option: number): ArrayBuffer;
-  verify(key: Material, signature: Uint8Array, data: Uint8Array, option: number): boolean;
-  encrypt(key: Material, text: Uint8Array, iv: Uint8Array, label: Uint8Array, bits: number): ArrayBuffer;
-  decrypt(key: Material, text: Uint8Array, iv: Uint8Array, label: Uint8Array, bits: number): ArrayBuffer;
-  hkdf(key: Material, hash: number, salt: Uint8Array, info: Uint8Array, length: number): ArrayBuffer;
-  pbkdf2(key: Material, hash: number, salt: Uint8Array, iterations: number, length: number): ArrayBuffer;
+  importKey(algorithm: string, parameter: number, format: string, data: Uint8Array | JsonWebKey): KeyMaterial;
+  exportKey(key: KeyMaterial, format: "jwk"): JsonWebKey;
+  exportKey(key: KeyMaterial, format: "spki" | "pkcs8"): ArrayBuffer;
+  generateKey(algorithm: string, parameter: number, bits: number): [KeyMaterial, KeyMaterial];
+  describe(key: KeyMaterial): [type: "public" | "private"];
+  sign(key: KeyMaterial, data: Uint8Array, option: number): ArrayBuffer;
+  verify(key: KeyMaterial, signature: Uint8Array, data: Uint8Array, option: number): boolean;
+  encrypt(key: KeyMaterial, text: Uint8Array, iv: Uint8Array, label: Uint8Array, bits: number): ArrayBuffer;
+  decrypt(key: KeyMaterial, text: Uint8Array, iv: Uint8Array, label: Uint8Array, bits: number): ArrayBuffer;
+  hkdf(key: KeyMaterial, hash: number, salt: Uint8Array, info: Uint8Array, length: number): ArrayBuffer;
+  pbkdf2(key: KeyMaterial, hash: number, salt: Uint8Array, iterations: number, length: number): ArrayBuffer;
   scrypt(password: Uint8Array, salt: Uint8Array, N: number, r: number, p: number, length: number): ArrayBuffer;
-  startCipher(key: Material, encrypt: boolean, iv: Uint8Array): Running;
-  authenticate(cipher: Running, data: Uint8Array): void;
-  updateCipher(cipher: Running, text: Uint8Array, padded: boolean): ArrayBuffer;
-  finishCipher(cipher: Running, padded: boolean, tag: Uint8Array): ArrayBuffer;
+  startCipher(key: KeyMaterial, encrypt: boolean, iv: Uint8Array): CipherHandle;
+  authenticate(cipher: CipherHandle, data: Uint8Array): void;
+  updateCipher(cipher: CipherHandle, text: Uint8Array, padded: boolean): ArrayBuffer;
+  finishCipher(cipher: CipherHandle, padded: boolean, tag: Uint8Array): ArrayBuffer;
 }>("dgate:crypto/native");
 
-export const NONE = new Uint8Array(0);
+export const EMPTY = new Uint8Array(0);
 
-/** The hashes of signatures and derived keys, in the order of `Hash` in `algorithm.rs`. */
+/** The hashes supported for signatures and key derivation, in the order of `Hash` in `algorithm.rs`. */
 export const HASHES = ["sha1", "sha256", "sha384", "sha512"];
 
-/** The bytes of a buffer or view, without a copy. */
-export function viewOf(data: unknown, name: string, text = ""): Uint8Array {
+/** Returns the bytes of a buffer or view without copying them. */
+export function viewOf(data: unknown, name: string, messagePrefix = ""): Uint8Array {
   if (ArrayBuffer.isView(data)) return new Uint8Array(data.buffer, data.byteOffset, data.byteLength);
   if (isArrayBuffer(data)) return new Uint8Array(data);
-  throw invalidType(name, `${text}an instance of ArrayBuffer, Buffer, TypedArray, or DataView`, data);
+  throw invalidType(name, `${messagePrefix}an instance of ArrayBuffer, Buffer, TypedArray, or DataView`, data);
 }
 
-/** The bytes of a text, buffer or view. Like Node, it takes UTF-8 for an unknown encoding. */
-export function input(data: unknown, name: string, encoding?: unknown): Uint8Array {
+/** Converts a string, buffer or view to bytes. As in Node, an unknown encoding falls back to UTF-8. */
+export function inputBytes(data: unknown, name: string, encoding?: unknown): Uint8Array {
   if (typeof data !== "string") return viewOf(data, name, "of type string or ");
   return Buffer.from(data, findEncoding(encoding) ?? "utf8");
 }
 
-/** A result as text in the encoding, or else as a `Buffer`. */
-export function output(bytes: ArrayBuffer | Uint8Array, encoding?: unknown): Buffer | string {
+/** Returns a string if `encoding` is valid, and a `Buffer` otherwise. */
+export function encodeOutput(bytes: ArrayBuffer | Uint8Array, encoding?: unknown): Buffer | string {
   const buffer = bytes instanceof ArrayBuffer ? Buffer.from(bytes) : Buffer.from(bytes);
   const known = findEncoding(encoding);
   return known ? buffer.toString(known) : buffer;
 }
 
-/** The short name of a hash: `sha256` for `RSA-SHA256`, `SHA-256` and `sha256WithRSAEncryption`. */
+/** Normalizes a hash name: `RSA-SHA256`, `SHA-256` and `sha256WithRSAEncryption` all become `sha256`. */
 export function hashName(name: unknown, argument: string): string {
-  needString(name, argument);
+  validateString(name, argument);
   const short = name.toLowerCase().replace(/^rsa-|withrsaencryption$/g, "");
   return short.replace(/^sha-/, "sha").replace("/", "-");
 }
@@ -75,26 +75,26 @@ export function hashName(name: unknown, argument: string): string {
 export function hashIndex(name: unknown, argument: string): number {
   const index = HASHES.indexOf(hashName(name, argument));
   if (index >= 0) return index;
-  throw coded(TypeError, "ERR_CRYPTO_INVALID_DIGEST", `Invalid digest: ${name}. Use ${HASHES.join(", ")}`);
+  throw nodeError(TypeError, "ERR_CRYPTO_INVALID_DIGEST", `Invalid digest: ${name}. Use ${HASHES.join(", ")}`);
 }
 
-/** Runs a native function. Its `DOMException` becomes an error with a code of Node. */
-export function attempt<T>(code: string, run: () => T, message?: string): T {
+/** Runs a native function and converts a `DOMException` into an error with a Node error code. */
+export function withErrorCode<T>(code: string, run: () => T, message?: string): T {
   try {
     return run();
   } catch (error) {
-    throw error instanceof DOMException ? coded(Error, code, message ?? error.message) : error;
+    throw error instanceof DOMException ? nodeError(Error, code, message ?? error.message) : error;
   }
 }
 
-/** Passes the result of `run`, or its error, to a callback, after the caller has returned. */
-export function callBack(callback: unknown, run: () => unknown[]): void {
-  needFunction(callback, "callback");
+/** Calls `run` now, and passes its result or error to a Node-style callback in a microtask. */
+export function runWithCallback(callback: unknown, run: () => unknown[]): void {
+  validateFunction(callback, "callback");
   let results: unknown[];
   try {
     results = [null, ...run()];
   } catch (error) {
-    // Node throws at once for invalid arguments.
+    // Node throws synchronously for invalid arguments.
     if (error instanceof TypeError || error instanceof RangeError) throw error;
     results = [error];
   }

@@ -1,4 +1,4 @@
-// `node:crypto`: random values, and the exports of the other files in this folder.
+// The `node:crypto` module. Implements random values and re-exports the other files in this folder.
 import * as ciphers from "dgate:crypto/cipher";
 import * as hashes from "dgate:crypto/hash";
 import {
@@ -10,12 +10,12 @@ import {
   getCurves,
   KeyObject,
 } from "dgate:crypto/keys";
-import { callBack, native, viewOf } from "dgate:crypto/native";
+import { native, runWithCallback, viewOf } from "dgate:crypto/native";
 import { scrypt, scryptSync } from "dgate:crypto/scrypt";
 import * as signatures from "dgate:crypto/sign";
 import { load } from "dgate:idl";
 import { Buffer, kMaxLength } from "dgate:node/buffer";
-import { coded, needInteger, needNumber } from "dgate:node/errors";
+import { nodeError, validateInteger, validateNumber } from "dgate:node/errors";
 import { crypto } from "dgate:webcrypto";
 
 export const { Cipheriv, Decipheriv, createCipheriv, createDecipheriv, getCiphers } = ciphers;
@@ -41,45 +41,45 @@ export const getRandomValues = <T extends ArrayBufferView>(array: T): T => webcr
 export const getFips = () => 0;
 
 /** The number of random bytes per native call. */
-const STEP = 65536;
+const RANDOM_CHUNK_BYTES = 65536;
 
 export function randomFillSync<T>(buffer: T, offset = 0, size?: number): T {
   const bytes = viewOf(buffer, "buf");
   const unit = (buffer as Uint8Array).BYTES_PER_ELEMENT ?? 1;
-  needInteger(offset, "offset", 0, bytes.length / unit);
-  const room = bytes.length / unit - offset;
-  const count = size ?? room;
-  needInteger(count, "size", 0, room);
+  validateInteger(offset, "offset", 0, bytes.length / unit);
+  const available = bytes.length / unit - offset;
+  const count = size ?? available;
+  validateInteger(count, "size", 0, available);
   const end = (offset + count) * unit;
-  for (let at = offset * unit; at < end; at += STEP) bytes.set(native.randomBytes(Math.min(STEP, end - at)), at);
+  for (let at = offset * unit; at < end; at += RANDOM_CHUNK_BYTES)
+    bytes.set(native.randomBytes(Math.min(RANDOM_CHUNK_BYTES, end - at)), at);
   return buffer;
 }
 
 export function randomFill(buffer: unknown, ...rest: unknown[]): void {
-  callBack(rest.pop(), () => [randomFillSync(buffer, ...(rest as number[]))]);
+  runWithCallback(rest.pop(), () => [randomFillSync(buffer, ...(rest as number[]))]);
 }
 
 export function randomBytes(size: number, callback?: unknown): Buffer | undefined {
-  needNumber(size, "size");
-  needInteger(Math.floor(size), "size", 0, kMaxLength);
+  validateNumber(size, "size");
+  validateInteger(Math.floor(size), "size", 0, kMaxLength);
   const run = () => randomFillSync(Buffer.alloc(Math.floor(size)));
   if (callback === undefined) return run();
-  callBack(callback, () => [run()]);
+  runWithCallback(callback, () => [run()]);
 }
 
-export function randomInt(...given: unknown[]): number | undefined {
-  const callback = typeof given[1] === "function" ? given.pop() : given[2];
-  const run = () =>
-    load<{ randomInt(min: unknown, max: unknown): number }>("dgate/crypto").randomInt(given[0], given[1]);
+export function randomInt(...args: unknown[]): number | undefined {
+  const callback = typeof args[1] === "function" ? args.pop() : args[2];
+  const run = () => load<{ randomInt(min: unknown, max: unknown): number }>("dgate/crypto").randomInt(args[0], args[1]);
   if (callback === undefined) return run();
-  callBack(callback, () => [run()]);
+  runWithCallback(callback, () => [run()]);
 }
 
 export function timingSafeEqual(a: unknown, b: unknown): boolean {
   const first = viewOf(a, "buf1");
   const second = viewOf(b, "buf2");
   if (first.length === second.length) return native.timingSafeEqual(first, second);
-  throw coded(RangeError, "ERR_CRYPTO_TIMING_SAFE_EQUAL_LENGTH", "Input buffers must have the same byte length");
+  throw nodeError(RangeError, "ERR_CRYPTO_TIMING_SAFE_EQUAL_LENGTH", "Input buffers must have the same byte length");
 }
 
 export default {

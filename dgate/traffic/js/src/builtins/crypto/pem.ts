@@ -1,15 +1,14 @@
-// PEM (RFC 7468), and the DER containers of keys and signatures that WebCrypto does not have. They are converted to
-// and from PKCS#8 and SPKI, and the native functions check the keys inside.
+// PEM (RFC 7468), and the DER key and signature formats that Web Crypto does not support. Keys are converted to and from PKCS#8 and SPKI; the native functions validate the key material.
 import { Buffer } from "dgate:node/buffer";
-import { coded } from "dgate:node/errors";
+import { nodeError } from "dgate:node/errors";
 
 const INTEGER = 0x02;
 const BIT_STRING = 0x03;
 const OCTET_STRING = 0x04;
 const OID = 0x06;
 const SEQUENCE = 0x30;
-/** The first optional member: the version of a certificate, or the curve of SEC 1. */
-const FIRST = 0xa0;
+/** The context-specific tag `[0]`, which marks a certificate's version or a SEC 1 key's curve. */
+const CONTEXT_0 = 0xa0;
 
 /** Object identifiers in hex. */
 export const RSA = "2a864886f70d010101";
@@ -18,7 +17,7 @@ export const EC = "2a8648ce3d0201";
 export type KeyType = "public" | "private";
 
 /** A key in SPKI or PKCS#8. */
-export interface Encoded {
+export interface EncodedKey {
   type: KeyType;
   der: Uint8Array;
 }
@@ -29,20 +28,20 @@ interface Element {
   whole: Uint8Array;
 }
 
-export const invalidKey = (reason: string) => coded(Error, "ERR_OSSL_UNSUPPORTED", `Invalid key: ${reason}`);
-const broken = () => invalidKey("the DER encoding is invalid");
+export const invalidKey = (reason: string) => nodeError(Error, "ERR_OSSL_UNSUPPORTED", `Invalid key: ${reason}`);
+const invalidDer = () => invalidKey("the DER encoding is invalid");
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
 
-function elements(bytes: Uint8Array): Element[] {
+function parseElements(bytes: Uint8Array): Element[] {
   const found: Element[] = [];
   for (let at = 0; at < bytes.length; ) {
     let start = at + 2;
     let length = bytes[at + 1];
     if (length === 0x81) length = bytes[start++];
     else if (length === 0x82) length = bytes[start++] * 256 + bytes[start++];
-    else if (length >= 0x80) throw broken();
+    else if (length >= 0x80) throw invalidDer();
     const end = start + length;
-    if (!(end <= bytes.length)) throw broken();
+    if (!(end <= bytes.length)) throw invalidDer();
     found.push({ tag: bytes[at], content: bytes.subarray(start, end), whole: bytes.subarray(at, end) });
     at = end;
   }
@@ -50,16 +49,16 @@ function elements(bytes: Uint8Array): Element[] {
 }
 
 function content(element: Element | undefined, tag: number): Uint8Array {
-  if (element?.tag !== tag) throw broken();
+  if (element?.tag !== tag) throw invalidDer();
   return element.content;
 }
 
-const members = (element?: Element) => elements(content(element, SEQUENCE));
-const sequence = (bytes: Uint8Array) => members(elements(bytes)[0]);
+const members = (element?: Element) => parseElements(content(element, SEQUENCE));
+const sequence = (bytes: Uint8Array) => members(parseElements(bytes)[0]);
 
-function write(tag: number, ...parts: Uint8Array[]): Uint8Array {
+function encodeElement(tag: number, ...parts: Uint8Array[]): Uint8Array {
   const length = parts.reduce((sum, part) => sum + part.length, 0);
-  if (length > 0xffff) throw broken();
+  if (length > 0xffff) throw invalidDer();
   const size = length < 0x80 ? [length] : length < 0x100 ? [0x81, length] : [0x82, length >> 8, length & 0xff];
   return Buffer.concat([Uint8Array.of(tag, ...size), ...parts]);
 }
@@ -71,19 +70,19 @@ function trim(number: Uint8Array): Uint8Array {
 
 function integer(number: Uint8Array): Uint8Array {
   const digits = trim(number);
-  return write(INTEGER, new Uint8Array(digits[0] < 0x80 ? 0 : 1), digits);
+  return encodeElement(INTEGER, new Uint8Array(digits[0] < 0x80 ? 0 : 1), digits);
 }
 
-const oid = (name: string) => write(OID, Buffer.from(name, "hex"));
-const rsaIdentifier = () => write(SEQUENCE, oid(RSA), write(0x05));
+const oid = (name: string) => encodeElement(OID, Buffer.from(name, "hex"));
+const rsaIdentifier = () => encodeElement(SEQUENCE, oid(RSA), encodeElement(0x05));
 const pkcs8 = (identifier: Uint8Array, key: Uint8Array) =>
-  write(SEQUENCE, integer(new Uint8Array(1)), identifier, write(OCTET_STRING, key));
+  encodeElement(SEQUENCE, integer(new Uint8Array(1)), identifier, encodeElement(OCTET_STRING, key));
 
-/** The members of a key of SEC 1, without the curve, which PKCS#8 has outside. */
-const withoutCurve = (key: Uint8Array) => sequence(key).flatMap((part) => (part.tag === FIRST ? [] : [part.whole]));
+/** Returns a SEC 1 key's fields without the curve, which PKCS#8 stores in the outer structure. */
+const withoutCurve = (key: Uint8Array) => sequence(key).flatMap((part) => (part.tag === CONTEXT_0 ? [] : [part.whole]));
 
-/** Converts a key from the container with this name. */
-export function fromDer(container: string, der: Uint8Array): Encoded {
+/** Converts a key from the given container format to SPKI or PKCS#8. */
+export function fromDer(container: string, der: Uint8Array): EncodedKey {
   switch (container) {
     case "spki":
       return { type: "public", der };
@@ -91,17 +90,27 @@ export function fromDer(container: string, der: Uint8Array): Encoded {
       return { type: "private", der };
     case "pkcs1":
       if (sequence(der).length > 2) return { type: "private", der: pkcs8(rsaIdentifier(), der) };
-      return { type: "public", der: write(SEQUENCE, rsaIdentifier(), write(BIT_STRING, new Uint8Array(1), der)) };
+      return {
+        type: "public",
+        der: encodeElement(SEQUENCE, rsaIdentifier(), encodeElement(BIT_STRING, new Uint8Array(1), der)),
+      };
     case "sec1": {
-      const identifier = write(SEQUENCE, oid(EC), content(sequence(der)[2], FIRST));
-      return { type: "private", der: pkcs8(identifier, write(SEQUENCE, ...withoutCurve(der))) };
+      const identifier = encodeElement(SEQUENCE, oid(EC), content(sequence(der)[2], CONTEXT_0));
+      return { type: "private", der: pkcs8(identifier, encodeElement(SEQUENCE, ...withoutCurve(der))) };
     }
     case "x509": {
       const fields = members(sequence(der)[0]);
-      return { type: "public", der: write(SEQUENCE, content(fields[fields[0]?.tag === FIRST ? 6 : 5], SEQUENCE)) };
+      return {
+        type: "public",
+        der: encodeElement(SEQUENCE, content(fields[fields[0]?.tag === CONTEXT_0 ? 6 : 5], SEQUENCE)),
+      };
     }
     default:
-      throw coded(TypeError, "ERR_INVALID_ARG_VALUE", "The type of a key in DER must be pkcs8, spki, pkcs1 or sec1");
+      throw nodeError(
+        TypeError,
+        "ERR_INVALID_ARG_VALUE",
+        "The type of a key in DER must be pkcs8, spki, pkcs1 or sec1",
+      );
   }
 }
 
@@ -114,19 +123,19 @@ const CONTAINERS = new Map([
   ["CERTIFICATE", "x509"],
 ]);
 
-/** The first key in the text from which a key of this type can be made. */
-export function fromPem(text: string, type: KeyType): Encoded {
+/** Parses the first PEM block that can provide a key of the given type. */
+export function fromPem(text: string, type: KeyType): EncodedKey {
   for (const block of text.split("-----BEGIN ").slice(1)) {
     const [label, body, end] = block.split("-----", 3);
     if (end !== `END ${label}` || (type === "private" && !label.endsWith("PRIVATE KEY"))) continue;
     if (label.startsWith("ENCRYPTED") || body.includes("Proc-Type:")) {
       throw invalidKey("keys with a passphrase are not supported: decrypt it with `openssl pkey`");
     }
-    if (body.includes("\\n")) throw invalidKey("the text contains \\n: replace it with line breaks");
+    if (body.includes("\\n")) throw invalidKey("the input contains \\n: replace it with line breaks");
     const container = CONTAINERS.get(label);
     if (container) return fromDer(container, Buffer.from(body, "base64"));
   }
-  throw invalidKey(`the text contains no ${type} key in PEM`);
+  throw invalidKey(`the input contains no ${type} key in PEM`);
 }
 
 export function toPem(label: string, der: Uint8Array): string {
@@ -136,8 +145,8 @@ export function toPem(label: string, der: Uint8Array): string {
   return `-----BEGIN ${label}-----\n${lines}-----END ${label}-----\n`;
 }
 
-/** The identifiers of the algorithm and of the curve, and the key in the format of its algorithm. */
-export function open({ type, der }: Encoded): { algorithm: string; curve: string; key: Uint8Array } {
+/** Extracts the algorithm OID, the curve OID and the algorithm-specific key bytes. */
+export function parseContainer({ type, der }: EncodedKey): { algorithm: string; curve: string; key: Uint8Array } {
   const [identifier, key] = sequence(der).slice(type === "private" ? 1 : 0);
   const [algorithm, parameters] = members(identifier);
   return {
@@ -147,9 +156,8 @@ export function open({ type, der }: Encoded): { algorithm: string; curve: string
   };
 }
 
-/** The details of an RSA key. */
-export function rsaDetails(encoded: Encoded): { modulusLength: number; publicExponent: bigint } {
-  const [n, e] = sequence(open(encoded).key).slice(encoded.type === "private" ? 1 : 0);
+export function rsaDetails(encoded: EncodedKey): { modulusLength: number; publicExponent: bigint } {
+  const [n, e] = sequence(parseContainer(encoded).key).slice(encoded.type === "private" ? 1 : 0);
   const modulus = trim(content(n, INTEGER));
   return {
     modulusLength: modulus.length * 8 + 24 - Math.clz32(modulus[0]),
@@ -157,31 +165,31 @@ export function rsaDetails(encoded: Encoded): { modulusLength: number; publicExp
   };
 }
 
-/** An EC key in the container of SEC 1, which names its curve. */
-export function toSec1(encoded: Encoded): Uint8Array {
-  const { curve, key } = open(encoded);
+/** Converts an EC private key to the SEC 1 format, which includes the curve. */
+export function toSec1(encoded: EncodedKey): Uint8Array {
+  const { curve, key } = parseContainer(encoded);
   const parts = withoutCurve(key);
-  parts.splice(2, 0, write(FIRST, oid(curve)));
-  return write(SEQUENCE, ...parts);
+  parts.splice(2, 0, encodeElement(CONTEXT_0, oid(curve)));
+  return encodeElement(SEQUENCE, ...parts);
 }
 
 /** Converts an ECDSA signature from IEEE P1363 to DER. */
-export function signatureToDer(plain: Uint8Array): Uint8Array {
-  const size = plain.length / 2;
-  return write(SEQUENCE, integer(plain.subarray(0, size)), integer(plain.subarray(size)));
+export function signatureToDer(p1363: Uint8Array): Uint8Array {
+  const size = p1363.length / 2;
+  return encodeElement(SEQUENCE, integer(p1363.subarray(0, size)), integer(p1363.subarray(size)));
 }
 
-/** Converts an ECDSA signature from DER. `size` is that of a coordinate. An invalid one becomes empty. */
+/** Converts an ECDSA signature from DER to IEEE P1363. `size` is the coordinate size in bytes. Returns an empty array if the signature is malformed. */
 export function signatureFromDer(der: Uint8Array, size: number): Uint8Array {
-  const plain = new Uint8Array(2 * size);
+  const p1363 = new Uint8Array(2 * size);
   try {
     for (const [index, number] of sequence(der).entries()) {
       const digits = trim(number.content);
-      plain.set(digits, (index + 1) * size - digits.length);
+      p1363.set(digits, (index + 1) * size - digits.length);
     }
   } catch {
     return new Uint8Array(0);
   }
-  // Only the shortest encoding is valid, so that nobody can make a second signature by changing it.
-  return hex(signatureToDer(plain)) === hex(der) ? plain : new Uint8Array(0);
+  // Accept only the minimal encoding, to prevent signature malleability.
+  return hex(signatureToDer(p1363)) === hex(der) ? p1363 : new Uint8Array(0);
 }

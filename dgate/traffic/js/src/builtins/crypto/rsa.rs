@@ -15,8 +15,8 @@ use aws_lc_rs::signature::{
     RsaPublicKeyComponents, RsaSignatureEncoding,
 };
 
-/// Maximum size of a number in bytes. Checking a key multiplies its numbers.
-const MAX_NUMBER: usize = 8192 / 8;
+/// Maximum size of a key component. Bounds the cost of key validation, which multiplies the components.
+const MAX_COMPONENT_BYTES: usize = 8192 / 8;
 
 const INVALID_KEY: CryptoError = CryptoError::Data("not an RSA key of 2048 to 8192 bits");
 
@@ -27,7 +27,7 @@ pub(super) enum Padding {
     Oaep,
 }
 
-/// The use of a key, fixed at its import.
+/// The padding and hash that a key is bound to when it is imported.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyUsage {
     pub(super) padding: Padding,
@@ -35,12 +35,12 @@ pub(super) struct KeyUsage {
 }
 
 impl KeyUsage {
-    /// The usual salt of RSA-PSS, which is as long as the hash.
+    /// Returns the conventional RSA-PSS salt length, which equals the hash length.
     fn default_salt(self) -> Salt {
         Salt::Bytes(self.hash.len() as u32)
     }
 
-    /// The salt of this length for a key with the modulus `n`.
+    /// Classifies the salt length `len` for a key with modulus `n`.
     fn salt(self, len: u32, n: &[u8]) -> Salt {
         let encoded = bits(n).saturating_sub(1).div_ceil(8);
         if encoded.checked_sub(self.hash.len() + 2) == Some(len as usize) {
@@ -50,7 +50,7 @@ impl KeyUsage {
         }
     }
 
-    /// Checks that private keys support this use.
+    /// Checks that private keys support this combination of padding and hash.
     fn check(self) -> Result<(), CryptoError> {
         match self.padding {
             Padding::Oaep => Ok(()),
@@ -68,11 +68,11 @@ impl KeyUsage {
     }
 }
 
-/// The length of the salt of RSA-PSS.
+/// An RSA-PSS salt length.
 #[derive(Clone, Copy)]
 enum Salt {
     Bytes(u32),
-    /// As much as the key has room for, which is the default of `node:crypto`.
+    /// The maximum that the key size allows, which is the default in `node:crypto`.
     Longest,
 }
 
@@ -93,7 +93,7 @@ pub(super) struct Private {
 impl Public {
     fn new(usage: KeyUsage, der: &[u8], key: &[u8]) -> Result<Self, CryptoError> {
         let (n, e) = modulus_and_exponent(key).ok_or(INVALID_KEY)?;
-        if n.len() > MAX_NUMBER || n.len() * 8 < 2048 + n[0].leading_zeros() as usize {
+        if n.len() > MAX_COMPONENT_BYTES || n.len() * 8 < 2048 + n[0].leading_zeros() as usize {
             return Err(INVALID_KEY);
         }
         let parameters = verifying(usage, usage.default_salt())?;
@@ -129,13 +129,11 @@ impl Public {
         Self::new(usage, key, key)
     }
 
-    /// The modulus and the exponent.
     pub(super) fn modulus_and_exponent(&self) -> (&[u8], &[u8]) {
         (&self.n, &self.e)
     }
 
-    /// # Errors
-    /// The salt length is not supported.
+    /// Verifies a signature. Fails if the salt length is not supported.
     pub(super) fn verify(
         &self,
         signature: &[u8],
@@ -238,7 +236,6 @@ impl Private {
         Ok((Public::from_pair(usage, &pair)?, Self::new(usage, pair)?))
     }
 
-    /// The modulus and the exponent.
     pub(super) fn modulus_and_exponent(&self) -> (&[u8], &[u8]) {
         modulus_and_exponent(self.pair.public_key().as_ref()).unwrap_or_default()
     }
@@ -256,7 +253,7 @@ impl Private {
         Ok(out)
     }
 
-    /// Decrypts with RSA-OAEP. All failures have the same error, which must not reveal anything about the text.
+    /// Decrypts with RSA-OAEP. All failures return the same error, so that they reveal nothing about the plaintext.
     pub(super) fn decrypt(&self, label: &[u8], text: &[u8]) -> Result<Vec<u8>, CryptoError> {
         let key = self.oaep.as_ref().ok_or(DECRYPTION_FAILED)?;
         let mut out = vec![0; key.min_output_size()];
@@ -275,13 +272,13 @@ impl Private {
     }
 }
 
-/// The number of bits of a number without leading zeros.
+/// Returns the bit length of a big-endian integer that has no leading zero bytes.
 pub(super) fn bits(n: &[u8]) -> usize {
     n.first()
         .map_or(0, |top| n.len() * 8 - top.leading_zeros() as usize)
 }
 
-/// The numbers of an `RSAPublicKey` (RFC 8017, A.1.1).
+/// Parses an `RSAPublicKey` (RFC 8017, A.1.1).
 fn modulus_and_exponent(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut outer = DerReader(der);
     let mut key = outer.sequence()?;
@@ -292,7 +289,7 @@ fn modulus_and_exponent(der: &[u8]) -> Option<(&[u8], &[u8])> {
     (!n.is_empty() && !e.is_empty()).then_some((n, e))
 }
 
-/// The numbers of an `RSAPrivateKey` (RFC 8017, A.1.2) in PKCS#8.
+/// Converts a PKCS#8-encoded `RSAPrivateKey` (RFC 8017, A.1.2) to a JWK.
 fn components(pkcs8: &[u8]) -> Option<Jwk> {
     let mut key = DerReader(der::pkcs8(pkcs8, der::RSA)?).sequence()?;
     key.number()?; // the version
@@ -306,13 +303,13 @@ fn components(pkcs8: &[u8]) -> Option<Jwk> {
 fn number(jwk: &Jwk, name: &'static str) -> Result<Vec<u8>, CryptoError> {
     let bytes = jwk.bytes(name)?;
     let number = der::trim(&bytes);
-    if number.is_empty() || number.len() > MAX_NUMBER {
+    if number.is_empty() || number.len() > MAX_COMPONENT_BYTES {
         return Err(INVALID_KEY);
     }
     Ok(number.to_vec())
 }
 
-/// The supported salt lengths: 0, the lengths of the hashes, and the longest. Usually, it is the length of the hash in use.
+/// Selects the RSA-PSS parameters for a salt length. Supports 0, the length of each hash (the common case) and the maximum.
 macro_rules! with_salt_length {
     ($base:ident, $salt:expr) => {
         match $salt {
@@ -351,7 +348,7 @@ fn verifying(usage: KeyUsage, salt: Salt) -> Result<&'static RsaParameters, Cryp
         (Padding::Pkcs1, Hash::Sha1) => {
             Ok(&signature::RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY)
         }
-        // Keys of RSA-OAEP need parameters only to be parsed.
+        // RSA-OAEP keys only need these parameters for parsing.
         (Padding::Pkcs1, Hash::Sha256) | (Padding::Oaep, _) => {
             Ok(&signature::RSA_PKCS1_2048_8192_SHA256)
         }

@@ -1,4 +1,4 @@
-//! Derives keys with scrypt (RFC 7914), and computes the memory that this takes.
+//! Key derivation with scrypt (RFC 7914), and its memory requirements.
 
 /// The parameters N, r and p.
 #[derive(Clone, Copy)]
@@ -9,13 +9,13 @@ pub(super) struct ScryptCost {
 }
 
 impl ScryptCost {
-    /// The bytes that one computation allocates.
+    /// Returns the number of bytes that one derivation allocates.
     pub(super) fn memory(self) -> usize {
         let blocks = u128::from(self.blocks) + u128::from(self.parallelization) + 1;
         usize::try_from(128 * u128::from(self.block_size) * blocks).unwrap_or(usize::MAX)
     }
 
-    /// The bytes that the first PBKDF2 derives, and that are the salt of the second.
+    /// Returns the output size of the first PBKDF2 pass, which is also the salt size of the second.
     pub(super) fn mixed_bytes(self) -> u32 {
         let blocks = self.block_size.saturating_mul(self.parallelization);
         blocks.saturating_mul(128)

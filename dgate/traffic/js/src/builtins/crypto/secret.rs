@@ -1,4 +1,4 @@
-//! Secret keys: HMAC, and the input for HKDF and PBKDF2.
+//! Secret key storage, HMAC, and key derivation with HKDF and PBKDF2.
 
 use super::algorithm::{CryptoError, Hash};
 use aws_lc_rs::{hkdf, hmac, pbkdf2};
@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 /// interrupted.
 const MAX_ITERATIONS: u64 = 600_000;
 
-/// Maximum number of bytes that a derivation hashes again for the further blocks of its result.
+/// Maximum total input that a key derivation may rehash for the output blocks after the first.
 const MAX_REPEATED_BYTES: usize = 256 * 1024 * 1024;
 
 /// Bytes that are overwritten when dropped.
@@ -21,7 +21,8 @@ impl Secret {
 
     pub(super) fn random(len: usize) -> Result<Self, CryptoError> {
         let mut bytes = vec![0; len];
-        getrandom::fill(&mut bytes).map_err(|_| CryptoError::Operation("no random bytes"))?;
+        getrandom::fill(&mut bytes)
+            .map_err(|_| CryptoError::Operation("the random number generator failed"))?;
         Ok(Self::new(bytes))
     }
 
@@ -37,7 +38,7 @@ impl Secret {
 impl Drop for Secret {
     fn drop(&mut self) {
         self.0.fill(0);
-        std::hint::black_box(&self.0); // so that the writes are not thrown away
+        std::hint::black_box(&self.0); // prevents the writes from being optimized away
     }
 }
 
@@ -66,8 +67,8 @@ impl Hmac {
     }
 }
 
-/// Whether a result of `len` bytes is too much work, because each of its blocks hashes the same long input.
-pub(super) fn repeats_too_much(hash: Hash, len: usize, input_len: usize) -> bool {
+/// Returns whether deriving `len` bytes is too expensive, given that every output block rehashes `input_len` bytes.
+pub(super) fn exceeds_rehash_limit(hash: Hash, len: usize, input_len: usize) -> bool {
     let further_blocks = len.div_ceil(hash.len()).saturating_sub(1);
     further_blocks.saturating_mul(input_len) > MAX_REPEATED_BYTES
 }
@@ -89,7 +90,7 @@ pub(super) fn hkdf(
     let too_long = |_| {
         CryptoError::Operation("the output of HKDF is limited to 255 times the length of the hash")
     };
-    if repeats_too_much(hash, len, info.len()) {
+    if exceeds_rehash_limit(hash, len, info.len()) {
         return Err(CryptoError::Operation(
             "HKDF would hash more than 256 MiB: use a shorter info or result",
         ));
@@ -121,7 +122,7 @@ pub(super) fn pbkdf2(
             "PBKDF2 is limited to 600000 iterations over all blocks",
         ));
     }
-    if repeats_too_much(hash, len, salt.len()) {
+    if exceeds_rehash_limit(hash, len, salt.len()) {
         return Err(CryptoError::Operation(
             "PBKDF2 would hash more than 256 MiB: use a shorter salt or result",
         ));

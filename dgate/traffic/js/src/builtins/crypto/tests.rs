@@ -9,7 +9,7 @@ use super::rsa::{KeyUsage, Padding};
 use rquickjs::loader::{BuiltinLoader, BuiltinResolver};
 use rquickjs::{CatchResultExt, Context, Ctx, Function, Module, Object, Promise, Runtime};
 
-/// The modules under test, and as much of `dgate:idl` as they need.
+/// The modules under test, and a minimal stub of `dgate:idl`.
 const MODULES: [(&str, &str); 3] = [
     ("dgate:webcrypto", include_str!("crypto.js")),
     ("dgate/crypto", include_str!("dgate_crypto.js")),
@@ -91,7 +91,7 @@ fn cases() {
     assert!(failed.is_empty(), "\n{}", failed.join("\n"));
 }
 
-/// Every algorithm in every format, with random bytes, with modified valid keys, and with parts of them.
+/// Imports random bytes, mutated keys and truncated keys with every algorithm and format.
 #[test]
 fn rejects_random_and_modified_keys() {
     let usages = Hash::ALL.into_iter().flat_map(|hash| {
@@ -122,8 +122,8 @@ fn rejects_random_and_modified_keys() {
         .chain((0..40).map(|len| vec![0; len]))
         .collect();
     let mut random = fastrand::Rng::with_seed(7);
-    let mut good = 0;
-    let mut bad = 0;
+    let mut accepted = 0;
+    let mut rejected = 0;
     for round in 0..6000 {
         let mut bytes = seeds[random.usize(..seeds.len())].clone();
         for _ in 0..random.usize(..4) {
@@ -158,7 +158,7 @@ fn rejects_random_and_modified_keys() {
         };
         match CryptoKey::import(algorithm, data) {
             Ok(key) => {
-                good += 1;
+                accepted += 1;
                 for option in [0, 1, 2, 3, 32, u32::MAX] {
                     let _ = key.sign(b"m", option);
                     let _ = key.verify(&[1; 64], b"m", option);
@@ -169,11 +169,11 @@ fn rejects_random_and_modified_keys() {
                 }
                 let _ = (key.jwk().is_ok(), key.bits(), key.exponent(), key.kind());
             }
-            Err(CryptoError::Data(_) | CryptoError::NotSupported(_)) => bad += 1,
+            Err(CryptoError::Data(_) | CryptoError::NotSupported(_)) => rejected += 1,
             Err(fail) => panic!("{fail:?}"),
         }
     }
-    assert!(good > 100 && bad > 1000, "{good} {bad}");
+    assert!(accepted > 100 && rejected > 1000, "{accepted} {rejected}");
 }
 
 /// The native functions return or throw for any argument.

@@ -5,7 +5,7 @@ use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER_PERMISSIVE};
 use rquickjs::{Ctx, Exception, Result, Value};
 use std::sync::LazyLock;
 
-/// An encoding with its name in `node:crypto`.
+/// A string encoding supported by `node:crypto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
     Utf8,
@@ -43,7 +43,7 @@ impl Encoding {
         }
     }
 
-    /// Decodes a text. `None` if it is not valid in this encoding. Base64 accepts both alphabets, missing padding and
+    /// Decodes a string, or returns `None` if it is not valid in this encoding. Base64 accepts both alphabets, missing padding and
     /// line breaks.
     pub(super) fn decode(self, text: String) -> Option<Vec<u8>> {
         match self {
@@ -55,13 +55,13 @@ impl Encoding {
     }
 }
 
-/// Base64url without padding, as in a JWK (RFC 7515, section 2). Like Node.js, it ignores the unused last bits.
+/// Base64url without padding, as in a JWK (RFC 7515, section 2). Like Node.js, it ignores unused trailing bits.
 static LENIENT_BASE64URL: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
     let mut lenient = BASE64URL_NOPAD.specification();
     lenient.check_trailing_bits = false;
     lenient
         .encoding()
-        .expect("the specification is that of an encoding")
+        .expect("the specification comes from a valid encoding")
 });
 
 pub(super) fn hex(bytes: &[u8]) -> String {
@@ -91,10 +91,7 @@ fn decode_base64(mut text: String) -> Option<Vec<u8>> {
     LENIENT_BASE64URL.decode(&text).ok()
 }
 
-/// The text of a value that must be a string.
-///
-/// # Errors
-/// The value is not a string.
+/// Converts a JavaScript string to a Rust string. Throws a `TypeError` for any other value.
 pub(super) fn string<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<String> {
     let Some(string) = value.as_string() else {
         return Err(Exception::throw_type(ctx, "a string is expected"));

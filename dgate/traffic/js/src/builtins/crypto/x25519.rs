@@ -1,4 +1,4 @@
-//! Keys for the key agreement X25519 (RFC 7748), in the formats of RFC 8410.
+//! Keys for X25519 key agreement (RFC 7748), in the formats defined by RFC 8410.
 
 use super::algorithm::CryptoError;
 use super::der::{self, DerReader};
@@ -6,10 +6,10 @@ use super::jwk::Jwk;
 use super::secret::Secret;
 use aws_lc_rs::agreement::{self, PrivateKey, UnparsedPublicKey, X25519};
 
-const INVALID_KEY: CryptoError = CryptoError::Data("not a key of X25519");
+const INVALID_KEY: CryptoError = CryptoError::Data("not an X25519 key");
 const KEY_BYTES: usize = 32;
 
-/// The bytes before the key in DER. aws-lc-rs does not encode private keys of X25519.
+/// The fixed DER prefixes that precede the key bytes. Keys are encoded by hand because aws-lc-rs cannot encode X25519 private keys.
 const SPKI_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x6e\x03\x21\x00";
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x6e\x04\x22\x04\x20";
 
@@ -71,7 +71,7 @@ impl Private {
         Ok((key.public, key))
     }
 
-    /// The shared secret.
+    /// Computes the shared secret with `peer`.
     pub(super) fn agree(&self, peer: &Public) -> Result<Secret, CryptoError> {
         let peer = UnparsedPublicKey::new(&X25519, peer.0);
         let error = CryptoError::Operation("the public key is a point of small order");

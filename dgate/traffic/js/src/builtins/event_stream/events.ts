@@ -1,4 +1,4 @@
-// `dgate/events`: reads the events of a response, and makes a response of events.
+// The `dgate/events` module: reads server-sent events from a response, and builds a streaming response from events.
 
 import { EventParser, formatEvent } from "dgate:event_stream/format";
 import type { ServerEvent } from "dgate/events";
@@ -7,18 +7,18 @@ const DONE = Object.freeze({ done: true, value: undefined } as const);
 const encoder = new TextEncoder();
 const ignore = () => {};
 
-/** The reader of each response, through which `eventStream` ends the upstream when its client leaves. */
+/** Maps each response to its reader, so that `eventStream` can cancel the upstream body when the client disconnects. */
 const readers = new WeakMap<object, EventReader>();
 
-/** Not a generator, whose `return` would wait for the next event of a silent upstream. */
+/** Iterates over the events in a body. This is not a generator, because a generator's `return` would block until an idle upstream sends its next event. */
 class EventReader implements AsyncIterableIterator<ServerEvent> {
-  /** Undefined after the end. */
+  /** Undefined once the body has ended or was cancelled. */
   #body: ReadableStreamDefaultReader<Uint8Array> | undefined;
   #decoder = new TextDecoder();
   #parser = new EventParser();
-  /** The events of the last chunk that are left, with the next one last. */
+  /** Parsed events that have not been returned yet, in reverse order. */
   #ready: ServerEvent[] = [];
-  /** The running read, which all waiting calls of `next` share. */
+  /** The read in progress, shared by all pending `next` calls. */
   #reading: Promise<void> | undefined;
   #failure: { reason: unknown } | undefined;
 
@@ -45,7 +45,7 @@ class EventReader implements AsyncIterableIterator<ServerEvent> {
     return DONE;
   }
 
-  /** Ends the loop over the events with an exception, so that it does not take a part for the whole. */
+  /** Makes the iteration throw, so that the consumer does not mistake a truncated stream for a complete one. */
   abort(reason: unknown): void {
     this.#failure ??= { reason };
     this.#close();
@@ -117,10 +117,10 @@ export function eventStream(source: Events, response: Response | ResponseInit = 
     },
     { highWaterMark: 0 },
   );
-  const made = new Response(body, response);
-  made.headers.delete("content-length");
-  if (!made.headers.get("content-type")?.startsWith("text/event-stream")) {
-    made.headers.set("content-type", "text/event-stream");
+  const result = new Response(body, response);
+  result.headers.delete("content-length");
+  if (!result.headers.get("content-type")?.startsWith("text/event-stream")) {
+    result.headers.set("content-type", "text/event-stream");
   }
-  return made;
+  return result;
 }

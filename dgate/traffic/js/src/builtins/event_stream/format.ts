@@ -1,6 +1,6 @@
-// The format of event streams (WHATWG HTML §9.2.5 and §9.2.6).
+// Parses and serializes server-sent events (WHATWG HTML §9.2.5 and §9.2.6).
 //
-// An event has only the fields that the stream gave it, so that it is written as it was read.
+// A parsed event contains only the fields that appeared in the stream, so that it round-trips unchanged.
 
 import type { ServerEvent } from "dgate/events";
 
@@ -9,9 +9,9 @@ const MAX_EVENT_LENGTH = 16 * 1024 * 1024;
 
 const LINE_END = /\r\n|\r|\n/;
 
-/** Turns the pieces of a text into events, wherever the pieces end. */
+/** An incremental parser that accepts chunks split at any position. */
 export class EventParser {
-  /** The start of a line whose end has not arrived. */
+  /** The incomplete last line of the previous chunks. */
   #partialLine = "";
   #endedWithCarriageReturn = false;
   #event: string | undefined;
@@ -19,11 +19,11 @@ export class EventParser {
   #retry: number | undefined;
   #data: string | undefined;
 
-  /** The events that this piece completes. */
-  parse(piece: string): ServerEvent[] {
-    if (piece === "") return [];
-    const text = this.#endedWithCarriageReturn && piece[0] === "\n" ? piece.slice(1) : piece;
-    this.#endedWithCarriageReturn = piece.endsWith("\r");
+  /** Returns the events that this chunk completes. */
+  parse(chunk: string): ServerEvent[] {
+    if (chunk === "") return [];
+    const text = this.#endedWithCarriageReturn && chunk[0] === "\n" ? chunk.slice(1) : chunk;
+    this.#endedWithCarriageReturn = chunk.endsWith("\r");
     const lines = text.includes("\r") ? text.split(LINE_END) : text.split("\n");
     lines[0] = this.#partialLine + lines[0];
     this.#partialLine = lines.pop() ?? "";
@@ -53,7 +53,7 @@ export class EventParser {
     else if (name === "retry" && /^\d{1,15}$/.test(value)) this.#retry = Number(value);
   }
 
-  /** A block without data is no event. Its `id` and `retry` go to the next one. */
+  /** Handles a blank line. A block without data produces no event, and its `id` and `retry` carry over to the next event. */
   #endEvent(events: ServerEvent[]): void {
     if (this.#data !== undefined) {
       const event: ServerEvent = { event: this.#event, id: this.#id, data: this.#data };
@@ -67,7 +67,7 @@ export class EventParser {
   }
 }
 
-/** The text of an event, with the blank line that ends it. */
+/** Serializes an event, including the terminating blank line. */
 export function formatEvent(event: ServerEvent): string {
   if (typeof event?.data !== "string") {
     throw new TypeError("eventStream: an event must be an object whose `data` is a string: use JSON.stringify");

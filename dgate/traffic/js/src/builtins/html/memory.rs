@@ -1,18 +1,18 @@
-//! Estimates the memory that an `HTMLRewriter` holds for a document, because `lol_html` does not report it.
+//! Estimates how much memory an `HTMLRewriter` uses for a document, because `lol_html` does not report it. Each document has two parsers: one records handler calls and one applies the edits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Maximum memory of one parser for an incomplete token and for the open elements. `lol_html` enforces it.
+/// The memory limit that `lol_html` enforces per parser, covering an incomplete token and the open elements.
 pub(super) const MAX_PARSER_BYTES: usize = 4 * 1024 * 1024;
 
-/// The memory of both parsers for an open element, without its name.
+/// The memory that both parsers use per open element, excluding its name.
 pub(super) const ELEMENT_BYTES: usize = 400;
 
-/// The memory for one rule or one edit of an open element, without the content.
+/// The overhead per rule or edit attached to an open element, excluding content.
 pub(super) const ENTRY_BYTES: usize = 128;
 
-/// The memory for one attribute of an incomplete tag.
+/// The overhead per attribute of an incomplete tag.
 const ATTRIBUTE_BYTES: usize = 64;
 
 /// Counts the bytes that are held until an end tag.
@@ -23,8 +23,8 @@ pub(super) struct ByteCounter {
 }
 
 impl ByteCounter {
-    /// Adds bytes. The result belongs into a handler for the end tag, which the parser drops with the element.
-    pub(super) fn hold(self: &Arc<Self>, size: usize) -> Reservation {
+    /// Counts `size` bytes until the reservation is dropped. Move the reservation into an end tag handler, which the parser drops together with the element.
+    pub(super) fn reserve(self: &Arc<Self>, size: usize) -> Reservation {
         let before = self.current.fetch_add(size, Relaxed);
         self.peak.fetch_max(before + size, Relaxed);
         Reservation {
@@ -53,18 +53,18 @@ impl Drop for Reservation {
     }
 }
 
-/// The memory of one parser for a token that continues in the next input.
+/// Tracks the memory that a parser buffers for a token that spans several input chunks.
 #[derive(Default)]
 pub(super) struct IncompleteToken {
     length: usize,
-    /// The largest `length` so far. The buffer of a parser does not shrink.
+    /// The largest `length` so far, because a parser's buffer never shrinks.
     largest: usize,
-    /// The most attributes that the token can have. A comment or a quoted value has none, so this is not a limit.
+    /// An upper bound on the token's attribute count. It overestimates for comments and quoted values, so it is not enforced as a limit.
     attributes: usize,
 }
 
 impl IncompleteToken {
-    /// `completed_token` tells whether the parser has completed a token in this input.
+    /// Accounts for an input chunk. `completed_token` is whether the parser completed a token in this chunk.
     pub(super) fn add(&mut self, input: &[u8], completed_token: bool) {
         if completed_token {
             self.length = 0;

@@ -1,9 +1,6 @@
 //! `HTMLRewriter`, based on `lol_html`.
 //!
-//! A handler in JavaScript may wait for a promise, and `lol_html` cannot suspend one. Each document therefore passes two
-//! parsers with the same selectors. The first one records the calls of handlers ([`record`]). `rewriter.ts` runs the
-//! handlers on these records and notes their edits. The second parser makes the same calls, and applies the edits
-//! ([`replay`]). [`rewrite`] holds both.
+//! A JavaScript handler may await a promise, but `lol_html` cannot suspend a handler. Each document therefore passes through two parsers with the same selectors. The first parser records the handler calls ([`record`]). `rewriter.ts` then runs the handlers on these records and collects their edits. The second parser makes the same calls and applies the edits ([`replay`]). [`rewrite`] owns both parsers.
 
 mod memory;
 mod plan;
@@ -14,7 +11,7 @@ mod selector;
 
 use super::builtin::Builtin;
 
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("html/rewriter")
         .natives(&[rewrite::install])
         .globals(&["HTMLRewriter"]),

@@ -1,4 +1,4 @@
-//! The selectors and handlers of an `HTMLRewriter`, and the settings that its two parsers get from them.
+//! Builds the `lol_html` settings from an `HTMLRewriter`'s selectors and handlers. The recording and replaying parsers use the same plan, so they make the same handler calls.
 
 use super::memory::MAX_PARSER_BYTES;
 use lol_html::html_content::{Comment, Doctype, DocumentEnd, TextChunk};
@@ -7,7 +7,7 @@ use lol_html::{AsciiCompatibleEncoding, HandlerResult, MemorySettings, Selector}
 use serde::Deserialize;
 use std::borrow::Cow;
 
-/// One call of `on`, or of `onDocument` if it has no selector, and the handlers that it has.
+/// The kinds of handler registered by one call to `on`, or to `onDocument` if there is no selector.
 #[derive(Deserialize)]
 pub(super) struct Rule {
     pub(super) selector: Option<String>,
@@ -18,7 +18,7 @@ pub(super) struct Rule {
     end: bool,
 }
 
-/// Receives the calls of a parser. `rule` is the index of the rule that has matched.
+/// Receives a parser's callbacks. `rule` is the index of the matching rule.
 pub(super) trait Handler: Clone + Send + 'static {
     fn element(&self, rule: usize, element: &mut Element<'_, '_>) -> HandlerResult;
     fn text(&self, rule: usize, text: &mut TextChunk<'_>) -> HandlerResult;
@@ -27,14 +27,14 @@ pub(super) trait Handler: Clone + Send + 'static {
     fn end(&self, rule: usize, end: &mut DocumentEnd<'_>) -> HandlerResult;
 }
 
-/// What both parsers of a document have in common.
+/// The configuration shared by a document's two parsers.
 pub(super) struct Plan {
     pub(super) rules: Vec<(Option<Selector>, Rule)>,
     pub(super) encoding: AsciiCompatibleEncoding,
-    /// The selector `*`. `None` without selectors, because the parsers then do not keep open elements.
+    /// The selector `*`, used to count open elements. `None` if no rule has a selector, because the parsers then do not track open elements.
     pub(super) universal_selector: Option<Selector>,
-    /// The memory of both parsers for an open element. It has a note for each part of a selector that has matched.
-    pub(super) element: usize,
+    /// The memory that both parsers use per open element, including an entry for each matched part of a selector.
+    pub(super) element_bytes: usize,
 }
 
 impl Plan {
@@ -44,7 +44,7 @@ impl Plan {
             .with_encoding(self.encoding)
             .with_memory_settings(memory);
         for (index, (selector, rule)) in self.rules.iter().enumerate() {
-            // Each kind of handler makes the parser decode more, so only those of the rule are added.
+            // Each kind of handler adds decoding work, so register only the kinds that the rule uses.
             macro_rules! add {
                 ($handlers:ident . $field:ident, $method:ident, $token:ty) => {
                     if rule.$field {

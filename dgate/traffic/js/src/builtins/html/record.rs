@@ -1,5 +1,4 @@
-//! The first of the two parsers through which an `HTMLRewriter` passes a document. It changes nothing, and describes each
-//! call of a handler as a JSON array for `tokens.ts`, such as `["text", 0, "hello", false]`.
+//! The first of an `HTMLRewriter`'s two parsing passes. It leaves the document unchanged and records each handler call as a JSON array for `tokens.ts`, such as `["text", 0, "hello", false]`. `replay.rs` applies the resulting edits.
 
 use super::memory::{ByteCounter, ENTRY_BYTES};
 use super::plan::{Handler, Plan};
@@ -15,10 +14,10 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Maximum size of the records for one piece of input.
+/// Maximum total size of the records for one input chunk.
 const MAX_RECORD_BYTES: usize = 16 * 1024 * 1024;
 
-/// Counts the calls of handlers. It pauses the parser for other requests, and ends it when the `cpu` limit is over.
+/// Counts handler calls. Periodically yields to other requests, and aborts the parser when the `cpu` limit is exceeded.
 pub(super) struct CallCounter {
     pub(super) calls: u64,
     clock: Arc<Clock>,
@@ -29,7 +28,7 @@ impl CallCounter {
         Self { calls: 0, clock }
     }
 
-    /// Returns the number of this call, from 0.
+    /// Counts a call and returns its zero-based index.
     pub(super) fn count(&mut self) -> Result<u64, &'static str> {
         self.calls += 1;
         if self.calls.is_multiple_of(256) {
@@ -49,13 +48,13 @@ impl CallCounter {
 
 struct CallLog {
     counter: CallCounter,
-    /// The records, each after a comma.
+    /// The serialized records, each preceded by a comma.
     json: Vec<u8>,
-    /// The place of the last token in the document, and the last rule that has got it.
+    /// The byte range of the last token, and the index of the last rule that matched it.
     last: Option<(Range<usize>, usize)>,
-    /// Whether the parser had output.
+    /// Whether the parser produced output for the current chunk.
     completed_token: bool,
-    /// The memory of both parsers for the open elements and their handlers.
+    /// The memory that both parsers use for open elements and their handlers.
     open_elements: Arc<ByteCounter>,
 }
 
@@ -63,7 +62,7 @@ struct CallLog {
 struct RecordHandler(Arc<Mutex<CallLog>>);
 
 impl RecordHandler {
-    /// Adds a record, and returns the number of the call.
+    /// Appends a record and returns the call's index.
     fn add(&self, record: &impl Serialize) -> Result<u64, &'static str> {
         let mut log = self.0.lock();
         log.json.push(b',');
@@ -75,8 +74,7 @@ impl RecordHandler {
         log.counter.count()
     }
 
-    /// Adds the record of a token. Further rules for the same token must see the edits of the earlier ones, so they get
-    /// the record `again`.
+    /// Records a token. Later rules that match the same token get an `again` record instead, because they must see the edits of earlier rules.
     fn token<R: Serialize>(
         &self,
         rule: usize,
@@ -110,10 +108,10 @@ impl Handler for RecordHandler {
                 location.bytes().start,
             )
         })?;
-        // It is not known yet whether the handler will call `onEndTag`.
+        // Always record the end tag, because the handler may call `onEndTag` when it runs.
         if let Some(handlers) = element.end_tag_handlers() {
             let log = self.clone();
-            let reservation = self.0.lock().open_elements.hold(ENTRY_BYTES);
+            let reservation = self.0.lock().open_elements.reserve(ENTRY_BYTES);
             handlers.push(Box::new(move |tag: &mut EndTag<'_>| -> HandlerResult {
                 drop(reservation);
                 log.add(&("endTag", call, tag.name()))?;
@@ -177,12 +175,12 @@ impl Recorder {
         let mut settings = plan.settings(&log);
         if let Some(universal_selector) = &plan.universal_selector {
             // Only the parser knows which tags open an element, and which elements an end tag closes.
-            let size = plan.element;
+            let size = plan.element_bytes;
             let count = move |element: &mut Element<'_, '_>| -> HandlerResult {
                 // Each parser has up to two copies of the name.
                 let size = size + 4 * element.tag_name().len();
                 if let Some(handlers) = element.end_tag_handlers() {
-                    let reservation = open_elements.hold(size);
+                    let reservation = open_elements.reserve(size);
                     handlers.push(Box::new(move |_: &mut EndTag<'_>| -> HandlerResult {
                         drop(reservation);
                         Ok(())
@@ -198,7 +196,7 @@ impl Recorder {
         Self { parser, log }
     }
 
-    /// Parses input, or the end for `None`. Returns the records as a JSON array, and whether a token was completed.
+    /// Parses a chunk, or ends the document if `input` is `None`. Returns the records as a JSON array, and whether a token was completed.
     pub(super) fn write(&mut self, input: Option<&[u8]>) -> Result<(String, bool), RewritingError> {
         match (input, self.parser.take()) {
             (Some(input), Some(parser)) => self.parser.insert(parser).write(input)?,
@@ -214,8 +212,8 @@ impl Recorder {
         ))
     }
 
-    /// The memory of both parsers for open elements. Their lists do not shrink.
-    pub(super) fn held_bytes(&self) -> usize {
+    /// Returns the memory that both parsers use for open elements. This is the peak value, because their element stacks never shrink.
+    pub(super) fn memory_usage(&self) -> usize {
         self.log.0.lock().open_elements.peak()
     }
 

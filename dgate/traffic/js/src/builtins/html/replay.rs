@@ -1,5 +1,4 @@
-//! The second of the two parsers through which an `HTMLRewriter` passes a document. It makes the same calls as the first
-//! one, applies the edits that JavaScript has noted for each call, and writes the output.
+//! The second of an `HTMLRewriter`'s two parsing passes. It repeats the handler calls that `record.rs` recorded, applies the edits that JavaScript made in each call, and writes the output.
 
 use super::memory::{ByteCounter, ENTRY_BYTES};
 use super::plan::{Handler, Plan};
@@ -14,8 +13,7 @@ use serde::Deserialize;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The number of the call, and what its handler has done. The last field is the value of an attribute, or `"html"` for
-/// content that is not escaped.
+/// An edit made by a handler: the call index, the action, its content or name, and a detail. The detail is an attribute value, or `"html"` if the content must not be escaped.
 #[derive(Deserialize)]
 pub(super) struct Edit(u64, Action, String, String);
 
@@ -38,10 +36,10 @@ enum Action {
 
 struct ReplayState {
     counter: CallCounter,
-    /// In the order of the calls.
+    /// The edits to apply, in call order.
     edits: VecDeque<Edit>,
     output: Vec<u8>,
-    /// The edits that the parser keeps until the end tag of their element.
+    /// The size of the edits that the parser retains until their element's end tag.
     pending_edits: Arc<ByteCounter>,
 }
 
@@ -52,7 +50,7 @@ impl ReplayHandler {
     /// Counts a call, and applies its edits.
     fn apply(&self, mut edit: impl FnMut(Action, &str, &str) -> HandlerResult) -> HandlerResult {
         let call = self.0.lock().counter.count()?;
-        // An edit can write output, so the lock is not held meanwhile.
+        // Do not hold the lock while applying an edit, because the edit may write output.
         while let Some(Edit(_, action, text, detail)) = self.next_edit(call)? {
             edit(action, &text, &detail)?;
         }
@@ -78,7 +76,7 @@ fn content_type(detail: &str) -> ContentType {
     }
 }
 
-/// The edits that most tokens have. `lol_html` has no trait for them.
+/// Applies the edits that most token types support. This is a macro because `lol_html` has no common trait for them.
 macro_rules! apply_common_edit {
     ($token:ident, $action:ident, $text:ident, $detail:ident) => {
         match $action {
@@ -114,7 +112,7 @@ impl Handler for ReplayHandler {
         })?;
         if let Some(handlers) = element.end_tag_handlers() {
             let state = self.clone();
-            let reservation = self.0.lock().pending_edits.hold(size);
+            let reservation = self.0.lock().pending_edits.reserve(size);
             handlers.push(Box::new(move |tag: &mut EndTag<'_>| -> HandlerResult {
                 drop(reservation);
                 state.apply(|action, text, detail| {
@@ -192,8 +190,7 @@ impl Replayer {
         self.input.extend_from_slice(input);
     }
 
-    /// Parses the added input, and returns the output. `until` must be the position of a start tag: a cut at another
-    /// place would give other text chunks than those that the first parser has recorded.
+    /// Parses the buffered input and returns the output. `until` must be the position of a start tag, because splitting elsewhere would produce different text chunks than the first pass recorded.
     pub(super) fn write(
         &mut self,
         edits: Vec<Edit>,
@@ -217,8 +214,8 @@ impl Replayer {
         Ok(std::mem::take(&mut state.output))
     }
 
-    /// The memory for input that is not parsed yet, and for edits that wait for an end tag.
-    pub(super) fn held_bytes(&self) -> usize {
+    /// Returns the memory used by unparsed input and by edits that are waiting for an end tag.
+    pub(super) fn memory_usage(&self) -> usize {
         self.input.capacity() + self.state.0.lock().pending_edits.current()
     }
 

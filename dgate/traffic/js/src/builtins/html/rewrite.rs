@@ -1,4 +1,4 @@
-//! The native state of one document in an `HTMLRewriter`: its two parsers, and the memory that they hold.
+//! The native state of one document in an `HTMLRewriter`: the parser that records handler calls, the parser that applies edits, and their memory accounting.
 
 use super::memory::{ELEMENT_BYTES, IncompleteToken};
 use super::plan::{Plan, Rule};
@@ -16,7 +16,7 @@ use rquickjs::class::Trace;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Result, TypedArray, Value};
 
-/// Maximum length of all selectors of a rewriter. The time to compile them grows with its square.
+/// Maximum total length of a rewriter's selectors. Compilation time is quadratic in this length.
 const MAX_SELECTOR_BYTES: usize = 32 * 1024;
 
 const TOO_LARGE: &str =
@@ -60,11 +60,11 @@ fn start(
         rules: Vec::new(),
         encoding,
         universal_selector: None,
-        element: ELEMENT_BYTES + rules.len() / 4,
+        element_bytes: ELEMENT_BYTES + rules.len() / 4,
     };
     for rule in rules {
         let text = rule.selector.as_deref();
-        plan.element += 16 * text.map_or(0, selector::combinators);
+        plan.element_bytes += 16 * text.map_or(0, selector::combinators);
         let parsed = text.map(|text| selector::parse(&ctx, text));
         plan.rules.push((parsed.transpose()?, rule));
     }
@@ -106,17 +106,18 @@ struct Parsers {
 }
 
 impl Parsers {
-    /// Counts the memory that the parsers hold now towards the limit of the module.
+    /// Charges the parsers' current memory usage against the module's limit.
     fn charge(&mut self, ctx: &Ctx<'_>) -> Result<()> {
-        let size =
-            2 * self.incomplete.bytes() + self.recorder.held_bytes() + self.replayer.held_bytes();
+        let size = 2 * self.incomplete.bytes()
+            + self.recorder.memory_usage()
+            + self.replayer.memory_usage();
         self.variable_charge = None;
         self.variable_charge = Some(vm(ctx)?.charge(ctx, size)?);
         Ok(())
     }
 }
 
-/// One document. Modules cannot access this object.
+/// A document that is being rewritten. User modules cannot access this object.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub(crate) struct Rewrite {
@@ -135,7 +136,7 @@ impl Rewrite {
 
 #[rquickjs::methods]
 impl Rewrite {
-    /// Parses the next bytes, or the end of the document for `null`. Returns the calls of handlers as JSON.
+    /// Parses a chunk, or ends the document if `input` is `null`. Returns the handler calls as JSON.
     pub(crate) fn record<'js>(&mut self, ctx: Ctx<'js>, input: Value<'js>) -> Result<String> {
         let mut parsers = self.take(&ctx)?;
         let input = raw::copy_bytes(&input);
@@ -158,14 +159,14 @@ impl Rewrite {
         until: Option<f64>,
     ) -> Result<TypedArray<'js, u8>> {
         let mut parsers = self.take(&ctx)?;
-        // The parsed edits, their copies in the parser, and the output.
+        // Covers the parsed edits, their copies in the parser, and the output.
         let temporary_charge = vm(&ctx)?.charge(&ctx, 3 * edits.0.len())?;
         let edits = serde_json::from_str(&edits.0).map_err(|error| throw_invalid(&ctx, &error))?;
         let until = until.map(|position| position as usize);
         let ends = until.is_none() && parsers.recorder.has_ended();
         let output = parsers.replayer.write(edits, until, ends);
         let output = output.map_err(|error| throw_rewriting_error(&ctx, &error))?;
-        // An edit at the wrong token could expose what a handler has removed.
+        // Applying an edit to the wrong token could expose content that a handler removed.
         if until.is_none() && parsers.replayer.calls() != parsers.recorder.calls() {
             return Err(throw_invalid(&ctx, &"the edits do not match the document"));
         }

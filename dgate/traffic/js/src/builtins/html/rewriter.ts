@@ -1,6 +1,6 @@
-// `HTMLRewriter`: reads a body in slices, and runs the handlers for each slice between the two parsers of `mod.rs`.
+// The `HTMLRewriter` class. It reads a body in slices. For each slice, one native parser records the matching tokens, this file runs the user's handlers, and a second parser applies their edits (see `mod.rs`).
 
-import type { Call, DoctypeRecord, ElementRecord, Opened } from "dgate:html/tokens";
+import type { DoctypeRecord, ElementRecord, HandlerCall, OpenElement } from "dgate:html/tokens";
 import { Comment, Doctype, DocumentEnd, Element, EndTag, Text } from "dgate:html/tokens";
 import { bytesOf, isObject, natives, tag } from "dgate:idl";
 
@@ -15,14 +15,14 @@ const native = natives<{
   start(rules: string, charset: string): Parsers;
 }>("dgate:html/rewriter");
 
-/** The most input that is parsed at once, in bytes. It limits the memory for records, and the time without output. */
-const SLICE = 8 * 1024;
+/** Maximum input per parsing step. Bounds the memory for records and the delay before output. */
+const SLICE_BYTES = 8 * 1024;
 
-/** Milliseconds after which the work on a large chunk pauses. Other requests then run, and `cpu` starts again. */
-const TURN = 5;
+/** How long to process a large chunk before yielding, which lets other requests run and resets the `cpu` limit. */
+const YIELD_AFTER_MS = 5;
 
 /** These headers describe the bytes of the original body. The gateway corrects `Content-Encoding` and `ETag` itself. */
-const OUTDATED = ["content-length", "content-md5", "content-digest", "repr-digest", "digest"];
+const STALE_HEADERS = ["content-length", "content-md5", "content-digest", "repr-digest", "digest"];
 
 const KINDS = ["element", "text", "comments", "doctype", "end"] as const;
 type Kind = (typeof KINDS)[number];
@@ -30,20 +30,20 @@ type Handler = (token: never) => unknown;
 
 interface Rule {
   selector: string | null;
-  /** `this` of the handlers. */
+  /** The `this` value for the handlers. */
   owner: object;
   handlers: Partial<Record<Kind, Handler>>;
 }
 
-type Recorded =
+type TokenRecord =
   | ElementRecord
   | DoctypeRecord
   | ["text", number, string, boolean]
   | ["comments", number, string]
   | ["end", number]
-  /** The last token, for another rule. */
+  /** The previous token matched another rule. */
   | ["again", number]
-  /** It has the number of the call for the start tag instead of a rule. */
+  /** Contains the call index of the start tag instead of a rule index. */
   | ["endTag", number, string];
 
 function rule(selector: string | null, owner: object, kinds: Kind[]): Rule {
@@ -59,20 +59,20 @@ function rule(selector: string | null, owner: object, kinds: Kind[]): Rule {
   return { selector, owner, handlers };
 }
 
-/** The source of the rewritten body. */
+/** The underlying source for the rewritten body's `ReadableStream`. */
 class Rewrite {
   #rules: Rule[];
   #parsers: Parsers;
   #reader: ReadableStreamDefaultReader<Uint8Array>;
   /** The part of the last chunk that is not parsed yet. */
-  #rest: Uint8Array = new Uint8Array(0);
-  /** When the current chunk arrived, or the last pause ended. */
-  #resumed = 0;
-  #call: Call = { number: -1, token: undefined, edits: [], reads: [] };
-  /** The elements that wait for their end tag, by the number of their call. */
-  #open = new Map<number, Opened>();
+  #unparsed: Uint8Array = new Uint8Array(0);
+  /** When the current chunk arrived, or when processing last resumed after yielding. */
+  #resumedAt = 0;
+  #call: HandlerCall = { number: -1, token: undefined, edits: [], reads: [] };
+  /** The elements that are waiting for their end tag, by call index. */
+  #open = new Map<number, OpenElement>();
   /** The number of open elements whose content is removed. */
-  #emptied = 0;
+  #emptiedDepth = 0;
   #cancelled = false;
   /** Whether this `pull` has produced output. */
   #sent = false;
@@ -114,18 +114,18 @@ class Rewrite {
   }
 
   async #read(): Promise<Uint8Array | null> {
-    if (this.#rest.length > 0 && performance.now() - this.#resumed > TURN) {
+    if (this.#unparsed.length > 0 && performance.now() - this.#resumedAt > YIELD_AFTER_MS) {
       await new Promise((resume) => setTimeout(resume, 0, undefined));
-      this.#resumed = performance.now();
+      this.#resumedAt = performance.now();
     }
-    while (this.#rest.length === 0) {
+    while (this.#unparsed.length === 0) {
       const { done, value } = await this.#reader.read();
       if (done) return null;
-      this.#rest = bytesOf(value, "a chunk of the body");
-      this.#resumed = performance.now();
+      this.#unparsed = bytesOf(value, "a chunk of the body");
+      this.#resumedAt = performance.now();
     }
-    const slice = this.#rest.subarray(0, SLICE);
-    this.#rest = this.#rest.subarray(SLICE);
+    const slice = this.#unparsed.subarray(0, SLICE_BYTES);
+    this.#unparsed = this.#unparsed.subarray(SLICE_BYTES);
     return slice;
   }
 
@@ -136,12 +136,12 @@ class Rewrite {
     output.enqueue(bytes);
   }
 
-  /** Runs the handlers, one after the other. */
-  async #handle(records: Recorded[], output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
+  /** Runs the handlers sequentially. */
+  async #handle(records: TokenRecord[], output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
     const call = this.#call;
     let token: object | undefined;
     let kind: Kind = "end";
-    let opened: Opened | undefined;
+    let opened: OpenElement | undefined;
     /** The position of the token, if it is a start tag. */
     let position: number | undefined;
     for (const record of records) {
@@ -152,7 +152,7 @@ class Rewrite {
       if (record[0] === "endTag") {
         const element = this.#open.get(record[1]);
         this.#open.delete(record[1]);
-        if (element?.emptied) this.#emptied--;
+        if (element?.emptied) this.#emptiedDepth--;
         if (!element?.handler) continue;
         handler = element.handler;
         token = new EndTag(call, element.name ?? record[2]);
@@ -161,7 +161,7 @@ class Rewrite {
           opened = record[5] ? {} : undefined;
           if (opened) this.#open.set(call.number, opened);
           position = record[6];
-          token = new Element(call, record, opened, this.#emptied > 0);
+          token = new Element(call, record, opened, this.#emptiedDepth > 0);
         } else if (record[0] === "text") token = new Text(call, record[2], record[3]);
         else if (record[0] === "comments") token = new Comment(call, record[2]);
         else if (record[0] === "doctype") token = new Doctype(call, record);
@@ -171,22 +171,22 @@ class Rewrite {
         handler = this.#rules[record[1]].handlers[kind];
       }
       const wasEmptied = opened?.emptied;
-      const earlier = call.edits.length;
+      const previousEditCount = call.edits.length;
       call.token = token;
       const result = handler?.call(owner, token as never);
       if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function" || call.reads.length > 0) {
         const finished = this.#finish(result);
-        // The client gets the page up to this element while the handler waits.
+        // Flush the output before this element to the client while the handler is pending.
         if (position !== undefined && (await isSlow(finished)) && !this.#cancelled) {
-          const own = call.edits.splice(earlier);
+          const currentEdits = call.edits.splice(previousEditCount);
           this.#send(output, position);
-          call.edits.push(...own);
+          call.edits.push(...currentEdits);
         }
         await finished;
       }
       call.token = undefined;
       if (this.#cancelled) return;
-      if (opened?.emptied && !wasEmptied) this.#emptied++;
+      if (opened?.emptied && !wasEmptied) this.#emptiedDepth++;
     }
   }
 
@@ -198,7 +198,7 @@ class Rewrite {
   }
 }
 
-/** Whether a promise needs more than a few microtasks. Output for each quick handler would give many tiny chunks. */
+/** Whether a promise is still pending after a few microtasks. Flushing for every fast handler would produce many tiny chunks. */
 async function isSlow(promise: Promise<void>): Promise<boolean> {
   let pending = true;
   const settled = () => {
@@ -230,11 +230,11 @@ export class HTMLRewriter {
     if (response.type === "error") throw new TypeError("HTMLRewriter cannot transform Response.error()");
     if (response.bodyUsed) throw new TypeError("HTMLRewriter cannot transform a body that was already read");
     const charset = /;\s*charset\s*=\s*"?([^\s";]+)/i.exec(response.headers.get("content-type") ?? "")?.[1] ?? "";
-    // The parser calls the handlers of elements before those of the document, and `record.rs` relies on this order.
+    // The parser calls element handlers before document handlers, and `record.rs` relies on this order.
     const rules = [...this.#elements, ...this.#documents];
     const source = response.body && new Rewrite(rules, charset, response.body);
     const result = new Response(source && new ReadableStream(source, { highWaterMark: 0 }), response);
-    for (const name of OUTDATED) result.headers.delete(name);
+    for (const name of STALE_HEADERS) result.headers.delete(name);
     return result;
   }
 }

@@ -1,9 +1,9 @@
-//! Parses selectors, and refuses those that `lol_html` cannot match correctly.
+//! Parses CSS selectors for `HTMLRewriter`, and rejects selectors that `lol_html` would match incorrectly.
 
 use lol_html::Selector;
 use rquickjs::{Ctx, Exception, Result};
 
-/// Maximum length of a selector, and its number of parentheses. Selectors are parsed and compiled recursively.
+/// Limits on a selector's length and number of parentheses, because selectors are parsed and compiled recursively.
 const MAX_LENGTH: usize = 1024;
 const MAX_PARENTHESES: usize = 32;
 
@@ -25,7 +25,7 @@ pub(super) fn parse(ctx: &Ctx<'_>, text: &str) -> Result<Selector> {
     })
 }
 
-/// The number of descendant and child combinators, or more.
+/// Returns an upper bound on the number of descendant and child combinators.
 pub(super) fn combinators(text: &str) -> usize {
     let parts = |selector: &str| {
         selector
@@ -38,9 +38,9 @@ pub(super) fn combinators(text: &str) -> usize {
         .sum()
 }
 
-/// `lol_html` requires all conditions in a `:not`, so it reads `:not(.a.b)` as `:not(.a):not(.b)`, and
-/// `:not(:not(.a, .b))` as `.a.b`. The text must be a valid selector. Other parentheses then only contain a number or a
-/// formula, which counts as one simple selector.
+/// Detects `:not` arguments that `lol_html` misinterprets. It combines all conditions with AND, so it treats `:not(.a.b)` as `:not(.a):not(.b)`, and `:not(:not(.a, .b))` as `.a.b`.
+///
+/// `text` must be a valid selector. Any other parentheses then contain only a number or an `An+B` formula, which counts as one simple selector.
 fn has_complex_negation(text: &str) -> bool {
     // For each open parenthesis: whether its current argument has begun.
     let mut argument_begun: Vec<bool> = Vec::new();

@@ -1,62 +1,61 @@
-// The objects that the handlers of `HTMLRewriter` get. Each is made from a record of `record.rs`. It changes nothing
-// itself: it notes edits for `replay.rs`, and keeps its own properties up to date for later handlers.
+// The tokens passed to `HTMLRewriter` handlers, each created from a record that `record.rs` produced. Tokens do not modify the document directly. They queue edits for `replay.rs`, and update their own properties so that later handlers see the changes.
 
 import { tag } from "dgate:idl";
 
 type Content = string | ReadableStream | Response;
 type Options = { html?: boolean } | undefined;
 
-/** The number of the call, the action, its text, and the value of an attribute or "html". */
+/** The call index, the action, its content or name, and either an attribute value or "html". */
 export type Edit = [number, string, string, string];
 
-/** One call of a handler. Tokens work only while it runs. */
-export interface Call {
+/** The current handler call. A token is only valid while its handler is running. */
+export interface HandlerCall {
   number: number;
-  /** The token that the handler has got, or undefined between handlers. */
+  /** The token passed to the running handler, or undefined between handlers. */
   token: object | undefined;
   edits: Edit[];
-  /** Reads of streams that are the content of edits. */
+  /** Pending reads of streams that were inserted as content. */
   reads: Promise<void>[];
 }
 
-/** What the rewriter needs to know about an element at its end tag. */
-export interface Opened {
+/** The state that the rewriter retains for an element until its end tag. */
+export interface OpenElement {
   handler?: (tag: EndTag) => unknown;
   name?: string;
   /** Whether the content of the element is removed. */
   emptied?: boolean;
 }
 
-function check(call: Call, token: object): void {
+function assertActive(call: HandlerCall, token: object): void {
   if (call.token !== token) {
-    throw new TypeError("this token of HTMLRewriter is no longer valid: use it only until its handler has ended");
+    throw new TypeError("this HTMLRewriter token is no longer valid: use it only until its handler has ended");
   }
 }
 
-function note(call: Call, token: object, action: string, text = "", detail = ""): void {
-  check(call, token);
+function queueEdit(call: HandlerCall, token: object, action: string, text = "", detail = ""): void {
+  assertActive(call, token);
   call.edits.push([call.number, action, text, detail]);
 }
 
-function insert(call: Call, token: object, action: string, content: Content, options: Options): void {
+function insert(call: HandlerCall, token: object, action: string, content: Content, options: Options): void {
   const kind = options?.html ? "html" : "";
   if (typeof content !== "object" || !(content instanceof Response || content instanceof ReadableStream)) {
-    note(call, token, action, `${content}`, kind);
+    queueEdit(call, token, action, `${content}`, kind);
     return;
   }
-  check(call, token);
+  assertActive(call, token);
   const edit: Edit = [call.number, action, "", kind];
   const read = (content instanceof Response ? content : new Response(content)).text().then((text) => {
     edit[2] = text;
   });
-  // The rewriter waits for the read only after the handler, and reports the error then.
+  // Avoid an unhandled rejection: the rewriter awaits the read after the handler, and reports the error then.
   read.catch(() => {});
   call.edits.push(edit);
   call.reads.push(read);
 }
 
 /** HTML ignores the case of ASCII letters only. */
-function lower(name: string): string {
+function asciiLowercase(name: string): string {
   return /[^ -~]/.test(name) ? name.replace(/[A-Z]/g, (letter) => letter.toLowerCase()) : name.toLowerCase();
 }
 
@@ -68,16 +67,16 @@ function tagName(value: string): string {
 
 /** The methods that elements, end tags, comments and text have in common. */
 class Token {
-  #call: Call;
+  #call: HandlerCall;
   #removed: boolean;
 
-  constructor(call: Call, removed = false) {
+  constructor(call: HandlerCall, removed = false) {
     this.#call = call;
     this.#removed = removed;
   }
 
   get removed(): boolean {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#removed;
   }
 
@@ -98,7 +97,7 @@ class Token {
   }
 
   remove(): this {
-    note(this.#call, this, "remove");
+    queueEdit(this.#call, this, "remove");
     this.#removed = true;
     return this;
   }
@@ -107,15 +106,15 @@ class Token {
 export type ElementRecord = ["element", number, string, [string, string][], string, boolean, number];
 
 export class Element extends Token {
-  #call: Call;
+  #call: HandlerCall;
   #name: string;
   #attributes: [string, string][];
   #namespace: string;
   /** Undefined for an element without an end tag. */
-  #opened: Opened | undefined;
+  #opened: OpenElement | undefined;
   #unwrapped = false;
 
-  constructor(call: Call, record: ElementRecord, opened: Opened | undefined, removed: boolean) {
+  constructor(call: HandlerCall, record: ElementRecord, opened: OpenElement | undefined, removed: boolean) {
     super(call, removed);
     this.#call = call;
     this.#name = record[2];
@@ -125,19 +124,19 @@ export class Element extends Token {
   }
 
   get tagName(): string {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#name;
   }
 
   set tagName(value: string) {
     const name = tagName(value);
-    note(this.#call, this, "set", name);
-    this.#name = lower(name);
+    queueEdit(this.#call, this, "set", name);
+    this.#name = asciiLowercase(name);
     if (this.#opened) this.#opened.name = this.#name;
   }
 
   get namespaceURI(): string {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#namespace;
   }
 
@@ -145,15 +144,15 @@ export class Element extends Token {
     return super.removed || this.#unwrapped;
   }
 
-  /** It iterates over a copy, so a loop can remove attributes. */
+  /** Iterates over a copy, so that a loop can remove attributes. */
   get attributes(): IterableIterator<[string, string]> {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#attributes.map(([name, value]): [string, string] => [name, value]).values();
   }
 
   #find(name: string): [string, string] | undefined {
-    const wanted = lower(`${name}`);
-    check(this.#call, this);
+    const wanted = asciiLowercase(`${name}`);
+    assertActive(this.#call, this);
     return this.#attributes.find((attribute) => attribute[0] === wanted);
   }
 
@@ -166,19 +165,19 @@ export class Element extends Token {
   }
 
   setAttribute(name: string, value: string): this {
-    const key = lower(`${name}`);
+    const key = asciiLowercase(`${name}`);
     const text = `${value}`;
     if (!/^[^ \n\r\t\f/>=]+$/.test(key)) throw new TypeError(`invalid attribute name "${key.slice(0, 80)}"`);
-    note(this.#call, this, "setAttribute", key, text);
-    const known = this.#find(key);
-    if (known) known[1] = text;
+    queueEdit(this.#call, this, "setAttribute", key, text);
+    const existing = this.#find(key);
+    if (existing) existing[1] = text;
     else this.#attributes.push([key, text]);
     return this;
   }
 
   removeAttribute(name: string): this {
-    const key = lower(`${name}`);
-    note(this.#call, this, "removeAttribute", key);
+    const key = asciiLowercase(`${name}`);
+    queueEdit(this.#call, this, "removeAttribute", key);
     this.#attributes = this.#attributes.filter((attribute) => attribute[0] !== key);
     return this;
   }
@@ -195,30 +194,30 @@ export class Element extends Token {
 
   setInnerContent(content: Content, options?: Options): this {
     insert(this.#call, this, "setInnerContent", content, options);
-    return this.#empty();
+    return this.#markContentRemoved();
   }
 
   override replace(content: Content, options?: Options): this {
-    return super.replace(content, options).#empty();
+    return super.replace(content, options).#markContentRemoved();
   }
 
   override remove(): this {
-    return super.remove().#empty();
+    return super.remove().#markContentRemoved();
   }
 
-  #empty(): this {
+  #markContentRemoved(): this {
     if (this.#opened) this.#opened.emptied = true;
     return this;
   }
 
   removeAndKeepContent(): this {
-    note(this.#call, this, "removeAndKeepContent");
+    queueEdit(this.#call, this, "removeAndKeepContent");
     this.#unwrapped = true;
     return this;
   }
 
   onEndTag(handler: (tag: EndTag) => unknown): void {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     if (typeof handler !== "function") throw new TypeError("onEndTag needs a function");
     if (!this.#opened) throw new TypeError(`<${this.#name}> has no end tag: use after() instead of onEndTag()`);
     this.#opened.handler = handler;
@@ -226,56 +225,56 @@ export class Element extends Token {
 }
 
 export class EndTag extends Token {
-  #call: Call;
+  #call: HandlerCall;
   #name: string;
 
-  constructor(call: Call, name: string) {
+  constructor(call: HandlerCall, name: string) {
     super(call);
     this.#call = call;
     this.#name = name;
   }
 
   get name(): string {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#name;
   }
 
   set name(value: string) {
     const name = tagName(value);
-    note(this.#call, this, "set", name);
-    this.#name = lower(name);
+    queueEdit(this.#call, this, "set", name);
+    this.#name = asciiLowercase(name);
   }
 }
 
 export class Comment extends Token {
-  #call: Call;
+  #call: HandlerCall;
   #text: string;
 
-  constructor(call: Call, text: string) {
+  constructor(call: HandlerCall, text: string) {
     super(call);
     this.#call = call;
     this.#text = text;
   }
 
   get text(): string {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#text;
   }
 
   set text(value: string) {
     const text = `${value}`;
     if (/--!?>|^-?>/.test(text)) throw new TypeError('the text of a comment cannot contain its end, such as "-->"');
-    note(this.#call, this, "set", text);
+    queueEdit(this.#call, this, "set", text);
     this.#text = text;
   }
 }
 
 export class Text extends Token {
-  #call: Call;
+  #call: HandlerCall;
   #text: string;
   #last: boolean;
 
-  constructor(call: Call, text: string, last: boolean) {
+  constructor(call: HandlerCall, text: string, last: boolean) {
     super(call);
     this.#call = call;
     this.#text = text;
@@ -283,12 +282,12 @@ export class Text extends Token {
   }
 
   get text(): string {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#text;
   }
 
   get lastInTextNode(): boolean {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#last;
   }
 }
@@ -296,34 +295,34 @@ export class Text extends Token {
 export type DoctypeRecord = ["doctype", number, string | null, string | null, string | null];
 
 export class Doctype {
-  #call: Call;
+  #call: HandlerCall;
   #record: DoctypeRecord;
 
-  constructor(call: Call, record: DoctypeRecord) {
+  constructor(call: HandlerCall, record: DoctypeRecord) {
     this.#call = call;
     this.#record = record;
   }
 
   get name(): string | null {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#record[2];
   }
 
   get publicId(): string | null {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#record[3];
   }
 
   get systemId(): string | null {
-    check(this.#call, this);
+    assertActive(this.#call, this);
     return this.#record[4];
   }
 }
 
 export class DocumentEnd {
-  #call: Call;
+  #call: HandlerCall;
 
-  constructor(call: Call) {
+  constructor(call: HandlerCall) {
     this.#call = call;
   }
 

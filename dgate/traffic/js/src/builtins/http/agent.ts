@@ -1,8 +1,8 @@
-// `Agent` and the socket of a request. The gateway pools the connections, so both only carry options and events.
+// Stand-ins for `http.Agent` and `request.socket`. The gateway pools connections itself, so these classes only carry options and events.
 import { type Emitter, EventEmitter } from "dgate:node/events";
 import type { Any, Callback, Options } from "dgate:node/stream/state";
 
-/** A function and not a class, because older packages inherit with `Agent.call(this)`. */
+/** Creates an `Agent` constructor. It is a plain function because older packages inherit with `Agent.call(this)`. */
 export function agentClass(protocol: string, defaultPort: number, parent: Any): Any {
   function Agent(this: Any, options?: Options) {
     if (!(this instanceof Agent)) return Reflect.construct(Agent, [options]);
@@ -17,7 +17,7 @@ export function agentClass(protocol: string, defaultPort: number, parent: Any): 
 
 export const HttpAgent = agentClass("http:", 80, EventEmitter);
 
-/** Stands for the connection of one request, and emits `timeout` when the request is idle. */
+/** A placeholder for a request's connection. Emits `timeout` when the request is idle. */
 export class RequestSocket extends (EventEmitter as unknown as new () => Emitter) {
   readonly connecting = false;
   destroyed = false;

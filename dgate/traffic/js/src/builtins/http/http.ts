@@ -1,4 +1,4 @@
-// `node:http`.
+// The `node:http` module. Only the client API is implemented; the server exports throw when called.
 import { HttpAgent as Agent } from "dgate:http/agent";
 import { unavailable, validateHeaderName, validateHeaderValue } from "dgate:http/options";
 import { ClientRequest, requestWith } from "dgate:http/request";

@@ -1,4 +1,4 @@
-// `node:https`.
+// The `node:https` module. It shares its client implementation with `node:http`; the server exports throw when called.
 import { agentClass, HttpAgent } from "dgate:http/agent";
 import { unavailable } from "dgate:http/options";
 import { type ClientRequest, requestWith } from "dgate:http/request";

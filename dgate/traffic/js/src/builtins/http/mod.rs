@@ -10,7 +10,7 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Promise, Result, Value};
 
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("http/agent"),
     part!("http/http").node("http"),
     part!("http/https").node("https"),
@@ -23,7 +23,7 @@ fn install_request<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("send", Func::from(send))
 }
 
-/// Like `fetch(url, init)`, but with this method and request target.
+/// Like `fetch(url, init)`, but sends `method` and `target` verbatim.
 fn send<'js>(
     ctx: Ctx<'js>,
     method: String,

@@ -1,12 +1,12 @@
-// Reads the arguments of `request`, and rejects the options that `fetch` cannot honor.
-import { coded } from "dgate:node/errors";
+// Parses the arguments of `http.request`, and rejects options that the underlying `fetch` cannot honor.
+import { nodeError } from "dgate:node/errors";
 import type { Any, Callback, Options } from "dgate:node/stream/state";
 import { urlToHttpOptions } from "dgate:node/url";
 import { unsupported } from "dgate:tcp/errors";
 
-/** Options that choose another connection. */
+/** Options that customize how the connection is established. */
 const CONNECTION_OPTIONS = ["createConnection", "localAddress", "localPort", "lookup", "socketPath"];
-/** TLS options that decide who is trusted, or who the client is. */
+/** TLS options for certificate verification and client authentication. */
 const TRUST_OPTIONS = ["ca", "cert", "checkServerIdentity", "crl", "key", "pfx", "pskCallback", "secureContext"];
 /** SDKs set these to exclude weak algorithms, which the gateway never offers. */
 const ALGORITHM_OPTIONS = ["ciphers", "ecdhCurve", "maxVersion", "secureOptions", "secureProtocol", "sigalgs"];
@@ -29,7 +29,7 @@ export function readArguments(args: Any[]): [Options, Callback | undefined] {
 export function originOf(options: Options): URL {
   const host = String(options.hostname || options.host || "localhost");
   const port = options.port || options.defaultPort;
-  if (/[\s/\\@?#]/.test(host)) throw coded(TypeError, "ERR_INVALID_URL", `Invalid host "${host}"`);
+  if (/[\s/\\@?#]/.test(host)) throw nodeError(TypeError, "ERR_INVALID_URL", `Invalid host "${host}"`);
   const bracketed = host.includes(":") && !host.startsWith("[") ? `[${host}]` : host;
   return new URL(`${options.protocol}//${bracketed}${port ? `:${Number(port)}` : ""}`);
 }
@@ -41,10 +41,10 @@ export function checkOptions(options: Options, origin: URL): void {
     warnOnce(
       "node:http: `createConnection` of an agent is not called, so its address and certificate checks do not run",
     );
-  for (const given of [options, agent?.options ?? {}]) {
-    const name = CONNECTION_OPTIONS.find((option) => given[option]);
+  for (const source of [options, agent?.options ?? {}]) {
+    const name = CONNECTION_OPTIONS.find((option) => source[option]);
     if (name) throw unsupported(`node:http does not support the option \`${name}\`: remove it, or use node:net`);
-    if (origin.protocol === "https:") checkTlsOptions(given, origin);
+    if (origin.protocol === "https:") checkTlsOptions(source, origin);
   }
 }
 
@@ -64,17 +64,17 @@ function checkTlsOptions(options: Options, origin: URL): void {
 
 export function validateHeaderName(name: string): void {
   if (typeof name === "string" && /^[\w!#$%&'*+.^`|~-]+$/.test(name)) return;
-  throw coded(TypeError, "ERR_INVALID_HTTP_TOKEN", `Header name must be a valid HTTP token ["${name}"]`);
+  throw nodeError(TypeError, "ERR_INVALID_HTTP_TOKEN", `Header name must be a valid HTTP token ["${name}"]`);
 }
 
 export function validateHeaderValue(name: string, value: unknown): void {
   if (value === undefined)
-    throw coded(TypeError, "ERR_HTTP_INVALID_HEADER_VALUE", `Invalid value "undefined" for header "${name}"`);
+    throw nodeError(TypeError, "ERR_HTTP_INVALID_HEADER_VALUE", `Invalid value "undefined" for header "${name}"`);
   if (/[^\t\x20-\x7e\x80-\xff]/.test(String(value)))
-    throw coded(TypeError, "ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`);
+    throw nodeError(TypeError, "ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`);
 }
 
-/** A member that packages can import and extend, but not call. */
+/** Returns a stub that packages can import and extend, but that throws when called. */
 export function unavailable(name: string): () => never {
   return function lacking() {
     throw unsupported(`${name} cannot be used: DGate has only the client side of this Node module`);

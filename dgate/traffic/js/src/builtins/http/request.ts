@@ -1,10 +1,10 @@
-// `ClientRequest`: a writable stream that sends its request as written, or fails.
+// `http.ClientRequest`, a writable stream on top of the gateway's HTTP client. A request that cannot be sent exactly as specified fails instead of being normalized.
 import { RequestSocket } from "dgate:http/agent";
 import { checkOptions, originOf, readArguments, validateHeaderName, validateHeaderValue } from "dgate:http/options";
 import { FetchedMessage } from "dgate:http/response";
 import { natives } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
-import { abortError, coded } from "dgate:node/errors";
+import { abortError, nodeError } from "dgate:node/errors";
 import { type Any, type Callback, nextTick } from "dgate:node/stream/state";
 import { Writable } from "dgate:node/stream/writable";
 import { unsupported } from "dgate:tcp/errors";
@@ -16,7 +16,7 @@ const { send } = natives<{
   send(method: string, target: string, url: string, init: RequestInit): Promise<Response>;
 }>("dgate:http/request");
 
-/** Node's codes for the errors of `fetch`. SDKs decide by them whether to retry. */
+/** Maps `fetch` error codes to Node error codes, which SDKs use to decide whether to retry. */
 const ERROR_CODES: Record<string, string> = {
   forbidden: "ERR_ACCESS_DENIED",
   upstream_connect_failed: "ECONNREFUSED",
@@ -24,12 +24,12 @@ const ERROR_CODES: Record<string, string> = {
   upstream_reset: "ECONNRESET",
 };
 
-/** The function `request` of a module whose default agent is `agent`. */
+/** Implements `http.request` and `https.request`. `agent` is the module's default agent. */
 export function requestWith(protocol: string, agent: unknown, args: unknown[]): ClientRequest {
   const [options, listener] = readArguments(args);
   if (options.protocol && options.protocol !== protocol) {
     const message = `Protocol "${options.protocol}" not supported. Expected "${protocol}"`;
-    throw coded(TypeError, "ERR_INVALID_PROTOCOL", message);
+    throw nodeError(TypeError, "ERR_INVALID_PROTOCOL", message);
   }
   return new ClientRequest({ ...options, protocol, agent: options.agent ?? agent }, listener);
 }
@@ -47,7 +47,7 @@ export class ClientRequest extends Writable {
   readonly #headers = new Map<string, HeaderValue>();
   readonly #abort = new AbortController();
   #body?: WritableStreamDefaultWriter<Uint8Array>;
-  /** Whether `end` has got the whole body, which then needs no stream. */
+  /** Whether the entire body was passed to `end`, so that it does not need to be streamed. */
   #hasWholeBody = false;
   #bytesWritten = 0;
   /** The names of the headers whose values are sent on one line. */
@@ -65,7 +65,7 @@ export class ClientRequest extends Writable {
     this.host = this.#origin.hostname;
     this.path = options.path || "/";
     if (/[^\x21-\xff]/.test(this.path))
-      throw coded(TypeError, "ERR_UNESCAPED_CHARACTERS", "Request path contains unescaped characters");
+      throw nodeError(TypeError, "ERR_UNESCAPED_CHARACTERS", "Request path contains unescaped characters");
     this.#singleLineHeaders = ["cookie", ...(options.uniqueHeaders ?? [])].map((name) => name.toLowerCase());
     this.#joinsDuplicates = !!options.joinDuplicateHeaders;
     const headers = Array.isArray(options.headers) ? options.headers : Object.entries(options.headers ?? {});
@@ -91,7 +91,7 @@ export class ClientRequest extends Writable {
   }
 
   setHeader(name: string, value: HeaderValue): this {
-    if (this.headersSent) throw coded(Error, "ERR_HTTP_HEADERS_SENT", "Cannot set headers after they are sent");
+    if (this.headersSent) throw nodeError(Error, "ERR_HTTP_HEADERS_SENT", "Cannot set headers after they are sent");
     validateHeaderName(name);
     validateHeaderValue(name, value);
     this.#headers.set(name.toLowerCase(), value);
@@ -160,12 +160,12 @@ export class ClientRequest extends Writable {
     this.socket._close();
     this.#abort.abort();
     this.#body?.abort().catch(() => {});
-    if (!this.res) return void done(error ?? coded(Error, "ECONNRESET", "socket hang up"));
-    if (!this.res.complete) this.res.destroy(coded(Error, "ECONNRESET", "aborted"));
+    if (!this.res) return void done(error ?? nodeError(Error, "ECONNRESET", "socket hang up"));
+    if (!this.res.complete) this.res.destroy(nodeError(Error, "ECONNRESET", "aborted"));
     done(error);
   }
 
-  /** Why the chunks written so far cannot be sent. */
+  /** Returns an error if the chunks written so far cannot be sent. */
   #bodyError(isComplete: boolean): Error | undefined {
     if (!this.headersSent || this.#body) return this.#lengthError(isComplete);
     return unsupported(`node:http: a ${this.method} request with a body needs Content-Length before flushHeaders()`);
@@ -175,7 +175,7 @@ export class ClientRequest extends Writable {
     const declared = Number(this.getHeader("content-length") ?? this.#bytesWritten);
     if (isComplete ? this.#bytesWritten === declared : this.#bytesWritten <= declared) return;
     const message = `node:http: the body has ${this.#bytesWritten} bytes, but Content-Length is ${declared}`;
-    return coded(Error, "ERR_HTTP_CONTENT_LENGTH_MISMATCH", message);
+    return nodeError(Error, "ERR_HTTP_CONTENT_LENGTH_MISMATCH", message);
   }
 
   #fail(error: Error, done: Callback): void {
@@ -183,7 +183,7 @@ export class ClientRequest extends Writable {
     done(error);
   }
 
-  /** A failed write is no error by itself: either `fetch` fails too, or the server has responded early. */
+  /** Calls `done` even if the write fails: either `fetch` reports the error, or the server has responded early. */
   #afterWrite(write: Promise<void> | undefined, done: Callback): void {
     const proceed = () => {
       this.socket._restartTimer();

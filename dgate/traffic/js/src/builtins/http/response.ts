@@ -1,7 +1,7 @@
-// `IncomingMessage`, and the subclass that reads a response of `fetch`.
+// `http.IncomingMessage`, and a subclass that exposes a `fetch` response as a Node stream.
 import type { RequestSocket } from "dgate:http/agent";
 import { natives } from "dgate:idl";
-import { coded } from "dgate:node/errors";
+import { nodeError } from "dgate:node/errors";
 import { Readable } from "dgate:node/stream/readable";
 import type { Callback } from "dgate:node/stream/state";
 
@@ -12,7 +12,7 @@ const native = natives<{
 
 export const STATUS_CODES = native.reasons;
 
-/** Node keeps only the first line of these headers. */
+/** Headers for which Node discards duplicates. */
 const SINGLE_VALUE_HEADERS = new Set([
   "age",
   "authorization",
@@ -40,7 +40,7 @@ function combine(name: string, lines: string[], joinsDuplicates: boolean): strin
   return lines.join(name === "cookie" ? "; " : ", ");
 }
 
-/** Frameworks also describe a client's request with it. */
+/** Works without a response, because frameworks also construct it to represent incoming requests. */
 export class IncomingMessage extends Readable {
   declare socket?: RequestSocket;
   declare headers: Record<string, string | string[]>;
@@ -89,7 +89,7 @@ export class FetchedMessage extends IncomingMessage {
         this.complete = !result?.value;
         this.push(result?.value ?? null);
       },
-      (cause) => this.destroy(Object.assign(coded(Error, "ECONNRESET", "aborted"), { cause })),
+      (cause) => this.destroy(Object.assign(nodeError(Error, "ECONNRESET", "aborted"), { cause })),
     );
   }
 

@@ -1,4 +1,4 @@
-// The symbols, the English names and the digits of currencies. Other currencies are shown by their code.
+// Currency data for `Intl.NumberFormat`: symbols, English names and fraction digits. Unlisted currencies are displayed as their ISO code.
 
 // biome-ignore format: a table
 const SYMBOLS: Record<string, string> = {
@@ -7,13 +7,13 @@ const SYMBOLS: Record<string, string> = {
 };
 
 // biome-ignore format: a table
-const NARROW: Record<string, string> = {
+const NARROW_SYMBOLS: Record<string, string> = {
   ARS: "$", AUD: "$", BDT: "৳", CAD: "$", CLP: "$", CNY: "¥", COP: "$", CZK: "Kč", DKK: "kr", EGP: "E£", HKD: "$", HUF: "Ft", IDR: "Rp",
   ISK: "kr", KZT: "₸", MXN: "$", MYR: "RM", NGN: "₦", NOK: "kr", NZD: "$", PKR: "Rs", PLN: "zł", RON: "lei", RUB: "₽", SEK: "kr", SGD: "$",
   THB: "฿", TRY: "₺", TWD: "$", UAH: "₴", ZAR: "R",
 };
 
-/** The singular, and the plural if it does not just add an "s". */
+/** The singular name, followed by `|` and the plural if that is irregular. */
 // biome-ignore format: a table
 const NAMES: Record<string, string> = {
   AED: "UAE dirham", AUD: "Australian dollar", BRL: "Brazilian real", CAD: "Canadian dollar", CHF: "Swiss franc", CNY: "Chinese yuan|Chinese yuan",
@@ -24,16 +24,19 @@ const NAMES: Record<string, string> = {
   ZAR: "South African rand|South African rand",
 };
 
-const WHOLE =
+const ZERO_DECIMAL_CURRENCIES =
   "AFN ALL BIF CLP COP DJF GNF HUF IDR IQD IRR ISK JPY KMF KPW KRW LAK LBP MGA MMK PKR PYG RWF SLL SOS SYP UGX VND VUV XAF XOF XPF YER";
-const THOUSANDTHS = "BHD JOD KWD LYD OMR TND";
+const THREE_DECIMAL_CURRENCIES = "BHD JOD KWD LYD OMR TND";
 
-export const currencyDigits = (code: string): number => (WHOLE.includes(code) ? 0 : THOUSANDTHS.includes(code) ? 3 : 2);
+export const currencyDigits = (code: string): number =>
+  ZERO_DECIMAL_CURRENCIES.includes(code) ? 0 : THREE_DECIMAL_CURRENCIES.includes(code) ? 3 : 2;
 
 export const currencySymbol = (code: string, display?: string): string =>
-  display === "code" ? code : ((display === "narrowSymbol" ? NARROW[code] : undefined) ?? SYMBOLS[code] ?? code);
+  display === "code"
+    ? code
+    : ((display === "narrowSymbol" ? NARROW_SYMBOLS[code] : undefined) ?? SYMBOLS[code] ?? code);
 
-export function currencyName(code: string, one: boolean): string {
+export function currencyName(code: string, isSingular: boolean): string {
   const [singular, plural] = NAMES[code]?.split("|") ?? [code, code];
-  return one ? `${singular}` : (plural ?? `${singular}s`);
+  return isSingular ? `${singular}` : (plural ?? `${singular}s`);
 }

@@ -1,29 +1,29 @@
 // `Intl.DateTimeFormat`, in the Gregorian calendar.
 import {
   checkSystem,
-  choice,
-  choose,
-  count,
-  defined,
-  joined,
+  coerceOptions,
+  enumOption,
+  integerOption,
+  joinParts,
   type Options,
-  optionsOf,
+  omitUndefined,
   type Part,
+  resolveLocale,
   WIDTHS,
 } from "dgate:intl/locale";
 import { type Fields, isNumeric, LOCALES, type Locale, pattern } from "dgate:intl/patterns";
 import { STYLES, zoneName } from "dgate:intl/zone_names";
-import { type Zone, zoneOf } from "dgate:intl/zones";
+import { resolveZone, type Zone } from "dgate:intl/zones";
 
-/** What a method shows by default: `toLocaleString`, `toLocaleDateString` and `toLocaleTimeString`. */
+/** Selects the default fields for `toLocaleString`, `toLocaleDateString` or `toLocaleTimeString`. */
 export type Kind = "date-time" | "date" | "time";
 
-export const AVAILABLE = Object.keys(LOCALES);
+export const DATE_LOCALES = Object.keys(LOCALES);
 const DIGITS = ["numeric", "2-digit"] as const;
 const LENGTHS = ["full", "long", "medium", "short"] as const;
 const CYCLES = ["h11", "h12", "h23", "h24"] as const;
 /** Milliseconds in 400 years, after which the calendar repeats. */
-const CENTURIES = 146_097 * 86_400_000;
+const CALENDAR_CYCLE_MS = 146_097 * 86_400_000;
 
 // biome-ignore format: a table
 const TYPES = {
@@ -33,29 +33,29 @@ const TYPES = {
 type Letter = keyof typeof TYPES;
 type Token = string | { letter: Letter; digits: number };
 
-function tokens(text: string): Token[] {
+function tokenize(text: string): Token[] {
   return (text.match(/([a-z])\1*|(?:'[^']*'|[^a-z'])+/gi) ?? []).map((run) =>
     /^[a-z]/i.test(run) ? { letter: run[0] as Letter, digits: run.length } : run.replaceAll("'", ""),
   );
 }
 
-function fieldsOf(options: Options): Fields {
+function readFields(options: Options): Fields {
   return {
-    weekday: choice(options, "weekday", WIDTHS),
-    era: choice(options, "era", WIDTHS),
-    year: choice(options, "year", DIGITS),
-    month: choice(options, "month", [...DIGITS, ...WIDTHS]),
-    day: choice(options, "day", DIGITS),
-    dayPeriod: choice(options, "dayPeriod", WIDTHS),
-    hour: choice(options, "hour", DIGITS),
-    minute: choice(options, "minute", DIGITS),
-    second: choice(options, "second", DIGITS),
-    fractionalSecondDigits: count(options, "fractionalSecondDigits", 1, 3),
-    timeZoneName: choice(options, "timeZoneName", STYLES),
+    weekday: enumOption(options, "weekday", WIDTHS),
+    era: enumOption(options, "era", WIDTHS),
+    year: enumOption(options, "year", DIGITS),
+    month: enumOption(options, "month", [...DIGITS, ...WIDTHS]),
+    day: enumOption(options, "day", DIGITS),
+    dayPeriod: enumOption(options, "dayPeriod", WIDTHS),
+    hour: enumOption(options, "hour", DIGITS),
+    minute: enumOption(options, "minute", DIGITS),
+    second: enumOption(options, "second", DIGITS),
+    fractionalSecondDigits: integerOption(options, "fractionalSecondDigits", 1, 3),
+    timeZoneName: enumOption(options, "timeZoneName", STYLES),
   };
 }
 
-/** Without `kind`, this follows the constructor, which accepts any field and shows the date by default. */
+/** Adds the default fields if none were requested. `kind` is undefined for the constructor, which accepts any field and defaults to the date. */
 function addDefaults(fields: Fields, kind: Kind | undefined): void {
   const hasDate = fields.weekday || fields.year || fields.month || fields.day;
   const hasTime = fields.dayPeriod || fields.hour || fields.minute || fields.second || fields.fractionalSecondDigits;
@@ -78,8 +78,8 @@ function addStyles(fields: Fields, locale: Locale, date: string | undefined, tim
   if (time === "full" || time === "long") fields.timeZoneName = time === "full" ? "long" : "short";
 }
 
-/** A format with its resolved options. */
-export class Dates {
+/** Formats dates with resolved options. Shared by `DateTimeFormat` and the `toLocale…String` methods. */
+export class DateFormatter {
   readonly resolved: Options;
   readonly #locale: Locale;
   readonly #zone: Zone;
@@ -87,29 +87,29 @@ export class Dates {
   readonly #cycle: string;
   readonly #tokens: Token[];
 
-  constructor(locales: unknown, given: unknown, kind?: Kind) {
-    const [name, tag] = choose(locales, AVAILABLE);
+  constructor(locales: unknown, rawOptions: unknown, kind?: Kind) {
+    const [name, tag] = resolveLocale(locales, DATE_LOCALES);
     const locale = LOCALES[name] as Locale;
-    const options = optionsOf(given);
+    const options = coerceOptions(rawOptions);
     checkSystem("calendar", options, tag);
     checkSystem("numberingSystem", options, tag);
     const { hour12 } = options;
     const tagged = /-u-(?:.*-)?hc-(h1[12]|h2[34])\b/.exec(tag)?.[1];
-    const asked = choice(options, "hourCycle", CYCLES) ?? tagged ?? locale.hourCycle;
+    const requestedCycle = enumOption(options, "hourCycle", CYCLES) ?? tagged ?? locale.hourCycle;
     // Older engines choose h24 for `hour12: false`, and show midnight as 24:00. The standard has corrected that.
-    const cycle = hour12 === undefined ? asked : hour12 ? "h12" : "h23";
-    const twelve = cycle === "h11" || cycle === "h12";
-    this.#zone = zoneOf(options.timeZone);
+    const cycle = hour12 === undefined ? requestedCycle : hour12 ? "h12" : "h23";
+    const isHour12 = cycle === "h11" || cycle === "h12";
+    this.#zone = resolveZone(options.timeZone);
 
-    const fields = fieldsOf(options);
-    const dateStyle = choice(options, "dateStyle", LENGTHS);
-    const timeStyle = choice(options, "timeStyle", LENGTHS);
+    const fields = readFields(options);
+    const dateStyle = enumOption(options, "dateStyle", LENGTHS);
+    const timeStyle = enumOption(options, "timeStyle", LENGTHS);
     if (kind === "date" ? timeStyle : kind === "time" && dateStyle)
       throw new TypeError(`Invalid option : ${kind === "date" ? "timeStyle" : "dateStyle"}`);
     if (dateStyle || timeStyle) addStyles(fields, locale, dateStyle, timeStyle);
     else addDefaults(fields, kind);
 
-    this.#tokens = tokens(pattern(locale, fields, twelve));
+    this.#tokens = tokenize(pattern(locale, fields, isHour12));
     for (const token of this.#tokens) {
       if (typeof token === "string" || !"Mdhms".includes(token.letter)) continue;
       const field = TYPES[token.letter] as "month";
@@ -122,7 +122,7 @@ export class Dates {
       calendar: "gregory",
       numberingSystem: "latn",
       timeZone: this.#zone.name,
-      ...(fields.hour && { hourCycle: cycle, hour12: twelve }),
+      ...(fields.hour && { hourCycle: cycle, hour12: isHour12 }),
       ...(dateStyle || timeStyle ? { dateStyle, timeStyle } : fields),
     };
   }
@@ -130,9 +130,9 @@ export class Dates {
   parts(date: unknown): Part[] {
     const time = date === undefined ? Date.now() : Math.trunc(+(date as number));
     if (!(Math.abs(time) <= 8.64e15)) throw new RangeError("Invalid time value");
-    // The offset could move the first and the last dates out of the range of `Date`.
+    // Shift extreme dates by one calendar cycle, because adding the zone offset could overflow the range of `Date`.
     const shift = Math.abs(time) > 8e15 ? Math.sign(time) : 0;
-    const local = new Date(time - shift * CENTURIES + this.#zone.at(time)[0] * 1000);
+    const local = new Date(time - shift * CALENDAR_CYCLE_MS + this.#zone.at(time)[0] * 1000);
     const year = local.getUTCFullYear() + shift * 400;
     return this.#tokens.map((token) =>
       typeof token === "string"
@@ -163,7 +163,7 @@ export class Dates {
       case "d":
         return number(local.getUTCDate(), fields.day);
       case "a":
-        return locale.halves[hours < 12 ? 0 : 1];
+        return locale.dayPeriods[hours < 12 ? 0 : 1];
       case "B":
         if (hours === 12 && !(fields.minute && local.getUTCMinutes()) && !(fields.second && local.getUTCSeconds()))
           return fields.dayPeriod === "narrow" ? "n" : "noon";
@@ -189,20 +189,20 @@ export class Dates {
 }
 
 export class DateTimeFormat {
-  readonly #dates: Dates;
-  readonly #format = (date?: unknown) => joined(this.#dates.parts(date));
+  readonly #formatter: DateFormatter;
+  readonly #format = (date?: unknown) => joinParts(this.#formatter.parts(date));
 
   constructor(locales?: unknown, options?: unknown) {
-    this.#dates = new Dates(locales, options);
+    this.#formatter = new DateFormatter(locales, options);
   }
   /** A bound function, for `dates.map(format.format)`. */
   get format() {
     return this.#format;
   }
   formatToParts(date?: unknown) {
-    return this.#dates.parts(date);
+    return this.#formatter.parts(date);
   }
   resolvedOptions() {
-    return defined(this.#dates.resolved);
+    return omitUndefined(this.#formatter.resolved);
   }
 }

@@ -1,7 +1,7 @@
-// Exact decimal numbers, and how `Intl.NumberFormat` and `Intl.PluralRules` round them.
-import { choice, count, type Options } from "dgate:intl/locale";
+// Exact decimal arithmetic and rounding for `Intl.NumberFormat` and `Intl.PluralRules`.
+import { enumOption, integerOption, type Options } from "dgate:intl/locale";
 
-/** The size of the number is `units * 10 ** exponent`. */
+/** A decimal number with the absolute value `units * 10 ** exponent`. */
 export interface Decimal {
   negative: boolean;
   units: bigint;
@@ -26,11 +26,11 @@ export interface Rounding {
 
 const MODES = ["ceil", "floor", "expand", "trunc", "halfCeil", "halfFloor", "halfExpand", "halfTrunc", "halfEven"];
 const INCREMENTS = [1, 2, 5, 10, 20, 25, 50, 100, 200, 250, 500, 1000, 2000, 2500, 5000];
-/** No option shows a digit beyond these, and arithmetic on longer numbers cannot be interrupted. */
-const PRECISION = 500;
+/** Input is truncated to this many digits. No option displays more, and arithmetic on longer numbers cannot be interrupted. */
+const MAX_DIGITS = 500;
 
-/** A string or a `BigInt` keeps all its digits. NaN and the infinities stay numbers. */
-export function decimalOf(value: unknown): Decimal | number {
+/** Converts a value to a `Decimal`, without rounding strings or `BigInt`s to a double. NaN and infinities are returned as numbers. */
+export function toDecimal(value: unknown): Decimal | number {
   const number = Number(value);
   if (typeof value !== "bigint" && !Number.isFinite(number)) return number;
   const exact = typeof value === "bigint" || (typeof value === "string" && number !== 0 && !/[box]/i.test(value));
@@ -39,11 +39,11 @@ export function decimalOf(value: unknown): Decimal | number {
     .split("e");
   const [whole = "", fraction = ""] = mantissa.split(".");
   const all = (whole + fraction).replace(/^0+/, "");
-  const kept = typeof value === "bigint" ? all : all.slice(0, PRECISION);
+  const retained = typeof value === "bigint" ? all : all.slice(0, MAX_DIGITS);
   return {
     negative: number < 0 || Object.is(number, -0),
-    units: BigInt(kept),
-    exponent: Number(power) - fraction.length + all.length - kept.length,
+    units: BigInt(retained),
+    exponent: Number(power) - fraction.length + all.length - retained.length,
   };
 }
 
@@ -53,26 +53,26 @@ export const magnitude = ({ units, exponent }: Decimal): number =>
 
 export const scaled = (value: Decimal, power: number): Decimal => ({ ...value, exponent: value.exponent + power });
 
-/** Reads the options. `min` and `max` are the fraction digits of the style. */
-export function digitsOf(options: Options, min: number, max: number, compact: boolean): [Digits, Rounding] {
-  const digits: Digits = { minimumIntegerDigits: count(options, "minimumIntegerDigits", 1, 21) ?? 1 };
+/** Resolves the digit and rounding options. `min` and `max` are the style's default numbers of fraction digits. */
+export function resolveDigitOptions(options: Options, min: number, max: number, compact: boolean): [Digits, Rounding] {
+  const digits: Digits = { minimumIntegerDigits: integerOption(options, "minimumIntegerDigits", 1, 21) ?? 1 };
   const rounding: Rounding = {
-    roundingIncrement: count(options, "roundingIncrement", 1, 5000) ?? 1,
-    roundingMode: choice(options, "roundingMode", MODES) ?? "halfExpand",
-    roundingPriority: choice(options, "roundingPriority", ["auto", "morePrecision", "lessPrecision"]) ?? "auto",
-    trailingZeroDisplay: choice(options, "trailingZeroDisplay", ["auto", "stripIfInteger"]) ?? "auto",
+    roundingIncrement: integerOption(options, "roundingIncrement", 1, 5000) ?? 1,
+    roundingMode: enumOption(options, "roundingMode", MODES) ?? "halfExpand",
+    roundingPriority: enumOption(options, "roundingPriority", ["auto", "morePrecision", "lessPrecision"]) ?? "auto",
+    trailingZeroDisplay: enumOption(options, "trailingZeroDisplay", ["auto", "stripIfInteger"]) ?? "auto",
   };
   if (!INCREMENTS.includes(rounding.roundingIncrement))
     throw new RangeError(`roundingIncrement value is out of range: use one of ${INCREMENTS.join(", ")}`);
-  const stepped = rounding.roundingIncrement !== 1;
-  const both = rounding.roundingPriority !== "auto";
+  const hasIncrement = rounding.roundingIncrement !== 1;
+  const hasPriority = rounding.roundingPriority !== "auto";
   const significant = options.minimumSignificantDigits !== undefined || options.maximumSignificantDigits !== undefined;
-  if (both || !significant) {
-    const least = count(options, "minimumFractionDigits", 0, 100);
-    const most = count(options, "maximumFractionDigits", least ?? 0, 100);
-    digits.minimumFractionDigits = least ?? Math.min(min, most ?? min);
-    digits.maximumFractionDigits = most ?? Math.max(stepped ? min : max, least ?? 0);
-    if (compact && !both && least === undefined && most === undefined) {
+  if (hasPriority || !significant) {
+    const minFraction = integerOption(options, "minimumFractionDigits", 0, 100);
+    const maxFraction = integerOption(options, "maximumFractionDigits", minFraction ?? 0, 100);
+    digits.minimumFractionDigits = minFraction ?? Math.min(min, maxFraction ?? min);
+    digits.maximumFractionDigits = maxFraction ?? Math.max(hasIncrement ? min : max, minFraction ?? 0);
+    if (compact && !hasPriority && minFraction === undefined && maxFraction === undefined) {
       Object.assign(digits, {
         minimumFractionDigits: 0,
         maximumFractionDigits: 0,
@@ -82,14 +82,14 @@ export function digitsOf(options: Options, min: number, max: number, compact: bo
       rounding.roundingPriority = "morePrecision";
     }
   }
-  if (both || significant) {
-    digits.minimumSignificantDigits = count(options, "minimumSignificantDigits", 1, 21) ?? 1;
+  if (hasPriority || significant) {
+    digits.minimumSignificantDigits = integerOption(options, "minimumSignificantDigits", 1, 21) ?? 1;
     digits.maximumSignificantDigits =
-      count(options, "maximumSignificantDigits", digits.minimumSignificantDigits, 21) ?? 21;
+      integerOption(options, "maximumSignificantDigits", digits.minimumSignificantDigits, 21) ?? 21;
   }
-  if (stepped && digits.maximumSignificantDigits)
+  if (hasIncrement && digits.maximumSignificantDigits)
     throw new TypeError("roundingIncrement works only with fraction digits");
-  if (stepped && digits.minimumFractionDigits !== digits.maximumFractionDigits) {
+  if (hasIncrement && digits.minimumFractionDigits !== digits.maximumFractionDigits) {
     throw new RangeError("roundingIncrement needs the same minimumFractionDigits and maximumFractionDigits");
   }
   return [digits, rounding];
@@ -109,28 +109,28 @@ function roundAt(value: Decimal, exponent: number, { roundingIncrement, rounding
   return { negative, units: (steps + (up ? 1n : 0n)) * BigInt(roundingIncrement), exponent };
 }
 
-/** The rounded number, and its digits before and after the point. */
+/** Returns the rounded number, and its digits before and after the decimal point. */
 export function round(
   value: Decimal,
   digits: Digits,
   rounding: Rounding,
 ): [rounded: Decimal, whole: string, fraction: string] {
-  const { maximumFractionDigits: places, maximumSignificantDigits: figures } = digits;
-  const last = magnitude(value) - (figures ?? 0) + 1;
+  const { maximumFractionDigits: places, maximumSignificantDigits: maxSignificant } = digits;
+  const last = magnitude(value) - (maxSignificant ?? 0) + 1;
   const significant =
     places === undefined ||
-    (figures !== undefined && last <= -places === (rounding.roundingPriority === "morePrecision"));
+    (maxSignificant !== undefined && last <= -places === (rounding.roundingPriority === "morePrecision"));
   const rounded = roundAt(value, significant ? last : -places, rounding);
-  const least = significant
+  const minFraction = significant
     ? (digits.minimumSignificantDigits ?? 1) - 1 - magnitude(rounded)
     : (digits.minimumFractionDigits ?? 0);
-  const after = Math.max(-rounded.exponent, 0);
-  const text = `${rounded.units}${"0".repeat(Math.max(rounded.exponent, 0))}`.padStart(after + 1, "0");
-  const fraction = text.slice(text.length - after).replace(/0+$/, "");
-  const whole = text.slice(0, text.length - after).padStart(digits.minimumIntegerDigits, "0");
+  const fractionLength = Math.max(-rounded.exponent, 0);
+  const text = `${rounded.units}${"0".repeat(Math.max(rounded.exponent, 0))}`.padStart(fractionLength + 1, "0");
+  const fraction = text.slice(text.length - fractionLength).replace(/0+$/, "");
+  const whole = text.slice(0, text.length - fractionLength).padStart(digits.minimumIntegerDigits, "0");
   return [
     rounded,
     whole,
-    fraction === "" && rounding.trailingZeroDisplay !== "auto" ? "" : fraction.padEnd(least, "0"),
+    fraction === "" && rounding.trailingZeroDisplay !== "auto" ? "" : fraction.padEnd(minFraction, "0"),
   ];
 }

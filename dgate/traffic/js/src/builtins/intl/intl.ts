@@ -1,7 +1,7 @@
-// The global `Intl`, and the methods `toLocale…String`.
-import { AVAILABLE, Dates, DateTimeFormat, type Kind } from "dgate:intl/dates";
+// Assembles the global `Intl` object, and implements the `toLocale…String` methods.
+import { DATE_LOCALES, DateFormatter, DateTimeFormat, type Kind } from "dgate:intl/dates";
 import { ListFormat } from "dgate:intl/lists";
-import { ENGLISH, getCanonicalLocales, joined, publish } from "dgate:intl/locale";
+import { defineFormatter, ENGLISH, getCanonicalLocales, joinParts } from "dgate:intl/locale";
 import { NumberFormat, PluralRules } from "dgate:intl/numbers";
 import { RelativeTimeFormat } from "dgate:intl/relative";
 import { unitNames } from "dgate:intl/units";
@@ -21,11 +21,11 @@ function supportedValuesOf(key: unknown): string[] {
 }
 
 const members = {
-  DateTimeFormat: publish(DateTimeFormat, AVAILABLE, true),
-  NumberFormat: publish(NumberFormat, ENGLISH, true),
-  ListFormat: publish(ListFormat, ENGLISH),
-  PluralRules: publish(PluralRules, ENGLISH),
-  RelativeTimeFormat: publish(RelativeTimeFormat, ENGLISH),
+  DateTimeFormat: defineFormatter(DateTimeFormat, DATE_LOCALES, true),
+  NumberFormat: defineFormatter(NumberFormat, ENGLISH, true),
+  ListFormat: defineFormatter(ListFormat, ENGLISH),
+  PluralRules: defineFormatter(PluralRules, ENGLISH),
+  RelativeTimeFormat: defineFormatter(RelativeTimeFormat, ENGLISH),
   getCanonicalLocales,
   supportedValuesOf,
 };
@@ -36,15 +36,15 @@ for (const [name, value] of Object.entries(members))
 
 export { intl as Intl };
 
-/** The formats for calls without arguments, which are most. */
+/** Cached formatters for the common case of calls without arguments. */
 let defaultNumbers: NumberFormat | undefined;
-const defaultDates: Partial<Record<Kind, Dates>> = {};
+const defaultDates: Partial<Record<Kind, DateFormatter>> = {};
 
-function numberText(value: number | bigint, locales: unknown, options: unknown): string {
+function formatNumber(value: number | bigint, locales: unknown, options: unknown): string {
   if (options !== undefined || (locales !== undefined && locales !== "en-US")) {
     return new NumberFormat(locales, options).format(value);
   }
-  // A table may have thousands of numbers. Those that need no rounding only get their commas.
+  // Fast path for large tables of numbers: a value that needs no rounding only requires group separators.
   const size = Math.abs(Number(value));
   const [whole, fraction] = `${size}`.split(".");
   if (size >= 1 && size < 1e15 && (fraction === undefined || fraction.length <= 3)) {
@@ -57,30 +57,31 @@ function numberText(value: number | bigint, locales: unknown, options: unknown):
   return defaultNumbers.format(value);
 }
 
-function dateText(kind: Kind, time: number, locales: unknown, options: unknown): string {
+function formatDate(kind: Kind, time: number, locales: unknown, options: unknown): string {
   if (Number.isNaN(time)) return "Invalid Date";
-  if (locales !== undefined || options !== undefined) return joined(new Dates(locales, options, kind).parts(time));
-  defaultDates[kind] ??= new Dates(undefined, undefined, kind);
-  return joined(defaultDates[kind].parts(time));
+  if (locales !== undefined || options !== undefined)
+    return joinParts(new DateFormatter(locales, options, kind).parts(time));
+  defaultDates[kind] ??= new DateFormatter(undefined, undefined, kind);
+  return joinParts(defaultDates[kind].parts(time));
 }
 
 type Item = { toLocaleString(locales: unknown, options: unknown): unknown } | null | undefined;
 
-/** The arrays around the current item. One that contains itself is empty there. */
-const openLists = new Set<object>();
+/** The arrays currently being formatted. A circular reference is formatted as an empty string. */
+const listsInProgress = new Set<object>();
 
-function listText(list: ArrayLike<Item>, locales: unknown, options: unknown): string {
-  if (openLists.has(list)) return "";
-  openLists.add(list);
+function formatList(list: ArrayLike<Item>, locales: unknown, options: unknown): string {
+  if (listsInProgress.has(list)) return "";
+  listsInProgress.add(list);
   try {
-    const texts = Array.prototype.map.call(list, (item: Item) => item?.toLocaleString(locales, options));
-    return texts.join(",");
+    const strings = Array.prototype.map.call(list, (item: Item) => item?.toLocaleString(locales, options));
+    return strings.join(",");
   } finally {
-    openLists.delete(list);
+    listsInProgress.delete(list);
   }
 }
 
-/** Runs one of the methods `toLocale…String` for `self`. */
+/** Implements a `toLocale…String` method for the receiver `self`. */
 export function toLocale(
   kind: Kind | "number" | "bigint" | "list",
   self: unknown,
@@ -89,12 +90,12 @@ export function toLocale(
 ): string {
   switch (kind) {
     case "number":
-      return numberText(Number.prototype.valueOf.call(self), locales, options);
+      return formatNumber(Number.prototype.valueOf.call(self), locales, options);
     case "bigint":
-      return numberText(BigInt.prototype.valueOf.call(self), locales, options);
+      return formatNumber(BigInt.prototype.valueOf.call(self), locales, options);
     case "list":
-      return listText(self as ArrayLike<Item>, locales, options);
+      return formatList(self as ArrayLike<Item>, locales, options);
     default:
-      return dateText(kind, Date.prototype.getTime.call(self), locales, options);
+      return formatDate(kind, Date.prototype.getTime.call(self), locales, options);
   }
 }

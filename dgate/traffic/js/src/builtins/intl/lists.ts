@@ -1,5 +1,14 @@
-// `Intl.ListFormat`.
-import { choice, choose, ENGLISH, joined, optionsOf, type Part, WIDTHS, type Width } from "dgate:intl/locale";
+// `Intl.ListFormat` for English, which joins items as in "a, b, and c".
+import {
+  coerceOptions,
+  ENGLISH,
+  enumOption,
+  joinParts,
+  type Part,
+  resolveLocale,
+  WIDTHS,
+  type Width,
+} from "dgate:intl/locale";
 
 /** The word before the last item. */
 const WORDS = {
@@ -11,14 +20,14 @@ const WORDS = {
 export class ListFormat {
   readonly #options: { locale: string; type: keyof typeof WORDS; style: Width };
 
-  constructor(locales?: unknown, given?: unknown) {
-    const [locale] = choose(locales, ENGLISH);
-    const options = optionsOf(given);
-    const type = choice(options, "type", ["conjunction", "disjunction", "unit"]) ?? "conjunction";
-    this.#options = { locale, type, style: choice(options, "style", WIDTHS) ?? "long" };
+  constructor(locales?: unknown, rawOptions?: unknown) {
+    const [locale] = resolveLocale(locales, ENGLISH);
+    const options = coerceOptions(rawOptions);
+    const type = enumOption(options, "type", ["conjunction", "disjunction", "unit"]) ?? "conjunction";
+    this.#options = { locale, type, style: enumOption(options, "style", WIDTHS) ?? "long" };
   }
   format(list?: Iterable<unknown>): string {
-    return joined(this.formatToParts(list));
+    return joinParts(this.formatToParts(list));
   }
   formatToParts(list: Iterable<unknown> = []): Part[] {
     const { type, style } = this.#options;

@@ -1,4 +1,4 @@
-// What all formats of `Intl` share: the choice of a locale, options, and constructors.
+// Locale negotiation, option parsing and constructor setup shared by the `Intl` formatters.
 import { natives } from "dgate:idl";
 import native from "dgate:native";
 
@@ -50,7 +50,7 @@ const { isFirstWarning, maxWarnings } = natives<{ isFirstWarning(subject: string
 );
 const warned = new Set<string>();
 
-/** Logs that a locale or one of its settings is missing, unless the module has been told. */
+/** Warns about an unsupported locale or setting, at most once per module and subject. */
 export function warnOnce(subject: string, text: string): void {
   if (warned.size >= maxWarnings || warned.has(subject)) return;
   warned.add(subject);
@@ -60,30 +60,32 @@ export function warnOnce(subject: string, text: string): void {
 const EXTENSIONS = /-[a-z\d]-.*/;
 const ADVICE = "format the value yourself, or with a package that has its own locale data";
 
-/** The first two ask for the default. The others write numbers, lists and relative times almost as `en-US` does. */
-const LIKE_AMERICAN = ["default", "und", "en-GB", "en-CA"];
+/** Locales that fall back to `en-US` without a warning. The first two request the default, and the others format numbers, lists and relative times almost identically. */
+const SILENT_FALLBACKS = ["default", "und", "en-GB", "en-CA"];
 
-/** The first of `locales` that is available, or its language, and the tag that asked for it. `available` lists a language before its regions. */
-export function choose(locales: unknown, available: string[]): [locale: string, tag: string] {
+/** Picks the first supported locale, falling back to its language, and returns it with the requested tag. `available` must list each language before its regional variants. */
+export function resolveLocale(locales: unknown, available: string[]): [locale: string, tag: string] {
   const tags = getCanonicalLocales(locales);
-  const tag = tags.find((one) => lookup(one, available));
+  const tag = tags.find((candidate) => lookup(candidate, available));
   const locale = (tag && lookup(tag, available)) ?? DEFAULT;
-  const asked = (tag ?? tags[0] ?? DEFAULT).replace(EXTENSIONS, "");
-  if (asked !== locale && !LIKE_AMERICAN.includes(asked)) {
+  const requested = (tag ?? tags[0] ?? DEFAULT).replace(EXTENSIONS, "");
+  if (requested !== locale && !SILENT_FALLBACKS.includes(requested)) {
     const used = locale === "en" ? DEFAULT : locale;
-    warnOnce(asked, `Intl does not have the locale "${asked}" for this format, and uses "${used}": ${ADVICE}`);
+    warnOnce(requested, `Intl does not have the locale "${requested}" for this format, and uses "${used}": ${ADVICE}`);
   }
   return [locale, tag ?? DEFAULT];
 }
 
-/** Warns if the options or the tag ask for a calendar or for digits other than the only ones. */
+/** Warns if the options or tag request anything other than the Gregorian calendar or Latin digits. */
 export function checkSystem(name: "calendar" | "numberingSystem", options: Options, tag: string): void {
-  const [inTag, only] = name === "calendar" ? [/-u-(?:.*-)?ca-(\w+)/, "gregory"] : [/-u-(?:.*-)?nu-(\w+)/, "latn"];
-  const asked = `${options[name] ?? inTag.exec(tag)?.[1] ?? only}`.slice(0, 50);
-  if (asked !== only) warnOnce(asked, `Intl does not have the ${name} "${asked}", and uses "${only}": ${ADVICE}`);
+  const [inTag, implemented] =
+    name === "calendar" ? [/-u-(?:.*-)?ca-(\w+)/, "gregory"] : [/-u-(?:.*-)?nu-(\w+)/, "latn"];
+  const requested = `${options[name] ?? inTag.exec(tag)?.[1] ?? implemented}`.slice(0, 50);
+  if (requested !== implemented)
+    warnOnce(requested, `Intl does not have the ${name} "${requested}", and uses "${implemented}": ${ADVICE}`);
 }
 
-/** Warns of the languages that have their own rules for the case of `i`. */
+/** Warns about languages with special case mappings for `i`, which are not implemented. */
 export function checkCases(locales: unknown): void {
   const [tag] = getCanonicalLocales(locales);
   if (tag !== undefined && ["az", "lt", "tr"].includes(languageOf(tag))) {
@@ -94,38 +96,42 @@ export function checkCases(locales: unknown): void {
 export const supported = (locales: unknown, available: string[]): string[] =>
   getCanonicalLocales(locales).filter((tag) => lookup(tag, available));
 
-export function optionsOf(options: unknown): Options {
+export function coerceOptions(options: unknown): Options {
   if (options === null) throw new TypeError("the options must not be null");
   return Object(options);
 }
 
-/** An option that is one of `values`. */
-export function choice<const T extends string>(options: Options, name: string, values: readonly T[]): T | undefined {
-  const given = options[name];
-  if (given === undefined) return undefined;
-  const value = `${given}` as T;
+/** Reads an option that must be one of `values`. */
+export function enumOption<const T extends string>(
+  options: Options,
+  name: string,
+  values: readonly T[],
+): T | undefined {
+  const raw = options[name];
+  if (raw === undefined) return undefined;
+  const value = `${raw}` as T;
   if (!values.includes(value))
     throw new RangeError(`Value ${value} out of range for the option ${name}: use one of ${values.join(", ")}`);
   return value;
 }
 
-/** An option that is an integer. */
-export function count(options: Options, name: string, min: number, max: number): number | undefined {
-  const given = options[name];
-  if (given === undefined) return undefined;
-  const value = Number(given);
+/** Reads an integer option and checks its range. */
+export function integerOption(options: Options, name: string, min: number, max: number): number | undefined {
+  const raw = options[name];
+  if (raw === undefined) return undefined;
+  const value = Number(raw);
   if (!(value >= min && value <= max)) throw new RangeError(`${name} value is out of range: use ${min} to ${max}`);
   return Math.floor(value);
 }
 
-export const joined = (parts: Part[]): string => parts.map((part) => part.value).join("");
+export const joinParts = (parts: Part[]): string => parts.map((part) => part.value).join("");
 
-/** A copy without the members that are undefined, for `resolvedOptions`. */
-export const defined = (options: object): Options =>
+/** Returns a copy without undefined properties, for `resolvedOptions`. */
+export const omitUndefined = (options: object): Options =>
   Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 
-/** Gives a class its tag and `supportedLocalesOf`. With `callable`, the result also works without `new`. */
-export function publish(
+/** Adds `Symbol.toStringTag` and `supportedLocalesOf` to a class. If `callable` is set, the returned constructor also works without `new`. */
+export function defineFormatter(
   Type: new (locales?: unknown, options?: unknown) => object,
   available: string[],
   callable = false,
@@ -133,14 +139,14 @@ export function publish(
   function construct(...args: unknown[]) {
     return Reflect.construct(Type, args, new.target ?? Type);
   }
-  const made = callable
+  const exposed = callable
     ? Object.defineProperties(construct, { name: { value: Type.name }, prototype: { value: Type.prototype } })
     : Type;
   Object.defineProperties(Type.prototype, {
-    constructor: { value: made },
+    constructor: { value: exposed },
     [Symbol.toStringTag]: { value: `Intl.${Type.name}`, configurable: true },
   });
-  return Object.defineProperty(made, "supportedLocalesOf", {
+  return Object.defineProperty(exposed, "supportedLocalesOf", {
     value: (locales: unknown) => supported(locales, available),
     writable: true,
     configurable: true,

@@ -1,4 +1,4 @@
-//! `Intl` in English: dates, time zones, numbers and lists.
+//! A subset of `Intl`, mainly for English locales: dates, time zones, numbers and lists.
 
 mod zones;
 
@@ -8,10 +8,10 @@ use crate::engine::vm::vm;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result};
 
-/// Maximum number of warnings about the locales of a module. It may take them from its clients.
+/// Maximum number of locale warnings per module. The limit is needed because locales may come from client input.
 const MAX_WARNINGS: usize = 8;
 
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("intl/currencies"),
     part!("intl/dates"),
     part!("intl/decimal"),
@@ -35,17 +35,17 @@ fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("isFirstWarning", Func::from(is_first_warning))
 }
 
-/// Whether no engine of the module has warned of this locale yet. An engine asks only once for each.
+/// Returns whether to warn about this locale, deduplicating across all of the module's engines. Each engine calls this at most once per locale.
 fn is_first_warning(ctx: Ctx<'_>, Text(locale): Text) -> Result<bool> {
     let vm = vm(&ctx)?;
     // A test has only one engine.
     let Some(module) = vm.top_level.first() else {
         return Ok(true);
     };
-    let mut known = module.missing_locales.lock();
-    if known.len() >= MAX_WARNINGS || known.contains(&locale) {
+    let mut warned = module.missing_locales.lock();
+    if warned.len() >= MAX_WARNINGS || warned.contains(&locale) {
         return Ok(false);
     }
-    known.push(locale);
+    warned.push(locale);
     Ok(true)
 }

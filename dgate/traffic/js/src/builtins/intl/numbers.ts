@@ -1,25 +1,25 @@
-// `Intl.NumberFormat` and `Intl.PluralRules`.
+// `Intl.NumberFormat` and `Intl.PluralRules` for English.
 import { currencyDigits, currencyName, currencySymbol } from "dgate:intl/currencies";
 import {
   type Decimal,
   type Digits,
-  decimalOf,
-  digitsOf,
   magnitude,
   type Rounding,
+  resolveDigitOptions,
   round,
   scaled,
+  toDecimal,
 } from "dgate:intl/decimal";
 import {
   checkSystem,
-  choice,
-  choose,
-  defined,
+  coerceOptions,
   ENGLISH,
-  joined,
+  enumOption,
+  joinParts,
   type Options,
-  optionsOf,
+  omitUndefined,
   type Part,
+  resolveLocale,
   WIDTHS,
 } from "dgate:intl/locale";
 import { isUnit, unitName } from "dgate:intl/units";
@@ -28,20 +28,21 @@ const COMPACT = { short: ["K", "M", "B", "T"], long: ["thousand", "million", "bi
 
 const part = (type: string, value: string): Part => ({ type, value });
 
-function styleOf(options: Options) {
-  const style = choice(options, "style", ["decimal", "percent", "currency", "unit"]) ?? "decimal";
+function resolveStyle(options: Options) {
+  const style = enumOption(options, "style", ["decimal", "percent", "currency", "unit"]) ?? "decimal";
   const currency = options.currency === undefined ? undefined : `${options.currency}`;
   if (currency === undefined && style === "currency")
     throw new TypeError("Currency code is required with currency style.");
   if (currency !== undefined && !/^[a-z]{3}$/i.test(currency))
     throw new RangeError(`Invalid currency code : ${currency}`);
-  const currencyDisplay = choice(options, "currencyDisplay", ["code", "symbol", "narrowSymbol", "name"]) ?? "symbol";
-  const currencySign = choice(options, "currencySign", ["standard", "accounting"]) ?? "standard";
+  const currencyDisplay =
+    enumOption(options, "currencyDisplay", ["code", "symbol", "narrowSymbol", "name"]) ?? "symbol";
+  const currencySign = enumOption(options, "currencySign", ["standard", "accounting"]) ?? "standard";
   const unit = options.unit === undefined ? undefined : `${options.unit}`;
   if (unit === undefined && style === "unit") throw new TypeError("Unit is required with unit style.");
   if (unit !== undefined && !isUnit(unit))
     throw new RangeError(`Invalid unit argument for Intl.NumberFormat() '${unit}'`);
-  const unitDisplay = choice(options, "unitDisplay", WIDTHS) ?? "short";
+  const unitDisplay = enumOption(options, "unitDisplay", WIDTHS) ?? "short";
   return {
     style,
     ...(style === "currency" && { currency: currency?.toUpperCase(), currencyDisplay, currencySign }),
@@ -49,39 +50,44 @@ function styleOf(options: Options) {
   };
 }
 
-function groupingOf(options: Options, compact: boolean): string | false {
+function resolveGrouping(options: Options, compact: boolean): string | false {
   const { useGrouping } = options;
   if (useGrouping === undefined || useGrouping === "true" || useGrouping === "false") return compact ? "min2" : "auto";
   if (useGrouping === true) return "always";
-  return useGrouping && choice(options, "useGrouping", ["min2", "auto", "always"]) ? `${useGrouping}` : false;
+  return useGrouping && enumOption(options, "useGrouping", ["min2", "auto", "always"]) ? `${useGrouping}` : false;
 }
 
-function resolve(locales: unknown, given: unknown) {
-  const [locale, tag] = choose(locales, ENGLISH);
-  const options = optionsOf(given);
+function resolve(locales: unknown, rawOptions: unknown) {
+  const [locale, tag] = resolveLocale(locales, ENGLISH);
+  const options = coerceOptions(rawOptions);
   checkSystem("numberingSystem", options, tag);
-  const style = styleOf(options);
-  const notation = choice(options, "notation", ["standard", "scientific", "engineering", "compact"]) ?? "standard";
+  const style = resolveStyle(options);
+  const notation = enumOption(options, "notation", ["standard", "scientific", "engineering", "compact"]) ?? "standard";
   const compact = notation === "compact";
   const min = style.currency ? currencyDigits(style.currency) : 0;
-  const [digits, rounding] = digitsOf(options, min, style.currency || style.style === "percent" ? min : 3, compact);
-  const compactDisplay = choice(options, "compactDisplay", ["short", "long"]) ?? "short";
+  const [digits, rounding] = resolveDigitOptions(
+    options,
+    min,
+    style.currency || style.style === "percent" ? min : 3,
+    compact,
+  );
+  const compactDisplay = enumOption(options, "compactDisplay", ["short", "long"]) ?? "short";
   return {
     locale,
     numberingSystem: "latn",
     ...style,
     ...digits,
-    useGrouping: groupingOf(options, compact),
+    useGrouping: resolveGrouping(options, compact),
     notation,
     compactDisplay: compact ? compactDisplay : undefined,
-    signDisplay: choice(options, "signDisplay", ["auto", "never", "always", "exceptZero", "negative"]) ?? "auto",
+    signDisplay: enumOption(options, "signDisplay", ["auto", "never", "always", "exceptZero", "negative"]) ?? "auto",
     ...rounding,
   };
 }
 
 type Resolved = ReturnType<typeof resolve>;
 
-/** The power of ten that the notation takes out of a number. */
+/** Returns the power of ten that the notation factors out of a number. */
 function powerOf(value: Decimal, { notation }: Resolved): number {
   if (notation === "standard") return 0;
   const size = magnitude(value);
@@ -93,8 +99,8 @@ function powerOf(value: Decimal, { notation }: Resolved): number {
       : Math.min(Math.max(thousands, 0), 12);
 }
 
-/** The parts without sign and unit, and whether they show zero or exactly one. */
-function body(value: Decimal, options: Resolved): [parts: Part[], zero: boolean, one: boolean] {
+/** Formats a number without its sign and unit. Also returns whether the displayed value is zero or exactly one. */
+function digitParts(value: Decimal, options: Resolved): [parts: Part[], zero: boolean, one: boolean] {
   const first = powerOf(value, options);
   let [rounded, whole, fraction] = round(scaled(value, -first), options, options);
   // Rounding can reach the next power: 999999 is 1M, and not 1000K.
@@ -126,22 +132,22 @@ function body(value: Decimal, options: Resolved): [parts: Part[], zero: boolean,
   return [parts, rounded.units === 0n, Number(whole) === 1 && !fraction && power === 0];
 }
 
-function partsOf(given: unknown, options: Resolved): Part[] {
+function numberParts(input: unknown, options: Resolved): Part[] {
   const { style, currency, currencyDisplay, unit, unitDisplay = "short", signDisplay } = options;
-  const value = decimalOf(given);
-  const [parts, zero, one] =
+  const value = toDecimal(input);
+  const [parts, isZero, isOne] =
     typeof value === "object"
-      ? body(scaled(value, style === "percent" ? 2 : 0), options)
+      ? digitParts(scaled(value, style === "percent" ? 2 : 0), options)
       : [[Number.isNaN(value) ? part("nan", "NaN") : part("infinity", "∞")], Number.isNaN(value), false];
 
   if (style === "percent") parts.push(part(options.compactDisplay ? "unit" : "percentSign", "%"));
   if (unit) {
-    const name = unitName(unit, unitDisplay, one);
+    const name = unitName(unit, unitDisplay, isOne);
     if (unitDisplay !== "narrow" && !/^[°%]/.test(name)) parts.push(part("literal", " "));
     parts.push(part("unit", name));
   }
   if (currency && currencyDisplay === "name")
-    parts.push(part("literal", " "), part("currency", currencyName(currency, one)));
+    parts.push(part("literal", " "), part("currency", currencyName(currency, isOne)));
   else if (currency) {
     const symbol = currencySymbol(currency, currencyDisplay);
     if (typeof value === "object" && /\p{L}$/u.test(symbol)) parts.unshift(part("literal", "\u00a0"));
@@ -149,7 +155,7 @@ function partsOf(given: unknown, options: Resolved): Part[] {
   }
 
   const negative = typeof value === "object" ? value.negative : value < 0;
-  if (signDisplay === "never" || (zero && (signDisplay === "exceptZero" || signDisplay === "negative"))) return parts;
+  if (signDisplay === "never" || (isZero && (signDisplay === "exceptZero" || signDisplay === "negative"))) return parts;
   if (!negative)
     return signDisplay === "always" || signDisplay === "exceptZero" ? [part("plusSign", "+"), ...parts] : parts;
   const accounting = options.currencySign === "accounting" && currencyDisplay !== "name";
@@ -158,7 +164,7 @@ function partsOf(given: unknown, options: Resolved): Part[] {
 
 export class NumberFormat {
   readonly #options: Resolved;
-  readonly #format = (value?: unknown) => joined(partsOf(value, this.#options));
+  readonly #format = (value?: unknown) => joinParts(numberParts(value, this.#options));
 
   constructor(locales?: unknown, options?: unknown) {
     this.#options = resolve(locales, options);
@@ -168,25 +174,25 @@ export class NumberFormat {
     return this.#format;
   }
   formatToParts(value?: unknown) {
-    return partsOf(value, this.#options);
+    return numberParts(value, this.#options);
   }
   resolvedOptions() {
-    return defined(this.#options);
+    return omitUndefined(this.#options);
   }
 }
 
 export class PluralRules {
   readonly #options: { locale: string; type: string } & Digits & Rounding;
 
-  constructor(locales?: unknown, given?: unknown) {
-    const [locale] = choose(locales, ENGLISH);
-    const options = optionsOf(given);
-    const type = choice(options, "type", ["cardinal", "ordinal"]) ?? "cardinal";
-    const [digits, rounding] = digitsOf(options, 0, 3, false);
+  constructor(locales?: unknown, rawOptions?: unknown) {
+    const [locale] = resolveLocale(locales, ENGLISH);
+    const options = coerceOptions(rawOptions);
+    const type = enumOption(options, "type", ["cardinal", "ordinal"]) ?? "cardinal";
+    const [digits, rounding] = resolveDigitOptions(options, 0, 3, false);
     this.#options = { locale, type, ...digits, ...rounding };
   }
-  select(given: unknown): string {
-    const value = decimalOf(Number(given));
+  select(input: unknown): string {
+    const value = toDecimal(Number(input));
     if (typeof value === "number") return "other";
     const [, whole, fraction] = round(value, this.#options, this.#options);
     if (this.#options.type === "cardinal") return Number(whole) === 1 && !fraction ? "one" : "other";

@@ -1,8 +1,7 @@
-// The patterns and the words of dates in each locale.
+// Locale data for `Intl.DateTimeFormat`: date patterns, and month and weekday names.
 //
 // In a pattern, `E` is the weekday, `y` the year, `M` the month, `d` the day, `G` the era, `h` the hour, `m` the minute,
-// `s` the second, `S` its fraction, `a` AM or PM, `B` the part of the day, and `z` the zone. A double letter has at
-// least two digits. Text in apostrophes is a literal.
+// `s` the second, `S` the fractional second, `a` AM or PM, `B` the day period, and `z` the time zone. A doubled letter pads the field to two digits. Text in apostrophes is a literal.
 
 export interface Locale {
   hourCycle: "h12" | "h23";
@@ -11,17 +10,17 @@ export interface Locale {
   weekdays: string[];
   /** The abbreviation of a month or a weekday. */
   short(name: string): string;
-  halves: [am: string, pm: string];
-  /** Patterns by their fields, if the month is a number or absent. */
+  dayPeriods: [am: string, pm: string];
+  /** Patterns for a numeric or absent month, keyed by the requested fields. */
   numeric: Record<string, string>;
-  /** Patterns by their fields, if the month is a word. */
-  worded: Record<string, string>;
-  /** What is before the fraction of a second. */
-  point: string;
-  /** The year of `dateStyle: "short"`. */
+  /** Patterns for a named month, keyed by the requested fields. */
+  textual: Record<string, string>;
+  /** The separator before fractional seconds. */
+  decimalSeparator: string;
+  /** The year format for `dateStyle: "short"`. */
   shortYear: "numeric" | "2-digit";
-  /** What is between the date and the time, after a long month and otherwise. */
-  joints: [long: string, short: string];
+  /** The separator between date and time: the first for long month names, the second otherwise. */
+  dateTimeSeparators: [long: string, short: string];
 }
 
 const US: Locale = {
@@ -30,12 +29,12 @@ const US: Locale = {
   months: "January February March April May June July August September October November December".split(" "),
   weekdays: "Sunday Monday Tuesday Wednesday Thursday Friday Saturday".split(" "),
   short: (name) => name.slice(0, 3),
-  halves: ["AM", "PM"],
+  dayPeriods: ["AM", "PM"],
   numeric: { Ed: "d E", Eyd: "d E y", Md: "M/d", yM: "M/y", yMd: "M/d/y", EMd: "E, M/d", EyMd: "E, M/d/y" },
-  worded: { Md: "M d", yM: "M y", yMd: "M d, y", EMd: "E, M d", EyMd: "E, M d, y" },
-  point: ".",
+  textual: { Md: "M d", yM: "M y", yMd: "M d, y", EMd: "E, M d", EyMd: "E, M d, y" },
+  decimalSeparator: ".",
   shortYear: "2-digit",
-  joints: ["' at '", ", "],
+  dateTimeSeparators: ["' at '", ", "],
 };
 
 const BRITISH: Locale = {
@@ -43,15 +42,15 @@ const BRITISH: Locale = {
   hourCycle: "h23",
   european: true,
   short: (name) => name.slice(0, name === "September" ? 4 : 3),
-  halves: ["am", "pm"],
+  dayPeriods: ["am", "pm"],
   numeric: { Ed: "E d", Eyd: "E d y", Md: "dd/MM", yM: "MM/y", yMd: "dd/MM/y", EMd: "E dd/MM", EyMd: "E, dd/MM/y" },
-  worded: { Md: "d M", yM: "M y", yMd: "d M y", EMd: "E d M", EyMd: "E, d M y" },
+  textual: { Md: "d M", yM: "M y", yMd: "d M y", EMd: "E d M", EyMd: "E, d M y" },
   shortYear: "numeric",
 };
 
 const CANADIAN: Locale = {
   ...US,
-  halves: ["a.m.", "p.m."],
+  dayPeriods: ["a.m.", "p.m."],
   numeric: { Ed: "E d", Eyd: "E d y", Md: "MM-dd", yM: "y-MM", yMd: "y-MM-dd", EMd: "E, MM-dd", EyMd: "E, y-MM-dd" },
   shortYear: "numeric",
 };
@@ -62,15 +61,15 @@ const SWEDISH: Locale = {
   months: "januari februari mars april maj juni juli augusti september oktober november december".split(" "),
   weekdays: "söndag måndag tisdag onsdag torsdag fredag lördag".split(" "),
   short: (name) => (name.endsWith("dag") ? name.slice(0, -3) : name.length > 4 ? `${name.slice(0, 3)}.` : name),
-  halves: ["fm", "em"],
+  dayPeriods: ["fm", "em"],
   numeric: { Ed: "E d", Md: "d/M", yM: "y-MM", yMd: "y-MM-dd", EMd: "E d/M", EyMd: "E, y-MM-dd" },
-  worded: { Md: "d M", yM: "M y", yMd: "d M y", EMd: "E d M", EyMd: "E d M y" },
-  point: ",",
+  textual: { Md: "d M", yM: "M y", yMd: "d M y", EMd: "E d M", EyMd: "E d M y" },
+  decimalSeparator: ",",
   shortYear: "numeric",
-  joints: ["' kl. '", " "],
+  dateTimeSeparators: ["' kl. '", " "],
 };
 
-/** `en-CA` and `sv-SE` are here because many programs use them to get ISO dates. */
+/** `en-CA` and `sv-SE` are included because applications often use them to format ISO dates. */
 export const LOCALES: Record<string, Locale> = {
   en: US,
   "en-US": US,
@@ -98,36 +97,36 @@ export interface Fields {
 export const isNumeric = (width: string | undefined): boolean => width === "numeric" || width === "2-digit";
 
 function datePattern(locale: Locale, { weekday, era, year, month, day }: Fields): string {
-  const table = !month || isNumeric(month) ? locale.numeric : locale.worded;
+  const table = !month || isNumeric(month) ? locale.numeric : locale.textual;
   const rest = (year ? "y" : "") + (month ? "M" : "") + (day ? "d" : "");
   const last = era ? " G" : "";
   const found = table[(weekday ? "E" : "") + rest];
-  // If only one of the month and the day asks for two digits, the other does not get them from the pattern.
+  // If month and day request different widths, drop the pattern's padding so that each keeps its requested width.
   if (found !== undefined) return (day && month !== day ? found.replace("MM", "M").replace("dd", "d") : found) + last;
   return `${table[rest] ?? (rest === "yd" ? "y' (day: 'd)" : rest)}${last}${weekday ? " E" : ""}`.trim();
 }
 
-function timePattern(locale: Locale, fields: Fields, twelve: boolean): string {
+function timePattern(locale: Locale, fields: Fields, isHour12: boolean): string {
   const { dayPeriod, hour, minute, second, fractionalSecondDigits, timeZoneName } = fields;
-  const padded = !twelve && !(locale.european && minute === "2-digit");
+  const padded = !isHour12 && !(locale.european && minute === "2-digit");
   const seconds = (second || (minute && fractionalSecondDigits)) && (hour || minute ? "ss" : "s");
   const clock = [hour && (padded ? "hh" : "h"), minute && (hour || seconds ? "mm" : "m"), seconds]
     .filter(Boolean)
     .join(":");
-  const exact = [clock, fractionalSecondDigits && "S"].filter(Boolean).join(locale.point);
-  const period = hour ? twelve && (dayPeriod ? "B" : "a") : dayPeriod && "B";
+  const exact = [clock, fractionalSecondDigits && "S"].filter(Boolean).join(locale.decimalSeparator);
+  const period = hour ? isHour12 && (dayPeriod ? "B" : "a") : dayPeriod && "B";
   return [exact, period, timeZoneName && "z"].filter(Boolean).join(" ");
 }
 
-export function pattern(locale: Locale, fields: Fields, twelve: boolean): string {
+export function pattern(locale: Locale, fields: Fields, isHour12: boolean): string {
   const date = datePattern(locale, fields);
-  const time = timePattern(locale, fields, twelve);
+  const time = timePattern(locale, fields, isHour12);
   if (!date || !time) return date || time;
   return (
     date +
     (date === "E" && /^h+(:mm(:ss)?( .)?| .)$/.test(time) && !fields.timeZoneName
       ? " "
-      : locale.joints[fields.month === "long" ? 0 : 1]) +
+      : locale.dateTimeSeparators[fields.month === "long" ? 0 : 1]) +
     time
   );
 }

@@ -1,7 +1,7 @@
-// The English names of the units of `Intl.NumberFormat`.
+// English unit names for `Intl.NumberFormat`.
 import type { Width } from "dgate:intl/locale";
 
-/** The short form, the narrow form if it is different, and the form after a slash if it is different. */
+/** Each value is `short|narrow|denominator`. The last two forms are omitted unless they differ. */
 // biome-ignore format: a table
 const UNITS = new Map(Object.entries({
   acre: "ac", bit: "bit", byte: "byte|B", celsius: "°C", centimeter: "cm", day: "day|d|d", degree: "deg|°", fahrenheit: "°F|°",
@@ -12,7 +12,7 @@ const UNITS = new Map(Object.entries({
   terabit: "Tb", terabyte: "TB", week: "wk|w|w", yard: "yd", year: "yr|y|y",
 }));
 
-/** The long forms that differ from the name, or from the name with an "s". */
+/** Long names that cannot be derived from the unit identifier and a plural "s". */
 const IRREGULAR: Record<string, [one: string, other: string]> = {
   celsius: ["degree Celsius", "degrees Celsius"],
   fahrenheit: ["degree Fahrenheit", "degrees Fahrenheit"],
@@ -32,18 +32,18 @@ export function isUnit(unit: string): boolean {
   return names.length <= 2 && names.every((name) => UNITS.has(name));
 }
 
-function simple(unit: string, width: Width, one: boolean): string {
-  if (width === "long") return IRREGULAR[unit]?.[one ? 0 : 1] ?? (one ? unit : `${unit}s`);
+function simpleUnitName(unit: string, width: Width, isSingular: boolean): string {
+  if (width === "long") return IRREGULAR[unit]?.[isSingular ? 0 : 1] ?? (isSingular ? unit : `${unit}s`);
   const [short = "", narrow = short] = UNITS.get(unit)?.split("|") ?? [];
   if (width === "narrow") return narrow;
-  return !one && ["day", "week", "month", "year"].includes(unit) ? `${short}s` : short;
+  return !isSingular && ["day", "week", "month", "year"].includes(unit) ? `${short}s` : short;
 }
 
 /** The name of a unit such as "day" or "kilometer-per-hour". */
-export function unitName(unit: string, width: Width, one: boolean): string {
+export function unitName(unit: string, width: Width, isSingular: boolean): string {
   const [first = "", per] = unit.split("-per-");
-  const name = simple(first, width, one);
+  const name = simpleUnitName(first, width, isSingular);
   if (per === undefined) return name;
-  if (width === "long") return `${name} per ${simple(per, width, true)}`;
-  return RATES[unit] ?? `${name}/${UNITS.get(per)?.split("|")[2] ?? simple(per, width, true)}`;
+  if (width === "long") return `${name} per ${simpleUnitName(per, width, true)}`;
+  return RATES[unit] ?? `${name}/${UNITS.get(per)?.split("|")[2] ?? simpleUnitName(per, width, true)}`;
 }

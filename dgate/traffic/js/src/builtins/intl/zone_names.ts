@@ -1,11 +1,10 @@
-// The English names of time zones, for the option `timeZoneName`. A zone without a name here is shown as its offset.
-import { SEASON, type Zone } from "dgate:intl/zones";
+// English time zone names for the `timeZoneName` option. Unlisted zones are displayed as their UTC offset.
+import { QUARTER_YEAR_MS, type Zone } from "dgate:intl/zones";
 
 export const STYLES = ["short", "long", "shortOffset", "longOffset", "shortGeneric", "longGeneric"] as const;
 
 /**
- * Each name with the standard offset in hours, and the abbreviations or the cities that have it at this offset.
- * "S" marks the names with "Summer Time" instead of "Daylight Time", and "=" those without "Standard".
+ * Each entry contains a name, its standard offset in hours, and the abbreviations or cities that use the name at that offset. "S" selects "Summer Time" instead of "Daylight Time", and "=" omits "Standard".
  */
 // biome-ignore format: a table
 const NAMES: [name: string, offset: number, keys: string, form?: "S" | "="][] = [
@@ -33,11 +32,11 @@ const NAMES: [name: string, offset: number, keys: string, form?: "S" | "="][] = 
   ["Tonga", 13, "Tongatapu", "S"], ["Line Islands", 14, "Kiritimati", "="],
 ];
 
-/** Readers know the abbreviations of their own continent. */
+/** A locale only abbreviates the zones of its own continent, which its readers recognize. */
 const AMERICAN = ["Hawaii-Aleutian", "Alaska", "Pacific", "Mountain", "Central", "Eastern", "Atlantic"];
 const EUROPEAN = ["Western European", "Central European", "Eastern European"];
 
-/** A country with one main zone gives it its name. */
+/** Location names by city. A country's only or primary zone is named after the country. */
 // biome-ignore format: a table
 const COUNTRIES: Record<string, string> = {
   Amsterdam: "Netherlands", Athens: "Greece", Auckland: "New Zealand", Bangkok: "Thailand", Berlin: "Germany", Bogota: "Colombia",
@@ -55,8 +54,8 @@ function offsetName(offset: number, long: boolean): string {
   const hours = Math.floor(size / 3600);
   const minutes = Math.floor(size / 60) % 60;
   const seconds = size % 60;
-  const two = (value: number) => `${value}`.padStart(2, "0");
-  return `GMT${offset < 0 ? "-" : "+"}${long ? two(hours) : hours}${long || minutes || seconds ? `:${two(minutes)}` : ""}${seconds ? `:${two(seconds)}` : ""}`;
+  const twoDigits = (value: number) => `${value}`.padStart(2, "0");
+  return `GMT${offset < 0 ? "-" : "+"}${long ? twoDigits(hours) : hours}${long || minutes || seconds ? `:${twoDigits(minutes)}` : ""}${seconds ? `:${twoDigits(seconds)}` : ""}`;
 }
 
 export function zoneName(zone: Zone, time: number, style: (typeof STYLES)[number], european: boolean): string {
@@ -68,10 +67,12 @@ export function zoneName(zone: Zone, time: number, style: (typeof STYLES)[number
   if (abbreviation === "UTC") return generic ? fallback : long ? "Coordinated Universal Time" : "UTC";
 
   const city = zone.name.slice(zone.name.lastIndexOf("/") + 1);
-  const place = /^(?!Etc)\w+\//.test(zone.name) ? `${COUNTRIES[city] ?? city.replaceAll("_", " ")} Time` : fallback;
-  const changes = generic && [-2, -1, 0, 1, 2].some((step) => zone.at(time + step * SEASON)[1]);
+  const locationName = /^(?!Etc)\w+\//.test(zone.name)
+    ? `${COUNTRIES[city] ?? city.replaceAll("_", " ")} Time`
+    : fallback;
+  const observesDst = generic && [-2, -1, 0, 1, 2].some((step) => zone.at(time + step * QUARTER_YEAR_MS)[1]);
   if (abbreviation === "GMT" || (offset === 3600 && (abbreviation === "BST" || abbreviation === "IST"))) {
-    if (changes) return place;
+    if (observesDst) return locationName;
     if (offset === 0) return long ? "Greenwich Mean Time" : "GMT";
     if (long) return abbreviation === "BST" ? "British Summer Time" : "Irish Standard Time";
     return european ? abbreviation : fallback;
@@ -81,12 +82,12 @@ export function zoneName(zone: Zone, time: number, style: (typeof STYLES)[number
   const found = NAMES.find(
     ([, hours, keys]) => hours === standard && keys.split(" ").some((key) => key === abbreviation || key === city),
   );
-  if (found === undefined) return generic ? place : fallback;
+  if (found === undefined) return generic ? locationName : fallback;
   const [name, , , form] = found;
   if (long)
-    return changes || form === "="
+    return observesDst || form === "="
       ? `${name} Time`
       : `${name} ${daylight ? (form === "S" ? "Summer" : "Daylight") : "Standard"} Time`;
-  if (!(european ? EUROPEAN : AMERICAN).includes(name)) return generic ? place : fallback;
-  return changes ? abbreviation.replace(/[SD]T$/, "T") : abbreviation;
+  if (!(european ? EUROPEAN : AMERICAN).includes(name)) return generic ? locationName : fallback;
+  return observesDst ? abbreviation.replace(/[SD]T$/, "T") : abbreviation;
 }

@@ -1,4 +1,4 @@
-//! Native functions of `zones.ts`: the IANA time zones, from the database in the binary.
+//! Native functions for `zones.ts` that look up IANA time zones in the embedded database.
 
 use crate::engine::text::Text;
 use jiff::Timestamp;
@@ -11,11 +11,11 @@ use std::sync::LazyLock;
 /// Seconds in 400 years, after which the calendar repeats.
 const CALENDAR_CYCLE: i64 = 146_097 * 86_400;
 
-/// The name of the zone that the C library is told to use, if the database has it.
-static MACHINE_ZONE: LazyLock<Option<String>> = LazyLock::new(|| {
+/// The IANA name of the system time zone, from `TZ` or `/etc/localtime`. `None` if it is not in the database.
+static SYSTEM_ZONE: LazyLock<Option<String>> = LazyLock::new(|| {
     let setting = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
     let setting = setting.trim_start_matches(':');
-    // A file in the folder of zones has the name in its path. Any other file may be a link to one.
+    // A path inside `zoneinfo/` contains the zone name. Any other file may be a symlink to such a path.
     let is_link = setting.starts_with('/') && !setting.contains("zoneinfo/");
     let path = if is_link {
         std::fs::read_link(setting).ok()?
@@ -27,15 +27,14 @@ static MACHINE_ZONE: LazyLock<Option<String>> = LazyLock::new(|| {
     (found != "Factory").then_some(found)
 });
 
-/// Installs the functions on `native`.
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("zoneName", Func::from(name))?;
     native.set("zoneNames", Func::from(names))?;
-    native.set("machineZoneName", Func::from(|| MACHINE_ZONE.clone()))?;
+    native.set("machineZoneName", Func::from(|| SYSTEM_ZONE.clone()))?;
     native.set("zoneAt", Func::from(offset_at))
 }
 
-/// The usual spelling of a name. Returns nothing for an unknown zone.
+/// Returns a zone name with its canonical capitalization, or `None` if the zone is unknown.
 fn name(Text(name): Text) -> Option<String> {
     TimeZone::get(&name).ok()?.iana_name().map(str::to_owned)
 }
@@ -47,7 +46,7 @@ fn names() -> Vec<String> {
 
 /// Returns `[offset in seconds, whether it is daylight saving time, abbreviation]` for a Unix time in seconds.
 fn offset_at(Text(name): Text, time: f64) -> Option<List<(i32, bool, String)>> {
-    // A `Date` reaches the year 275760, and jiff only 9999. No rule changes that far from today.
+    // `Date` supports years up to 275760, but jiff only up to 9999. No rules change that far from the present, so map distant times into jiff's range.
     let time = match time as i64 {
         far_future if far_future > 10 * CALENDAR_CYCLE => {
             10 * CALENDAR_CYCLE + far_future % CALENDAR_CYCLE

@@ -1,4 +1,4 @@
-// Time zones: IANA names such as "Europe/Zurich", offsets such as "+01:00", and the zone of the machine.
+// Resolves time zones for `Intl`: IANA names such as "Europe/Zurich", offsets such as "+01:00", and the system time zone.
 import { natives } from "dgate:idl";
 
 /** The offset in seconds, whether it is daylight saving time, and the abbreviation in the IANA database. */
@@ -6,7 +6,7 @@ export type Rule = [offset: number, daylight: boolean, abbreviation: string];
 
 export interface Zone {
   name: string;
-  /** The rule at a time in milliseconds. */
+  /** Returns the rule in effect at a Unix time in milliseconds. */
   at(time: number): Rule;
 }
 
@@ -19,9 +19,9 @@ const native = natives<{
 
 const UTC: Zone = { name: "UTC", at: () => [0, false, "UTC"] };
 
-/** The name of the machine's zone if it has daylight saving time, but no name in the database. */
+/** The name reported for a system time zone that observes daylight saving time but is not in the database. */
 const UNKNOWN = "Etc/Unknown";
-export const SEASON = 92 * 86_400_000;
+export const QUARTER_YEAR_MS = 92 * 86_400_000;
 
 const offsetOfDate = (time: number) => 0 - new Date(time).getTimezoneOffset() * 60;
 
@@ -29,14 +29,14 @@ function nameOfOffset(offset: number): string {
   return `${offset < 0 ? "-" : "+"}${new Date(Math.abs(offset) * 1000).toISOString().slice(11, 16)}`;
 }
 
-/** The zone of `Date`, which gets its offsets from the C library. */
-function findMachineZone(): Zone {
-  const seasons = [0, 1, 2, 3].map((step) => Date.now() + step * SEASON);
-  const offsets = seasons.map(offsetOfDate);
+/** Detects the time zone that `Date` uses, which gets its offsets from the C library. */
+function detectSystemZone(): Zone {
+  const sampleTimes = [0, 1, 2, 3].map((step) => Date.now() + step * QUARTER_YEAR_MS);
+  const offsets = sampleTimes.map(offsetOfDate);
   const name = native.machineZoneName();
-  // A container may have `TZ` without the files of that zone, or another zone's file under the name of UTC.
-  let named = name === undefined ? undefined : zoneOf(name);
-  if (seasons.some((time, index) => named?.at(time)[0] !== offsets[index])) named = undefined;
+  // Verify the name against the actual offsets: a container may set `TZ` without the zone's files, or mount another zone's file as UTC.
+  let named = name === undefined ? undefined : resolveZone(name);
+  if (sampleTimes.some((time, index) => named?.at(time)[0] !== offsets[index])) named = undefined;
   if (named === UTC || (named === undefined && offsets.every((offset) => offset === 0))) return UTC;
   const isFixed = offsets.every((offset) => offset === offsets[0]);
   return {
@@ -49,16 +49,16 @@ function findMachineZone(): Zone {
   };
 }
 
-let machineZone: Zone | undefined;
+let systemZone: Zone | undefined;
 
-/** Without a name, this is the zone of `Date`. */
-export function zoneOf(given: unknown): Zone {
-  if (given === undefined) {
-    machineZone ??= findMachineZone();
-    return machineZone;
+/** Resolves the `timeZone` option, which defaults to the system time zone. */
+export function resolveZone(option: unknown): Zone {
+  if (option === undefined) {
+    systemZone ??= detectSystemZone();
+    return systemZone;
   }
-  const text = `${given}`;
-  if (text === UNKNOWN && zoneOf(undefined).name === UNKNOWN) return zoneOf(undefined);
+  const text = `${option}`;
+  if (text === UNKNOWN && resolveZone(undefined).name === UNKNOWN) return resolveZone(undefined);
   if (/^(etc\/)?(utc|uct|gmt([+-]?0)?|universal|zulu|greenwich)$/i.test(text)) return UTC;
   const [, sign, hours, minutes = "00"] = /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?$/.exec(text) ?? [];
   if (sign !== undefined) {

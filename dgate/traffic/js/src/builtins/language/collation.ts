@@ -1,7 +1,7 @@
-// `localeCompare` in the default order of Unicode, which English, German, French and many other languages use.
+// `localeCompare` with the default Unicode collation order, which English, German, French and many other languages use.
 //
-// Letters decide first, then accents, then case. The tables cover the Latin script. Other letters follow by code point.
-import { choice, getCanonicalLocales, languageOf, optionsOf, warnOnce } from "dgate:intl/locale";
+// Strings are compared by base letters, then by accents, then by case. The tables cover the Latin script; other letters sort after it by code point.
+import { coerceOptions, enumOption, getCanonicalLocales, languageOf, warnOnce } from "dgate:intl/locale";
 
 interface Rules {
   accents: boolean;
@@ -11,8 +11,8 @@ interface Rules {
   ignorePunctuation: boolean;
 }
 
-/** The weights of a text, for each level of the comparison. */
-interface Key {
+/** A string's collation weights for each comparison level. */
+interface SortKey {
   letters: number[];
   accents: number[];
   cases: number[];
@@ -20,7 +20,7 @@ interface Key {
 
 const DEFAULT_RULES: Rules = { accents: true, case: true, upperFirst: false, numeric: false, ignorePunctuation: false };
 
-/** Languages that have no order of their own. */
+/** Languages that use the default collation without tailoring. */
 const DEFAULT_ORDER = ["de", "default", "en", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "und"];
 
 const PUNCTUATION = "\t\n\v\f\r _-‐–—,;:!¡?¿.·'‘’‚‹›\"“”„«»()[]{}§¶@*/\\&#%•";
@@ -28,17 +28,17 @@ const SYMBOLS = "`´¨^¯°©®+±÷×<=>¬|¦~";
 const CURRENCIES = "¤¢$£¥€";
 const LETTERS = "abcdeəfghiıjklmnŋopqrstuvwxyzþ";
 
-/** The first weight of each kind of character. There is room for all code points between two of them. */
+/** The base weight of each character class. The `OTHER_*` ranges are large enough for every code point. */
 const OTHER_SYMBOL = 1000;
 const CURRENCY = 2_000_000;
 const DIGIT = 2_001_000;
 const LETTER = 2_002_000;
 const OTHER_LETTER = 2_003_000;
 
-/** Combining accents in their order. */
+/** Combining accents in collation order. */
 const ACCENTS = "\u0301\u0300\u0306\u0302\u030c\u030a\u0308\u030b\u0303\u0307\u0338\u0327\u0328\u0304\u0335";
 
-/** Letters that sort as others with an accent, although Unicode does not decompose them. */
+/** Letters that sort as accented forms of other letters, although Unicode does not decompose them. */
 const EXPANSIONS: Record<string, string> = {
   ß: "s\u036fs",
   æ: "a\u036fe",
@@ -61,7 +61,7 @@ for (const [first, characters] of [
   for (let index = 0; index < characters.length; index++) WEIGHTS.set(characters[index], first + index);
 }
 
-/** By the code of an ASCII character. 0 for those that are ignored. */
+/** Weights indexed by ASCII code. Ignored characters have weight 0. */
 const ASCII_WEIGHTS = Array.from({ length: 128 }, (_, code) => {
   return WEIGHTS.get(String.fromCharCode(code).toLowerCase()) ?? 0;
 });
@@ -71,8 +71,8 @@ const IGNORED = /[\p{Cc}\p{Cf}\p{Variation_Selector}]/u;
 const SYMBOL = /[\p{P}\p{S}\p{Z}]/u;
 const NUMBER_OR_CHARACTER = /\d+|./gsu;
 
-/** Adds one character in lower case. */
-function addCharacter(key: Key, character: string, caseWeight: number): void {
+/** Appends the weights of one lower-case character. */
+function addCharacter(key: SortKey, character: string, caseWeight: number): void {
   let weight = WEIGHTS.get(character);
   if (weight === undefined) {
     const code = character.codePointAt(0) ?? 0;
@@ -88,16 +88,16 @@ function addCharacter(key: Key, character: string, caseWeight: number): void {
   key.cases.push(caseWeight);
 }
 
-/** A longer number is larger, and the digits decide between numbers of the same length. */
-function addNumber(key: Key, digits: string): void {
+/** Appends a run of digits so that it sorts numerically: by length first, then digit by digit. */
+function addNumber(key: SortKey, digits: string): void {
   const significant = digits.replace(/^0+/, "");
   key.letters.push(DIGIT, significant.length);
   for (const digit of significant) key.letters.push(Number(digit));
 }
 
-function keyOf(text: string, rules: Rules): Key {
-  const key: Key = { letters: [], accents: [], cases: [] };
-  // The Russian short I is a letter of its own.
+function sortKey(text: string, rules: Rules): SortKey {
+  const key: SortKey = { letters: [], accents: [], cases: [] };
+  // Recompose the Cyrillic short I, which is a separate letter.
   const plain = text.normalize("NFKD").replaceAll("и\u0306", "й").replaceAll("И\u0306", "Й");
   for (const part of rules.numeric ? (plain.match(NUMBER_OR_CHARACTER) ?? []) : plain) {
     if (rules.ignorePunctuation && PUNCTUATION.includes(part)) continue;
@@ -121,8 +121,8 @@ function compareWeights(left: number[], right: number[]): number {
   return Math.sign(left.length - right.length);
 }
 
-/** Most texts differ in a letter near their start, and need no keys. Returns 0 if that does not decide. */
-function compareAsciiStart(left: string, right: string): number {
+/** A fast path that avoids building sort keys, since most strings differ in an early letter. Returns 0 if inconclusive. */
+function compareAsciiPrefix(left: string, right: string): number {
   const length = Math.min(left.length, right.length);
   for (let index = 0; index < length; index++) {
     const leftWeight = ASCII_WEIGHTS[left.charCodeAt(index)];
@@ -133,14 +133,14 @@ function compareAsciiStart(left: string, right: string): number {
   return 0;
 }
 
-function rulesOf(given: unknown): Rules {
-  if (given === undefined) return DEFAULT_RULES;
-  const options = optionsOf(given);
-  const sensitivity = choice(options, "sensitivity", ["base", "accent", "case", "variant"]) ?? "variant";
+function resolveRules(rawOptions: unknown): Rules {
+  if (rawOptions === undefined) return DEFAULT_RULES;
+  const options = coerceOptions(rawOptions);
+  const sensitivity = enumOption(options, "sensitivity", ["base", "accent", "case", "variant"]) ?? "variant";
   return {
     accents: sensitivity === "accent" || sensitivity === "variant",
     case: sensitivity === "case" || sensitivity === "variant",
-    upperFirst: choice(options, "caseFirst", ["upper", "lower", "false"]) === "upper",
+    upperFirst: enumOption(options, "caseFirst", ["upper", "lower", "false"]) === "upper",
     numeric: Boolean(options.numeric),
     ignorePunctuation: Boolean(options.ignorePunctuation),
   };
@@ -158,12 +158,12 @@ export function localeCompare(self: unknown, other: unknown, locales: unknown, o
   const left = `${self}`;
   const right = `${other}`;
   if (locales !== undefined) checkLocales(locales);
-  const rules = rulesOf(options);
+  const rules = resolveRules(options);
   if (left === right) return 0;
-  const early = rules.numeric || rules.ignorePunctuation ? 0 : compareAsciiStart(left, right);
-  if (early !== 0) return early;
-  const leftKey = keyOf(left, rules);
-  const rightKey = keyOf(right, rules);
+  const prefixOrder = rules.numeric || rules.ignorePunctuation ? 0 : compareAsciiPrefix(left, right);
+  if (prefixOrder !== 0) return prefixOrder;
+  const leftKey = sortKey(left, rules);
+  const rightKey = sortKey(right, rules);
   return (
     compareWeights(leftKey.letters, rightKey.letters) ||
     (rules.accents ? compareWeights(leftKey.accents, rightKey.accents) : 0) ||

@@ -1,4 +1,4 @@
-// The code of functions, for `toString`. The gateway has it once for all engines, and finds it by its position.
+// Looks up source code for `Function.prototype.toString`. Engines do not retain source code; the gateway stores one shared copy and finds a function by its position.
 import { natives } from "dgate:idl";
 
 interface Natives {
@@ -7,10 +7,10 @@ interface Natives {
 
 const { textAt } = natives<Natives>("dgate:language/functions");
 
-/** Reads what the engine knows, whichever properties and prototype the function has. */
+/** Calls the engine's own getter, regardless of the function's properties and prototype. */
 const read = (target: unknown, name: string) => Reflect.get(Function.prototype, name, target);
 
-/** Undefined for a value that is not a function of a user module. */
+/** Returns the source of a function from a user module, or undefined for any other value. */
 export function textOf(target: unknown): string | undefined {
   if (typeof target !== "function") return undefined;
   const file = read(target, "fileName");

@@ -1,15 +1,14 @@
-//! Tells the patterns of modules from those of the built-in modules, which must not change `RegExp.$1` and its relatives.
-//! `last_match.ts` has the properties.
+//! Detects regular expressions that belong to built-in modules. Their matches must not update `RegExp.$1` and the other legacy static properties, which `last_match.ts` implements.
 
 use memchr::memmem;
 
-/// Whether a built-in module contains a literal with this pattern. Parsing all of them would take too long in a request.
+/// Returns whether `code` contains `pattern` as a regular expression literal. Uses a substring search, because parsing every built-in module during a request would be too slow.
 pub(super) fn has_literal(code: &str, pattern: &str) -> bool {
     let literal = format!("/{pattern}/");
     let mut found = memmem::find_iter(code.as_bytes(), literal.as_bytes());
-    found.any(|at| !code[..at].ends_with(is_in_name))
+    found.any(|at| !code[..at].ends_with(is_identifier_char))
 }
 
-fn is_in_name(c: char) -> bool {
+fn is_identifier_char(c: char) -> bool {
     c.is_alphanumeric() || c == '$' || c == '_'
 }

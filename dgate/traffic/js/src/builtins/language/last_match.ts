@@ -1,32 +1,31 @@
-// `RegExp.$1` to `$9`, `lastMatch`, `lastParen`, `leftContext`, `rightContext` and `input`.
+// The legacy static `RegExp` properties: `$1` to `$9`, `lastMatch`, `lastParen`, `leftContext`, `rightContext` and `input`.
 //
-// All methods of strings and patterns call `exec`, so that is replaced. It makes matching slower, and therefore only
-// an engine whose sources read these properties loads this module.
+// All matching methods call `exec`, so this module wraps it. The wrapper slows down matching, so it is only loaded if the engine's source code reads these properties.
 import { natives } from "dgate:idl";
 
 const { isInternalPattern } = natives<{ isInternalPattern(source: string): boolean }>("dgate:language/last_match");
 
-const MAX_KNOWN_PATTERNS = 1000;
-/** No pattern of a built-in module is longer. */
+const MAX_CACHED_PATTERNS = 1000;
+/** An upper bound on the length of the patterns in built-in modules. */
 const MAX_INTERNAL_LENGTH = 500;
 
-/** The last match and its groups. It is a copy, because the caller may change its result. */
+/** A copy of the last match and its groups, because the caller may modify the original. */
 let groups: (string | undefined)[] = [""];
 let subject = "";
 let start = 0;
-/** The subject, until a module assigns another text. */
+/** `RegExp.input`, which equals `subject` unless user code assigns to it. */
 let input = "";
 
-const known = new Map<string, boolean>();
+const patternCache = new Map<string, boolean>();
 
-/** A call of `console.log` or `new URL` between a match and `RegExp.$1` must not change the result. */
+/** Whether a pattern belongs to a built-in module. Calling `console.log` or `new URL` must not change `RegExp.$1`. */
 function isInternal(source: string): boolean {
   if (source.length > MAX_INTERNAL_LENGTH) return false;
-  let found = known.get(source);
+  let found = patternCache.get(source);
   if (found === undefined) {
-    if (known.size >= MAX_KNOWN_PATTERNS) known.clear();
+    if (patternCache.size >= MAX_CACHED_PATTERNS) patternCache.clear();
     found = isInternalPattern(source);
-    known.set(source, found);
+    patternCache.set(source, found);
   }
   return found;
 }

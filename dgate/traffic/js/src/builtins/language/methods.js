@@ -1,10 +1,10 @@
-// Replaces the methods of the language in which the engine differs from V8. Their code is loaded on first use.
+// Replaces standard methods that behave differently in QuickJS than in V8. The implementations are loaded on first use.
 import { load } from "dgate:idl";
 import native from "dgate:native";
 
 const replace = (object, name, value) => Object.defineProperty(object, name, { value, writable: true, configurable: true });
 
-// The engine knows no locale.
+// QuickJS has no locale support, so delegate to the built-in `Intl`.
 function localize(prototype, name, kind) {
   const { [name]: method } = {
     [name](locales = undefined, options = undefined) {
@@ -21,30 +21,30 @@ localize(BigInt.prototype, "toLocaleString", "bigint");
 localize(Array.prototype, "toLocaleString", "list");
 localize(Object.getPrototypeOf(Uint8Array.prototype), "toLocaleString", "list");
 
-// Few languages have their own capital letters, so these only warn of them.
+// Few languages have special case mappings, so these wrappers only warn when such a language is requested.
 for (const name of ["toLocaleLowerCase", "toLocaleUpperCase"]) {
-  const plain = String.prototype[name];
+  const original = String.prototype[name];
   const { [name]: method } = {
     [name](locales = undefined) {
       if (locales !== undefined) load("dgate:intl/locale").checkCases(locales);
-      return plain.call(this);
+      return original.call(this);
     },
   };
   replace(String.prototype, name, method);
 }
 
-// The engine keeps no code of functions, and compares texts by their code points.
-const engineText = Function.prototype.toString;
-const asInV8 = {
-  toString() { return load("dgate:language/functions").textOf(this) ?? engineText.call(this); },
+// The engine does not retain function source code, and its `localeCompare` orders strings by code point.
+const nativeToString = Function.prototype.toString;
+const overrides = {
+  toString() { return load("dgate:language/functions").textOf(this) ?? nativeToString.call(this); },
   localeCompare(other, locales = undefined, options = undefined) {
     return load("dgate:language/collation").localeCompare(this, other, locales, options);
   },
 };
-Function.prototype.toString = asInV8.toString;
-String.prototype.localeCompare = asInV8.localeCompare;
+Function.prototype.toString = overrides.toString;
+String.prototype.localeCompare = overrides.localeCompare;
 
-// These two slow down the code that they correct, so they are loaded only where they are needed.
+// These two patches slow down `RegExp` and `Date`, so they are only loaded when needed.
 if (native.readsLastMatch()) load("dgate:language/last_match");
 
 const offsetIn = (month) => new Date(Date.UTC(new Date().getUTCFullYear(), month)).getTimezoneOffset();

@@ -1,5 +1,4 @@
-//! Methods of the language that behave as in V8: `toString` of functions, `localeCompare`, `RegExp.$1`, and the local
-//! time of `Date`.
+//! Patches that make QuickJS behave like V8: `Function.prototype.toString`, `localeCompare`, `RegExp.$1`, and local time conversion in `Date`.
 
 mod last_match;
 
@@ -10,7 +9,7 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result};
 
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("language/collation").hints(&["localeCompare"]),
     part!("language/functions").natives(&[install]),
     part!("language/last_match").natives(&[install_for_last_match]),
@@ -32,15 +31,15 @@ fn install_for_last_match<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()>
     native.set("isInternalPattern", Func::from(is_internal_pattern))
 }
 
-/// Whether only built-in modules have a literal with this pattern.
+/// Returns whether this regular expression occurs as a literal in a built-in module, but not in user code.
 fn is_internal_pattern(ctx: Ctx<'_>, Text(pattern): Text) -> Result<bool> {
     let vm = vm(&ctx)?;
-    let is_own = vm
+    let is_in_user_code = vm
         .maps
         .0
         .values()
         .any(|source| source.has_pattern(&pattern));
-    Ok(!is_own && super::sources().any(|code| last_match::has_literal(code, &pattern)))
+    Ok(!is_in_user_code && super::sources().any(|code| last_match::has_literal(code, &pattern)))
 }
 
 fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {

@@ -1,6 +1,6 @@
-// `node:assert`. Errors have the fields of Node. Their generated messages have its first line, and a simpler diff.
+// The `node:assert` module. Errors have the same fields as in Node. Generated messages start with the same line, but use a simpler diff.
 import { isDeepEqual, isDeepStrictEqual } from "dgate:node/equal";
-import { coded, invalidType, needFunction } from "dgate:node/errors";
+import { invalidType, nodeError, validateFunction } from "dgate:node/errors";
 import { inspect } from "dgate:node/inspect";
 
 type Message = string | Error | undefined;
@@ -16,7 +16,7 @@ interface Failure {
 const show = (value: unknown) =>
   inspect(value, { compact: false, sorted: true, depth: 1000, maxArrayLength: null, customInspect: false });
 
-/** Marks the lines between the common start and the common end. */
+/** Builds a diff that marks all lines between the common prefix and the common suffix. */
 function difference(actual: unknown, expected: unknown): string {
   const a = show(actual).split("\n");
   const b = show(expected).split("\n");
@@ -83,7 +83,7 @@ export class AssertionError extends Error {
   }
 }
 
-/** Throws the message if it is an error. `generated` replaces a missing one. */
+/** Throws an `AssertionError`, or `failure.message` itself if that is an error. `generated` is the default message. */
 function raise(failure: Failure, generated?: string): never {
   if (failure.message instanceof Error) throw failure.message;
   throw Object.assign(new AssertionError({ ...failure, message: failure.message ?? generated }), {
@@ -94,13 +94,13 @@ function raise(failure: Failure, generated?: string): never {
 function comparison(operator: string, holds: (actual: unknown, expected: unknown) => boolean): Assertion {
   return (...args) => {
     if (args.length < 2)
-      throw coded(TypeError, "ERR_MISSING_ARGS", 'The "actual" and "expected" arguments must be specified');
+      throw nodeError(TypeError, "ERR_MISSING_ARGS", 'The "actual" and "expected" arguments must be specified');
     const [actual, expected, message] = args;
     if (!holds(actual, expected)) raise({ actual, expected, operator, message });
   };
 }
 
-// biome-ignore lint/suspicious/noDoubleEquals: the loose comparison is defined by it
+// biome-ignore lint/suspicious/noDoubleEquals: loose equality is intended
 const isEqual = (a: unknown, b: unknown) => a == b || Object.is(a, b);
 
 export const equal = comparison("==", isEqual);
@@ -146,7 +146,7 @@ function matching(operator: string, wanted: boolean): Assertion {
 export const match = matching("match", true);
 export const doesNotMatch = matching("doesNotMatch", false);
 
-/** Why an error is not the expected one, if it is not. */
+/** Explains why an error does not match `expected`. Returns undefined if it matches. */
 function mismatch(error: unknown, expected: unknown): string | undefined {
   if (expected instanceof RegExp) {
     return expected.test(String(error))
@@ -178,11 +178,11 @@ function mismatch(error: unknown, expected: unknown): string | undefined {
   return undefined;
 }
 
-/** What was thrown. It is empty if nothing was. */
+/** Contains the thrown value, or is empty if nothing was thrown. */
 type Outcome = unknown[];
 
 function run(action: () => unknown): Outcome {
-  needFunction(action, "fn");
+  validateFunction(action, "fn");
   try {
     action();
     return [];
@@ -199,7 +199,7 @@ async function settle(action: unknown): Promise<Outcome> {
       (error: unknown) => [error],
     );
   if (promise === action) throw invalidType("promiseFn", "of type function or an instance of Promise", action);
-  throw coded(
+  throw nodeError(
     TypeError,
     "ERR_INVALID_RETURN_VALUE",
     `Expected instance of Promise to be returned from the "promiseFn" function but got ${inspect(promise)}.`,
@@ -216,11 +216,11 @@ function expectError(outcome: Outcome, operator: string, noun: string, expected:
       message: `Missing expected ${noun}${name ? ` (${name})` : ""}${message ? `: ${message}` : "."}`,
     });
   }
-  const why = expected === undefined || expected === null ? undefined : mismatch(outcome[0], expected);
-  if (why !== undefined) raise({ actual: outcome[0], expected, operator, message }, why);
+  const reason = expected === undefined || expected === null ? undefined : mismatch(outcome[0], expected);
+  if (reason !== undefined) raise({ actual: outcome[0], expected, operator, message }, reason);
 }
 
-function expectNone(outcome: Outcome, operator: string, noun: string, expected: unknown, message?: Message): void {
+function expectNoError(outcome: Outcome, operator: string, noun: string, expected: unknown, message?: Message): void {
   if (outcome.length === 0) return;
   if (typeof expected === "string") [expected, message] = [undefined, expected];
   const [actual] = outcome;
@@ -238,7 +238,7 @@ export function throws(action: () => unknown, expected?: unknown, message?: Mess
 }
 
 export function doesNotThrow(action: () => unknown, expected?: unknown, message?: Message): void {
-  expectNone(run(action), "doesNotThrow", "exception", expected, message);
+  expectNoError(run(action), "doesNotThrow", "exception", expected, message);
 }
 
 export async function rejects(action: unknown, expected?: unknown, message?: Message): Promise<void> {
@@ -246,7 +246,7 @@ export async function rejects(action: unknown, expected?: unknown, message?: Mes
 }
 
 export async function doesNotReject(action: unknown, expected?: unknown, message?: Message): Promise<void> {
-  expectNone(await settle(action), "doesNotReject", "rejection", expected, message);
+  expectNoError(await settle(action), "doesNotReject", "rejection", expected, message);
 }
 
 // biome-ignore format: a list

@@ -1,4 +1,4 @@
-// `node:assert/strict`, where the loose comparisons are the strict ones.
+// The `node:assert/strict` module, in which `equal` and `deepEqual` use strict comparison.
 import { strict } from "dgate:node/assert";
 
 export const { AssertionError, ok, fail, ifError, match, doesNotMatch, throws, doesNotThrow, rejects, doesNotReject } =

@@ -1,16 +1,16 @@
-// `node:async_hooks`. `frames.ts` carries the stores. As on Workers, there are no ids, and hooks are never called.
-import { needFunction, needString } from "dgate:node/errors";
+// The `node:async_hooks` module. Stores live in async context frames, which `frames.ts` propagates. As on Cloudflare Workers, async IDs are always 0 and hooks are never called.
+import { validateFunction, validateString } from "dgate:node/errors";
 import { currentFrame, enterFrame, type Frame, runIn } from "dgate:node/frames";
 
 type Action<T = unknown> = (...args: never[]) => T;
 
-/** A function that always runs in this frame. Without `self`, it passes its own `this` on. */
-function bound(frame: Frame, action: Action, self?: unknown): Action {
-  needFunction(action, "fn");
+/** Binds a function to a frame. If `self` is omitted, the wrapper forwards its own `this`. */
+function bindToFrame(frame: Frame, action: Action, self?: unknown): Action {
+  validateFunction(action, "fn");
   function inFrame(this: unknown, ...args: unknown[]) {
     return runIn(frame, action, self === undefined ? this : self, args);
   }
-  // Express tells error handlers by their number of parameters.
+  // Preserve `length`, because Express recognizes error handlers by their arity.
   return Object.defineProperty(inFrame, "length", { value: action.length });
 }
 
@@ -26,11 +26,13 @@ export class AsyncLocalStorage<T> {
   }
 
   static bind(action: Action): Action {
-    return bound(currentFrame(), action);
+    return bindToFrame(currentFrame(), action);
   }
 
   static snapshot(): Action {
-    return bound(currentFrame(), (action: (...args: unknown[]) => unknown, ...args: unknown[]) => action(...args));
+    return bindToFrame(currentFrame(), (action: (...args: unknown[]) => unknown, ...args: unknown[]) =>
+      action(...args),
+    );
   }
 
   get name(): string {
@@ -47,7 +49,7 @@ export class AsyncLocalStorage<T> {
   }
 
   run<R>(store: T | undefined, callback: Action<R>, ...args: unknown[]): R {
-    needFunction(callback, "callback");
+    validateFunction(callback, "callback");
     return runIn(this.#frameWith(store), callback, undefined, args);
   }
 
@@ -68,7 +70,7 @@ export class AsyncResource {
   #frame = currentFrame();
 
   constructor(type: string) {
-    if (type !== undefined) needString(type, "type");
+    if (type !== undefined) validateString(type, "type");
   }
 
   static bind(action: Action, type?: string, self?: unknown): Action {
@@ -76,7 +78,7 @@ export class AsyncResource {
   }
 
   bind(action: Action, self?: unknown): Action {
-    return Object.assign(bound(this.#frame, action, self), { asyncResource: this });
+    return Object.assign(bindToFrame(this.#frame, action, self), { asyncResource: this });
   }
 
   runInAsyncScope<R>(action: Action<R>, self?: unknown, ...args: unknown[]): R {

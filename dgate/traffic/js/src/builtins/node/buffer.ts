@@ -1,9 +1,17 @@
-// The global `Buffer`. `buffer_module.ts` has the other exports of `node:buffer`.
+// The global `Buffer`. The other `node:buffer` exports are in `buffer_module.ts`.
 //
 // Every buffer has its own memory. Node's shared pool would let one request read the bytes of another.
 import * as codec from "dgate:node/codec";
-import { coded, invalidType, invalidValue, needInteger, needNumber, needString, outOfRange } from "dgate:node/errors";
-import { numbers } from "dgate:node/numbers";
+import {
+  invalidType,
+  invalidValue,
+  nodeError,
+  outOfRange,
+  validateInteger,
+  validateNumber,
+  validateString,
+} from "dgate:node/errors";
+import { numberMethods } from "dgate:node/numbers";
 
 const { encode, encodingOf, findEncoding, view } = codec;
 const { fill, indexOf, lastIndexOf } = Uint8Array.prototype;
@@ -12,31 +20,31 @@ const BYTES = "an instance of Buffer or Uint8Array";
 export const kMaxLength = 2 ** 31 - 1;
 export const INSPECT_MAX_BYTES = 50;
 
-/** Creates the instances. `Buffer` cannot be a class, because packages call it without `new`. */
+/** The class of all `Buffer` instances. `Buffer` itself cannot be a class, because packages call it without `new`. */
 class Bytes extends Uint8Array {}
 
 export const isArrayBuffer = (value: unknown): value is ArrayBuffer =>
   value instanceof ArrayBuffer || value instanceof SharedArrayBuffer;
 
-export function needBytes(value: unknown, name: string): asserts value is Uint8Array {
+export function validateBytes(value: unknown, name: string): asserts value is Uint8Array {
   if (!(value instanceof Uint8Array)) throw invalidType(name, BYTES, value);
 }
 
 function allocate(size: unknown): Bytes {
-  needNumber(size, "size");
+  validateNumber(size, "size");
   if (!(size >= 0 && size <= kMaxLength)) throw outOfRange("size", `>= 0 && <= ${kMaxLength}`, size);
   return new Bytes(size);
 }
 
-const outside = (name: string) =>
-  coded(RangeError, "ERR_BUFFER_OUT_OF_BOUNDS", `"${name}" is outside of buffer bounds`);
+const outOfBounds = (name: string) =>
+  nodeError(RangeError, "ERR_BUFFER_OUT_OF_BOUNDS", `"${name}" is outside of buffer bounds`);
 
-function share(memory: ArrayBuffer, offset: unknown, length: unknown): Bytes {
+function fromArrayBuffer(memory: ArrayBuffer, offset: unknown, length: unknown): Bytes {
   const start = Number(offset) || 0;
-  const room = memory.byteLength - start;
-  if (room < 0) throw outside("offset");
-  const size = length === undefined ? room : Math.max(Number(length) || 0, 0);
-  if (size > room) throw outside("length");
+  const available = memory.byteLength - start;
+  if (available < 0) throw outOfBounds("offset");
+  const size = length === undefined ? available : Math.max(Number(length) || 0, 0);
+  if (size > available) throw outOfBounds("length");
   return new Bytes(memory, start, size);
 }
 
@@ -50,7 +58,7 @@ function from(value: unknown, second?: unknown, length?: unknown): Bytes {
   if (typeof value === "string")
     return new Bytes(encode(value, typeof second === "string" && second ? encodingOf(second) : "utf8").buffer);
   if (typeof value === "object" && value !== null) {
-    if (isArrayBuffer(value)) return share(value, second, length);
+    if (isArrayBuffer(value)) return fromArrayBuffer(value, second, length);
     const object = value as {
       length?: unknown;
       buffer?: unknown;
@@ -81,8 +89,8 @@ function construct(value: unknown, second?: unknown, length?: unknown): Bytes {
 }
 
 function compare(a: unknown, b: unknown): number {
-  needBytes(a, "buf1");
-  needBytes(b, "buf2");
+  validateBytes(a, "buf1");
+  validateBytes(b, "buf2");
   return codec.compare(a, b);
 }
 
@@ -99,8 +107,8 @@ const statics = {
   copyBytesFrom(source: Uint8Array<ArrayBuffer>, offset = 0, length?: number) {
     if (!ArrayBuffer.isView(source) || source instanceof DataView)
       throw invalidType("view", "an instance of TypedArray", source);
-    needInteger(offset, "offset", 0, Number.MAX_SAFE_INTEGER);
-    if (length !== undefined) needInteger(length, "length", 0, Number.MAX_SAFE_INTEGER);
+    validateInteger(offset, "offset", 0, Number.MAX_SAFE_INTEGER);
+    if (length !== undefined) validateInteger(length, "length", 0, Number.MAX_SAFE_INTEGER);
     const part = source.subarray(offset, offset + (length ?? source.length));
     return copyOf(new Uint8Array(part.buffer, part.byteOffset, part.byteLength));
   },
@@ -110,11 +118,11 @@ const statics = {
   concat(list: Uint8Array[], length?: number) {
     if (!Array.isArray(list)) throw invalidType("list", "an instance of Array", list);
     if (list.length === 0) return new Bytes(0);
-    if (length !== undefined) needInteger(length, "length");
+    if (length !== undefined) validateInteger(length, "length");
     let total = 0;
     let at = 0;
     for (const [i, part] of list.entries()) {
-      needBytes(part, `list[${i}]`);
+      validateBytes(part, `list[${i}]`);
       total += part.length;
     }
     const joined = allocate(length ?? total);
@@ -149,7 +157,7 @@ function search(bytes: Uint8Array, value: unknown, offset: unknown, name: unknow
   at = Math.min(Math.max(at, 0), bytes.length);
   if (needle.length === 0) return at;
   let found = codec.find(bytes, needle, at, backwards);
-  // A character of UTF-16 starts at an even position.
+  // UTF-16 code units start at even offsets, so skip misaligned matches.
   while (found % 2 === 1 && findEncoding(name) === "utf16le")
     found = codec.find(bytes, needle, found + (backwards ? -1 : 1), backwards);
   return found;
@@ -157,7 +165,7 @@ function search(bytes: Uint8Array, value: unknown, offset: unknown, name: unknow
 
 function swap(bytes: Uint8Array, size: number): Uint8Array {
   if (bytes.length % size !== 0)
-    throw coded(RangeError, "ERR_INVALID_BUFFER_SIZE", `Buffer size must be a multiple of ${size * 8}-bits`);
+    throw nodeError(RangeError, "ERR_INVALID_BUFFER_SIZE", `Buffer size must be a multiple of ${size * 8}-bits`);
   for (let at = 0; at < bytes.length; at += size) {
     for (let i = at, j = at + size - 1; i < j; i++, j--) {
       const byte = bytes[i] as number;
@@ -208,13 +216,13 @@ const methods = {
     if (typeof offset === "string" && length === undefined) return methods.write.call(this, value, 0, offset);
     if (typeof length === "string") return methods.write.call(this, value, offset, undefined, length);
     const start = offset === undefined ? 0 : offset;
-    needInteger(start, "offset", 0, this.length);
-    if (length !== undefined) needInteger(length, "length", 0, this.length);
-    needString(value, "string");
+    validateInteger(start, "offset", 0, this.length);
+    if (length !== undefined) validateInteger(length, "length", 0, this.length);
+    validateString(value, "string");
     const encoding = encodingOf(name || undefined);
     const bytes = encode(value, encoding);
     let size = Math.min(bytes.length, length ?? this.length, this.length - start);
-    // No part of a character is written.
+    // Never write a partial character.
     if (encoding === "utf16le") size -= size % 2;
     if (encoding === "utf8") while (((bytes[size] ?? 0) & 0xc0) === 0x80) size--;
     this.set(view(bytes, 0, size), start);
@@ -227,8 +235,8 @@ const methods = {
       return methods.fill.call(this, value, offset, undefined, end);
     const pattern = typeof value === "string" ? encode(value, encodingOf(name || undefined)) : value;
     const [first, last] = offset === undefined ? [0, this.length] : [offset, end ?? this.length];
-    needInteger(first, "offset");
-    needInteger(last, "end", 0, this.length);
+    validateInteger(first, "offset");
+    validateInteger(last, "end", 0, this.length);
     if (first >= last) return this;
     if (value === "" || !ArrayBuffer.isView(pattern)) return fill.call(this, Number(value) & 255, first, last);
     if (pattern.byteLength === 0) throw invalidValue("value", value);
@@ -239,7 +247,7 @@ const methods = {
     return this;
   },
   copy(this: Uint8Array, target: Uint8Array, targetStart?: number, sourceStart?: number, sourceEnd?: number) {
-    needBytes(target, "target");
+    validateBytes(target, "target");
     const to = integer(targetStart);
     const first = integer(sourceStart);
     const last = sourceEnd === undefined ? this.length : integer(sourceEnd);
@@ -252,7 +260,7 @@ const methods = {
     return size;
   },
   equals(this: Uint8Array, other: Uint8Array) {
-    needBytes(other, "otherBuffer");
+    validateBytes(other, "otherBuffer");
     return this.length === other.length && codec.compare(this, other) === 0;
   },
   compare(
@@ -263,11 +271,11 @@ const methods = {
     sourceStart = 0,
     sourceEnd = this.length,
   ) {
-    needBytes(target, "target");
-    needInteger(targetStart, "targetStart");
-    needInteger(targetEnd, "targetEnd", 0, target.length);
-    needInteger(sourceStart, "sourceStart");
-    needInteger(sourceEnd, "sourceEnd", 0, this.length);
+    validateBytes(target, "target");
+    validateInteger(targetStart, "targetStart");
+    validateInteger(targetEnd, "targetEnd", 0, target.length);
+    validateInteger(sourceStart, "sourceStart");
+    validateInteger(sourceEnd, "sourceEnd", 0, this.length);
     return codec.compare(
       view(this, Math.min(sourceStart, sourceEnd), sourceEnd),
       view(target, Math.min(targetStart, targetEnd), targetEnd),
@@ -293,7 +301,7 @@ const methods = {
   },
 };
 
-// Node does not document `utf8Slice`, `latin1Write` and their relatives, but parsers such as busboy call them.
+// Methods such as `utf8Slice` and `latin1Write` are undocumented in Node, but parsers such as busboy call them.
 for (const encoding of ["utf8", "ucs2", "latin1", "ascii", "base64", "base64url", "hex"]) {
   Object.assign(Bytes.prototype, {
     [`${encoding}Slice`](this: Uint8Array, start?: number, end?: number) {
@@ -306,7 +314,7 @@ for (const encoding of ["utf8", "ucs2", "latin1", "ascii", "base64", "base64url"
 }
 
 // The members are enumerable, because packages such as safe-buffer copy them with for-in.
-Object.assign(Bytes.prototype, methods, numbers, { constructor: construct });
+Object.assign(Bytes.prototype, methods, numberMethods, { constructor: construct });
 Object.defineProperty(Object.assign(construct, statics, { prototype: Bytes.prototype }), "name", { value: "Buffer" });
 Object.defineProperty(construct, Symbol.species, { value: Bytes, configurable: true });
 Object.setPrototypeOf(construct, Uint8Array);

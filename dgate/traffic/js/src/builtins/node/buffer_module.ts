@@ -1,5 +1,5 @@
 // `node:buffer`. It is separate from `buffer.ts`, so that the global `Buffer` does not load `Blob`.
-import { Buffer, INSPECT_MAX_BYTES, isArrayBuffer, kMaxLength, needBytes } from "dgate:node/buffer";
+import { Buffer, INSPECT_MAX_BYTES, isArrayBuffer, kMaxLength, validateBytes } from "dgate:node/buffer";
 import * as codec from "dgate:node/codec";
 import { invalidType } from "dgate:node/errors";
 
@@ -21,7 +21,7 @@ export const isAscii = (input: unknown) => checked(codec.isAscii, input);
 
 /** Characters that the new encoding lacks become question marks. */
 export function transcode(source: Uint8Array, fromEncoding: string, toEncoding: string): Uint8Array {
-  needBytes(source, "source");
+  validateBytes(source, "source");
   const decoded = codec.decode(source, codec.encodingOf(fromEncoding));
   const encoding = codec.encodingOf(toEncoding);
   const missing =

@@ -1,8 +1,6 @@
-//! Native functions of `codec.ts`: the encodings of `Buffer`, and comparing and searching bytes.
+//! Native functions for `codec.ts`: `Buffer` encodings, and byte comparison and search.
 //!
-//! Like Node, the decoders accept any text: `"6g"` as hex is empty, and base64 skips unknown characters. Each function
-//! takes linear time, and holds at most a few copies of a value that the engine has already counted. Long conversions
-//! leave the worker.
+//! As in Node, the decoders accept any input: `"6g"` decodes to no bytes as hex, and base64 skips unknown characters. Each function runs in linear time, and allocates at most a few copies of a value that already counts towards the memory limit. Large conversions are moved off the worker thread.
 
 use crate::engine::long_calls::{self, time_for_text};
 use crate::engine::raw;
@@ -11,7 +9,6 @@ use memchr::memmem;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result, String as JsString, TypedArray, Value};
 
-/// Installs the functions on `native`.
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("encode", Func::from(encode))?;
     native.set("decode", Func::from(decode))?;
@@ -26,7 +23,7 @@ fn bytes(value: &Value<'_>) -> Vec<u8> {
     raw::copy_bytes(value).unwrap_or_default()
 }
 
-/// The bytes that a string stands for.
+/// Converts a string to bytes, like `Buffer.from(string, encoding)`.
 fn encode<'js>(
     ctx: Ctx<'js>,
     string: JsString<'js>,
@@ -46,7 +43,7 @@ fn encode<'js>(
     raw::bytes_array(&ctx, &bytes)
 }
 
-/// The UTF-16 code units of the engine's UTF-8, which may contain lone surrogates.
+/// Converts the engine's UTF-8, which may contain lone surrogates, to UTF-16 code units.
 fn utf16_units(text: &[u8]) -> impl Iterator<Item = u16> {
     let characters = text.chunk_by(|_, next| next & 0xc0 == 0x80);
     characters.flat_map(|character| {
@@ -85,7 +82,7 @@ fn from_hex(text: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// Decodes both alphabets, up to the first `=`.
+/// Decodes standard or URL-safe base64, stopping at the first `=`.
 fn from_base64(text: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 2);
     let mut bits = 0u32;
@@ -110,8 +107,7 @@ fn from_base64(text: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The text of bytes in `utf8`, `latin1`, `ascii` or `utf16le`. Returns nothing for UTF-16 with a lone surrogate, which
-/// Rust's strings cannot hold.
+/// Decodes `utf8`, `latin1`, `ascii` or `utf16le` bytes to a string. Returns `None` for UTF-16 with a lone surrogate, which Rust strings cannot represent.
 fn decode<'js>(
     ctx: Ctx<'js>,
     view: Value<'js>,
@@ -119,11 +115,11 @@ fn decode<'js>(
 ) -> Result<Option<JsString<'js>>> {
     let bytes = bytes(&view);
     let estimate = time_for_text(bytes.len());
-    let text = long_calls::run(&ctx, estimate, move || text_of(bytes, &encoding))?;
+    let text = long_calls::run(&ctx, estimate, move || decode_bytes(bytes, &encoding))?;
     text.map(|text| JsString::from_str(ctx, &text)).transpose()
 }
 
-fn text_of(bytes: Vec<u8>, encoding: &str) -> Option<String> {
+fn decode_bytes(bytes: Vec<u8>, encoding: &str) -> Option<String> {
     let text = match encoding {
         "latin1" => encoding_rs::mem::decode_latin1(&bytes).into_owned(),
         "ascii" => bytes.iter().map(|byte| char::from(byte & 0x7f)).collect(),
@@ -136,7 +132,7 @@ fn text_of(bytes: Vec<u8>, encoding: &str) -> Option<String> {
     Some(text)
 }
 
-/// A lone surrogate has three bytes, like its replacement.
+/// Returns a string's UTF-8 length. Lone surrogates need no special case, because they take three bytes, like U+FFFD.
 fn utf8_length(string: JsString<'_>) -> Result<usize> {
     raw::with_bytes(&string, <[u8]>::len)
 }
@@ -154,7 +150,7 @@ fn compare<'js>(a: Value<'js>, b: Value<'js>) -> i32 {
     bytes(&a).cmp(&bytes(&b)) as i32
 }
 
-/// The position of the first or the last `needle`.
+/// Returns the position of the first occurrence of `needle`, or of the last occurrence if `last` is set.
 fn find<'js>(haystack: Value<'js>, needle: Value<'js>, last: bool) -> Option<usize> {
     let search = if last { memmem::rfind } else { memmem::find };
     search(&bytes(&haystack), &bytes(&needle))

@@ -1,6 +1,6 @@
-// Converts between text and bytes in the encodings of Node, and compares and searches bytes.
+// Converts between strings and bytes in Node's encodings, and compares and searches bytes.
 import { natives } from "dgate:idl";
-import { coded } from "dgate:node/errors";
+import { nodeError } from "dgate:node/errors";
 
 export type Encoding = "utf8" | "utf16le" | "latin1" | "ascii" | "base64" | "base64url" | "hex";
 
@@ -16,7 +16,7 @@ const native = natives<{
 
 export const { encode, utf8Length, isUtf8, isAscii, compare } = native;
 
-// The engine has these methods, and TypeScript's library for ES2023 does not.
+// The engine implements these methods, but TypeScript's ES2023 library does not declare them.
 const { toHex, toBase64 } = Uint8Array.prototype as unknown as { toHex(): string; toBase64(options?: object): string };
 
 const NAMES = new Map<string, Encoding>([
@@ -35,11 +35,11 @@ export const findEncoding = (name: unknown): Encoding | undefined =>
 
 export function encodingOf(name: unknown): Encoding {
   const found = name === undefined ? "utf8" : findEncoding(name);
-  if (found === undefined) throw coded(TypeError, "ERR_UNKNOWN_ENCODING", `Unknown encoding: ${name}`);
+  if (found === undefined) throw nodeError(TypeError, "ERR_UNKNOWN_ENCODING", `Unknown encoding: ${name}`);
   return found;
 }
 
-/** A part of `bytes`. `subarray` would call the constructor of a subclass. */
+/** Returns a view of a range of `bytes`. Avoids `subarray`, which would call a subclass's constructor. */
 export const view = (bytes: Uint8Array, start: number, end: number): Uint8Array =>
   start === 0 && end === bytes.length ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start);
 
@@ -59,9 +59,9 @@ function codeUnits(bytes: Uint8Array): string {
   return parts.join("");
 }
 
-/** The nearest position of `needle` from `from` on, or up to `from` if `backwards` is set. Otherwise -1. */
+/** Searches for `needle`, forwards or backwards, starting at `from`. Returns -1 if it is not found. */
 export function find(haystack: Uint8Array, needle: Uint8Array, from: number, backwards: boolean): number {
-  // The native function copies its input. Growing windows keep a loop over all matches linear.
+  // The native function copies its input, so search in growing windows to keep a loop over all matches linear.
   for (let size = 256 + needle.length; ; size *= 4) {
     const start = backwards ? Math.max(0, from - size) : from;
     const end = Math.min(haystack.length, from + (backwards ? needle.length : size));

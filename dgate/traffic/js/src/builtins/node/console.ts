@@ -1,4 +1,4 @@
-// `node:console`, which is the global `console`.
+// The `node:console` module, which re-exports the global `console`.
 import { console } from "dgate:console";
 
 // biome-ignore format: a list

@@ -1,5 +1,5 @@
-// `node:diagnostics_channel`: named channels, on which packages publish what they do.
-import { invalidType, needFunction } from "dgate:node/errors";
+// The `node:diagnostics_channel` module: named channels on which packages publish diagnostic events.
+import { invalidType, validateFunction } from "dgate:node/errors";
 
 type Name = string | symbol;
 type Action = (...args: unknown[]) => unknown;
@@ -7,7 +7,7 @@ type Subscriber = (message: unknown, name: Name) => void;
 type Storage = { run(store: unknown, action: () => unknown): unknown };
 type Trace = { result?: unknown; error?: unknown };
 
-/** The channels by their names. A name keeps its channel for the life of the engine. */
+/** All channels by name. A channel lives as long as the engine. */
 const channels = new Map<Name, Channel>();
 
 export class Channel {
@@ -22,8 +22,8 @@ export class Channel {
     return this.#subscribers.length > 0 || this.#stores.size > 0;
   }
   subscribe(subscriber: Subscriber): void {
-    needFunction(subscriber, "subscription");
-    // A copy, because a subscriber may change the list while a message is published.
+    validateFunction(subscriber, "subscription");
+    // Copy on write, because a subscriber may change the list while a message is being published.
     this.#subscribers = [...this.#subscribers, subscriber];
   }
   unsubscribe(subscriber: Subscriber): boolean {
@@ -74,7 +74,7 @@ export const unsubscribe = (name: Name, subscriber: Subscriber) => channel(name)
 const EVENTS = ["start", "end", "asyncStart", "asyncEnd", "error"] as const;
 type ByEvent<T> = Record<(typeof EVENTS)[number], T>;
 
-/** Five channels for the steps of one action. */
+/** A set of five channels that report the phases of a traced operation. */
 class TracingChannel {
   declare start: Channel;
   declare end: Channel;
@@ -139,7 +139,7 @@ class TracingChannel {
   traceCallback(action: Action, position = -1, trace: Trace = {}, self?: unknown, ...args: unknown[]): unknown {
     if (!this.hasSubscribers) return action.apply(self, args);
     const callback = args.at(position) as Action;
-    needFunction(callback, "callback");
+    validateFunction(callback, "callback");
     const resume = (receiver: unknown, results: unknown[]) => {
       if (results[0]) this.#fail(trace, results[0]);
       else trace.result = results[1];

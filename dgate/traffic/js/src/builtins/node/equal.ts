@@ -20,7 +20,7 @@ class NodeComparison extends Comparison {
   }
 
   protected override samePrimitive(a: unknown, b: unknown): boolean {
-    // biome-ignore lint/suspicious/noDoubleEquals: the loose comparison is defined by it
+    // biome-ignore lint/suspicious/noDoubleEquals: loose equality is intended
     return !this.#strict && a == b;
   }
 
@@ -59,7 +59,7 @@ class NodeComparison extends Comparison {
   }
 
   protected keys(object: object): PropertyKey[] {
-    // The items of a typed array are already compared, and their keys would need much memory.
+    // `sameState` already compares typed array elements, and listing their keys would use a lot of memory.
     const names = types.isTypedArray(object) ? [] : Object.keys(object);
     if (!this.#strict) return names;
     const symbols = Object.getOwnPropertySymbols(object).filter((key) => isEnumerable(object, key));

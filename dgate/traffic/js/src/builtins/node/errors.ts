@@ -1,21 +1,21 @@
-// Errors with the codes and the messages of Node, which packages test for.
+// Error constructors and argument validators that use Node's error codes and messages, because packages check for them.
 import { load } from "dgate:idl";
 
 /** Loads the inspector only if there is an error to describe. */
 export const inspect = (value: unknown, depth = 2): string =>
   load<typeof import("dgate:console")>("dgate:console").inspect(value, depth);
 
-export type Coded = Error & { code: string };
+export type NodeError = Error & { code: string };
 
-export const coded = (Type: ErrorConstructor, code: string, message: string): Coded =>
+export const nodeError = (Type: ErrorConstructor, code: string, message: string): NodeError =>
   Object.assign(new Type(message), { code });
 
-export function abortError(signal?: AbortSignal): Coded {
+export function abortError(signal?: AbortSignal): NodeError {
   const error = new Error("The operation was aborted", signal && { cause: signal.reason });
   return Object.assign(error, { code: "ABORT_ERR", name: "AbortError" });
 }
 
-function received(value: unknown): string {
+function describeReceived(value: unknown): string {
   if (value === null || value === undefined) return `${value}`;
   if (typeof value === "function") return `function ${value.name}`;
   if (typeof value === "object")
@@ -24,39 +24,43 @@ function received(value: unknown): string {
   return `type ${typeof value} (${inspect(short)})`;
 }
 
-/** `expected` continues the sentence: "of type string", "an instance of Array". */
-export function invalidType(name: string, expected: string, value: unknown): Coded {
+/** Creates an `ERR_INVALID_ARG_TYPE` error. `expected` follows "must be", for example "of type string". */
+export function invalidType(name: string, expected: string, value: unknown): NodeError {
   const subject = name.endsWith(" argument") ? name : `"${name}" ${name.includes(".") ? "property" : "argument"}`;
-  return coded(TypeError, "ERR_INVALID_ARG_TYPE", `The ${subject} must be ${expected}. Received ${received(value)}`);
+  return nodeError(
+    TypeError,
+    "ERR_INVALID_ARG_TYPE",
+    `The ${subject} must be ${expected}. Received ${describeReceived(value)}`,
+  );
 }
 
-export const invalidValue = (name: string, value: unknown, reason = "is invalid"): Coded =>
-  coded(TypeError, "ERR_INVALID_ARG_VALUE", `The argument '${name}' ${reason}. Received ${inspect(value)}`);
+export const invalidValue = (name: string, value: unknown, reason = "is invalid"): NodeError =>
+  nodeError(TypeError, "ERR_INVALID_ARG_VALUE", `The argument '${name}' ${reason}. Received ${inspect(value)}`);
 
-export function outOfRange(name: string, range: string, value: unknown): Coded {
+export function outOfRange(name: string, range: string, value: unknown): NodeError {
   const large = (typeof value === "bigint" || Number.isInteger(value)) && Math.abs(Number(value)) > 2 ** 32;
   const shown = large ? inspect(value).replace(/\B(?=(\d{3})+n?$)/g, "_") : inspect(value);
-  return coded(
+  return nodeError(
     RangeError,
     "ERR_OUT_OF_RANGE",
     `The value of "${name}" is out of range. It must be ${range}. Received ${shown}`,
   );
 }
 
-export function needString(value: unknown, name: string): asserts value is string {
+export function validateString(value: unknown, name: string): asserts value is string {
   if (typeof value !== "string") throw invalidType(name, "of type string", value);
 }
 
-export function needFunction(value: unknown, name: string): void {
+export function validateFunction(value: unknown, name: string): void {
   if (typeof value !== "function") throw invalidType(name, "of type function", value);
 }
 
-export function needNumber(value: unknown, name: string): asserts value is number {
+export function validateNumber(value: unknown, name: string): asserts value is number {
   if (typeof value !== "number") throw invalidType(name, "of type number", value);
 }
 
-export function needInteger(value: unknown, name: string, min = 0, max = 2 ** 32): asserts value is number {
-  needNumber(value, name);
+export function validateInteger(value: unknown, name: string, min = 0, max = 2 ** 32): asserts value is number {
+  validateNumber(value, name);
   if (!Number.isInteger(value)) throw outOfRange(name, "an integer", value);
   if (value < min || value > max) throw outOfRange(name, `>= ${min} && <= ${max}`, value);
 }

@@ -1,8 +1,16 @@
-// `node:events`.
+// The `node:events` module: `EventEmitter` and its helper functions.
 //
-// `_events` has the layout of Node, a function or a list for each name, because packages such as readable-stream use it.
+// `_events` has the same layout as in Node (a function or an array per event name), because packages such as readable-stream access it.
 import { load } from "dgate:idl";
-import { abortError, coded, inspect, invalidType, needFunction, needNumber, outOfRange } from "dgate:node/errors";
+import {
+  abortError,
+  inspect,
+  invalidType,
+  nodeError,
+  outOfRange,
+  validateFunction,
+  validateNumber,
+} from "dgate:node/errors";
 
 type Name = string | symbol;
 type Listener = ((...args: unknown[]) => unknown) & { listener?: Listener };
@@ -13,28 +21,29 @@ export const captureRejectionSymbol = Symbol.for("nodejs.rejection");
 export const defaultMaxListeners = 10;
 const CAPTURE = Symbol("capture");
 
-const listOf = (emitter: Emitter, name: Name): Listener[] => {
+const copyListeners = (emitter: Emitter, name: Name): Listener[] => {
   const found = emitter._events?.[name];
   return found === undefined ? [] : typeof found === "function" ? [found] : found.slice();
 };
 
 export type { Emitter };
 
-function add(emitter: Emitter, name: Name, listener: Listener, first: boolean): Emitter {
-  needFunction(listener, "listener");
+function add(emitter: Emitter, name: Name, listener: Listener, prepend: boolean): Emitter {
+  validateFunction(listener, "listener");
   if (emitter._events?.newListener !== undefined) emitter.emit("newListener", name, listener.listener ?? listener);
   emitter._events ??= Object.create(null) as Record<Name, Listener>;
-  const before = emitter._events[name];
-  if (before === undefined) {
+  const existing = emitter._events[name];
+  if (existing === undefined) {
     emitter._events[name] = listener;
     emitter._eventsCount++;
-  } else if (typeof before === "function") emitter._events[name] = first ? [listener, before] : [before, listener];
-  else before[first ? "unshift" : "push"](listener);
+  } else if (typeof existing === "function")
+    emitter._events[name] = prepend ? [listener, existing] : [existing, listener];
+  else existing[prepend ? "unshift" : "push"](listener);
   return emitter;
 }
 
-function single(emitter: Emitter, name: Name, listener: Listener): Listener {
-  needFunction(listener, "listener");
+function onceWrapper(emitter: Emitter, name: Name, listener: Listener): Listener {
+  validateFunction(listener, "listener");
   let fired = false;
   const wrapper = (...args: unknown[]) => {
     if (fired) return undefined;
@@ -49,7 +58,7 @@ function capture(emitter: Emitter, result: unknown, name: Name, args: unknown[])
   (result as Partial<PromiseLike<unknown>> | undefined)?.then?.(undefined, (error) => {
     const handler: unknown = Reflect.get(emitter, captureRejectionSymbol);
     if (typeof handler === "function") return void handler.call(emitter, error, name, ...args);
-    // A rejection of an error listener would otherwise loop.
+    // Disable capturing, because a rejecting `error` listener would otherwise cause an infinite loop.
     emitter[CAPTURE] = false;
     try {
       emitter.emit("error", error);
@@ -73,16 +82,16 @@ class Emitter {
     return add(this, name, listener, true);
   }
   once(name: Name, listener: Listener) {
-    this.on(name, single(this, name, listener));
+    this.on(name, onceWrapper(this, name, listener));
     return this;
   }
   prependOnceListener(name: Name, listener: Listener) {
-    this.prependListener(name, single(this, name, listener));
+    this.prependListener(name, onceWrapper(this, name, listener));
     return this;
   }
   removeListener(name: Name, listener: Listener) {
-    needFunction(listener, "listener");
-    const list = listOf(this, name);
+    validateFunction(listener, "listener");
+    const list = copyListeners(this, name);
     const at = list.findLastIndex((item) => item === listener || item.listener === listener);
     if (at < 0 || this._events === undefined) return this;
     list.splice(at, 1);
@@ -101,7 +110,7 @@ class Emitter {
         : names.slice(0, 1);
     for (const name of all) {
       if (this._events?.removeListener !== undefined)
-        for (const listener of listOf(this, name).reverse()) this.removeListener(name, listener);
+        for (const listener of copyListeners(this, name).reverse()) this.removeListener(name, listener);
       else if (this._events?.[name] !== undefined) {
         delete this._events[name];
         this._eventsCount--;
@@ -111,11 +120,13 @@ class Emitter {
   }
   emit(name: Name, ...args: unknown[]): boolean {
     if (name === "error" && this._events?.[errorMonitor] !== undefined) this.emit(errorMonitor, ...args);
-    const list: Listener[] = listOf(this, name);
+    const list: Listener[] = copyListeners(this, name);
     if (name === "error" && list.length === 0) {
       const [context] = args;
       if (context instanceof Error) throw context;
-      throw Object.assign(coded(Error, "ERR_UNHANDLED_ERROR", `Unhandled error. (${inspect(context)})`), { context });
+      throw Object.assign(nodeError(Error, "ERR_UNHANDLED_ERROR", `Unhandled error. (${inspect(context)})`), {
+        context,
+      });
     }
     for (const listener of list) {
       const result = listener.apply(this, args);
@@ -124,19 +135,20 @@ class Emitter {
     return list.length > 0;
   }
   listeners(name: Name) {
-    return listOf(this, name).map((item) => item.listener ?? item);
+    return copyListeners(this, name).map((item) => item.listener ?? item);
   }
   rawListeners(name: Name) {
-    return listOf(this, name);
+    return copyListeners(this, name);
   }
   listenerCount(name: Name, listener?: Listener) {
-    return listOf(this, name).filter((item) => !listener || item === listener || item.listener === listener).length;
+    return copyListeners(this, name).filter((item) => !listener || item === listener || item.listener === listener)
+      .length;
   }
   eventNames(): Name[] {
     return Reflect.ownKeys(this._events ?? {});
   }
   setMaxListeners(count: number) {
-    needNumber(count, "setMaxListeners");
+    validateNumber(count, "setMaxListeners");
     if (!(count >= 0)) throw outOfRange("setMaxListeners", ">= 0", count);
     this._maxListeners = count;
     return this;
@@ -148,7 +160,7 @@ class Emitter {
 
 // A function and not a class, because older packages call `EventEmitter.call(this)`.
 export function EventEmitter(this: Emitter, options?: { captureRejections?: boolean }): void {
-  // After `Child.prototype = new EventEmitter()`, all children would share their listeners.
+  // Replace an inherited `_events`, or all instances would share listeners after `Child.prototype = new EventEmitter()`.
   if (this._events === undefined || this._events === Object.getPrototypeOf(this)?._events) {
     this._events = Object.create(null);
     this._eventsCount = 0;
@@ -195,7 +207,7 @@ function listen(source: Source, name: Name, listener: Listener): () => void {
   return () => source.removeEventListener(name as string, listener);
 }
 
-/** Listens for an event, and for what ends the wait for it. Returns the functions that remove the listeners. */
+/** Listens for an event, and calls `fail` on `error` or abort. Returns functions that remove the listeners. */
 function watch(
   source: Source,
   name: Name,
@@ -206,19 +218,19 @@ function watch(
   if (signal !== undefined && typeof signal?.aborted !== "boolean")
     throw invalidType("options.signal", "an instance of AbortSignal", signal);
   if (signal?.aborted) throw abortError(signal);
-  const stops = [listen(source, name, event)];
-  if (name !== "error" && "on" in source) stops.push(listen(source, "error", fail));
-  if (signal) stops.push(listen(signal, "abort", () => fail(abortError(signal))));
-  return stops;
+  const removers = [listen(source, name, event)];
+  if (name !== "error" && "on" in source) removers.push(listen(source, "error", fail));
+  if (signal) removers.push(listen(signal, "abort", () => fail(abortError(signal))));
+  return removers;
 }
 
 export function once(source: Source, name: Name, options?: { signal?: AbortSignal }): Promise<unknown[]> {
   return new Promise((resolve, reject) => {
-    const settle = <T>(how: (value: T) => void, value: T) => {
-      for (const stop of stops) stop();
-      how(value);
+    const settle = <T>(finish: (value: T) => void, value: T) => {
+      for (const stop of removers) stop();
+      finish(value);
     };
-    const stops = watch(
+    const removers = watch(
       source,
       name,
       options?.signal,
@@ -251,7 +263,7 @@ export function on(
   };
   const close = async (): Promise<Result> => {
     closed = true;
-    for (const stop of stops) stop();
+    for (const stop of removers) stop();
     for (const reader of readers.splice(0)) reader(next());
     return { value: undefined, done: true };
   };
@@ -263,14 +275,14 @@ export function on(
     queue.push(args);
     readers.shift()?.(next());
   };
-  const stops = watch(source, name, options?.signal, push, fail);
-  for (const end of options?.close ?? []) stops.push(listen(source, end, close));
+  const removers = watch(source, name, options?.signal, push, fail);
+  for (const end of options?.close ?? []) removers.push(listen(source, end, close));
   const iterator = { next, return: close, throw: fail, [Symbol.asyncIterator]: () => iterator };
   return iterator;
 }
 
 export function addAbortListener(signal: AbortSignal, listener: Listener): object {
-  needFunction(listener, "listener");
+  validateFunction(listener, "listener");
   if (signal.aborted) queueMicrotask(listener);
   return {
     [(Symbol as { dispose?: symbol }).dispose ?? Symbol.for("nodejs.dispose")]: listen(signal, "abort", listener),

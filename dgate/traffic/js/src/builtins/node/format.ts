@@ -1,14 +1,14 @@
-// `util.format`.
+// `util.format` and `util.formatWithOptions`: printf-style formatting with directives such as `%s` and `%o`.
 import { invalidType } from "dgate:node/errors";
 import { inspect, isBuiltIn } from "dgate:node/inspect";
 import type { Options } from "dgate:node/layout";
 
-/** Whether a module has defined how an object becomes text. */
-function hasOwnText(value: object): boolean {
-  for (let at = value; at !== null; at = Object.getPrototypeOf(at)) {
-    if (!Object.hasOwn(at, "toString") && !Object.hasOwn(at, Symbol.toPrimitive)) continue;
-    if (value instanceof URL || !Object.hasOwn(at, "constructor")) return true;
-    return at.constructor.name === "Buffer" || !(isBuiltIn(at.constructor) || ArrayBuffer.isView(value));
+/** Whether an object has a custom string conversion, which `%s` uses instead of inspecting the object. */
+function hasCustomToString(value: object): boolean {
+  for (let prototype = value; prototype !== null; prototype = Object.getPrototypeOf(prototype)) {
+    if (!Object.hasOwn(prototype, "toString") && !Object.hasOwn(prototype, Symbol.toPrimitive)) continue;
+    if (value instanceof URL || !Object.hasOwn(prototype, "constructor")) return true;
+    return prototype.constructor.name === "Buffer" || !(isBuiltIn(prototype.constructor) || ArrayBuffer.isView(value));
   }
   return false;
 }
@@ -30,7 +30,7 @@ function directive(letter: string, value: unknown, options: Partial<Options>): s
   switch (letter) {
     case "s":
       if (typeof value === "number" || typeof value === "bigint") return inspect(value, { colors: false });
-      if (typeof value !== "object" || value === null || hasOwnText(value)) return String(value);
+      if (typeof value !== "object" || value === null || hasCustomToString(value)) return String(value);
       return inspect(value, { ...options, depth: 0, colors: false, compact: 3 });
     case "d":
     case "i":

@@ -1,5 +1,4 @@
-//! The native functions for the frames in which `AsyncLocalStorage` keeps its values. `engine/vm/labels.rs` carries a
-//! frame along with the owner of the code.
+//! Native functions that get and set the current async context frame, which holds the values of all `AsyncLocalStorage` instances. The engine propagates the frame across promise callbacks, together with the invocation that owns them.
 
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::vm::vm;

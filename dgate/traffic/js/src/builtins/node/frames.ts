@@ -1,13 +1,13 @@
-// The asynchronous context. A *frame* has the stores of all `AsyncLocalStorage` objects, and follows promises and microtasks.
+// Async context tracking. A *frame* holds the stores of all `AsyncLocalStorage` instances, and propagates through promises and microtasks.
 import { natives } from "dgate:idl";
 import { bindCallbacksWith } from "dgate:queue";
 
-/** Code outside of any `run` has no frame. */
+/** Undefined outside of `AsyncLocalStorage.run`. */
 export type Frame = ReadonlyMap<object, unknown> | undefined;
 
 export const { current: currentFrame, select: enterFrame } = natives<{
   current(): Frame;
-  /** The frame holds until the end of the running job. */
+  /** Makes the frame current until the running job ends. */
   select(frame: Frame): void;
 }>("dgate:node/frames");
 
@@ -22,7 +22,7 @@ export function runIn<T>(frame: Frame, action: (...args: never[]) => T, self: un
   }
 }
 
-// The gateway reads the body of a response outside of any frame, so a stream keeps the frame of its creation.
+// The gateway reads response bodies outside of any frame, so bind stream callbacks to the frame in which the stream was created.
 bindCallbacksWith((callback: (...args: never[]) => unknown) => {
   const frame = currentFrame();
   if (frame === undefined) return callback;

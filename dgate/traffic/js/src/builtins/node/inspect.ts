@@ -1,11 +1,11 @@
-// `util.inspect`: the inspector with the options and the text of Node.
+// `util.inspect`: extends the shared `Inspector` with Node's options and output format.
 import { contents } from "dgate:contents";
 import native from "dgate:native";
 import { layout, type Options, type Shape } from "dgate:node/layout";
 import * as types from "dgate:node/types";
 import { type Contents, Inspector, plural } from "dgate:web/inspector";
 
-const { getOwnPropertyDescriptor: own, getPrototypeOf } = Object;
+const { getOwnPropertyDescriptor: ownDescriptor, getPrototypeOf } = Object;
 const custom = Symbol.for("nodejs.util.inspect.custom");
 
 const defaultOptions: Options = {
@@ -28,17 +28,18 @@ const COLORS: Record<string, [on: number, off: number]> = {
 };
 
 /** Whether a constructor is a global. */
-export const isBuiltIn = (type: { name?: unknown }): boolean => own(globalThis, String(type.name))?.value === type;
+export const isBuiltIn = (type: { name?: unknown }): boolean =>
+  ownDescriptor(globalThis, String(type.name))?.value === type;
 
 function className(object: object): string | undefined {
   for (let at = getPrototypeOf(object); at !== null; at = getPrototypeOf(at)) {
-    const type: unknown = own(at, "constructor")?.value;
+    const type: unknown = ownDescriptor(at, "constructor")?.value;
     if (typeof type === "function" && type.name !== "") return type.name;
   }
   return undefined;
 }
 
-function errorText(error: Error, name = "Error"): string {
+function formatError(error: Error, name = "Error"): string {
   const label = error.name === "Error" && name.endsWith("Error") ? name : error.name;
   const head = error.message ? `${label}: ${error.message}` : `${label}`;
   const stack = typeof error.stack === "string" ? `${native.mapStack?.(error.stack) ?? error.stack}`.trimEnd() : "";
@@ -49,7 +50,7 @@ function errorText(error: Error, name = "Error"): string {
 class NodeInspector extends Inspector {
   readonly #options: Options;
   readonly #circular = new Map<object, number>();
-  /** The level of the object that was opened last. */
+  /** The nesting level of the most recently visited object. */
   #deepest = 0;
 
   constructor(options: Options) {
@@ -92,7 +93,8 @@ class NodeInspector extends Inspector {
     const name = className(value);
     const shape = this.#shape(value, name);
     const keys = this.#keys(value);
-    if (keys.length === 0 && !shape.entries) return shape.alone ? shape.prefix : layout(shape, [], options, 0, 0);
+    if (keys.length === 0 && !shape.entries)
+      return shape.isStandalone ? shape.prefix : layout(shape, [], options, 0, 0);
     if (level > (options.depth ?? Infinity)) return this.style(`[${name ?? "Object: null prototype"}]`, "special");
 
     this.path.push(value);
@@ -108,7 +110,7 @@ class NodeInspector extends Inspector {
   }
 
   #keys(value: object): (string | symbol)[] {
-    // The keys of the items of a typed array would need much memory.
+    // Listing a typed array's indexes would use a lot of memory.
     if (types.isTypedArray(value)) return [];
     const indexed = Array.isArray(value) || types.isStringObject(value);
     const hidden = value instanceof Error ? ["cause", "errors"] : [];
@@ -116,20 +118,20 @@ class NodeInspector extends Inspector {
       if (typeof key === "string" && indexed && /^(0|[1-9]\d*)$/.test(key)) return false;
       if (value instanceof Error && (key === "name" || key === "message" || key === "stack"))
         return this.#options.showHidden;
-      return this.#options.showHidden || own(value, key)?.enumerable;
+      return this.#options.showHidden || ownDescriptor(value, key)?.enumerable;
     });
     return [...keys, ...hidden.filter((key) => Object.hasOwn(value, key) && !keys.includes(key))];
   }
 
   #key(value: object, key: string | symbol): string {
     if (typeof key === "symbol") return `[${this.style(key.toString(), "symbol")}]`;
-    if (!own(value, key)?.enumerable) return `[${key}]`;
+    if (!ownDescriptor(value, key)?.enumerable) return `[${key}]`;
     if (key === "__proto__") return "['__proto__']";
     return /^[A-Za-z_]\w*$/.test(key) ? key : this.style(this.quote(key), "string");
   }
 
   #property(value: object, key: PropertyKey): string {
-    const found = own(value, key) ?? {};
+    const found = ownDescriptor(value, key) ?? {};
     if (!found.get && !found.set) return this.value(found.value);
     const label = this.accessorLabel(found);
     if (!found.get || !this.#options.getters) return this.style(`[${label}]`, "special");
@@ -169,14 +171,14 @@ class NodeInspector extends Inspector {
 
   #functionName(value: object, kind = "Function"): string {
     const { name } = value as { name?: unknown };
-    // The engine keeps no source. Only classes and built-in constructors have a prototype that cannot be replaced.
-    const isClass = own(value, "prototype")?.writable === false && !isBuiltIn(value);
+    // The engine does not retain source code, so detect classes by their read-only `prototype`, which otherwise only built-in constructors have.
+    const isClass = ownDescriptor(value, "prototype")?.writable === false && !isBuiltIn(value);
     return isClass ? this.classLabel(name, getPrototypeOf(value)?.name) : this.functionLabel(kind, name);
   }
 
   #shape(value: object, name: string | undefined): Shape {
     if (typeof value === "function")
-      return { prefix: this.style(this.#functionName(value, name), "special"), alone: true };
+      return { prefix: this.style(this.#functionName(value, name), "special"), isStandalone: true };
     const tag: unknown = Reflect.get(value, Symbol.toStringTag);
     const titled = (size = "") =>
       `${name ?? "[Object: null prototype]"}${size}${typeof tag === "string" && tag && tag !== name ? ` [${tag}]` : ""}`;
@@ -199,17 +201,18 @@ class NodeInspector extends Inspector {
       };
     }
     if (types.isArgumentsObject(value)) return { prefix: "[Arguments]" };
-    if (value instanceof Error) return { prefix: this.#indented(errorText(value, name)), alone: true };
+    if (value instanceof Error) return { prefix: this.#indented(formatError(value, name)), isStandalone: true };
     if (types.isRegExp(value))
-      return { prefix: this.style(RegExp.prototype.toString.call(value), "regexp"), alone: true };
+      return { prefix: this.style(RegExp.prototype.toString.call(value), "regexp"), isStandalone: true };
     if (types.isDate(value))
-      return { prefix: this.style(Date.prototype.toJSON.call(value) ?? "Invalid Date", "date"), alone: true };
-    if (types.isBoxedPrimitive(value)) return { prefix: `[${name}: ${this.value(value.valueOf())}]`, alone: true };
+      return { prefix: this.style(Date.prototype.toJSON.call(value) ?? "Invalid Date", "date"), isStandalone: true };
+    if (types.isBoxedPrimitive(value))
+      return { prefix: `[${name}: ${this.value(value.valueOf())}]`, isStandalone: true };
     const entries = this.#stateEntries(value);
     return { prefix: !entries && titled() === "Object" ? "" : titled(), entries };
   }
 
-  /** The entries for the state of a built-in object. */
+  /** Returns the entries that show a built-in object's internal state. */
   #stateEntries(value: object): Shape["entries"] {
     if (types.isWeakMap(value) || types.isWeakSet(value)) return () => [this.style("<items unknown>", "special")];
     if (value instanceof DataView) return () => this.dataViewEntries(value);
@@ -228,21 +231,21 @@ class NodeInspector extends Inspector {
   }
 }
 
-/** Also takes `showHidden`, `depth` and `colors` as separate arguments. */
+/** Formats a value. Also supports the legacy signature `inspect(value, showHidden, depth, colors)`. */
 export function inspect(
   value: unknown,
   options?: Partial<Options> | boolean | null,
   depth?: number | null,
   colors?: boolean,
 ): string {
-  const given = Object.entries({
+  const overrides = Object.entries({
     depth,
     colors,
     ...(typeof options === "boolean" ? { showHidden: options } : options),
   });
   return new NodeInspector({
     ...inspect.defaultOptions,
-    ...Object.fromEntries(given.filter(([, option]) => option !== undefined)),
+    ...Object.fromEntries(overrides.filter(([, option]) => option !== undefined)),
   }).value(value);
 }
 

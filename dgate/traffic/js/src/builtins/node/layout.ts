@@ -1,4 +1,4 @@
-// How `util.inspect` breaks the entries of an object into lines.
+// Line breaking and column layout for `util.inspect`.
 
 export interface Options {
   showHidden: boolean;
@@ -13,13 +13,13 @@ export interface Options {
   getters: boolean | string;
 }
 
-/** An object, ready to be written. */
+/** Describes how to print an object. */
 export interface Shape {
   /** The text before the bracket, such as `Map(2)` or `[Function: f]`. */
   prefix: string;
-  /** Whether the prefix is enough if there are no entries. */
-  alone?: boolean;
-  /** For a list: whether its items are numbers, which are aligned to the right. */
+  /** Whether to omit the brackets if there are no entries. */
+  isStandalone?: boolean;
+  /** Set for arrays. Numeric items are right-aligned. */
   list?: { numeric: boolean };
   entries?(): string[];
 }
@@ -27,18 +27,18 @@ export interface Shape {
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the escape character starts a colour
 export const withoutColors = (text: string): string => text.replace(/\x1b\[[\d;?]*[A-Za-z]/g, "");
 
-/** Puts many short items into columns, so that they form about a square. */
-function columns(entries: string[], numeric: boolean, room: number, maxColumns: number): string[] {
+/** Arranges many short items in columns that form a roughly square block. */
+function columns(entries: string[], numeric: boolean, availableWidth: number, maxColumns: number): string[] {
   const more = /^\.\.\. \d+ more item/.test(entries.at(-1) ?? "") ? entries.slice(-1) : [];
   const widths = entries.slice(0, entries.length - more.length).map((entry) => withoutColors(entry).length);
   const total = widths.reduce((sum, width) => sum + width + 2, 0);
   const cell = widths.reduce((widest, width) => Math.max(widest, width)) + 2;
-  if (cell * 3 >= room || (total / cell <= 5 && cell > 8)) return entries;
+  if (cell * 3 >= availableWidth || (total / cell <= 5 && cell > 8)) return entries;
   const typical = Math.max(cell - 3 - Math.sqrt(cell - total / entries.length), 1);
   // A character is about 2.5 times as high as it is wide.
   const count = Math.min(
     Math.round(Math.sqrt((2.5 * widths.length) / typical)),
-    Math.floor(room / cell),
+    Math.floor(availableWidth / cell),
     maxColumns,
     15,
   );
@@ -56,7 +56,7 @@ function columns(entries: string[], numeric: boolean, room: number, maxColumns: 
   return [...rows, ...more];
 }
 
-/** Joins the entries. `levels` is the number of levels of objects inside, and `indent` is that of the closing bracket. */
+/** Joins the entries on one or more lines. `levels` is the depth of nested objects, and `indent` is the indentation of the closing bracket. */
 export function layout(
   { prefix, list }: Shape,
   entries: string[],
@@ -72,11 +72,11 @@ export function layout(
   const grouped = list && entries.length > 6 && typeof options.compact === "number" && compact >= 1;
   const rows = grouped ? columns(entries, list.numeric, breakLength - indent, compact * 4) : entries;
   if (rows === entries && levels < compact) {
-    const frame = options.compact === true ? 0 : entries.length + indent + open.length + 10;
+    const overhead = options.compact === true ? 0 : entries.length + indent + open.length + 10;
     const line = `${open} ${entries.join(", ")} ${close}`;
     const width = entries.reduce(
       (sum, entry) => sum + 1 + (options.colors ? withoutColors(entry) : entry).length,
-      frame,
+      overhead,
     );
     if (width <= breakLength && !line.includes("\n")) return line;
   }

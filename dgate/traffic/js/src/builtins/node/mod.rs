@@ -1,5 +1,4 @@
-//! The modules of Node that need no system, with the results and the error codes of Node 20. `node:crypto` is in
-//! `crypto`.
+//! The Node.js modules that need no operating system access. Their results and error codes match Node 20. `node:crypto` is in the sibling module `crypto`.
 
 mod codec;
 mod frames;
@@ -9,7 +8,7 @@ mod zlib;
 use super::builtin::Builtin;
 
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("node/assert").node("assert"),
     part!("node/assert_strict").node("assert/strict"),
     part!("node/async_hooks").node("async_hooks"),

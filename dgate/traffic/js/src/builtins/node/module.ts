@@ -1,6 +1,6 @@
-// `node:module`. Its `require` finds the modules of Node that DGate has, because there are no files.
+// The `node:module` module. There is no file system, so `require` only resolves the built-in Node.js modules.
 import { load, natives } from "dgate:idl";
-import { coded, needString } from "dgate:node/errors";
+import { nodeError, validateString } from "dgate:node/errors";
 
 const native = natives<{
   names(): string[];
@@ -11,11 +11,11 @@ export const builtinModules = native.names();
 export const isBuiltin = (name: unknown): boolean => typeof name === "string" && Boolean(native.internalName(name));
 
 function find(name: string): string {
-  needString(name, "id");
+  validateString(name, "id");
   const found = native.internalName(name);
   if (found) return found;
   const message = `Cannot find module '${name}'. require() loads only built-in modules of Node: use import`;
-  throw coded(Error, "MODULE_NOT_FOUND", message);
+  throw nodeError(Error, "MODULE_NOT_FOUND", message);
 }
 
 export function createRequire(): (name: string) => unknown {
@@ -24,7 +24,7 @@ export function createRequire(): (name: string) => unknown {
   return Object.assign(require, { resolve, cache: {} });
 }
 
-/** Frameworks wrap its `require` while they load. That has no effect, because the bundler has resolved their imports. */
+/** Exists because frameworks patch `Module.prototype.require` at load time. The patch has no effect, since the bundler has already resolved their imports. */
 export class Module {
   require(name: string): unknown {
     return createRequire()(name);

@@ -1,4 +1,4 @@
-//! The native functions of `module.ts`, which finds the modules of Node by their names.
+//! Native functions for `node:module` (`module.ts`) that list and resolve the built-in Node.js modules.
 
 use crate::builtins::node_modules;
 use crate::engine::text::Text;

@@ -1,5 +1,5 @@
 // `node:path`, for POSIX paths. The working directory is `/`.
-import { invalidType, needString } from "dgate:node/errors";
+import { invalidType, validateString } from "dgate:node/errors";
 
 export const sep = "/";
 export const delimiter = ":";
@@ -12,28 +12,28 @@ interface Parsed {
   name: string;
 }
 
-/** The segments without `.`, and without `..` where it can be resolved. */
+/** Splits a path into segments, dropping `.` and resolving `..` where possible. */
 function segments(path: string): string[] {
-  const kept: string[] = [];
+  const resolved: string[] = [];
   for (const segment of path.split("/")) {
     if (segment === "" || segment === ".") continue;
-    if (segment !== "..") kept.push(segment);
-    else if (kept.length > 0 && kept.at(-1) !== "..") kept.pop();
-    else if (path[0] !== "/") kept.push(segment);
+    if (segment !== "..") resolved.push(segment);
+    else if (resolved.length > 0 && resolved.at(-1) !== "..") resolved.pop();
+    else if (path[0] !== "/") resolved.push(segment);
   }
-  return kept;
+  return resolved;
 }
 
-/** Where the last segment starts and ends. Slashes at the end do not count. */
-function last(path: string): [start: number, end: number] {
-  needString(path, "path");
+/** Returns the range of the last segment, ignoring trailing slashes. */
+function lastSegmentRange(path: string): [start: number, end: number] {
+  validateString(path, "path");
   let end = path.length;
   while (path[end - 1] === "/") end--;
   return [end === 0 ? 0 : path.lastIndexOf("/", end - 1) + 1, end];
 }
 
 export function isAbsolute(path: string): boolean {
-  needString(path, "path");
+  validateString(path, "path");
   return path[0] === "/";
 }
 
@@ -45,22 +45,22 @@ export function normalize(path: string): string {
 }
 
 export function join(...paths: string[]): string {
-  for (const path of paths) needString(path, "path");
+  for (const path of paths) validateString(path, "path");
   return normalize(paths.filter(Boolean).join("/"));
 }
 
 export function resolve(...paths: string[]): string {
   let joined = "";
   for (let i = paths.length - 1; i >= 0 && joined[0] !== "/"; i--) {
-    needString(paths[i], `paths[${i}]`);
+    validateString(paths[i], `paths[${i}]`);
     if (paths[i]) joined = `${paths[i]}/${joined}`;
   }
   return `/${segments(`/${joined}`).join("/")}`;
 }
 
 export function relative(from: string, to: string): string {
-  needString(from, "from");
-  needString(to, "to");
+  validateString(from, "from");
+  validateString(to, "to");
   const source = segments(`/${from}`);
   const target = segments(`/${to}`);
   let shared = 0;
@@ -69,14 +69,14 @@ export function relative(from: string, to: string): string {
 }
 
 export function dirname(path: string): string {
-  const [start] = last(path);
+  const [start] = lastSegmentRange(path);
   if (start <= 1) return isAbsolute(path) ? "/" : ".";
   return start === 2 && isAbsolute(path) ? "//" : path.slice(0, start - 1);
 }
 
 export function basename(path: string, suffix = ""): string {
-  needString(suffix, "suffix");
-  const [start, end] = last(path);
+  validateString(suffix, "suffix");
+  const [start, end] = lastSegmentRange(path);
   const base = path.slice(start, end);
   if (suffix === path) return "";
   return suffix && suffix !== base && base.endsWith(suffix) ? base.slice(0, -suffix.length) : base;
@@ -89,7 +89,7 @@ export function extname(path: string): string {
 }
 
 export function parse(path: string): Parsed {
-  const [start, end] = last(path);
+  const [start, end] = lastSegmentRange(path);
   const root = isAbsolute(path) ? "/" : "";
   const base = path.slice(start, end);
   const ext = extname(path);

@@ -1,4 +1,4 @@
-// `node:perf_hooks`, which has the global `performance`.
+// The `node:perf_hooks` module, which re-exports the global `performance`.
 import { Performance, performance } from "dgate:web/performance";
 
 export { Performance, performance };

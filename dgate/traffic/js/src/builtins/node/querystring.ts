@@ -1,6 +1,6 @@
-// `node:querystring`.
+// The `node:querystring` module, which parses and formats URL query strings.
 import { decode as decodeBytes, encode as encodeText } from "dgate:node/codec";
-import { coded } from "dgate:node/errors";
+import { nodeError } from "dgate:node/errors";
 
 export type Query = Record<string, string | string[]>;
 
@@ -12,11 +12,11 @@ interface Options {
 
 function percentEncode(value: unknown): string {
   const text = `${value}`;
-  if (!text.isWellFormed()) throw coded(URIError, "ERR_INVALID_URI", "URI malformed");
+  if (!text.isWellFormed()) throw nodeError(URIError, "ERR_INVALID_URI", "URI malformed");
   return encodeURIComponent(text);
 }
 
-/** An invalid escape stays as it is, and invalid UTF-8 becomes U+FFFD. */
+/** Decodes leniently: invalid escapes are left unchanged, and invalid UTF-8 becomes U+FFFD. */
 function percentDecode(text: string): string {
   try {
     return decodeURIComponent(text);
@@ -45,9 +45,9 @@ export function parse(text: unknown, separator?: string | null, equals?: string 
     const at = pair.indexOf(sign);
     const key = decoded(at < 0 ? pair : pair.slice(0, at));
     const value = at < 0 ? "" : decoded(pair.slice(at + sign.length));
-    const before = query[key];
-    if (Array.isArray(before)) before.push(value);
-    else query[key] = before === undefined ? value : [before, value];
+    const existing = query[key];
+    if (Array.isArray(existing)) existing.push(value);
+    else query[key] = existing === undefined ? value : [existing, value];
   }
   return query;
 }
@@ -71,7 +71,7 @@ export function stringify(
   return pairs.join(separator || "&");
 }
 
-// Users may replace `escape` and `unescape` of this object.
+// User code may override `escape` and `unescape` on this object.
 const querystring = {
   parse,
   stringify,

@@ -11,7 +11,7 @@ interface Decoder {
   write(chunk: unknown): string;
 }
 
-/** The number of bytes at the end that need the next chunk. */
+/** Returns the number of trailing bytes that cannot be decoded until the next chunk arrives. */
 function incomplete(bytes: Uint8Array, encoding: Encoding): number {
   const { length } = bytes;
   if (encoding === "base64" || encoding === "base64url") return length % 3;

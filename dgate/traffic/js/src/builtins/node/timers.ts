@@ -1,6 +1,5 @@
-// `node:timers`. Its timers are objects, as in Node, which the global `clearTimeout` also takes. Modules with sockets have them
-// as globals, and all modules have `setImmediate`.
-import { needFunction } from "dgate:node/errors";
+// The `node:timers` module. As in Node, timers are objects, and the global `clearTimeout` accepts them. In modules that use sockets, these functions replace the global timers. `setImmediate` is a global in all modules.
+import { validateFunction } from "dgate:node/errors";
 import promises from "dgate:node/timers_promises";
 import { type Kind, start } from "dgate:timers";
 
@@ -12,12 +11,12 @@ export const clearImmediate = clearTimeout;
 
 class Timeout {
   #id: number;
-  /** A closed timer has none. */
+  /** Starts the timer. Undefined after `close`. */
   #start: (() => number) | undefined;
   #hasRef = true;
 
   constructor(kind: Kind, callback: Action, delay: number | undefined, args: unknown[]) {
-    needFunction(callback, "callback");
+    validateFunction(callback, "callback");
     const fire = () => callback.apply(this, args);
     this.#start = () => start(kind, fire, delay, []);
     this.#id = this.#start();
@@ -33,7 +32,7 @@ class Timeout {
     this.#start = undefined;
     return this;
   }
-  // A timer keeps neither its request nor its engine alive, with or without a reference.
+  // `ref` and `unref` only set a flag, because a timer never keeps its request or engine alive.
   ref(): this {
     this.#hasRef = true;
     return this;

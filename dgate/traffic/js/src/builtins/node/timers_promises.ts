@@ -1,4 +1,4 @@
-// `node:timers/promises`.
+// The `node:timers/promises` module: promise-based timers that support abort signals.
 import { abortError, invalidType } from "dgate:node/errors";
 
 type Options = { signal?: AbortSignal };

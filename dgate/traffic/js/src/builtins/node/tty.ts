@@ -1,4 +1,4 @@
-// `node:tty`. Packages ask it whether they may write colors.
+// A stub for `node:tty`, which packages use to detect color support.
 export const isatty = (): boolean => false;
 
 export default { isatty };

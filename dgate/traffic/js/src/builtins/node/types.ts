@@ -1,4 +1,4 @@
-// `node:util/types`.
+// The `node:util/types` module: type checks for built-in objects.
 import native from "dgate:native";
 
 type Test = (value: unknown) => boolean;
@@ -7,7 +7,7 @@ const getter = (prototype: object, name: PropertyKey) =>
   Object.getOwnPropertyDescriptor(prototype, name)?.get as () => unknown;
 const arrayName = getter(Object.getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag);
 
-/** A method throws for other objects, also for those that only have the prototype. `instanceof` avoids most errors. */
+/** Creates a brand check from a method that throws for any other receiver, even one with the right prototype. Checking the prototype first avoids most exceptions. */
 function branded(Type: { prototype: object }, method: (...args: never[]) => unknown): Test {
   return (value) => {
     try {
@@ -32,7 +32,7 @@ const either =
   (...tests: Test[]): Test =>
   (value) =>
     tests.some((test) => test(value));
-/** "proxy", or the state of a promise. */
+/** Returns "proxy" for a proxy, the state for a promise, and undefined otherwise. */
 const peek = (value: unknown): string | undefined => native.peek(value)?.[0];
 
 export const isDate = branded(Date, Date.prototype.getTime);

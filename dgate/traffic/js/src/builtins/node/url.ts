@@ -1,6 +1,6 @@
 // `node:url`: the classes of the WHATWG standard, and the legacy `parse`, `format` and `resolve`, which also accept
 // relative URLs.
-import { coded, invalidType, needString } from "dgate:node/errors";
+import { invalidType, nodeError, validateString } from "dgate:node/errors";
 import { resolve as resolvePath } from "dgate:node/path";
 import { parse as parseQuery, type Query, stringify } from "dgate:node/querystring";
 
@@ -11,10 +11,10 @@ const SLASHED = /^(https?|ftp|gopher|file|wss?):$/;
 const SCRIPT = "javascript:";
 
 const percent = (character: string) => `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
-const invalid = (input: string) => Object.assign(coded(TypeError, "ERR_INVALID_URL", "Invalid URL"), { input });
+const invalid = (input: string) => Object.assign(nodeError(TypeError, "ERR_INVALID_URL", "Invalid URL"), { input });
 
 /** Splits before the first match. */
-function cut(text: string, pattern: RegExp): [before: string, rest: string] {
+function splitBefore(text: string, pattern: RegExp): [before: string, rest: string] {
   const at = text.search(pattern);
   return at < 0 ? [text, ""] : [text.slice(0, at), text.slice(at)];
 }
@@ -44,8 +44,8 @@ export class Url {
   href: string | null = null;
 
   parse(input: string, withQuery = false, slashesDenoteHost = false): this {
-    needString(input, "url");
-    const [front, back] = cut(trimmed(input), /[?#]/);
+    validateString(input, "url");
+    const [front, back] = splitBefore(trimmed(input), /[?#]/);
     let rest = front.replaceAll("\\", "/") + back;
     // Node does not escape a plain path.
     const plain = !slashesDenoteHost && !front.includes("@") && /^\/\/?(?!\/)[^\s#]*$/.test(rest);
@@ -60,8 +60,8 @@ export class Url {
       rest = rest.replace(/[\t\n\r "'<>\\^`{|}]/g, percent);
     }
 
-    const [path, hash] = cut(rest, /#/);
-    const [pathname, search] = cut(path, /\?/);
+    const [path, hash] = splitBefore(rest, /#/);
+    const [pathname, search] = splitBefore(path, /\?/);
     this.hash = hash || null;
     this.search = search || null;
     this.query = withQuery ? parseQuery(search.slice(1)) : search ? search.slice(1) : null;
@@ -94,18 +94,20 @@ export class Url {
 
   resolve(to: string | Url): string {
     const target = parse(to, false, true);
-    const made = Object.assign(new Url(), this, { hash: target.hash, query: null });
+    const resolved = Object.assign(new Url(), this, { hash: target.hash, query: null });
     if (target.protocol && target.protocol !== this.protocol) return target.format();
     const path = target.pathname ?? "";
     if (target.slashes || target.host) {
       const auth = target.auth ?? (target.protocol && target.host === this.host ? this.auth : null);
-      const pathname = (target.protocol ? withoutDots(path) : path) || (SLASHED.test(`${this.protocol}`) ? "/" : "");
-      return Object.assign(made, target, { protocol: this.protocol, auth, pathname }).format();
+      const pathname =
+        (target.protocol ? removeDotSegments(path) : path) || (SLASHED.test(`${this.protocol}`) ? "/" : "");
+      return Object.assign(resolved, target, { protocol: this.protocol, auth, pathname }).format();
     }
-    if (path || target.search) made.search = target.search;
+    if (path || target.search) resolved.search = target.search;
     const base = this.pathname || (this.host ? "/" : "");
-    if (path) made.pathname = withoutDots(path[0] === "/" ? path : base.slice(0, base.lastIndexOf("/") + 1) + path);
-    return made.format();
+    if (path)
+      resolved.pathname = removeDotSegments(path[0] === "/" ? path : base.slice(0, base.lastIndexOf("/") + 1) + path);
+    return resolved.format();
   }
 
   resolveObject(to: string | Url): Url {
@@ -113,19 +115,19 @@ export class Url {
   }
 }
 
-/** Sets the credentials, the host and the port of `url`, and returns the text after them. */
+/** Parses the credentials, host and port into `url`, and returns the remaining input. */
 function readHost(url: Url, text: string, input: string): string {
-  const [first, after] = cut(text, /[/?#]/);
+  const [first, after] = splitBefore(text, /[/?#]/);
   const authority = first.replace(/[\t\n\r]/g, "");
   const at = authority.lastIndexOf("@");
   if (at >= 0) url.auth = decodeURIComponent(authority.slice(0, at));
-  const [host, other] = cut(authority.slice(at + 1), /[ "%';<>\\^`{|}]/);
+  const [host, other] = splitBefore(authority.slice(at + 1), /[ "%';<>\\^`{|}]/);
   const port = /:\d*$/.exec(host)?.[0] ?? "";
   const written = host.slice(0, host.length - port.length);
   const ipv6 = written.startsWith("[") && written.endsWith("]");
-  const [name, extra] = ipv6 ? [written, ""] : cut(written, /:/);
+  const [name, extra] = ipv6 ? [written, ""] : splitBefore(written, /:/);
   const hostname = name.length > 255 ? "" : /[^ -~]/.test(name) ? domainToASCII(name) : name.toLowerCase();
-  // Such a host would be a different one for other parsers.
+  // Reject hosts that other URL parsers would interpret differently.
   if ((name && name.length <= 255 && !hostname) || (!ipv6 && /[[\]]/.test(hostname))) throw invalid(input);
   url.port = port.slice(1) || null;
   url.host = hostname + (url.port ? port : "");
@@ -135,16 +137,16 @@ function readHost(url: Url, text: string, input: string): string {
 }
 
 /** Resolves `.` and `..`, and keeps empty segments. A relative path keeps the `..` at its start. */
-function withoutDots(path: string): string {
+function removeDotSegments(path: string): string {
   const root = path[0] === "/" ? "/" : "";
   const segments = path.slice(root.length).split("/");
-  const kept: string[] = [];
+  const output: string[] = [];
   for (const segment of segments) {
-    if (segment === ".." && kept.length > 0 && kept.at(-1) !== "..") kept.pop();
-    else if (segment !== "." && !(root && segment === "..")) kept.push(segment);
+    if (segment === ".." && output.length > 0 && output.at(-1) !== "..") output.pop();
+    else if (segment !== "." && !(root && segment === "..")) output.push(segment);
   }
-  if (/^\.\.?$/.test(`${segments.at(-1)}`)) kept.push("");
-  return root + kept.join("/");
+  if (/^\.\.?$/.test(`${segments.at(-1)}`)) output.push("");
+  return root + output.join("/");
 }
 
 export const parse = (url: string | Url, withQuery?: boolean, slashesDenoteHost?: boolean): Url =>
@@ -169,24 +171,24 @@ export function format(
   ).href;
 }
 
-/** An invalid domain gives an empty string. */
+/** Returns an empty string if the domain is invalid. */
 export function domainToASCII(domain: string): string {
   return URL.canParse(`ws://${domain}`) ? new URL(`ws://${domain}`).hostname : "";
 }
 
-export function fileURLToPath(given: string | URL): string {
-  const url = typeof given === "string" ? new URL(given) : given;
-  if (!(url instanceof URL)) throw invalidType("path", "of type string or an instance of URL", given);
-  if (url.protocol !== "file:") throw coded(TypeError, "ERR_INVALID_URL_SCHEME", "The URL must be of scheme file");
+export function fileURLToPath(input: string | URL): string {
+  const url = typeof input === "string" ? new URL(input) : input;
+  if (!(url instanceof URL)) throw invalidType("path", "of type string or an instance of URL", input);
+  if (url.protocol !== "file:") throw nodeError(TypeError, "ERR_INVALID_URL_SCHEME", "The URL must be of scheme file");
   if (url.hostname !== "")
-    throw coded(TypeError, "ERR_INVALID_FILE_URL_HOST", 'File URL host must be "localhost" or empty');
+    throw nodeError(TypeError, "ERR_INVALID_FILE_URL_HOST", 'File URL host must be "localhost" or empty');
   if (/%2f/i.test(url.pathname))
-    throw coded(TypeError, "ERR_INVALID_FILE_URL_PATH", "File URL path must not include encoded / characters");
+    throw nodeError(TypeError, "ERR_INVALID_FILE_URL_PATH", "File URL path must not include encoded / characters");
   return decodeURIComponent(url.pathname);
 }
 
 export function pathToFileURL(path: string): URL {
-  needString(path, "path");
+  validateString(path, "path");
   const absolute = resolvePath(path);
   return new URL(
     `file://${absolute.replace(/[%\\\t\n\r ?#[\]^|~]/g, percent)}${path.endsWith("/") && absolute !== "/" ? "/" : ""}`,

@@ -1,6 +1,6 @@
-// `node:util`.
+// The `node:util` module. `inspect`, `format` and `types` are implemented in separate files.
 import { isDeepStrictEqual } from "dgate:node/equal";
-import { coded, invalidType, needFunction, needString } from "dgate:node/errors";
+import { invalidType, nodeError, validateFunction, validateString } from "dgate:node/errors";
 import { format, formatWithOptions } from "dgate:node/format";
 import { inspect } from "dgate:node/inspect";
 import { withoutColors } from "dgate:node/layout";
@@ -13,21 +13,21 @@ export const { TextDecoder, TextEncoder } = globalThis;
 
 const PROMISIFIED = Symbol.for("nodejs.util.promisify.custom");
 
-/** The timers take their callback first. */
+/** Special-cases `setTimeout`, which takes its callback first. */
 function promisedTimer(original: unknown): Callable | undefined {
   if (original !== setTimeout) return undefined;
   return (delay, value) => new Promise((resolve) => setTimeout(() => resolve(value), delay as number));
 }
 
 export function promisify(original: Callable): Callable {
-  needFunction(original, "original");
+  validateFunction(original, "original");
   function promised(this: unknown, ...args: unknown[]) {
     return new Promise((resolve, reject) =>
       original.call(this, ...args, (error: unknown, value: unknown) => (error ? reject(error) : resolve(value))),
     );
   }
   const custom = Reflect.get(original, PROMISIFIED) || promisedTimer(original);
-  if (custom) needFunction(custom, "util.promisify.custom");
+  if (custom) validateFunction(custom, "util.promisify.custom");
   else
     Object.defineProperties(Object.setPrototypeOf(promised, Object.getPrototypeOf(original)), propertiesOf(original));
   return Object.defineProperty(custom ?? promised, PROMISIFIED, { value: custom ?? promised, configurable: true });
@@ -35,19 +35,19 @@ export function promisify(original: Callable): Callable {
 
 promisify.custom = PROMISIFIED;
 
-/** What a wrapper takes over from a function. */
+/** Returns the properties to copy from a function to its wrapper. */
 function propertiesOf(original: Callable): PropertyDescriptorMap {
   const { prototype: _, ...properties } = Object.getOwnPropertyDescriptors(original);
   return properties;
 }
 
 export function callbackify(original: Callable): Callable {
-  needFunction(original, "original");
+  validateFunction(original, "original");
   function callbackified(this: unknown, ...args: unknown[]) {
     const callback = args.pop() as Callable;
-    needFunction(callback, "last argument");
+    validateFunction(callback, "last argument");
     const falsy = (reason: unknown) =>
-      Object.assign(coded(Error, "ERR_FALSY_VALUE_REJECTION", "Promise was rejected with falsy value"), { reason });
+      Object.assign(nodeError(Error, "ERR_FALSY_VALUE_REJECTION", "Promise was rejected with falsy value"), { reason });
     (original.apply(this, args) as Promise<unknown>).then(
       (value) => queueMicrotask(() => callback.call(this, null, value)),
       (error) => queueMicrotask(() => callback.call(this, error || falsy(error))),
@@ -70,7 +70,7 @@ export function inherits(child: Callable, parent: Callable): void {
 
 const warnedCodes = new Set<string>();
 
-/** The first call writes a warning to the log. */
+/** Wraps a function so that its first call logs a deprecation warning. */
 export function deprecate(original: Callable, message: string, code?: string): Callable {
   let warned = false;
   function deprecated(this: unknown, ...args: unknown[]): unknown {
@@ -84,13 +84,13 @@ export function deprecate(original: Callable, message: string, code?: string): C
   return Object.setPrototypeOf(deprecated, original);
 }
 
-/** A logger that is always off. */
+/** Returns a logger that is always disabled. */
 export const debuglog = () => Object.assign(() => {}, { enabled: false });
 
 export const toUSVString = (value: unknown): string => `${value}`.toWellFormed();
 
 export function stripVTControlCharacters(text: string): string {
-  needString(text, "str");
+  validateString(text, "str");
   return withoutColors(text);
 }
 

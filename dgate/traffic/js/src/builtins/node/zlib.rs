@@ -1,4 +1,4 @@
-//! The native functions of `zlib_codec.ts`: the codecs that also decode bodies, in steps of a limited size.
+//! Native compression and decompression for `node:zlib` (see `zlib_codec.ts`). Uses the same codecs as HTTP body decoding, and works in steps of bounded size.
 
 use crate::bridge::coding::{Format, ZSTD_WINDOW_LOG, has_large_brotli_window};
 use crate::engine::json::time_limit_error;
@@ -18,15 +18,14 @@ use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Result, Value};
 use std::io;
 
-/// The most output of one step.
+/// Maximum output per step, in bytes.
 const MAX_STEP_OUTPUT: usize = 64 * 1024;
 
-/// Brotli and zstd compress with at most this level and this window. With more, one step could exceed the limits of a
-/// module by far.
+/// The maximum compression level and window for Brotli and zstd. With higher values, a single step could far exceed a module's limits.
 const MAX_LEVEL: i32 = 5;
 const WINDOW_LOG: u8 = 18;
 
-/// The memory of the codecs, without the window of a decoder.
+/// The estimated memory usage of each codec, excluding a decoder's window.
 const DEFLATE_ENCODER_BYTES: usize = 320 * 1024;
 const DEFLATE_DECODER_BYTES: usize = 48 * 1024;
 const OTHER_ENCODER_BYTES: usize = 6 * 1024 * 1024;
@@ -37,7 +36,7 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("decoder", Func::from(decoder))
 }
 
-/// The coding of HTTP that has the same needs as a format of `zlib_codec.ts`.
+/// Maps a `zlib_codec.ts` format to the HTTP content coding with the same memory requirements.
 fn coding_of(format: &str) -> Format {
     match format {
         "brotli" => Format::Brotli,
@@ -71,7 +70,7 @@ fn encoder(ctx: Ctx<'_>, Text(format): Text, level: i32) -> Result<Class<'_, Zli
     Class::instance(ctx, ZlibCodec { state })
 }
 
-/// `first` is the first byte of the input.
+/// Creates a decoder. `first` is the first input byte, which determines the Brotli window size.
 fn decoder(ctx: Ctx<'_>, Text(format): Text, first: u8) -> Result<Class<'_, ZlibCodec>> {
     let coding = coding_of(&format);
     if coding == Format::Brotli && has_large_brotli_window(first) {
@@ -103,7 +102,7 @@ enum Direction {
 }
 
 impl Direction {
-    /// Whether the action is complete. For `write`, that is the end of the compressed data.
+    /// Runs one step and returns whether the action is complete. A `write` is only complete at the end of the compressed data.
     fn step(
         &mut self,
         action: &str,
@@ -121,7 +120,7 @@ impl Direction {
     }
 }
 
-/// An encoder or a decoder. It is in a private field, so modules cannot access it.
+/// An encoder or decoder. JavaScript stores it in a private field, so user modules cannot access it.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub(crate) struct ZlibCodec {
@@ -131,7 +130,7 @@ pub(crate) struct ZlibCodec {
 
 #[rquickjs::methods]
 impl ZlibCodec {
-    /// Returns `{read, output, isComplete}`. Invalid data is a `TypeError`.
+    /// Runs one step and returns `{read, output, isComplete}`. Throws a `TypeError` for invalid data.
     fn step<'js>(&mut self, ctx: Ctx<'js>, action: Text, input: Value<'js>) -> Result<Object<'js>> {
         if vm(&ctx)?.clock.is_time_up() {
             return Err(time_limit_error(&ctx));
@@ -153,7 +152,7 @@ impl ZlibCodec {
         Ok(result)
     }
 
-    /// Frees the memory at once, because the collector of the engine does not know its size.
+    /// Frees the codec immediately, because the garbage collector is unaware of its size.
     fn free(&mut self) {
         self.state = None;
     }

@@ -1,7 +1,7 @@
 // `node:zlib`: gzip, deflate, brotli and zstd. All work happens in the module's thread.
 import { bytesOf } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
-import { coded, invalidType, needFunction, needInteger } from "dgate:node/errors";
+import { invalidType, nodeError, validateFunction, validateInteger } from "dgate:node/errors";
 import { Codec, type Direction, type Format, type Options } from "dgate:node/zlib_codec";
 import { constants } from "dgate:node/zlib_constants";
 import { ZlibStream } from "dgate:node/zlib_stream";
@@ -18,14 +18,14 @@ function inputBytes(input: unknown, name: string): Uint8Array {
 
 function convertAll(codec: Codec, input: Uint8Array, { maxOutputLength, info }: Options) {
   const limit = maxOutputLength ?? Number.MAX_SAFE_INTEGER;
-  needInteger(limit, "options.maxOutputLength", 1, Number.MAX_SAFE_INTEGER);
+  validateInteger(limit, "options.maxOutputLength", 1, Number.MAX_SAFE_INTEGER);
   const parts: Uint8Array[] = [];
   let length = 0;
   try {
     for (const part of codec.convert(input, codec.atEnd)) {
       length += part.length;
       if (length > limit) {
-        throw coded(RangeError, "ERR_BUFFER_TOO_LARGE", `Cannot create a Buffer larger than ${limit} bytes`);
+        throw nodeError(RangeError, "ERR_BUFFER_TOO_LARGE", `Cannot create a Buffer larger than ${limit} bytes`);
       }
       parts.push(part);
     }
@@ -36,14 +36,14 @@ function convertAll(codec: Codec, input: Uint8Array, { maxOutputLength, info }: 
   return info ? { buffer, engine: { bytesWritten: codec.bytesWritten } } : buffer;
 }
 
-/** The four forms of a conversion: with a callback, synchronous, the function that creates a stream, and its class. */
-function forms(format: Format, direction: Direction) {
+/** Creates the four APIs for a format: the callback function, the synchronous function, the stream factory and the stream class. */
+function createApis(format: Format, direction: Direction) {
   function sync(input: unknown, options?: Options) {
     return convertAll(new Codec(format, direction, options ?? {}), inputBytes(input, "buffer"), options ?? {});
   }
   function withCallback(input: unknown, ...rest: [Done] | [Options, Done]): void {
     const [options, done] = (typeof rest[0] === "function" ? [{}, rest[0]] : rest) as [Options, Done];
-    needFunction(done, "callback");
+    validateFunction(done, "callback");
     const bytes = inputBytes(input, "buffer");
     try {
       const result = sync(bytes, options);
@@ -60,20 +60,26 @@ function forms(format: Format, direction: Direction) {
   return [withCallback, sync, (options?: Options) => new Stream(options), Stream] as const;
 }
 
-export const [gzip, gzipSync, createGzip, Gzip] = forms("gzip", "compress");
-export const [gunzip, gunzipSync, createGunzip, Gunzip] = forms("gzip", "decompress");
-export const [deflate, deflateSync, createDeflate, Deflate] = forms("deflate", "compress");
-export const [inflate, inflateSync, createInflate, Inflate] = forms("deflate", "decompress");
-export const [deflateRaw, deflateRawSync, createDeflateRaw, DeflateRaw] = forms("deflate-raw", "compress");
-export const [inflateRaw, inflateRawSync, createInflateRaw, InflateRaw] = forms("deflate-raw", "decompress");
-export const [unzip, unzipSync, createUnzip, Unzip] = forms("unzip", "decompress");
-export const [brotliCompress, brotliCompressSync, createBrotliCompress, BrotliCompress] = forms("brotli", "compress");
-export const [brotliDecompress, brotliDecompressSync, createBrotliDecompress, BrotliDecompress] = forms(
+export const [gzip, gzipSync, createGzip, Gzip] = createApis("gzip", "compress");
+export const [gunzip, gunzipSync, createGunzip, Gunzip] = createApis("gzip", "decompress");
+export const [deflate, deflateSync, createDeflate, Deflate] = createApis("deflate", "compress");
+export const [inflate, inflateSync, createInflate, Inflate] = createApis("deflate", "decompress");
+export const [deflateRaw, deflateRawSync, createDeflateRaw, DeflateRaw] = createApis("deflate-raw", "compress");
+export const [inflateRaw, inflateRawSync, createInflateRaw, InflateRaw] = createApis("deflate-raw", "decompress");
+export const [unzip, unzipSync, createUnzip, Unzip] = createApis("unzip", "decompress");
+export const [brotliCompress, brotliCompressSync, createBrotliCompress, BrotliCompress] = createApis(
+  "brotli",
+  "compress",
+);
+export const [brotliDecompress, brotliDecompressSync, createBrotliDecompress, BrotliDecompress] = createApis(
   "brotli",
   "decompress",
 );
-export const [zstdCompress, zstdCompressSync, createZstdCompress, ZstdCompress] = forms("zstd", "compress");
-export const [zstdDecompress, zstdDecompressSync, createZstdDecompress, ZstdDecompress] = forms("zstd", "decompress");
+export const [zstdCompress, zstdCompressSync, createZstdCompress, ZstdCompress] = createApis("zstd", "compress");
+export const [zstdDecompress, zstdDecompressSync, createZstdDecompress, ZstdDecompress] = createApis(
+  "zstd",
+  "decompress",
+);
 
 let crcTable: Int32Array | undefined;
 
@@ -83,9 +89,9 @@ function crcOfByte(byte: number): number {
   return crc;
 }
 
-/** Continues the checksum `value`. */
+/** Computes a CRC-32 checksum, starting from `value`. */
 export function crc32(data: unknown, value = 0): number {
-  needInteger(value, "value", 0, 2 ** 32 - 1);
+  validateInteger(value, "value", 0, 2 ** 32 - 1);
   crcTable ??= Int32Array.from({ length: 256 }, (_, byte) => crcOfByte(byte));
   let crc = ~value;
   for (const byte of inputBytes(data, "data")) crc = (crcTable[(crc ^ byte) & 0xff] as number) ^ (crc >>> 8);

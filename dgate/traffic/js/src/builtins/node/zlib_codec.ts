@@ -1,14 +1,14 @@
-// The conversion behind the functions and the streams of `node:zlib`, with Node's options and error codes.
+// The codec shared by the `node:zlib` functions and streams. Adapts the native codecs to Node's options and error codes.
 import { natives } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
-import { coded, needInteger } from "dgate:node/errors";
+import { nodeError, validateInteger } from "dgate:node/errors";
 import { constants } from "dgate:node/zlib_constants";
 
-/** `unzip` decompresses gzip or deflate, whichever the data is. */
+/** `unzip` detects whether the input is gzip or deflate. */
 export type Format = "gzip" | "deflate" | "deflate-raw" | "brotli" | "zstd" | "unzip";
 export type Direction = "compress" | "decompress";
 
-/** What follows a chunk: more input, all output so far, or the end. */
+/** What to do after a chunk: wait for more input, flush the pending output, or end the stream. */
 export type Action = "write" | "flush" | "finish";
 
 export interface Options {
@@ -31,28 +31,28 @@ const native = natives<{
   decoder(format: Format, firstByte: number): NativeCodec;
 }>("dgate:node/zlib_codec");
 
-/** The most input of one step. */
-const STEP = 32 * 1024;
+/** Maximum input per native call. */
+const MAX_STEP_INPUT = 32 * 1024;
 const GZIP_FIRST_BYTE = 0x1f;
 const DEFAULT_DEFLATE_LEVEL = 6;
 
 export const NO_BYTES = new Uint8Array();
 
 const zlibError = (code: "Z_DATA_ERROR" | "Z_BUF_ERROR", message: string) =>
-  Object.assign(coded(Error, code, message), { errno: constants[code] });
+  Object.assign(nodeError(Error, code, message), { errno: constants[code] });
 const incomplete = () => zlibError("Z_BUF_ERROR", "unexpected end of file");
 
 function levelOf(format: Format, { level = -1, params = {} }: Options): number {
   if (format === "brotli") return params[constants.BROTLI_PARAM_QUALITY] ?? constants.BROTLI_DEFAULT_QUALITY;
   if (format === "zstd") return params[constants.ZSTD_c_compressionLevel] ?? constants.ZSTD_CLEVEL_DEFAULT;
-  needInteger(level, "options.level", constants.Z_MIN_LEVEL, constants.Z_MAX_LEVEL);
+  validateInteger(level, "options.level", constants.Z_MIN_LEVEL, constants.Z_MAX_LEVEL);
   return level === constants.Z_DEFAULT_LEVEL ? DEFAULT_DEFLATE_LEVEL : level;
 }
 
 export class Codec {
-  /** The number of bytes that were read. */
+  /** The number of input bytes consumed. The name follows Node. */
   bytesWritten = 0;
-  /** What follows each chunk of a stream, and the last one. */
+  /** The actions to take after each chunk and at the end of the input. */
   readonly afterChunk: Action;
   readonly atEnd: Action;
   #format: Format;
@@ -63,7 +63,11 @@ export class Codec {
 
   constructor(format: Format, direction: Direction, options: Options) {
     if (options.dictionary !== undefined) {
-      throw coded(TypeError, "ERR_INVALID_ARG_VALUE", "The option dictionary of node:zlib is not supported by DGate");
+      throw nodeError(
+        TypeError,
+        "ERR_INVALID_ARG_VALUE",
+        "The option dictionary of node:zlib is not supported by DGate",
+      );
     }
     this.#format = format;
     this.#level = direction === "compress" ? levelOf(format, options) : undefined;
@@ -75,19 +79,19 @@ export class Codec {
     return this.#level === undefined;
   }
 
-  /** The meaning of a constant such as `Z_SYNC_FLUSH`. */
+  /** Maps a flush constant such as `Z_SYNC_FLUSH` to an action. */
   actionOf(flush: number): Action {
     if (flush === constants.Z_NO_FLUSH) return "write";
     const isDeflate = this.#format !== "brotli" && this.#format !== "zstd";
     return flush === (isDeflate ? constants.Z_FINISH : constants.BROTLI_OPERATION_FINISH) ? "finish" : "flush";
   }
 
-  /** The output for a chunk. It comes in parts, because a few bytes may decompress to gigabytes. */
+  /** Yields a chunk's output incrementally, because a few bytes may decompress to gigabytes. */
   convert(chunk: Uint8Array, action: Action): Generator<Uint8Array> {
     return this.#level === undefined ? this.#decompress(chunk, action) : this.#compress(chunk, action, this.#level);
   }
 
-  /** Frees the memory. Further input starts new data. */
+  /** Frees the native codec. Further input starts a new stream. */
   reset(): void {
     this.#native?.free();
     this.#native = undefined;
@@ -123,7 +127,7 @@ export class Codec {
     for (let rest = chunk; rest.length > 0; ) {
       const first = rest[0] as number;
       if (this.#hasEnded) {
-        // These formats may have several members. Node ignores zeros behind them, and all data behind the others.
+        // gzip and zstd allow concatenated members, and Node ignores trailing zeros. For other formats, it ignores all trailing data.
         const hasMembers = this.#format === "gzip" || this.#format === "zstd";
         if (!hasMembers || first === 0) return;
         this.reset();
@@ -139,7 +143,7 @@ export class Codec {
   }
 
   *#step(codec: NativeCodec, action: Action, input: Uint8Array) {
-    const result = codec.step(action, input.subarray(0, STEP));
+    const result = codec.step(action, input.subarray(0, MAX_STEP_INPUT));
     this.bytesWritten += result.read;
     if (result.output.length > 0) yield Buffer.from(result.output.buffer) as Uint8Array;
     return result;

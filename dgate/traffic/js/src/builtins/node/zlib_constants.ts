@@ -1,4 +1,4 @@
-// `constants` of `node:zlib`.
+// The values of `zlib.constants`, as defined by Node.
 
 // biome-ignore format: one line for each subject
 export const constants = Object.freeze({

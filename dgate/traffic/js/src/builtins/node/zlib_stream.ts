@@ -1,4 +1,4 @@
-// The streams of `node:zlib`.
+// The `Transform` stream behind `zlib.createGzip` and the other `node:zlib` stream factories.
 import { Buffer } from "dgate:node/buffer";
 import { Transform } from "dgate:node/stream/duplex";
 import type { Any, Callback } from "dgate:node/stream/state";
@@ -6,13 +6,13 @@ import { type Action, Codec, type Direction, type Format, NO_BYTES, type Options
 
 export class ZlibStream extends Transform {
   readonly #codec: Codec;
-  /** The empty chunks with which `flush` takes its turn among the writes. */
+  /** Empty marker chunks that `flush` writes, so that flushes stay ordered with other writes. */
   readonly #flushes = new WeakMap<Uint8Array, Action>();
-  /** Continues a chunk whose output waits for the reader. */
+  /** Resumes output that was paused by backpressure. */
   #resume: (() => void) | undefined;
 
   constructor(format: Format, direction: Direction, options?: Options) {
-    // For a `Transform`, the option `flush` is a function.
+    // Omit zlib's numeric `flush` option, because `Transform` expects a function under that name.
     super({ ...options, flush: undefined, encoding: undefined, objectMode: false });
     this.#codec = new Codec(format, direction, options ?? {});
   }
@@ -49,7 +49,7 @@ export class ZlibStream extends Transform {
   }
 
   _flush(done: Callback): void {
-    // As in Node, a stream without any input is not incomplete.
+    // As in Node, empty input is not reported as truncated.
     const isUnused = this.#codec.decompresses && this.bytesWritten === 0;
     this.#send(this.#codec.convert(NO_BYTES, isUnused ? "write" : this.#codec.atEnd), (error) => {
       this.#codec.reset();
@@ -61,7 +61,7 @@ export class ZlibStream extends Transform {
     const resume = this.#resume;
     this.#resume = undefined;
     resume?.();
-    // The chunk may have ended without more output, and then no further read follows.
+    // Request more input now: the chunk may have ended without further output, and then `_read` is not called again.
     if (this.#resume === undefined) super._read(size);
   }
 
@@ -70,7 +70,7 @@ export class ZlibStream extends Transform {
     done(error);
   }
 
-  /** Pushes the parts, and pauses while the reader has enough. */
+  /** Pushes the output, pausing on backpressure. */
   #send(parts: Iterator<Uint8Array>, done: Callback): void {
     while (!this.destroyed) {
       let part: IteratorResult<Uint8Array>;

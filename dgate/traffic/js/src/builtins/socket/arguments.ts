@@ -1,4 +1,4 @@
-// Checks the arguments of `WebSocket`.
+// Validates the URL, subprotocols, close code and close reason passed to `WebSocket`.
 import { usv } from "dgate:idl";
 
 const SCHEMES: Record<string, string | undefined> = { "ws:": "ws:", "wss:": "wss:", "http:": "ws:", "https:": "wss:" };
@@ -8,7 +8,7 @@ const MAX_REASON_BYTES = 123;
 
 const syntaxError = (message: string) => new DOMException(`WebSocket: ${message}`, "SyntaxError");
 
-/** The messages omit the URL, because it may contain a key. */
+/** Parses a WebSocket URL. Error messages omit the URL, because it may contain an API key. */
 export function parseUrl(text: unknown): URL {
   if (!URL.canParse(usv(text))) throw syntaxError("the URL is invalid or not absolute");
   const url = new URL(usv(text));
@@ -18,16 +18,16 @@ export function parseUrl(text: unknown): URL {
   return new URL(scheme + url.href.slice(url.protocol.length));
 }
 
-export function parseProtocols(given: unknown): string[] {
-  if (given === undefined || given === null) return [];
-  const isList = typeof given === "object" && Symbol.iterator in given;
-  const protocols = isList ? Array.from(given as Iterable<unknown>, usv) : [usv(given)];
+export function parseProtocols(value: unknown): string[] {
+  if (value === undefined || value === null) return [];
+  const isList = typeof value === "object" && Symbol.iterator in value;
+  const protocols = isList ? Array.from(value as Iterable<unknown>, usv) : [usv(value)];
   if (!protocols.every((name) => TOKEN.test(name))) throw syntaxError("a subprotocol has an invalid name");
   if (new Set(protocols).size < protocols.length) throw syntaxError("a subprotocol is listed twice");
   return protocols;
 }
 
-export function checkClosure(code: number | undefined, reason: string) {
+export function validateCloseArguments(code: number | undefined, reason: string) {
   if (code === undefined) {
     if (reason !== "") throw new DOMException("WebSocket: a close reason needs a code", "InvalidAccessError");
     return;

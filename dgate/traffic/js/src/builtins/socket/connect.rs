@@ -1,9 +1,9 @@
-//! A `fetch` with `Upgrade: websocket`. `new WebSocket(url)` makes one too, so both have the permissions of `fetch`.
+//! Outgoing WebSocket connections, opened by a `fetch` with `Upgrade: websocket`. `new WebSocket(url)` also uses `fetch`, so the same permissions apply.
 
 use super::connection::Connection;
 use super::handle::Handle;
 use super::handshake;
-use super::link::{End, Tether};
+use super::link::{CloseOnDrop, LinkEnd};
 use super::pipe::Pipe;
 use super::transport::{Io, Transport};
 use crate::bridge::framing::{self, set_header};
@@ -24,18 +24,17 @@ use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use tungstenite::protocol::Role;
 
-/// A handshake that is on its way.
+/// An outgoing WebSocket handshake in progress.
 pub(crate) struct Connecting {
     key: HeaderValue,
     switched: SwitchedConnection,
-    /// Takes the place of `switched` for a service binding.
+    /// Used instead of `switched` for a service binding.
     pipe: Option<Pipe>,
-    count: Share,
+    permit: Share,
 }
 
 impl Connecting {
-    /// Whether a `fetch` with `Upgrade` gives the module a socket. `has_client` says whether it is made from the client's
-    /// request.
+    /// Returns whether a `fetch` with `Upgrade` should give the module a `WebSocket` object. `has_client` is set if the `fetch` forwards the client's own upgrade request.
     pub(crate) fn is_wanted(
         call: &Call,
         protocol: &HeaderValue,
@@ -45,15 +44,15 @@ impl Connecting {
         if !handshake::is_websocket(protocol) {
             return false;
         }
-        // The request of a called module may come from a pipe, which cannot become a tunnel.
+        // A request through a service binding may arrive over an in-memory pipe, which cannot be tunnelled.
         if call.module.sockets.is_mentioned || call.module.links.caller.is_some() {
             return true;
         }
-        // A tunnel costs less, and passes extensions on.
+        // Prefer a tunnel, which is cheaper and preserves WebSocket extensions.
         if has_client {
             return false;
         }
-        // A modifier that copies the headers of a handshake, such as for a login, makes a plain request.
+        // A modifier hook that merely copies the handshake headers, for example to an authentication service, sends a plain request.
         let is_handler = call.pass_on.lock().is_some();
         is_handler || !headers.contains_key(SEC_WEBSOCKET_KEY)
     }
@@ -62,7 +61,7 @@ impl Connecting {
         let allowed = call.may_write("a WebSocket");
         allowed.map_err(|message| Exception::throw_type(ctx, &message))?;
         let module = &call.module;
-        let Some(count) = module.count_socket() else {
+        let Some(permit) = module.count_socket() else {
             let message = format!(
                 "module `{}` has reached its limit of {} WebSockets: close some, or raise `limits.memory`",
                 module.name,
@@ -74,7 +73,7 @@ impl Connecting {
             key: handshake::new_key(),
             switched: SwitchedConnection::default(),
             pipe: None,
-            count,
+            permit,
         }))
     }
 
@@ -90,13 +89,13 @@ impl Connecting {
         self.pipe = Some(Pipe::offer(exchange, self.key.clone()));
     }
 
-    /// The connection, and the bytes that arrived together with the response.
+    /// Returns the upgraded connection, and any bytes that were read along with the response.
     fn take_stream(&mut self) -> Option<(Box<dyn Io>, Vec<u8>)> {
         if let Some(pipe) = self.pipe.take() {
             return Some((Box::new(pipe.into_stream()?), Vec::new()));
         }
-        let (stream, early) = self.switched.take()?;
-        Some((Box::new(stream), early.into()))
+        let (stream, prefetched) = self.switched.take()?;
+        Some((Box::new(stream), prefetched.into()))
     }
 
     fn set_headers(&self, headers: &mut HeaderMap) {
@@ -106,53 +105,59 @@ impl Connecting {
         headers.remove(SEC_WEBSOCKET_EXTENSIONS);
     }
 
-    /// Checks a response with status 101, and starts its connection.
+    /// Validates a 101 response and spawns the connection task.
     pub(crate) fn finish(mut self, call: Arc<Call>, answer: Answer) -> Outcome {
         let headers = answer.response.headers();
         let is_valid = headers.get(UPGRADE).is_some_and(handshake::is_websocket)
             && headers.get(SEC_WEBSOCKET_ACCEPT) == Some(&handshake::accept(&self.key))
             && !headers.contains_key(SEC_WEBSOCKET_EXTENSIONS);
-        let Some((io, early)) = self.take_stream().filter(|_| is_valid) else {
+        let Some((io, prefetched)) = self.take_stream().filter(|_| is_valid) else {
             return Outcome::Fail(OperationError::type_error(
                 "fetch: the response to the WebSocket handshake has a wrong `Upgrade`, `Sec-WebSocket-Accept` or \
                  `Sec-WebSocket-Extensions` header",
             ));
         };
-        let end = End::new(&call.module);
+        let end = LinkEnd::new(&call.module);
         end.claim_for_network();
-        let transport = Transport::new(io, &early, Role::Client, &call.module);
+        let transport = Transport::new(io, &prefetched, Role::Client, &call.module);
         let connection = Connection::new(transport, end.clone());
         let idle_timeout = call.module.limits.socket_idle_timeout();
-        let count = self.count;
-        // The tether ends this task.
+        let permit = self.permit;
+        // This task ends when the `CloseOnDrop` guard is dropped.
         tokio::spawn(async move {
             connection.run(idle_timeout, pending()).await;
-            drop(count);
+            drop(permit);
         });
-        let tether = Tether { end, call };
-        Outcome::Object(Box::new(Connected { answer, tether }))
+        let close_guard = CloseOnDrop { end, call };
+        Outcome::Object(Box::new(Connected {
+            answer,
+            close_guard,
+        }))
     }
 }
 
-/// A response with a `webSocket`.
+/// A successful handshake, which becomes a `Response` with a `webSocket` property.
 struct Connected {
     answer: Answer,
-    tether: Tether,
+    close_guard: CloseOnDrop,
 }
 
 impl IntoObject for Connected {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        let Self { answer, tether } = *self;
+        let Self {
+            answer,
+            close_guard,
+        } = *self;
         let vm = vm(ctx)?;
-        let call = tether.call.clone();
+        let call = close_guard.call.clone();
         let handle = Handle {
-            end: tether.end.peer(),
+            end: close_guard.end.peer(),
         };
-        let unshared = Timeout::start(&call);
+        let idle_guard = Timeout::start(&call);
         vm.start_timer(ctx, &call, None, async move {
-            let _unshared = unshared;
-            poll_fn(|cx| tether.end.poll_finished(cx)).await;
-            drop(tether);
+            let _idle_guard = idle_guard;
+            poll_fn(|cx| close_guard.end.poll_finished(cx)).await;
+            drop(close_guard);
             Outcome::Undefined
         })?;
         let value = Box::new(answer).into_object(ctx)?;

@@ -1,6 +1,6 @@
-//! Moves messages between the WebSocket of a module and the network, and does the closing handshake (RFC 6455 §7).
+//! Relays messages between a module's WebSocket (through the queues in `link.rs`) and the network, and performs the closing handshake (RFC 6455 §7).
 
-use super::link::{Closure, End, Received, code};
+use super::link::{CloseStatus, LinkEnd, Received, code};
 use super::transport::Transport;
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -12,37 +12,37 @@ use tokio::time::{sleep, timeout};
 use tungstenite::protocol::CloseFrame;
 use tungstenite::{Error, Message};
 
-/// How long the other side may take to respond to the close frame of a module.
+/// How long to wait for the peer to acknowledge a module's close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the last bytes and the end of the stream may take.
+/// How long to spend flushing and draining the stream before dropping it.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Reading pauses after this number of pings until their responses are sent, so that those cannot pile up.
+/// After this many pings, reading pauses until the pongs are flushed, so that they cannot accumulate.
 const MAX_UNANSWERED_PINGS: u32 = 64;
 
-/// Why the exchange of messages has ended.
-enum Ending {
+/// Why the message loop ended.
+enum CloseCause {
     /// The other end of the link has closed.
-    Local(Closure),
+    Local(CloseStatus),
     /// A close frame has arrived, or the connection has broken.
-    Remote(Closure),
+    Remote(CloseStatus),
     /// The gateway ends the connection, and does not wait for a close frame.
-    Forced(Closure),
+    Forced(CloseStatus),
 }
 
-/// A connection and its end of a link.
+/// A network connection attached to one end of a link.
 pub(super) struct Connection {
     transport: Transport,
-    end: End,
-    /// Whether the stream has no room, so that further messages stay in the link, where they count.
+    end: LinkEnd,
+    /// Whether the stream must be flushed first. Until then, messages stay in the link, where they count towards the buffer limit.
     is_blocked: bool,
-    /// The control frames whose responses may still be in the buffer.
+    /// The number of control frames whose replies may not have been flushed yet.
     unanswered_pings: u32,
 }
 
 impl Connection {
-    pub(super) fn new(transport: Transport, end: End) -> Self {
+    pub(super) fn new(transport: Transport, end: LinkEnd) -> Self {
         Self {
             transport,
             end,
@@ -51,52 +51,60 @@ impl Connection {
         }
     }
 
-    /// Runs until either side closes, nothing moves for `idle_timeout`, or `stop` completes.
-    pub(super) async fn run(mut self, idle_timeout: Duration, stop: impl Future<Output = Closure>) {
+    /// Runs until either side closes, the connection is idle for `idle_timeout`, or `stop` completes.
+    pub(super) async fn run(
+        mut self,
+        idle_timeout: Duration,
+        stop: impl Future<Output = CloseStatus>,
+    ) {
         let mut stop = pin!(stop);
         let mut idle = idle_timeout;
-        let ending = loop {
+        let cause = loop {
             tokio::select! {
                 biased;
-                closure = &mut stop => break Ending::Forced(closure),
-                ending = poll_fn(|cx| self.poll_messages(cx)) => break ending,
+                close_status = &mut stop => break CloseCause::Forced(close_status),
+                cause = poll_fn(|cx| self.poll_messages(cx)) => break cause,
                 () = sleep(idle) => {}
             }
             idle = idle_timeout.saturating_sub(self.transport.last_activity().elapsed());
             if idle.is_zero() {
-                break Ending::Forced(Closure::new(code::GOING_AWAY, "the socket was idle"));
+                break CloseCause::Forced(CloseStatus::new(
+                    code::GOING_AWAY,
+                    "the socket was idle",
+                ));
             }
         };
-        let unsent = match ending {
-            Ending::Local(closure) => {
-                let response = timeout(CLOSE_TIMEOUT, self.close_and_wait(&closure)).await;
-                self.end.leave(response.unwrap_or_else(|_| Closure::lost()));
+        let unsent = match cause {
+            CloseCause::Local(close_status) => {
+                let response = timeout(CLOSE_TIMEOUT, self.close_and_wait(&close_status)).await;
+                self.end
+                    .disconnect(response.unwrap_or_else(|_| CloseStatus::lost()));
                 None
             }
-            Ending::Remote(closure) => {
-                self.end.leave(closure);
+            CloseCause::Remote(close_status) => {
+                self.end.disconnect(close_status);
                 None
             }
-            Ending::Forced(closure) => {
-                self.end.leave(closure.clone());
-                Some(closure)
+            CloseCause::Forced(close_status) => {
+                self.end.disconnect(close_status.clone());
+                Some(close_status)
             }
         };
         let _ = timeout(LINGER, self.shut_down(unsent)).await;
     }
 
-    fn poll_messages(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
-        if let Poll::Ready(ending) = self.poll_outgoing(cx) {
-            return Poll::Ready(ending);
+    fn poll_messages(&mut self, cx: &mut Context<'_>) -> Poll<CloseCause> {
+        if let Poll::Ready(cause) = self.poll_outgoing(cx) {
+            return Poll::Ready(cause);
         }
-        if let Poll::Ready(closure) = self.end.poll_overflow(cx) {
-            return Poll::Ready(Ending::Forced(closure));
+        if let Poll::Ready(close_status) = self.end.poll_overflow(cx) {
+            return Poll::Ready(CloseCause::Forced(close_status));
         }
         self.poll_incoming(cx)
     }
 
-    fn poll_outgoing(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
-        let lost = || Poll::Ready(Ending::Remote(Closure::lost()));
+    fn poll_outgoing(&mut self, cx: &mut Context<'_>) -> Poll<CloseCause> {
+        let lost = || Poll::Ready(CloseCause::Remote(CloseStatus::lost()));
         loop {
             if self.is_blocked && ready!(self.transport.poll_flush(cx)).is_err() {
                 return lost();
@@ -104,17 +112,17 @@ impl Connection {
             self.is_blocked = false;
             let message = match self.end.poll_receive(cx) {
                 Poll::Ready(Received::Message(message)) => message,
-                Poll::Ready(Received::Closed(closure)) if closure.is_failure => {
-                    return Poll::Ready(Ending::Forced(closure));
+                Poll::Ready(Received::Closed(close_status)) if close_status.is_failure => {
+                    return Poll::Ready(CloseCause::Forced(close_status));
                 }
-                Poll::Ready(Received::Closed(closure)) => {
-                    return Poll::Ready(Ending::Local(closure));
+                Poll::Ready(Received::Closed(close_status)) => {
+                    return Poll::Ready(CloseCause::Local(close_status));
                 }
                 Poll::Pending => break,
             };
             match self.transport.write(cx, message) {
                 Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(error)) => return Poll::Ready(after_error(&error)),
+                Poll::Ready(Err(error)) => return Poll::Ready(cause_from_error(&error)),
                 Poll::Pending => self.is_blocked = true,
             }
         }
@@ -126,39 +134,41 @@ impl Connection {
         Poll::Pending
     }
 
-    fn poll_incoming(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
+    fn poll_incoming(&mut self, cx: &mut Context<'_>) -> Poll<CloseCause> {
         loop {
-            ready!(self.end.poll_room(cx));
+            ready!(self.end.poll_capacity(cx));
             if self.unanswered_pings >= MAX_UNANSWERED_PINGS {
                 if ready!(self.transport.poll_flush(cx)).is_err() {
-                    return Poll::Ready(Ending::Remote(Closure::lost()));
+                    return Poll::Ready(CloseCause::Remote(CloseStatus::lost()));
                 }
                 self.unanswered_pings = 0;
             }
             match ready!(self.transport.poll_read(cx)) {
-                Ok(Message::Close(frame)) => return Poll::Ready(Ending::Remote(from_frame(frame))),
+                Ok(Message::Close(frame)) => {
+                    return Poll::Ready(CloseCause::Remote(from_frame(frame)));
+                }
                 Ok(message @ (Message::Text(_) | Message::Binary(_))) => self.end.send(message),
                 Ok(_) => self.unanswered_pings += 1,
-                Err(error) => return Poll::Ready(after_error(&error)),
+                Err(error) => return Poll::Ready(cause_from_error(&error)),
             }
         }
     }
 
     /// Sends a close frame, and returns the response. Messages that arrive before it are discarded.
-    async fn close_and_wait(&mut self, closure: &Closure) -> Closure {
-        self.send_last_frame(Some(closure)).await;
+    async fn close_and_wait(&mut self, close_status: &CloseStatus) -> CloseStatus {
+        self.send_last_frame(Some(close_status)).await;
         loop {
             match poll_fn(|cx| self.transport.poll_read(cx)).await {
                 Ok(Message::Close(frame)) => return from_frame(frame),
                 Ok(_) => {}
-                Err(_) => return Closure::lost(),
+                Err(_) => return CloseStatus::lost(),
             }
         }
     }
 
-    /// Sends this closure, or the response to a close frame. The connection ends anyway, so errors do not matter.
-    async fn send_last_frame(&mut self, closure: Option<&Closure>) {
-        let mut frame = closure.and_then(to_frame);
+    /// Sends a close frame, or flushes the reply to the peer's close frame. Errors are ignored because the connection is closing anyway.
+    async fn send_last_frame(&mut self, close_status: Option<&CloseStatus>) {
+        let mut frame = close_status.and_then(to_frame);
         poll_fn(|cx| {
             if let Some(frame) = frame.take() {
                 let _ = self.transport.write(cx, frame);
@@ -168,43 +178,43 @@ impl Connection {
         .await;
     }
 
-    async fn shut_down(&mut self, unsent: Option<Closure>) {
+    async fn shut_down(&mut self, unsent: Option<CloseStatus>) {
         self.send_last_frame(unsent.as_ref()).await;
         let io = self.transport.io();
         let _ = io.shutdown().await;
-        // Unread bytes would cause a reset, and the other side could lose the close frame.
+        // Drain the input, because unread bytes would cause a TCP reset and the peer could lose the close frame.
         let _ = tokio::io::copy(io, &mut tokio::io::sink()).await;
     }
 }
 
-fn from_frame(frame: Option<CloseFrame>) -> Closure {
+fn from_frame(frame: Option<CloseFrame>) -> CloseStatus {
     match frame {
-        Some(frame) => Closure::new(frame.code.into(), &frame.reason),
-        None => Closure::new(code::NONE, ""),
+        Some(frame) => CloseStatus::new(frame.code.into(), &frame.reason),
+        None => CloseStatus::new(code::NONE, ""),
     }
 }
 
-fn to_frame(closure: &Closure) -> Option<Message> {
-    match closure.code {
-        code::LOST => None,
+fn to_frame(close_status: &CloseStatus) -> Option<Message> {
+    match close_status.code {
+        code::ABNORMAL => None,
         code::NONE => Some(Message::Close(None)),
         number => Some(Message::Close(Some(CloseFrame {
             code: number.into(),
-            reason: closure.reason.as_str().into(),
+            reason: close_status.reason.as_str().into(),
         }))),
     }
 }
 
-fn after_error(error: &Error) -> Ending {
+fn cause_from_error(error: &Error) -> CloseCause {
     use tungstenite::error::ProtocolError::ResetWithoutClosingHandshake;
-    let closure = match error {
-        Error::Capacity(_) => Closure::failure(code::TOO_LARGE, "the message is too large"),
-        Error::Utf8(_) => Closure::failure(code::INVALID_TEXT, "the text is not valid UTF-8"),
-        Error::Io(error) if error.kind() == ErrorKind::OutOfMemory => Closure::overflow(),
+    let close_status = match error {
+        Error::Capacity(_) => CloseStatus::failure(code::TOO_LARGE, "the message is too large"),
+        Error::Utf8(_) => CloseStatus::failure(code::INVALID_TEXT, "the text is not valid UTF-8"),
+        Error::Io(error) if error.kind() == ErrorKind::OutOfMemory => CloseStatus::overflow(),
         Error::Protocol(error) if *error != ResetWithoutClosingHandshake => {
-            Closure::failure(code::PROTOCOL_ERROR, "a frame is invalid")
+            CloseStatus::failure(code::PROTOCOL_ERROR, "a frame is invalid")
         }
-        _ => return Ending::Remote(Closure::lost()),
+        _ => return CloseCause::Remote(CloseStatus::lost()),
     };
-    Ending::Forced(closure)
+    CloseCause::Forced(close_status)
 }

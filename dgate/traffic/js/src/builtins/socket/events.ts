@@ -1,4 +1,4 @@
-// The events of a WebSocket.
+// `MessageEvent` and `CloseEvent`, which a `WebSocket` dispatches.
 import { dictionary, tag, usv } from "dgate:idl";
 
 export class MessageEvent extends Event {

@@ -1,6 +1,6 @@
-//! The native object behind a `WebSocket` of a module.
+//! The native object behind a JavaScript `WebSocket`. It wraps one end of a link, the bidirectional message channel defined in `link.rs`.
 
-use super::link::{Closure, End, Received, code};
+use super::link::{CloseStatus, LinkEnd, Received, code};
 use crate::engine::call::{Call, Timeout};
 use crate::engine::operation::{IntoObject, Outcome};
 use crate::engine::raw;
@@ -19,10 +19,10 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("link", Func::from(link))
 }
 
-/// One end of a new link.
+/// Creates a link and returns one of its ends.
 fn link(ctx: Ctx<'_>) -> Result<Handle> {
     let call = vm(&ctx)?.call(&ctx, "a WebSocket")?;
-    let end = End::new(&call.module);
+    let end = LinkEnd::new(&call.module);
     Ok(Handle { end })
 }
 
@@ -31,25 +31,25 @@ fn link(ctx: Ctx<'_>) -> Result<Handle> {
 #[rquickjs::class]
 pub struct Handle {
     #[qjs(skip_trace)]
-    pub(super) end: End,
+    pub(super) end: LinkEnd,
 }
 
 #[rquickjs::methods]
 impl Handle {
-    /// The other end.
+    /// Returns a handle for the other end of the link.
     pub fn peer(&self) -> Self {
         Self {
             end: self.end.peer(),
         }
     }
 
-    /// Makes the current invocation the owner. Returns false if a response has taken this end.
+    /// Makes the current invocation the owner. Returns false if this end was already returned in a response.
     pub fn accept(&self, ctx: Ctx<'_>) -> Result<bool> {
         let call = vm(&ctx)?.call(&ctx, "accepting a WebSocket")?;
         Ok(self.end.claim_for_script(&call))
     }
 
-    /// Sends a string or bytes. Returns whether the events of the current invocation should wait for the receiver.
+    /// Sends a string or bytes. Returns whether the current invocation should delay further events because of backpressure.
     pub fn send<'js>(&self, ctx: Ctx<'js>, data: Value<'js>) -> Result<bool> {
         let message = match data.as_string() {
             Some(string) => Message::text(text(string)?),
@@ -58,7 +58,7 @@ impl Handle {
             })?),
         };
         self.end.send(message);
-        // Messages within an engine restart no limits, because they could do so forever.
+        // Messages within one engine do not reset the invocation's limits, or a local loop could run forever.
         if !self.end.has_remote_peer() {
             return Ok(false);
         }
@@ -72,27 +72,27 @@ impl Handle {
             .borrow()
             .as_ref()
             .is_some_and(|call| call.id == owner.id);
-        // One slow receiver must not stop the senders of a chat.
+        // Only the owner gets backpressure, so that one slow receiver of a broadcast does not block other senders.
         Ok(is_current && self.end.is_congested())
     }
 
     /// Starts the closing handshake.
     pub(crate) fn close(&self, code: u16, reason: Text) {
-        self.end.close(Closure::new(code, &reason.0));
+        self.end.close(CloseStatus::new(code, &reason.0));
     }
 
     /// Records that `close` was dispatched.
     pub fn finish(&self) {
         self.end
-            .leave(Closure::new(code::GOING_AWAY, "the request has ended"));
+            .disconnect(CloseStatus::new(code::GOING_AWAY, "the request has ended"));
     }
 
-    /// The bytes that wait for the receiver.
+    /// Returns the number of bytes queued for the receiver.
     pub fn buffered(&self) -> usize {
         self.end.buffered_amount()
     }
 
-    /// A promise of the next message, or of the closure.
+    /// Returns a promise for the next message or the close status.
     pub fn receive<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let end = self.end.clone();
         start(&ctx, |call| async move {
@@ -103,16 +103,16 @@ impl Handle {
             match received {
                 Received::Message(Message::Text(text)) => Outcome::Text(text.as_str().to_owned()),
                 Received::Message(message) => Outcome::Buffer(message.into_data()),
-                Received::Closed(closure) => Outcome::Object(Box::new(closure)),
+                Received::Closed(close_status) => Outcome::Object(Box::new(close_status)),
             }
         })
     }
 
-    /// A promise that is fulfilled when the receiver has caught up, or has left.
+    /// Returns a promise that is fulfilled when the receiver has caught up or disconnected.
     pub fn drained<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let end = self.end.clone();
         start(&ctx, |_| async move {
-            poll_fn(|cx| end.poll_room(cx)).await;
+            poll_fn(|cx| end.poll_capacity(cx)).await;
             Outcome::Undefined
         })
     }
@@ -125,16 +125,16 @@ where
 {
     let vm = vm(ctx)?;
     let call = vm.call(ctx, "a WebSocket")?;
-    let unshared = Timeout::start(&call);
+    let idle_guard = Timeout::start(&call);
     let work = work(call.clone());
     let work = async move {
-        let _unshared = unshared;
+        let _idle_guard = idle_guard;
         work.await
     };
     Ok(vm.start(ctx, &call, work)?.1)
 }
 
-impl IntoObject for Closure {
+impl IntoObject for CloseStatus {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         let object = Object::new(ctx.clone())?;
         object.set("code", self.code)?;

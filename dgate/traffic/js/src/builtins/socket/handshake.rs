@@ -1,4 +1,4 @@
-//! The headers of the opening handshake of a WebSocket (RFC 6455 §4).
+//! Header values for the WebSocket opening handshake (RFC 6455 §4).
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use data_encoding::BASE64;
@@ -7,20 +7,20 @@ use http::HeaderValue;
 pub(super) const PROTOCOL: HeaderValue = HeaderValue::from_static("websocket");
 pub(super) const VERSION: HeaderValue = HeaderValue::from_static("13");
 
-/// Follows the key in the digest.
+/// Appended to the key before hashing.
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Whether this value of `Upgrade` means a WebSocket.
+/// Returns whether an `Upgrade` header value requests a WebSocket.
 pub(super) fn is_websocket(protocol: &HeaderValue) -> bool {
     protocol.as_bytes().eq_ignore_ascii_case(b"websocket")
 }
 
-/// A value for `Sec-WebSocket-Key`. It only tells responses apart, and is not a secret.
+/// Generates a `Sec-WebSocket-Key`. The key is not a secret; it only matches a response to its request.
 pub(super) fn new_key() -> HeaderValue {
     encode(&fastrand::u128(..).to_le_bytes())
 }
 
-/// The `Sec-WebSocket-Accept` for a key.
+/// Computes the `Sec-WebSocket-Accept` value for a key.
 pub(super) fn accept(key: &HeaderValue) -> HeaderValue {
     let text = [key.as_bytes(), GUID].concat();
     encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &text).as_ref())

@@ -1,10 +1,10 @@
-//! The limits of sockets follow those of their module, so they need no settings.
+//! Socket limits. They are derived from the module's memory and wall-clock limits, so they need no separate settings.
 
 use crate::engine::meta::{Limits, ModuleInfo};
 use crate::engine::sockets::Share;
 use std::time::Duration;
 
-/// The part of `limits.memory` that allows one connection.
+/// A module may open one connection for each of this many bytes in `limits.memory`.
 const MEMORY_PER_CONNECTION: usize = 32 * 1024;
 
 impl Limits {
@@ -12,12 +12,12 @@ impl Limits {
         self.memory / MEMORY_PER_CONNECTION
     }
 
-    /// The size of a message from the network.
+    /// Returns the maximum size of a message received from the network.
     pub(super) fn max_socket_message(&self) -> usize {
         self.memory / 16
     }
 
-    /// The bytes that wait for one receiver.
+    /// Returns the maximum number of bytes queued for one receiver.
     pub(super) fn max_socket_buffer(&self) -> usize {
         self.memory / 4
     }
@@ -28,12 +28,12 @@ impl Limits {
 }
 
 impl ModuleInfo {
-    /// Counts a connection. `None` at the limit.
+    /// Acquires a connection permit, or returns `None` if the module has reached its limit.
     pub(in crate::builtins) fn count_socket(&self) -> Option<Share> {
         self.sockets.count_connection(self.limits.max_sockets())
     }
 
-    /// An empty share of the memory for messages.
+    /// Creates an empty reservation against the module's memory budget for messages.
     pub(super) fn socket_buffer(&self) -> Share {
         self.sockets.buffer(self.limits.memory)
     }

@@ -1,4 +1,4 @@
-//! A link joins the two ends of a WebSocket within the gateway, through one queue of messages in each direction.
+//! A link is an in-process channel between the two ends of a WebSocket, with one bounded message queue in each direction. Each end is used either by JavaScript or by a network connection.
 
 use crate::engine::call::Call;
 use crate::engine::meta::ModuleInfo;
@@ -9,14 +9,14 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use tungstenite::Message;
 
-/// Close codes (RFC 6455 §7.4.1, and the registry of IANA).
+/// Close codes from RFC 6455 §7.4.1 and the IANA registry.
 pub(super) mod code {
     pub(crate) const GOING_AWAY: u16 = 1001;
     pub(crate) const PROTOCOL_ERROR: u16 = 1002;
     /// Never sent: the close frame has no code.
     pub(crate) const NONE: u16 = 1005;
     /// Never sent: there is no close frame.
-    pub(crate) const LOST: u16 = 1006;
+    pub(crate) const ABNORMAL: u16 = 1006;
     pub(crate) const INVALID_TEXT: u16 = 1007;
     pub(crate) const TOO_LARGE: u16 = 1009;
     pub(crate) const INTERNAL_ERROR: u16 = 1011;
@@ -24,22 +24,22 @@ pub(super) mod code {
     pub(crate) const OVERLOADED: u16 = 1013;
 }
 
-/// The size of a queue from which its sender should wait.
+/// The queue size in bytes above which the sender gets backpressure.
 const HIGH_WATER_MARK: usize = 64 * 1024;
 
-/// What a message counts in addition to its data, so that empty ones have a limit too.
+/// Added to each message's size, so that the number of empty messages is bounded too.
 const MESSAGE_OVERHEAD: usize = 64;
 
-/// Why a direction has ended.
+/// The close code and reason for one direction of a link.
 #[derive(Clone)]
-pub(super) struct Closure {
+pub(super) struct CloseStatus {
     pub(super) code: u16,
     pub(super) reason: String,
-    /// Whether it causes an `error` event.
+    /// Whether JavaScript receives an `error` event before `close`.
     pub(super) is_failure: bool,
 }
 
-impl Closure {
+impl CloseStatus {
     pub(super) fn new(code: u16, reason: &str) -> Self {
         Self {
             code,
@@ -56,7 +56,7 @@ impl Closure {
     }
 
     pub(super) fn lost() -> Self {
-        Self::failure(code::LOST, "the connection ended without a close frame")
+        Self::failure(code::ABNORMAL, "the connection ended without a close frame")
     }
 
     pub(super) fn overflow() -> Self {
@@ -64,17 +64,17 @@ impl Closure {
     }
 }
 
-/// What an end receives.
+/// The result of reading from a link.
 pub(super) enum Received {
     Message(Message),
-    Closed(Closure),
+    Closed(CloseStatus),
 }
 
-/// Who uses an end.
+/// The party that has claimed one end of a link.
 #[derive(Default)]
-enum User {
+enum Claimant {
     #[default]
-    Nobody,
+    Unclaimed,
     /// JavaScript, with the invocation in which its events run.
     Script(Weak<Call>),
     Network,
@@ -82,25 +82,25 @@ enum User {
     Finished,
 }
 
-/// An end, with the messages that wait for it.
-struct Side {
-    user: User,
+/// The state and receive queue of one end.
+struct EndState {
+    claimant: Claimant,
     messages: VecDeque<Message>,
     buffer: Share,
-    /// Follows the messages.
-    closure: Option<Closure>,
+    /// Delivered after the queued messages.
+    close_status: Option<CloseStatus>,
 }
 
-impl Side {
+impl EndState {
     fn owner(&self) -> Option<Arc<Call>> {
-        match &self.user {
-            User::Script(owner) => owner.upgrade(),
+        match &self.claimant {
+            Claimant::Script(owner) => owner.upgrade(),
             _ => None,
         }
     }
 
     fn is_congested(&self) -> bool {
-        self.closure.is_none() && self.buffer.size() > HIGH_WATER_MARK
+        self.close_status.is_none() && self.buffer.size() > HIGH_WATER_MARK
     }
 
     fn discard_messages(&mut self) {
@@ -110,45 +110,45 @@ impl Side {
 }
 
 struct Link {
-    sides: [Side; 2],
+    sides: [EndState; 2],
     max_buffer: usize,
-    /// The tasks that wait for any change.
-    waiting: Vec<Waker>,
+    /// The tasks to wake on any state change.
+    wakers: Vec<Waker>,
 }
 
 impl Link {
     fn wait<T>(&mut self, cx: &Context<'_>) -> Poll<T> {
-        if !self.waiting.iter().any(|known| known.will_wake(cx.waker())) {
-            self.waiting.push(cx.waker().clone());
+        if !self.wakers.iter().any(|known| known.will_wake(cx.waker())) {
+            self.wakers.push(cx.waker().clone());
         }
         Poll::Pending
     }
 
     fn wake(&mut self) {
-        self.waiting.drain(..).for_each(Waker::wake);
+        self.wakers.drain(..).for_each(Waker::wake);
     }
 }
 
 /// One end of a link.
 #[derive(Clone)]
-pub(super) struct End {
+pub(super) struct LinkEnd {
     link: Arc<Mutex<Link>>,
     index: usize,
 }
 
-impl End {
-    /// One end of a new link, which counts towards the limits of this module.
+impl LinkEnd {
+    /// Creates a link that counts towards the module's limits, and returns one of its ends.
     pub(super) fn new(module: &ModuleInfo) -> Self {
-        let side = || Side {
-            user: User::Nobody,
+        let side = || EndState {
+            claimant: Claimant::Unclaimed,
             messages: VecDeque::new(),
             buffer: module.socket_buffer(),
-            closure: None,
+            close_status: None,
         };
         let link = Link {
             sides: [side(), side()],
             max_buffer: module.limits.max_socket_buffer(),
-            waiting: Vec::new(),
+            wakers: Vec::new(),
         };
         Self {
             link: Arc::new(Mutex::new(link)),
@@ -168,23 +168,23 @@ impl End {
         1 - self.index
     }
 
-    /// Gives this end to JavaScript. Returns false if it has a user.
+    /// Claims this end for JavaScript. Returns false if it is already claimed.
     pub(super) fn claim_for_script(&self, owner: &Arc<Call>) -> bool {
-        self.claim(User::Script(Arc::downgrade(owner)))
+        self.claim(Claimant::Script(Arc::downgrade(owner)))
     }
 
-    /// Gives this end to a connection. Returns false if it has a user.
+    /// Claims this end for a network connection. Returns false if it is already claimed.
     pub(super) fn claim_for_network(&self) -> bool {
-        self.claim(User::Network)
+        self.claim(Claimant::Network)
     }
 
-    fn claim(&self, user: User) -> bool {
+    fn claim(&self, claimant: Claimant) -> bool {
         let mut link = self.link.lock();
         let side = &mut link.sides[self.index];
-        if !matches!(side.user, User::Nobody) {
+        if !matches!(side.claimant, Claimant::Unclaimed) {
             return false;
         }
-        side.user = user;
+        side.claimant = claimant;
         true
     }
 
@@ -194,20 +194,23 @@ impl End {
     }
 
     fn is_used_by_network(&self) -> bool {
-        matches!(self.link.lock().sides[self.index].user, User::Network)
+        matches!(
+            self.link.lock().sides[self.index].claimant,
+            Claimant::Network
+        )
     }
 
-    /// Whether the other end is a connection.
+    /// Returns whether the other end is attached to a network connection.
     pub(super) fn has_remote_peer(&self) -> bool {
         self.peer().is_used_by_network()
     }
 
-    /// Sends a message, unless this direction has ended. Both directions fail if there is no room for it.
+    /// Sends a message unless this direction is closed. If the buffer overflows, both directions fail.
     pub(super) fn send(&self, message: Message) {
         let mut link = self.link.lock();
         let max_buffer = link.max_buffer;
         let peer = &mut link.sides[self.peer_index()];
-        if peer.closure.is_some() {
+        if peer.close_status.is_some() {
             return;
         }
         let size = peer.buffer.size() + message.len() + MESSAGE_OVERHEAD;
@@ -216,33 +219,36 @@ impl End {
         } else {
             peer.discard_messages();
             for side in &mut link.sides {
-                side.closure.get_or_insert_with(Closure::overflow);
+                side.close_status.get_or_insert_with(CloseStatus::overflow);
             }
         }
         link.wake();
     }
 
-    /// Ends the direction to the other end, after its messages. Only the first closure counts.
-    pub(super) fn close(&self, closure: Closure) {
+    /// Closes the sending direction after the queued messages. Has no effect if it is already closed.
+    pub(super) fn close(&self, close_status: CloseStatus) {
         let mut link = self.link.lock();
-        link.sides[self.peer_index()].closure.get_or_insert(closure);
+        link.sides[self.peer_index()]
+            .close_status
+            .get_or_insert(close_status);
         link.wake();
     }
 
-    /// Ends both directions, because this end reads nothing more.
-    pub(super) fn leave(&self, closure: Closure) {
+    /// Closes both directions and discards this end's unread messages.
+    pub(super) fn disconnect(&self, close_status: CloseStatus) {
         let mut link = self.link.lock();
         link.sides[self.index].discard_messages();
-        if matches!(link.sides[self.index].user, User::Script(_)) {
-            link.sides[self.index].user = User::Finished;
+        if matches!(link.sides[self.index].claimant, Claimant::Script(_)) {
+            link.sides[self.index].claimant = Claimant::Finished;
         }
         for side in &mut link.sides {
-            side.closure.get_or_insert_with(|| closure.clone());
+            side.close_status
+                .get_or_insert_with(|| close_status.clone());
         }
         link.wake();
     }
 
-    /// The bytes that the other end has not taken yet.
+    /// Returns the number of bytes that the peer has not received yet.
     pub(super) fn buffered_amount(&self) -> usize {
         let link = self.link.lock();
         let peer = &link.sides[self.peer_index()];
@@ -255,7 +261,7 @@ impl End {
     }
 
     /// Ready when this end is not congested.
-    pub(super) fn poll_room(&self, cx: &Context<'_>) -> Poll<()> {
+    pub(super) fn poll_capacity(&self, cx: &Context<'_>) -> Poll<()> {
         let mut link = self.link.lock();
         if link.sides[self.peer_index()].is_congested() {
             return link.wait(cx);
@@ -268,8 +274,8 @@ impl End {
         let side = &mut link.sides[self.index];
         let was_congested = side.is_congested();
         let Some(message) = side.messages.pop_front() else {
-            return match &side.closure {
-                Some(closure) => Poll::Ready(Received::Closed(closure.clone())),
+            return match &side.close_status {
+                Some(close_status) => Poll::Ready(Received::Closed(close_status.clone())),
                 None => link.wait(cx),
             };
         };
@@ -281,13 +287,15 @@ impl End {
         Poll::Ready(Received::Message(message))
     }
 
-    /// Ready when a queue has had no room. The closure does not wait for the messages then.
-    pub(super) fn poll_overflow(&self, cx: &Context<'_>) -> Poll<Closure> {
+    /// Ready when a queue has overflowed. Reports the close status immediately, ahead of any queued messages.
+    pub(super) fn poll_overflow(&self, cx: &Context<'_>) -> Poll<CloseStatus> {
         let mut link = self.link.lock();
         let side = &link.sides[self.index];
-        match &side.closure {
-            Some(closure) if closure.code == code::OVERLOADED && closure.is_failure => {
-                Poll::Ready(closure.clone())
+        match &side.close_status {
+            Some(close_status)
+                if close_status.code == code::OVERLOADED && close_status.is_failure =>
+            {
+                Poll::Ready(close_status.clone())
             }
             _ => link.wait(cx),
         }
@@ -296,34 +304,36 @@ impl End {
     /// Ready when both directions have ended, and JavaScript has dispatched `close` at the other end.
     pub(super) fn poll_finished(&self, cx: &Context<'_>) -> Poll<()> {
         let mut link = self.link.lock();
-        let is_open = link.sides.iter().any(|side| side.closure.is_none());
-        if is_open || matches!(link.sides[self.peer_index()].user, User::Script(_)) {
+        let is_open = link.sides.iter().any(|side| side.close_status.is_none());
+        if is_open || matches!(link.sides[self.peer_index()].claimant, Claimant::Script(_)) {
             return link.wait(cx);
         }
         Poll::Ready(())
     }
 }
 
-/// Closes the direction to a connection when an invocation ends. One of its operations holds this value.
-pub(super) struct Tether {
+/// Closes a network connection's link when an invocation ends. The guard is owned by one of the invocation's pending operations.
+pub(super) struct CloseOnDrop {
     /// The end that the connection uses.
-    pub(super) end: End,
+    pub(super) end: LinkEnd,
     pub(super) call: Arc<Call>,
 }
 
-impl Drop for Tether {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        let closure = match self.call.exceeded.get() {
-            Some(_) => Closure::failure(code::INTERNAL_ERROR, "the module has exceeded a limit"),
-            None => Closure::new(code::GOING_AWAY, "the request has ended"),
+        let close_status = match self.call.exceeded.get() {
+            Some(_) => {
+                CloseStatus::failure(code::INTERNAL_ERROR, "the module has exceeded a limit")
+            }
+            None => CloseStatus::new(code::GOING_AWAY, "the request has ended"),
         };
         let peer = self.end.peer();
         if peer.is_used_by_network() {
-            // A response has passed the socket of a server on, and its last messages must still arrive.
-            self.end.close(closure.clone());
-            peer.close(closure);
+            // The module returned an upstream's socket to the client, so queued messages must still be delivered.
+            self.end.close(close_status.clone());
+            peer.close(close_status);
         } else {
-            peer.leave(closure);
+            peer.disconnect(close_status);
         }
     }
 }

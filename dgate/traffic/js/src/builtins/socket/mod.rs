@@ -1,11 +1,12 @@
 //! `WebSocket` and `WebSocketPair`, as in Cloudflare Workers.
 //!
-//! Each socket is one end of a `link`. JavaScript uses an end through a `handle`, and a `connection` joins an end with
-//! the network. `serve` gives an end to the client of the request, and `connect` to a server that `fetch` has called.
-//! Between modules, a `pipe` takes the place of the network.
+//! - `link`: the in-process message channel. Each socket is one end of a link.
+//! - `handle`: exposes an end to JavaScript.
+//! - `connection`: attaches an end to a network connection.
+//! - `serve` and `connect`: the handshakes for incoming and outgoing connections.
+//! - `pipe`: replaces the network for sockets between modules.
 //!
-//! Events run in the invocation that has accepted the socket. A client's socket keeps its invocation running, and the
-//! other sockets close when their invocation ends.
+//! Events run in the invocation that accepted the socket. A client's socket keeps its invocation alive; all other sockets close when their invocation ends.
 
 mod connect;
 mod connection;
@@ -21,7 +22,7 @@ use super::builtin::Builtin;
 pub(super) use connect::Connecting;
 pub(crate) use serve::serve;
 
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("socket/arguments"),
     part!("socket/events").globals(&["CloseEvent", "MessageEvent"]),
     part!("socket/socket")

@@ -1,5 +1,6 @@
-//! A socket through a service binding. The modules share an exchange, in which the caller leaves one end of a pipe
-//! under the key of its handshake. The called module takes it in place of the client's connection.
+//! In-memory pipes for WebSockets over a service binding.
+//!
+//! The calling and the called module share an `Exchange`. The caller registers one end of a pipe there, keyed by its `Sec-WebSocket-Key`, and the callee uses that end instead of the client's connection.
 
 use dgate_core::Exchange;
 use http::HeaderValue;
@@ -7,20 +8,20 @@ use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use tokio::io::DuplexStream;
 
-/// The bytes that a pipe holds in each direction.
+/// The buffer size in each direction.
 const CAPACITY: usize = 16 * 1024;
 
-/// The end for the called module.
+/// The callee's end of a pipe, until the callee takes it.
 struct Offer {
     key: HeaderValue,
     stream: Mutex<Option<DuplexStream>>,
 }
 
-/// The open handshakes, in the variables of the exchange.
+/// The pipes of pending handshakes, stored in the exchange's variables.
 #[derive(Clone, Default)]
 struct Offers(Vec<Weak<Offer>>);
 
-/// The end of the caller.
+/// The caller's end of a pipe.
 pub(super) struct Pipe {
     stream: DuplexStream,
     offer: Arc<Offer>,
@@ -40,14 +41,14 @@ impl Pipe {
         Self { stream, offer }
     }
 
-    /// `None` if the called module has not taken its end.
+    /// Returns the caller's stream, or `None` if the callee has not taken its end.
     pub(super) fn into_stream(self) -> Option<DuplexStream> {
         let is_taken = self.offer.stream.lock().is_none();
         is_taken.then_some(self.stream)
     }
 }
 
-/// The end for the handshake with this key, if a module has sent it.
+/// Takes the callee's end of the pipe for `key`. Returns `None` if the handshake did not come from a module.
 pub(super) fn take(exchange: &Exchange, key: &HeaderValue) -> Option<DuplexStream> {
     let Offers(offers) = exchange.vars().get::<Offers>()?.clone();
     let mut offers = offers.iter().filter_map(Weak::upgrade);

@@ -1,9 +1,9 @@
-//! A response with a `webSocket`: completes the handshake of the client, and joins its connection with the socket.
+//! Incoming WebSocket connections. When a module returns a response with a `webSocket`, this file completes the client's handshake and attaches the connection to that socket.
 
 use super::connection::Connection;
 use super::handle::Handle;
 use super::handshake;
-use super::link::{Closure, End, Tether, code};
+use super::link::{CloseOnDrop, CloseStatus, LinkEnd, code};
 use super::pipe;
 use super::transport::{Io, Transport};
 use crate::bridge::framing::{self, set_header};
@@ -34,7 +34,7 @@ use tungstenite::protocol::Role;
 /// How long a shutdown waits for the `close` event.
 const CLOSE_EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Gives `socket` to the client. `request` has the headers of its handshake, and `response` gets those of the response.
+/// Connects `socket` to the client. Validates the handshake headers in `request`, and adds the reply headers to `response`.
 pub(crate) fn serve<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -55,16 +55,16 @@ pub(crate) fn serve<'js>(
     }
     let Some(key) = key else {
         let detail = "A WebSocket handshake needs Sec-WebSocket-Key and Sec-WebSocket-Version: 13";
-        return Err(refuse(ctx, &call, ErrorKind::BadRequest, detail));
+        return Err(reject(ctx, &call, ErrorKind::BadRequest, detail));
     };
     let module = &call.module;
-    let Some(count) = module.count_socket() else {
+    let Some(permit) = module.count_socket() else {
         let detail = "The module has reached its limit of WebSockets";
-        return Err(refuse(ctx, &call, ErrorKind::Overloaded, detail));
+        return Err(reject(ctx, &call, ErrorKind::Overloaded, detail));
     };
     let handle: Option<Class<Handle>> = socket_function(ctx, "handleOf")?.call((socket,))?;
     let end = handle.map(|handle| handle.borrow().end.clone());
-    let Some(end) = end.filter(End::claim_for_network) else {
+    let Some(end) = end.filter(LinkEnd::claim_for_network) else {
         return Err(Exception::throw_type(
             ctx,
             "the `webSocket` of the response was already accepted or returned: return the other socket of the pair",
@@ -72,14 +72,14 @@ pub(crate) fn serve<'js>(
     };
     keep_running(ctx, vm, &call, end.clone())?;
     let receiver = match pipe {
-        Some(stream) => Receiver::Module(stream),
-        None => Receiver::Network(exchange.take_upgrade().ok_or(rquickjs::Error::Unknown)?),
+        Some(stream) => HandshakeSource::Module(stream),
+        None => HandshakeSource::Network(exchange.take_upgrade().ok_or(rquickjs::Error::Unknown)?),
     };
     let client = Client {
         receiver,
         module: module.clone(),
         end,
-        count,
+        permit,
     };
     let guard = exchange.vars().get::<TunnelGuard>().cloned();
     let registration = TunnelGuard::register(guard);
@@ -101,8 +101,8 @@ fn valid_key(request: &HeaderMap) -> Option<&HeaderValue> {
     request.get(SEC_WEBSOCKET_KEY)
 }
 
-/// Fails the hook with an error that keeps its status.
-fn refuse(ctx: &Ctx<'_>, call: &Call, kind: ErrorKind, detail: &'static str) -> rquickjs::Error {
+/// Fails the hook with an error that produces the HTTP status for `kind`.
+fn reject(ctx: &Ctx<'_>, call: &Call, kind: ErrorKind, detail: &'static str) -> rquickjs::Error {
     let error = Error::new(kind).with_detail(detail);
     let thrown = OperationError {
         code: Some(error.code()),
@@ -115,16 +115,16 @@ fn refuse(ctx: &Ctx<'_>, call: &Call, kind: ErrorKind, detail: &'static str) -> 
     }
 }
 
-/// Continues the invocation until the socket has closed, as for a stream that is being sent.
-fn keep_running<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Arc<Call>, end: End) -> Result<()> {
+/// Keeps the invocation alive until the socket closes, in the same way as a streaming response.
+fn keep_running<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Arc<Call>, end: LinkEnd) -> Result<()> {
     let (stream, receiver) = Channel::for_socket();
-    let tether = Tether {
+    let close_guard = CloseOnDrop {
         end,
         call: call.clone(),
     };
     let (_, finished) = vm.start_timer(ctx, call, None, async move {
-        poll_fn(|cx| tether.end.poll_finished(cx)).await;
-        drop(tether);
+        poll_fn(|cx| close_guard.end.poll_finished(cx)).await;
+        drop(close_guard);
         drop(receiver);
         Outcome::Undefined
     })?;
@@ -133,14 +133,14 @@ fn keep_running<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Arc<Call>, end: End) -
     vm.glue()?.until.call((finished, call.id as f64))
 }
 
-/// Who has sent the handshake.
-enum Receiver {
+/// Where the handshake came from: a network client, or another module through a service binding.
+enum HandshakeSource {
     Network(OnUpgrade),
     Module(DuplexStream),
 }
 
-impl Receiver {
-    /// Waits until the response is sent.
+impl HandshakeSource {
+    /// Returns the upgraded stream. For a network client, this waits until the response has been sent.
     async fn open(self) -> Option<Box<dyn Io>> {
         match self {
             Self::Network(upgrade) => Some(Box::new(TokioIo::new(upgrade.await.ok()?))),
@@ -149,12 +149,12 @@ impl Receiver {
     }
 }
 
-/// A client that gets a response with status 101.
+/// A client whose handshake was accepted.
 struct Client {
-    receiver: Receiver,
+    receiver: HandshakeSource,
     module: Arc<ModuleInfo>,
-    end: End,
-    count: Share,
+    end: LinkEnd,
+    permit: Share,
 }
 
 impl Client {
@@ -162,21 +162,21 @@ impl Client {
         let module = &self.module;
         // A later hook can replace the response, and the upgrade then never happens.
         let Ok(Some(io)) = timeout(module.limits.wall, self.receiver.open()).await else {
-            return self.end.leave(Closure::lost());
+            return self.end.disconnect(CloseStatus::lost());
         };
         let transport = Transport::new(io, &[], Role::Server, module);
         let stop = async {
             tokio::select! {
                 biased;
-                () = shutdown => Closure::new(code::GOING_AWAY, "the gateway is stopping"),
-                () = module.sockets.retired() => Closure::new(code::RESTART, "the module has changed"),
+                () = shutdown => CloseStatus::new(code::GOING_AWAY, "the gateway is stopping"),
+                () = module.sockets.retired() => CloseStatus::new(code::RESTART, "the module has changed"),
             }
         };
         let connection = Connection::new(transport, self.end.clone());
         connection
             .run(module.limits.socket_idle_timeout(), stop)
             .await;
-        drop(self.count);
+        drop(self.permit);
         let _ = timeout(
             CLOSE_EVENT_TIMEOUT,
             poll_fn(|cx| self.end.poll_finished(cx)),

@@ -1,9 +1,9 @@
-// `WebSocket` and `WebSocketPair`. `mod.rs` describes the parts below them.
-import { natives, need, tag, usv } from "dgate:idl";
-import { checkClosure, parseProtocols, parseUrl } from "dgate:socket/arguments";
+// The `WebSocket` and `WebSocketPair` classes. See `mod.rs` for an overview of the native side.
+import { natives, requireArguments, tag, usv } from "dgate:idl";
+import { parseProtocols, parseUrl, validateCloseArguments } from "dgate:socket/arguments";
 import { CloseEvent, MessageEvent } from "dgate:socket/events";
 
-interface Closure {
+interface CloseStatus {
   code: number;
   reason: string;
   isFailure: boolean;
@@ -16,7 +16,7 @@ interface Handle {
   close(code: number, reason: string): void;
   finish(): void;
   buffered(): number;
-  receive(): Promise<string | ArrayBuffer | Closure>;
+  receive(): Promise<string | ArrayBuffer | CloseStatus>;
   drained(): Promise<void>;
 }
 type Handler = (event: Event) => unknown;
@@ -29,21 +29,21 @@ const OPEN = 1;
 const CLOSING = 2;
 const CLOSED = 3;
 const NO_CODE = 1005;
-const LOST = 1006;
+const ABNORMAL_CLOSURE = 1006;
 
-/** Takes the place of the URL for a socket that is already open. */
+/** Passed to the constructor instead of a URL to wrap a handle that is already open. */
 const INTERNAL = Symbol();
 
-/** While a listener runs: the sockets with a slow receiver to which it has sent. */
+/** Collects the sockets that report backpressure while a message listener is running. */
 let congested: Set<WebSocket> | undefined;
 
 /** Unlike `instanceof`, this does not load the class. */
 const isBlob = (value: unknown) => Object.prototype.toString.call(value) === "[object Blob]";
 
-/** The native part of a socket that is open. Rust calls it. */
+/** Returns an open socket's native handle. Called from Rust. */
 export let handleOf: (socket: WebSocket) => Handle | undefined;
 export let isSocket: (value: unknown) => boolean;
-/** The socket of a response to `fetch`. Rust calls it. */
+/** Creates the socket for a `fetch` response. Called from Rust. */
 export let connected: (handle: Handle, response: Response) => WebSocket;
 
 export class WebSocket extends EventTarget {
@@ -55,16 +55,16 @@ export class WebSocket extends EventTarget {
   #binaryType = "arraybuffer";
   #isAccepted = false;
   #hasCalledClose = false;
-  /** Whether the other side is a server that the module has called. */
+  /** Whether the module opened this socket to a server. */
   #isOutgoing = false;
-  /** Whether the last message found a slow receiver. */
+  /** Whether the last `send` reported backpressure. */
   #isCongested = false;
   #connecting: AbortController | undefined;
   #handlers: Map<string, Handler | null> | undefined;
 
   constructor(...args: [url: unknown, protocols?: unknown]) {
     super();
-    need(args, 1, "WebSocket");
+    requireArguments(args, 1, "WebSocket");
     if (args[0] === INTERNAL) {
       this.#handle = args[1] as Handle;
       return;
@@ -132,7 +132,7 @@ export class WebSocket extends EventTarget {
   }
 
   send(...args: [data: unknown]) {
-    need(args, 1, "WebSocket.send");
+    requireArguments(args, 1, "WebSocket.send");
     this.#checkAccepted("send");
     if (this.#hasCalledClose) throw new TypeError("WebSocket: send() is not possible after close()");
     if (this.#state === CONNECTING) {
@@ -145,12 +145,12 @@ export class WebSocket extends EventTarget {
     if (this.#isCongested) congested?.add(this);
   }
 
-  close(givenCode?: number, givenReason?: string) {
+  close(rawCode?: number, rawReason?: string) {
     this.#checkAccepted("close");
     if (this.#state >= CLOSING) return;
-    const code = givenCode === undefined ? undefined : Math.trunc(givenCode);
-    const reason = givenReason === undefined ? "" : usv(givenReason);
-    checkClosure(code, reason);
+    const code = rawCode === undefined ? undefined : Math.trunc(rawCode);
+    const reason = rawReason === undefined ? "" : usv(rawReason);
+    validateCloseArguments(code, reason);
     this.#state = CLOSING;
     this.#hasCalledClose = true;
     this.#connecting?.abort(new Error("WebSocket: close() was called before the socket was open"));
@@ -203,12 +203,12 @@ export class WebSocket extends EventTarget {
         for (const slow of this.#deliver(received)) await slow.#handle?.drained();
       }
     } catch {
-      // The request that has accepted the socket has ended, which is not an error.
-      this.#end({ code: LOST, reason: "the request has ended", isFailure: false }, undefined);
+      // The request that accepted the socket has ended, which is not an error.
+      this.#end({ code: ABNORMAL_CLOSURE, reason: "the request has ended", isFailure: false }, undefined);
     }
   }
 
-  /** Dispatches a message. Returns the sockets for which the next one waits. */
+  /** Dispatches a message. Returns the sockets that must drain before the next message is dispatched. */
   #deliver(message: string | ArrayBuffer): Set<WebSocket> {
     const wantsBlob = typeof message !== "string" && this.#binaryType === "blob";
     const data = wantsBlob ? new Blob([message]) : message;
@@ -216,7 +216,7 @@ export class WebSocket extends EventTarget {
     congested = slow;
     dispatchEvent.call(this, new MessageEvent("message", { data, origin: this.#origin }));
     congested = undefined;
-    // A server may read again only after its own messages were read, so both would wait forever.
+    // Keep reading from a congested server. It may not read until its own messages are consumed, which would deadlock.
     if (this.#isOutgoing) slow.delete(this);
     else if (this.#isCongested) slow.add(this);
     this.#isCongested = false;
@@ -224,18 +224,21 @@ export class WebSocket extends EventTarget {
   }
 
   #fail(error: unknown) {
-    this.#end({ code: LOST, reason: "", isFailure: true }, error);
+    this.#end({ code: ABNORMAL_CLOSURE, reason: "", isFailure: true }, error);
   }
 
-  #end({ code, reason, isFailure }: Closure, error: unknown) {
+  #end({ code, reason, isFailure }: CloseStatus, error: unknown) {
     this.#state = CLOSED;
-    // The other socket of a pair gets its response. A connection has already sent one.
-    if (code !== LOST) this.#handle?.close(code, reason);
+    // Acknowledge the close to the other socket of a pair. A network connection has already done so.
+    if (code !== ABNORMAL_CLOSURE) this.#handle?.close(code, reason);
     if (isFailure) {
       const message = error instanceof Error ? error.message : `${error}`;
       dispatchEvent.call(this, new ErrorEvent("error", { message, error }));
     }
-    dispatchEvent.call(this, new CloseEvent("close", { code, reason, wasClean: !isFailure && code !== LOST }));
+    dispatchEvent.call(
+      this,
+      new CloseEvent("close", { code, reason, wasClean: !isFailure && code !== ABNORMAL_CLOSURE }),
+    );
     this.#handle?.finish();
   }
 }

@@ -1,7 +1,6 @@
-//! Runs the framing of `tungstenite`, which has a blocking interface, on an asynchronous stream.
+//! Adapts `tungstenite`'s blocking WebSocket codec to an asynchronous stream.
 //!
-//! The framing never shrinks its buffers, so it is replaced after a large message. It gets one frame at a time, because
-//! it would otherwise take the start of the next message with it.
+//! The codec never shrinks its buffers, so it is replaced after a large message. It is fed one frame at a time, because replacing it would otherwise discard the start of the next message.
 
 use crate::engine::meta::ModuleInfo;
 use crate::engine::sockets::Share;
@@ -17,10 +16,10 @@ use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
 use tungstenite::{Error, Message};
 
-/// Maximum size of a read from the stream, which is that of a TLS record.
+/// Maximum size of one read from the stream, equal to the size of a TLS record.
 const READ_SIZE: usize = 16 * 1024;
 
-/// The size of the buffers of the framing. Larger messages make them grow.
+/// The initial size of the codec's buffers, which grow for larger messages.
 const BUFFER_SIZE: usize = 8 * 1024;
 
 /// A connection after its handshake.
@@ -30,27 +29,27 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// Reads and writes messages.
 pub(super) struct Transport {
-    framing: WebSocketContext,
+    codec: WebSocketContext,
     role: Role,
-    /// The largest message for which the buffers of the framing have grown.
-    grown: Share,
-    wire: Wire,
+    /// The memory reserved for the largest message that has grown the codec's buffers.
+    growth: Share,
+    wire: BufferedIo,
 }
 
-struct Wire {
+struct BufferedIo {
     io: Box<dyn Io>,
-    /// The bytes that the framing has not got yet.
+    /// Received bytes that have not been passed to the codec yet.
     input: BytesMut,
-    /// How many of them, and of those that follow, belong to the current frame.
+    /// The number of bytes remaining in the current frame, including bytes not received yet.
     rest_of_frame: usize,
-    /// The bytes that the framing has got of an incomplete message.
+    /// The memory reserved for the incomplete message in the codec.
     partial: Share,
     last_activity: Instant,
 }
 
 impl Transport {
-    /// `early` has the bytes that arrived together with the handshake.
-    pub(super) fn new(io: Box<dyn Io>, early: &[u8], role: Role, module: &ModuleInfo) -> Self {
+    /// Creates a transport. `prefetched` contains any bytes that were read along with the handshake.
+    pub(super) fn new(io: Box<dyn Io>, prefetched: &[u8], role: Role, module: &ModuleInfo) -> Self {
         let max_message = Some(module.limits.max_socket_message());
         let config = WebSocketConfig::default()
             .read_buffer_size(BUFFER_SIZE)
@@ -58,12 +57,12 @@ impl Transport {
             .max_message_size(max_message)
             .max_frame_size(max_message);
         Self {
-            framing: WebSocketContext::new(role, Some(config)),
+            codec: WebSocketContext::new(role, Some(config)),
             role,
-            grown: module.socket_buffer(),
-            wire: Wire {
+            growth: module.socket_buffer(),
+            wire: BufferedIo {
                 io,
-                input: early.into(),
+                input: prefetched.into(),
                 rest_of_frame: 0,
                 partial: module.socket_buffer(),
                 last_activity: Instant::now(),
@@ -76,12 +75,12 @@ impl Transport {
         self.wire.last_activity
     }
 
-    /// The next message or control frame. Pings and close frames get their response with the next flush.
+    /// Reads the next message or control frame. Replies to pings and close frames are sent by the next flush.
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Error>> {
-        let result = self.framing.read(&mut Blocking::new(&mut self.wire, cx));
+        let result = self.codec.read(&mut SyncAdapter::new(&mut self.wire, cx));
         let message = ready!(to_poll(result))?;
         if !message.is_text() && !message.is_binary() {
-            // A control frame can arrive between the fragments of a message. Those of clients have a mask.
+            // A control frame can arrive between the fragments of a message, so release only its own size. Client frames include a 4-byte mask.
             let header = if self.role == Role::Server { 6 } else { 2 };
             let rest = self
                 .wire
@@ -93,44 +92,44 @@ impl Transport {
         }
         self.wire.partial.resize(0);
         self.count_growth(&message)?;
-        if self.grown.size() > 0 {
-            // This shrinks the buffers if it can. An error comes again with the next flush.
+        if self.growth.size() > 0 {
+            // Flushing shrinks the buffers if possible. Any error recurs on the next flush.
             let _ = self.poll_flush(cx);
         }
         Poll::Ready(Ok(message))
     }
 
-    /// Takes the message unless it fails. `Pending` means that the next one should wait for a flush.
+    /// Queues a message. `Pending` means that the message was accepted, but the caller should flush before writing another.
     pub(super) fn write(
         &mut self,
         cx: &mut Context<'_>,
         message: Message,
     ) -> Poll<Result<(), Error>> {
         self.count_growth(&message)?;
-        let mut stream = Blocking::new(&mut self.wire, cx);
-        to_poll(self.framing.write(&mut stream, message))
+        let mut stream = SyncAdapter::new(&mut self.wire, cx);
+        to_poll(self.codec.write(&mut stream, message))
     }
 
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        let result = self.framing.flush(&mut Blocking::new(&mut self.wire, cx));
+        let result = self.codec.flush(&mut SyncAdapter::new(&mut self.wire, cx));
         ready!(to_poll(result))?;
-        let has_no_state = self.wire.partial.size() == 0 && self.framing.can_write();
-        if self.grown.size() > 0 && has_no_state {
-            self.framing = WebSocketContext::new(self.role, Some(*self.framing.get_config()));
-            self.grown.resize(0);
+        let has_no_state = self.wire.partial.size() == 0 && self.codec.can_write();
+        if self.growth.size() > 0 && has_no_state {
+            self.codec = WebSocketContext::new(self.role, Some(*self.codec.get_config()));
+            self.growth.resize(0);
         }
         Poll::Ready(Ok(()))
     }
 
     fn count_growth(&mut self, message: &Message) -> io::Result<()> {
         let size = message.len();
-        if size > BUFFER_SIZE.max(self.grown.size()) && !self.grown.resize(size) {
+        if size > BUFFER_SIZE.max(self.growth.size()) && !self.growth.resize(size) {
             return Err(ErrorKind::OutOfMemory.into());
         }
         Ok(())
     }
 
-    /// The stream, for the end of the connection.
+    /// Returns the underlying stream, for shutting down the connection.
     pub(super) fn io(&mut self) -> &mut Box<dyn Io> {
         &mut self.wire.io
     }
@@ -150,7 +149,7 @@ fn from_poll<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
     }
 }
 
-/// The size of the frame at the start of these bytes. 0 if its header is incomplete.
+/// Returns the size of the frame at the start of `bytes`, or 0 if its header is incomplete.
 fn frame_size(bytes: &[u8]) -> usize {
     let mut cursor = Cursor::new(bytes);
     match FrameHeader::parse(&mut cursor) {
@@ -159,31 +158,31 @@ fn frame_size(bytes: &[u8]) -> usize {
             usize::try_from(size).unwrap_or(usize::MAX)
         }
         Ok(None) => 0,
-        // The framing finds the same error.
+        // Pass everything on, so that the codec reports the error.
         Err(_) => usize::MAX,
     }
 }
 
-/// Reports `Pending` as `WouldBlock`.
-struct Blocking<'a, 'b> {
-    wire: &'a mut Wire,
+/// Implements `Read` and `Write` for the asynchronous stream by mapping `Pending` to `WouldBlock`.
+struct SyncAdapter<'a, 'b> {
+    wire: &'a mut BufferedIo,
     cx: &'a mut Context<'b>,
 }
 
-impl<'a, 'b> Blocking<'a, 'b> {
-    fn new(wire: &'a mut Wire, cx: &'a mut Context<'b>) -> Self {
+impl<'a, 'b> SyncAdapter<'a, 'b> {
+    fn new(wire: &'a mut BufferedIo, cx: &'a mut Context<'b>) -> Self {
         Self { wire, cx }
     }
 
-    /// Reads from the stream. Returns false at its end.
+    /// Reads from the stream. Returns false at EOF.
     fn fill(&mut self) -> io::Result<bool> {
         let wire = &mut *self.wire;
         if wire.input.is_empty() {
-            // A silent connection needs no buffer.
+            // Release the buffer, so that idle connections use less memory.
             wire.input = BytesMut::new();
         }
-        let mut room = [const { MaybeUninit::<u8>::uninit() }; READ_SIZE];
-        let mut buffer = ReadBuf::uninit(&mut room);
+        let mut space = [const { MaybeUninit::<u8>::uninit() }; READ_SIZE];
+        let mut buffer = ReadBuf::uninit(&mut space);
         from_poll(Pin::new(&mut wire.io).poll_read(self.cx, &mut buffer))?;
         wire.input.extend_from_slice(buffer.filled());
         wire.last_activity = Instant::now();
@@ -191,8 +190,8 @@ impl<'a, 'b> Blocking<'a, 'b> {
     }
 }
 
-impl Read for Blocking<'_, '_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+impl Read for SyncAdapter<'_, '_> {
+    fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
         loop {
             if self.wire.rest_of_frame == 0 {
                 self.wire.rest_of_frame = frame_size(&self.wire.input);
@@ -205,17 +204,17 @@ impl Read for Blocking<'_, '_> {
             }
         }
         let wire = &mut *self.wire;
-        let length = room.len().min(wire.input.len()).min(wire.rest_of_frame);
+        let length = space.len().min(wire.input.len()).min(wire.rest_of_frame);
         if !wire.partial.resize(wire.partial.size() + length) {
             return Err(ErrorKind::OutOfMemory.into());
         }
-        wire.input.copy_to_slice(&mut room[..length]);
+        wire.input.copy_to_slice(&mut space[..length]);
         wire.rest_of_frame -= length;
         Ok(length)
     }
 }
 
-impl Write for Blocking<'_, '_> {
+impl Write for SyncAdapter<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let length = from_poll(Pin::new(&mut self.wire.io).poll_write(self.cx, bytes))?;
         self.wire.last_activity = Instant::now();
@@ -223,7 +222,7 @@ impl Write for Blocking<'_, '_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        // Nothing else would send the rest of a batch.
+        // Wait for batched writes to complete, because nothing else would send the remainder.
         from_poll(batch::strictly(|| {
             Pin::new(&mut self.wire.io).poll_flush(self.cx)
         }))

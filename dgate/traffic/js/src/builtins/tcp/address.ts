@@ -1,5 +1,5 @@
-// Tells IP addresses from host names, and checks ports.
-import { coded, inspect } from "dgate:node/errors";
+// Parses and validates IP addresses, ports and address families for `node:net` and `node:dns`.
+import { inspect, nodeError } from "dgate:node/errors";
 
 const BYTE = "(?:25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)";
 const IPV4 = new RegExp(`^(?:${BYTE}\\.){3}${BYTE}$`);
@@ -7,8 +7,8 @@ const GROUP = /^[\da-f]{1,4}$/i;
 
 export const isIPv4 = (text: unknown): boolean => IPV4.test(`${text}`);
 
-/** The eight groups of an IPv6 address, or `undefined` for another text. */
-export function groupsOf(text: string): number[] | undefined {
+/** Parses an IPv6 address into its eight groups. Returns `undefined` if it is invalid. */
+export function parseIPv6(text: string): number[] | undefined {
   let address = text.replace(/%[\w.:-]+$/, "");
   const last = address.slice(address.lastIndexOf(":") + 1);
   if (isIPv4(last)) {
@@ -23,22 +23,22 @@ export function groupsOf(text: string): number[] | undefined {
   return [...before, ...Array(omitted).fill("0"), ...after].map((group) => Number.parseInt(group, 16));
 }
 
-export const isIPv6 = (text: unknown): boolean => groupsOf(`${text}`) !== undefined;
+export const isIPv6 = (text: unknown): boolean => parseIPv6(`${text}`) !== undefined;
 
 export function isIP(text: unknown): 0 | 4 | 6 {
   if (isIPv4(text)) return 4;
   return isIPv6(text) ? 6 : 0;
 }
 
-export function toPort(given: unknown): number {
-  const isNumeric = typeof given === "number" || (typeof given === "string" && given.trim() !== "");
-  const port = isNumeric ? Number(given) : Number.NaN;
+export function toPort(value: unknown): number {
+  const isNumeric = typeof value === "number" || (typeof value === "string" && value.trim() !== "");
+  const port = isNumeric ? Number(value) : Number.NaN;
   if (Number.isInteger(port) && port >= 0 && port < 65536) return port;
-  throw coded(RangeError, "ERR_SOCKET_BAD_PORT", `Port should be >= 0 and < 65536. Received ${inspect(given)}.`);
+  throw nodeError(RangeError, "ERR_SOCKET_BAD_PORT", `Port should be >= 0 and < 65536. Received ${inspect(value)}.`);
 }
 
-/** The address family of an option: 4, 6, or 0 for both. */
-export function toFamily(given: unknown): number {
-  if (given === 4 || given === "4" || given === "IPv4") return 4;
-  return given === 6 || given === "6" || given === "IPv6" ? 6 : 0;
+/** Normalizes a `family` option to 4, 6, or 0 for both. */
+export function toFamily(value: unknown): number {
+  if (value === 4 || value === "4" || value === "IPv4") return 4;
+  return value === 6 || value === "6" || value === "IPv6" ? 6 : 0;
 }

@@ -1,4 +1,4 @@
-//! Describes the certificate of a server, with the fields of `getPeerCertificate` in Node.
+//! Converts an X.509 certificate to the fields that Node's `getPeerCertificate` returns.
 
 use aws_lc_rs::digest;
 use data_encoding::{BASE64, HEXUPPER};
@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509Name};
 
-/// The fields of a certificate in DER. `pubkey` is in base64. A certificate that cannot be read has only its fingerprints.
+/// Converts a DER certificate to JSON, with `pubkey` in base64. Returns only the fingerprints if parsing fails.
 pub(super) fn describe(der: &[u8]) -> Value {
     let mut fields = json!({
         "fingerprint": fingerprint(&digest::SHA1_FOR_LEGACY_USE_ONLY, der),
@@ -32,7 +32,7 @@ pub(super) fn describe(der: &[u8]) -> Value {
     fields
 }
 
-/// As in Node, an elliptic curve gives only its point, and RSA the whole structure.
+/// Returns the public key as Node does: the point for an EC key, and the whole `SubjectPublicKeyInfo` otherwise.
 fn public_key<'a>(certificate: &'a X509Certificate<'_>) -> &'a [u8] {
     let info = certificate.public_key();
     match info.parsed() {
@@ -47,7 +47,7 @@ fn fingerprint(algorithm: &'static digest::Algorithm, der: &[u8]) -> String {
     bytes.collect::<Vec<_>>().join(":")
 }
 
-/// The parts of a name, such as `CN`. One that is repeated has a list.
+/// Returns a distinguished name's attributes, such as `CN`. A repeated attribute becomes an array.
 fn attributes(name: &X509Name<'_>) -> Value {
     let mut parts = Map::new();
     for attribute in name.iter_attributes() {
@@ -56,7 +56,7 @@ fn attributes(name: &X509Name<'_>) -> Value {
             continue;
         };
         match parts.entry(key).or_insert(Value::Null) {
-            Value::Array(texts) => texts.push(text.into()),
+            Value::Array(values) => values.push(text.into()),
             first @ Value::String(_) => *first = json!([first.take(), text]),
             vacant => *vacant = text.into(),
         }
@@ -72,7 +72,7 @@ fn alternative_name(name: &GeneralName<'_>) -> Option<String> {
         GeneralName::IPAddress(bytes) => return Some(format!("IP Address:{}", address(bytes)?)),
         _ => return None,
     };
-    // A comma in a name must not look like the start of another one.
+    // Escape special characters, so that a comma cannot be mistaken for a separator between names.
     if text.contains(|c: char| !c.is_ascii_graphic() || matches!(c, ',' | '"' | '\\')) {
         let quoted = Value::from(*text).to_string().replace(',', "\\u002c");
         return Some(format!("{kind}:{quoted}"));
@@ -80,7 +80,7 @@ fn alternative_name(name: &GeneralName<'_>) -> Option<String> {
     Some(format!("{kind}:{text}"))
 }
 
-/// An address as OpenSSL writes it: IPv6 has all its groups.
+/// Formats an IP address like OpenSSL, which does not abbreviate IPv6.
 fn address(bytes: &[u8]) -> Option<String> {
     if let Ok(v4) = <[u8; 4]>::try_from(bytes) {
         return Some(IpAddr::from(v4).to_string());
@@ -89,7 +89,7 @@ fn address(bytes: &[u8]) -> Option<String> {
     Some(v6.segments().map(|group| format!("{group:X}")).join(":"))
 }
 
-/// A time as OpenSSL writes it: `Mar  5 10:00:00 2024 GMT`.
+/// Formats a time like OpenSSL: `Mar  5 10:00:00 2024 GMT`.
 fn date(time: ASN1Time) -> String {
     let timestamp = jiff::Timestamp::from_second(time.timestamp());
     let timestamp = timestamp.unwrap_or(jiff::Timestamp::MAX);

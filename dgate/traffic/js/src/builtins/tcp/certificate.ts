@@ -1,6 +1,6 @@
-// The certificate of a server as Node shows it, and the check of its names.
+// Peer certificate objects and host name verification (`checkServerIdentity`) for `node:tls`.
 import { Buffer } from "dgate:node/buffer";
-import { groupsOf, isIP } from "dgate:tcp/address";
+import { isIP, parseIPv6 } from "dgate:tcp/address";
 import { native } from "dgate:tcp/native";
 
 export interface Certificate {
@@ -18,13 +18,13 @@ function describe(der: ArrayBuffer): Certificate {
   return { ...fields, raw: Buffer.from(der.slice(0)) };
 }
 
-/** The first certificate of a chain. With `hasIssuers`, each one refers to the next. */
-export function peerCertificate(chain: ArrayBuffer[], hasIssuers: boolean): Certificate {
-  const certificates = chain.slice(0, hasIssuers ? undefined : 1).map(describe);
-  if (hasIssuers) {
-    for (const [at, certificate] of certificates.entries()) {
+/** Returns the leaf certificate. If `withIssuers` is set, `issuerCertificate` links each certificate to the next. */
+export function peerCertificate(chain: ArrayBuffer[], withIssuers: boolean): Certificate {
+  const certificates = chain.slice(0, withIssuers ? undefined : 1).map(describe);
+  if (withIssuers) {
+    for (const [index, certificate] of certificates.entries()) {
       const isSelfSigned = JSON.stringify(certificate.subject) === JSON.stringify(certificate.issuer);
-      const issuer = isSelfSigned ? certificate : certificates[at + 1];
+      const issuer = isSelfSigned ? certificate : certificates[index + 1];
       if (issuer) certificate.issuerCertificate = issuer;
     }
   }
@@ -33,17 +33,19 @@ export function peerCertificate(chain: ArrayBuffer[], hasIssuers: boolean): Cert
 
 const labelsOf = (name: string) => name.toLowerCase().replace(/\.$/, "").split(".");
 
-/** A wildcard stands for the whole first label, in front of at least two others. */
+/** Matches a host name. A wildcard must be the entire first label, followed by at least two more labels. */
 function matchesName(host: string, pattern: string): boolean {
   const labels = labelsOf(host);
   const expected = labelsOf(pattern);
   if (labels.length !== expected.length || labels.includes("")) return false;
-  return expected.every((label, at) => label === labels[at] || (label === "*" && at === 0 && expected.length > 2));
+  return expected.every(
+    (label, index) => label === labels[index] || (label === "*" && index === 0 && expected.length > 2),
+  );
 }
 
-const isSameAddress = (one: string, other: string) => `${groupsOf(one) ?? one}` === `${groupsOf(other) ?? other}`;
+const isSameAddress = (a: string, b: string) => `${parseIPv6(a) ?? a}` === `${parseIPv6(b) ?? b}`;
 
-/** Why a certificate is not for a host. `undefined` if it is. */
+/** Explains why a certificate does not match a host. Returns `undefined` if it matches. */
 function mismatch(host: string, certificate: Certificate): string | undefined {
   const names = certificate.subjectaltname?.split(", ") ?? [];
   const ofKind = (kind: string) => names.filter((name) => name.startsWith(kind)).map((name) => name.slice(kind.length));

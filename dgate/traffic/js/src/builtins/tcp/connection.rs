@@ -1,7 +1,6 @@
-//! The state of one TCP socket, which its handle and its operations share.
+//! The state of a module's TCP socket, shared between its JavaScript handle and its pending operations.
 //!
-//! A write goes to the network at once, and only what does not fit waits in a queue. The operation [`Connection::keep`]
-//! sends that queue, and lasts as long as the socket: if it is dropped, the socket closes.
+//! Writes go directly to the stream, and only the bytes that would block are queued. The future returned by [`Connection::drive`] flushes that queue for the lifetime of the socket. Dropping the future closes the socket.
 
 use crate::engine::lasting::{self, SocketPlace};
 use crate::engine::metrics::CountedSocket;
@@ -21,72 +20,72 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::io::ReadBuf;
 
-/// The most bytes of one read. With the 16 KiB that a stream buffers, a socket reads at most 64 KiB ahead.
+/// Maximum size of one read. Together with the 16 KiB that a Node stream buffers, a socket reads at most 64 KiB ahead.
 const READ_SIZE: usize = 48 * 1024;
 
 thread_local! {
-    /// All sockets of a thread read into this buffer, so that an idle one needs none.
+    /// A buffer shared by all sockets on a thread, so that idle sockets need no buffer of their own.
     static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_SIZE]);
 }
 
-/// A socket, from the start of its connect.
+/// A TCP socket, which may still be connecting.
 #[derive(Clone)]
 pub(super) struct Connection(Arc<Mutex<Shared>>);
 
 struct Shared {
     transport: Transport,
-    queue: VecDeque<Unsent>,
-    /// What is written between the start of an upgrade to TLS and [`Connection::accept_peer`].
-    held: Option<VecDeque<Unsent>>,
+    queue: VecDeque<QueuedWrite>,
+    /// Writes that are withheld from the start of a TLS upgrade until [`Connection::accept_peer`].
+    withheld: Option<VecDeque<QueuedWrite>>,
     output: Output,
-    /// Whether the network has not taken everything at the last attempt.
+    /// Whether the last attempt to flush returned `Pending`.
     is_blocked: bool,
-    /// The error of a write, until `keep` reports it.
+    /// A write error that `drive` has not reported yet.
     error: Option<io::Error>,
-    /// Ends the connect or the handshake.
-    openings: Vec<AbortHandle>,
-    /// Counts it among the sockets of its engine.
-    place: Option<Arc<SocketPlace>>,
-    /// Counts it among the sockets and WebSockets of its module.
-    share: Option<Share>,
-    /// Counts it in the metrics of its module.
+    /// Handles that abort a pending connection attempt or TLS handshake.
+    abort_handles: Vec<AbortHandle>,
+    /// The socket's entry in its engine's socket list.
+    registration: Option<Arc<SocketPlace>>,
+    /// Counts towards the module's limit on sockets and WebSockets.
+    permit: Option<Share>,
+    /// Counts the socket in the module's metrics.
     counted: Option<CountedSocket>,
     bytes_written: u64,
-    /// The bytes that the network has taken or delivered.
+    /// The total number of bytes sent and received.
     bytes_transferred: u64,
-    /// The waker of `keep`. All writes use it, because the runtime remembers only one waker for them.
-    keeper: Waker,
-    reader: Waker,
-    /// The operations that wait until the queue is sent.
-    senders: Vec<Waker>,
+    /// The waker of `drive`. All writes use it, because Tokio stores only one write waker per stream.
+    write_waker: Waker,
+    read_waker: Waker,
+    /// The operations that are waiting for the queue to drain.
+    drain_wakers: Vec<Waker>,
 }
 
 enum Transport {
-    /// A connect or a handshake is running.
+    /// A connection attempt or TLS handshake is in progress.
     Opening,
     Plain(BatchedStream),
     Secure(Box<dyn Duplex>),
     Closed,
 }
 
-/// The state of the sending direction.
+/// The state of the write half.
 #[derive(PartialEq)]
 enum Output {
     Open,
-    /// It ends after the queue.
+    /// The write half shuts down once the queue is empty.
     Ending,
     Ended,
 }
 
-struct Unsent {
+struct QueuedWrite {
     bytes: Bytes,
     _charge: MemoryCharge,
 }
 
 /// The result of a read.
-pub(super) enum Received {
+pub(super) enum ReadOutcome {
     Bytes(Bytes),
-    /// The other side sends no more.
+    /// The peer has closed its write half.
     End,
     /// The socket was closed, or an upgrade has begun.
     Cancelled,
@@ -106,40 +105,40 @@ impl Connection {
         Self(Arc::new(Mutex::new(Shared {
             transport: Transport::Opening,
             queue: VecDeque::new(),
-            held: None,
+            withheld: None,
             output: Output::Open,
             is_blocked: false,
             error: None,
-            openings: Vec::new(),
-            place: None,
-            share: None,
+            abort_handles: Vec::new(),
+            registration: None,
+            permit: None,
             counted: None,
             bytes_written: 0,
             bytes_transferred: 0,
-            keeper: Waker::noop().clone(),
-            reader: Waker::noop().clone(),
-            senders: Vec::new(),
+            write_waker: Waker::noop().clone(),
+            read_waker: Waker::noop().clone(),
+            drain_wakers: Vec::new(),
         })))
     }
 
-    /// Lets the engine close the socket.
+    /// Returns a weak reference through which the engine can close the socket.
     pub(super) fn for_engine(&self) -> Weak<dyn lasting::Connection> {
         Arc::<Mutex<Shared>>::downgrade(&self.0)
     }
 
-    pub(super) fn count_in_engine(&self, place: SocketPlace) {
-        self.0.lock().place = Some(Arc::new(place));
+    pub(super) fn count_in_engine(&self, registration: SocketPlace) {
+        self.0.lock().registration = Some(Arc::new(registration));
     }
 
-    pub(super) fn count_in_module(&self, share: Share, counted: CountedSocket) {
+    pub(super) fn count_in_module(&self, permit: Share, counted: CountedSocket) {
         let mut shared = self.0.lock();
-        shared.share = Some(share);
+        shared.permit = Some(permit);
         shared.counted = Some(counted);
     }
 
-    /// `None` after the socket is closed.
-    pub(super) fn place(&self) -> Option<Arc<SocketPlace>> {
-        self.0.lock().place.clone()
+    /// Returns the socket's registration with its engine, or `None` after it was closed.
+    pub(super) fn registration(&self) -> Option<Arc<SocketPlace>> {
+        self.0.lock().registration.clone()
     }
 
     pub(super) fn bytes_written(&self) -> u64 {
@@ -150,13 +149,13 @@ impl Connection {
         self.0.lock().bytes_transferred
     }
 
-    /// Sends the queue until the socket is closed, or a write fails.
-    pub(super) fn keep(&self) -> impl Future<Output = io::Result<()>> + Send + use<> {
+    /// Returns a future that flushes queued writes until the socket closes or a write fails.
+    pub(super) fn drive(&self) -> impl Future<Output = io::Result<()>> + Send + use<> {
         let guard = CloseOnDrop(self.clone());
         poll_fn(move |cx| {
             let CloseOnDrop(connection) = &guard;
             let mut shared = connection.0.lock();
-            shared.keeper.clone_from(cx.waker());
+            shared.write_waker.clone_from(cx.waker());
             shared.send();
             if let Some(error) = shared.error.take() {
                 return Poll::Ready(Err(error));
@@ -168,7 +167,7 @@ impl Connection {
         })
     }
 
-    /// Runs a connect or a handshake. `None` if the socket is closed before it ends.
+    /// Runs a connection attempt or handshake. Returns `None` if the socket is closed first.
     pub(super) async fn while_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (work, abort) = abortable(work);
         {
@@ -176,7 +175,7 @@ impl Connection {
             if matches!(shared.transport, Transport::Closed) {
                 return None;
             }
-            shared.openings.push(abort);
+            shared.abort_handles.push(abort);
         }
         work.await.ok()
     }
@@ -189,7 +188,7 @@ impl Connection {
         self.0.lock().set_transport(Transport::Secure(stream));
     }
 
-    /// Sends bytes, or queues them. `charge` counts those that have to wait.
+    /// Sends or queues bytes. `charge` counts queued bytes towards the memory limit.
     pub(super) fn write<E>(
         &self,
         bytes: Vec<u8>,
@@ -204,12 +203,12 @@ impl Connection {
         let written = shared.write_directly(&bytes);
         shared.bytes_transferred += written as u64;
         if written < bytes.len() {
-            let unsent = Unsent {
-                _charge: charge(bytes.len() + size_of::<Unsent>())?,
+            let unsent = QueuedWrite {
+                _charge: charge(bytes.len() + size_of::<QueuedWrite>())?,
                 bytes: Bytes::from(bytes).slice(written..),
             };
-            match &mut shared.held {
-                Some(held) => held.push_back(unsent),
+            match &mut shared.withheld {
+                Some(withheld) => withheld.push_back(unsent),
                 None => shared.queue.push_back(unsent),
             }
         }
@@ -217,7 +216,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends the sending direction after the queue.
+    /// Shuts down the write half after the queued writes.
     pub(super) fn end(&self) {
         let mut shared = self.0.lock();
         if shared.output == Output::Open {
@@ -226,7 +225,7 @@ impl Connection {
         }
     }
 
-    /// Whether the network has taken everything, including the end.
+    /// Returns whether all writes, and any requested shutdown, have completed.
     pub(super) fn is_drained(&self) -> bool {
         self.0.lock().is_drained()
     }
@@ -241,13 +240,13 @@ impl Connection {
             if shared.is_drained() {
                 return Poll::Ready(true);
             }
-            shared.wait_for_sending(cx)
+            shared.wait_for_drain(cx)
         })
         .await
     }
 
     /// Reads the next bytes. The socket must be connected.
-    pub(super) async fn read(&self) -> io::Result<Received> {
+    pub(super) async fn read(&self) -> io::Result<ReadOutcome> {
         poll_fn(|cx| {
             let mut shared = self.0.lock();
             let received = shared.poll_read(cx);
@@ -263,17 +262,17 @@ impl Connection {
     /// Stops reading, and holds further writes back until [`Self::accept_peer`].
     pub(super) fn begin_upgrade(&self) {
         let mut shared = self.0.lock();
-        shared.held.get_or_insert_default();
-        shared.reader.wake_by_ref();
+        shared.withheld.get_or_insert_default();
+        shared.read_waker.wake_by_ref();
     }
 
-    /// Takes the connection for a handshake, once all plain bytes are sent. `None` if it is closed or has TLS already.
+    /// Takes the TCP stream for a TLS handshake once all plaintext has been sent. Returns `None` if the socket is closed or already uses TLS.
     pub(super) async fn take_plain(&self) -> Option<BatchedStream> {
         poll_fn(|cx| {
             let mut shared = self.0.lock();
             let is_connecting = matches!(shared.transport, Transport::Opening);
             if is_connecting || !shared.queue.is_empty() {
-                return shared.wait_for_sending(cx);
+                return shared.wait_for_drain(cx);
             }
             match std::mem::replace(&mut shared.transport, Transport::Opening) {
                 Transport::Plain(tcp) => Poll::Ready(Some(tcp)),
@@ -286,26 +285,26 @@ impl Connection {
         .await
     }
 
-    /// Ends an upgrade: the module has accepted the certificate, so its bytes may leave.
+    /// Completes a TLS upgrade after the module has accepted the certificate, and sends the withheld writes.
     pub(super) fn accept_peer(&self) {
         let mut shared = self.0.lock();
         if matches!(shared.transport, Transport::Secure(_))
-            && let Some(held) = shared.held.take()
+            && let Some(withheld) = shared.withheld.take()
         {
-            shared.queue = held;
+            shared.queue = withheld;
             shared.send();
         }
     }
 
-    /// Closes the socket at once, and drops its queue.
+    /// Closes the socket immediately and discards queued writes.
     pub(super) fn close(&self) {
-        let place = {
+        let registration = {
             let mut shared = self.0.lock();
             shared.close();
-            shared.place.take()
+            shared.registration.take()
         };
-        // Without this lock, because the engine's list of sockets has its own.
-        drop(place);
+        // Drop this after unlocking, because it locks the engine's socket list.
+        drop(registration);
     }
 }
 
@@ -341,28 +340,32 @@ impl Shared {
     }
 
     fn is_drained(&self) -> bool {
-        let holds_nothing = self.held.as_ref().is_none_or(VecDeque::is_empty);
+        let holds_nothing = self.withheld.as_ref().is_none_or(VecDeque::is_empty);
         let is_sent = self.queue.is_empty() && !self.is_blocked;
         let is_open = !matches!(self.transport, Transport::Closed);
         is_open && holds_nothing && is_sent && self.output != Output::Ending
     }
 
-    fn wait_for_sending<T>(&mut self, cx: &Context<'_>) -> Poll<T> {
-        if !self.senders.iter().any(|known| known.will_wake(cx.waker())) {
-            self.senders.push(cx.waker().clone());
+    fn wait_for_drain<T>(&mut self, cx: &Context<'_>) -> Poll<T> {
+        if !self
+            .drain_wakers
+            .iter()
+            .any(|known| known.will_wake(cx.waker()))
+        {
+            self.drain_wakers.push(cx.waker().clone());
         }
         Poll::Pending
     }
 
-    /// Gives the network what it takes now, unless other bytes come first. Returns how many bytes need no queue.
+    /// Attempts a write unless earlier bytes are waiting. Returns the number of bytes that do not need to be queued.
     fn write_directly(&mut self, bytes: &[u8]) -> usize {
-        if self.held.is_some() || !self.queue.is_empty() {
+        if self.withheld.is_some() || !self.queue.is_empty() {
             return 0;
         }
         let Some(stream) = self.transport.stream() else {
             return 0;
         };
-        match stream.poll_write(&mut Context::from_waker(&self.keeper), bytes) {
+        match stream.poll_write(&mut Context::from_waker(&self.write_waker), bytes) {
             Poll::Ready(Ok(written)) => written,
             Poll::Ready(Err(error)) => {
                 self.fail(error);
@@ -372,12 +375,12 @@ impl Shared {
         }
     }
 
-    /// Sends as much as the network takes.
+    /// Flushes as much of the queue as possible without blocking.
     fn send(&mut self) {
         let sent = self.poll_send();
         self.is_blocked = sent.is_pending();
         match sent {
-            Poll::Ready(Ok(())) => self.senders.drain(..).for_each(Waker::wake),
+            Poll::Ready(Ok(())) => self.drain_wakers.drain(..).for_each(Waker::wake),
             Poll::Ready(Err(error)) => self.fail(error),
             Poll::Pending => {}
         }
@@ -387,7 +390,7 @@ impl Shared {
         let Some(mut stream) = self.transport.stream() else {
             return Poll::Ready(Ok(()));
         };
-        let cx = &mut Context::from_waker(&self.keeper);
+        let cx = &mut Context::from_waker(&self.write_waker);
         while let Some(first) = self.queue.front_mut() {
             let written = ready!(stream.as_mut().poll_write(cx, &first.bytes))?;
             first.bytes.advance(written);
@@ -397,17 +400,17 @@ impl Shared {
             }
         }
         ready!(stream.as_mut().poll_flush(cx))?;
-        if self.output == Output::Ending && self.held.is_none() {
-            // It fails if the other side has gone, which a read reports.
+        if self.output == Output::Ending && self.withheld.is_none() {
+            // Shutdown fails if the peer has disconnected, which the next read reports.
             let _ = ready!(stream.poll_shutdown(cx));
             self.output = Output::Ended;
         }
         Poll::Ready(Ok(()))
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Received>> {
-        let Some(stream) = self.transport.stream().filter(|_| self.held.is_none()) else {
-            return Poll::Ready(Ok(Received::Cancelled));
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<ReadOutcome>> {
+        let Some(stream) = self.transport.stream().filter(|_| self.withheld.is_none()) else {
+            return Poll::Ready(Ok(ReadOutcome::Cancelled));
         };
         let read = READ_BUFFER.with_borrow_mut(|buffer| {
             let mut buffer = ReadBuf::new(buffer);
@@ -415,17 +418,17 @@ impl Shared {
             read.map_ok(|()| Bytes::copy_from_slice(buffer.filled()))
         });
         let Poll::Ready(read) = read else {
-            self.reader.clone_from(cx.waker());
+            self.read_waker.clone_from(cx.waker());
             return Poll::Pending;
         };
         Poll::Ready(match read {
-            Ok(bytes) if bytes.is_empty() => Ok(Received::End),
+            Ok(bytes) if bytes.is_empty() => Ok(ReadOutcome::End),
             Ok(bytes) => {
                 self.bytes_transferred += bytes.len() as u64;
-                Ok(Received::Bytes(bytes))
+                Ok(ReadOutcome::Bytes(bytes))
             }
-            // Many servers close without the last message of TLS, and Node accepts that.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Received::End),
+            // Many servers close without a TLS `close_notify`, and Node accepts that.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(ReadOutcome::End),
             Err(error) => Err(error),
         })
     }
@@ -440,12 +443,14 @@ impl Shared {
     fn close(&mut self) {
         self.transport = Transport::Closed;
         self.queue.clear();
-        self.held = None;
-        self.share = None;
+        self.withheld = None;
+        self.permit = None;
         self.counted = None;
-        self.openings.drain(..).for_each(|opening| opening.abort());
-        self.senders.drain(..).for_each(Waker::wake);
-        self.keeper.wake_by_ref();
-        self.reader.wake_by_ref();
+        self.abort_handles
+            .drain(..)
+            .for_each(|handle| handle.abort());
+        self.drain_wakers.drain(..).for_each(Waker::wake);
+        self.write_waker.wake_by_ref();
+        self.read_waker.wake_by_ref();
     }
 }

@@ -1,20 +1,20 @@
-// `node:dns`: the functions of `dns_promises.ts` with callbacks.
-import { needFunction, needString } from "dgate:node/errors";
-import promises, { type Found, type LookupOptions } from "dgate:tcp/dns_promises";
+// The `node:dns` module: callback wrappers around `dns_promises.ts`.
+import { validateFunction, validateString } from "dgate:node/errors";
+import promises, { type LookupAddress, type LookupOptions } from "dgate:tcp/dns_promises";
 
-type Callback = (error: Error | null, address?: string | Found[], family?: number) => void;
+type Callback = (error: Error | null, address?: string | LookupAddress[], family?: number) => void;
 
 export { promises };
 
-// The flags of `hints`, which change nothing here.
+// Flags for the `hints` option, which is ignored.
 export const V4MAPPED = 8;
 export const ALL = 16;
 export const ADDRCONFIG = 32;
 
 export function lookup(host: string, options: LookupOptions | Callback, last?: Callback): void {
   if (typeof options === "function") return void lookup(host, null, options);
-  needString(host, "hostname");
-  needFunction(last, "callback");
+  validateString(host, "hostname");
+  validateFunction(last, "callback");
   const callback = last as Callback;
   promises
     .lookup(host, options)
@@ -29,7 +29,7 @@ Object.defineProperty(lookup, Symbol.for("nodejs.util.promisify.custom"), { valu
 function withCallback<A extends unknown[]>(query: (...args: A) => Promise<unknown[]>) {
   return (...args: unknown[]): void => {
     const callback = args.pop() as (error: Error | null, records?: unknown[]) => void;
-    needFunction(callback, "callback");
+    validateFunction(callback, "callback");
     query(...(args as A)).then((records) => callback(null, records), callback);
   };
 }
@@ -40,7 +40,7 @@ export const resolve6 = withCallback(promises.resolve6);
 export const resolveSrv = withCallback(promises.resolveSrv);
 export const resolveTxt = withCallback(promises.resolveTxt);
 
-// The codes of errors.
+// Error codes.
 export const NODATA = "ENODATA";
 export const NOTFOUND = "ENOTFOUND";
 export const SERVFAIL = "ESERVFAIL";

@@ -1,10 +1,10 @@
-//! The errors of sockets, with the codes of Node. `errors.ts` adds further fields.
+//! Converts socket errors to JavaScript errors with Node.js error codes. `errors.ts` adds fields such as `errno`.
 
 use crate::engine::operation::OperationError;
 use dgate_core::internal::upstream::DialError;
 use std::io::{self, ErrorKind};
 
-pub(super) fn coded(code: &'static str, message: String) -> OperationError {
+pub(super) fn node_error(code: &'static str, message: String) -> OperationError {
     OperationError {
         class: "Error",
         message,
@@ -12,27 +12,29 @@ pub(super) fn coded(code: &'static str, message: String) -> OperationError {
     }
 }
 
-/// The code for a connection that the gateway does not allow. Node's permissions have it too.
+/// The error code for a connection that the gateway denies, as in Node's permission model.
 pub(super) const DENIED: &str = "ERR_ACCESS_DENIED";
 
-/// The error of a read or a write. `syscall` says which.
+/// Converts an I/O error. `syscall` names the failed operation, such as `read` or `write`.
 pub(super) fn from_io(syscall: &str, error: &io::Error) -> OperationError {
     let code = code_of(error);
-    // Errors without a number are those of TLS and of the gateway, whose texts explain them.
+    // Errors without an OS error number come from TLS or the gateway, and already have a descriptive message.
     match error.raw_os_error() {
-        Some(_) if code != UNKNOWN => coded(code, format!("{syscall} {code}")),
-        _ => coded(code, error.to_string()),
+        Some(_) if code != UNKNOWN => node_error(code, format!("{syscall} {code}")),
+        _ => node_error(code, error.to_string()),
     }
 }
 
-/// The error of a connect or a handshake. `address` is the host with its port.
+/// Converts a connection or TLS handshake error. `address` is `host:port`.
 pub(super) fn from_dial(error: DialError, host: &str, address: &str) -> OperationError {
     match error {
-        DialError::Forbidden(reason) => coded(DENIED, reason),
+        DialError::Forbidden(reason) => node_error(DENIED, reason),
         DialError::Unresolved(_) => not_found(host),
-        DialError::Timeout => coded("ETIMEDOUT", format!("connect ETIMEDOUT {address}: {error}")),
-        DialError::InvalidTls(reason) => coded("ERR_TLS_INVALID_CONTEXT", reason),
-        DialError::Certificate(fault) => coded(certificate_code(fault.code), fault.message),
+        DialError::Timeout => {
+            node_error("ETIMEDOUT", format!("connect ETIMEDOUT {address}: {error}"))
+        }
+        DialError::InvalidTls(reason) => node_error("ERR_TLS_INVALID_CONTEXT", reason),
+        DialError::Certificate(fault) => node_error(certificate_code(fault.code), fault.message),
         DialError::Io(error) => {
             let mut failure = from_io("connect", &error);
             if error.raw_os_error().is_some() {
@@ -44,10 +46,10 @@ pub(super) fn from_dial(error: DialError, host: &str, address: &str) -> Operatio
 }
 
 pub(super) fn not_found(host: &str) -> OperationError {
-    coded("ENOTFOUND", format!("getaddrinfo ENOTFOUND {host}"))
+    node_error("ENOTFOUND", format!("getaddrinfo ENOTFOUND {host}"))
 }
 
-/// Node has the codes of OpenSSL, except for the name, which it checks itself.
+/// Maps an OpenSSL verification code to Node's code. They only differ for a host name mismatch, which Node checks itself.
 pub(super) fn certificate_code(openssl_code: &'static str) -> &'static str {
     match openssl_code {
         "HOSTNAME_MISMATCH" => "ERR_TLS_CERT_ALTNAME_INVALID",

@@ -1,7 +1,7 @@
-// The errors of sockets that arise in JavaScript, and Node's fields for those of `errors.rs`.
-import { coded } from "dgate:node/errors";
+// Creates the socket errors that originate in JavaScript, and adds Node's fields to the native errors from `errors.rs`.
+import { nodeError } from "dgate:node/errors";
 
-/** The numbers of Linux, which Node gives as negative ones. */
+/** Linux error numbers, negated as in Node. */
 const ERROR_NUMBERS: Record<string, number> = {
   EPIPE: -32,
   ENETUNREACH: -101,
@@ -12,7 +12,7 @@ const ERROR_NUMBERS: Record<string, number> = {
   ENOTFOUND: -3008,
 };
 
-/** Gives the error of a system call the fields that it has in Node. */
+/** Adds `errno`, `syscall` and address fields to a system call error. */
 export function withDetails(error: Error & { code?: string }, host: string, port?: number): Error {
   const errno = ERROR_NUMBERS[error.code ?? ""];
   const syscall = /^(connect|getaddrinfo|read|write) /.exec(error.message)?.[1];
@@ -24,8 +24,8 @@ export function withDetails(error: Error & { code?: string }, host: string, port
 }
 
 export const unreadPlainBytes = () =>
-  coded(Error, "EPROTO", "TLS cannot start, because the server has sent plain bytes that are not read yet");
+  nodeError(Error, "EPROTO", "TLS cannot start, because the server has sent plain bytes that are not read yet");
 
-export const socketClosed = () => coded(Error, "ERR_SOCKET_CLOSED", "Socket is closed");
+export const socketClosed = () => nodeError(Error, "ERR_SOCKET_CLOSED", "Socket is closed");
 
-export const unsupported = (message: string) => coded(Error, "ERR_FEATURE_UNAVAILABLE_ON_PLATFORM", message);
+export const unsupported = (message: string) => nodeError(Error, "ERR_FEATURE_UNAVAILABLE_ON_PLATFORM", message);

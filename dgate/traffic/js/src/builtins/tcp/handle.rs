@@ -1,7 +1,7 @@
-//! The native object behind a TCP socket of a module, and the functions that look up host names.
+//! Exposes TCP sockets and DNS lookups to JavaScript.
 
-use super::connection::{Connection, Received};
-use super::reach::Destination;
+use super::connection::{Connection, ReadOutcome};
+use super::destination::Destination;
 use super::{certificate, errors, handshake};
 use crate::engine::call::Call;
 use crate::engine::operation::Outcome;
@@ -22,15 +22,15 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("describeCertificate", Func::from(describe_certificate))
 }
 
-/// A socket that counts among those of the engine, and is not connected yet.
+/// Creates an unconnected socket and registers it with the engine.
 fn socket(ctx: Ctx<'_>) -> Result<TcpHandle> {
     let connection = Connection::new();
-    let place = vm(&ctx)?.add_socket(&ctx, connection.for_engine())?;
-    connection.count_in_engine(place);
+    let registration = vm(&ctx)?.add_socket(&ctx, connection.for_engine())?;
+    connection.count_in_engine(registration);
     Ok(TcpHandle { connection })
 }
 
-/// A promise of the addresses of a host.
+/// Resolves a host name to its IP addresses.
 fn lookup(ctx: Ctx<'_>, Text(host): Text, family: u8) -> Result<Promise<'_>> {
     let destination = Destination {
         host,
@@ -45,7 +45,7 @@ fn lookup(ctx: Ctx<'_>, Text(host): Text, family: u8) -> Result<Promise<'_>> {
     })
 }
 
-/// A promise of the records of a name. `kind` is `SRV` or `TXT`.
+/// Looks up DNS records. `kind` is `SRV` or `TXT`.
 fn records(ctx: Ctx<'_>, Text(name): Text, Text(kind): Text) -> Result<Promise<'_>> {
     let name = name.trim_end_matches('.');
     // The permission for `db.example.com` includes `_mongodb._tcp.db.example.com`.
@@ -70,7 +70,7 @@ fn records(ctx: Ctx<'_>, Text(name): Text, Text(kind): Text) -> Result<Promise<'
             Ok(records) => Outcome::Json(serde_json::json!(records).to_string().into()),
             Err(error) => {
                 let message = format!("cannot resolve the {kind} records of {full_name}: {error}");
-                Outcome::Fail(errors::coded("ESERVFAIL", message))
+                Outcome::Fail(errors::node_error("ESERVFAIL", message))
             }
         }
     })
@@ -89,7 +89,7 @@ pub struct TcpHandle {
 }
 
 impl TcpHandle {
-    /// Starts an operation of this socket.
+    /// Starts an asynchronous operation that belongs to this socket.
     fn start<'js, F>(
         &self,
         ctx: &Ctx<'js>,
@@ -99,8 +99,10 @@ impl TcpHandle {
         F: Future<Output = Outcome> + Send + 'static,
     {
         let connection = self.connection.clone();
-        let place = connection.place();
-        vm(ctx)?.start_lasting(ctx, place.as_deref(), move |call| work(connection, call))
+        let registration = connection.registration();
+        vm(ctx)?.start_lasting(ctx, registration.as_deref(), move |call| {
+            work(connection, call)
+        })
     }
 }
 
@@ -129,9 +131,9 @@ impl TcpHandle {
     }
 
     pub(crate) fn keep<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        let kept = self.connection.keep();
+        let driver = self.connection.drive();
         self.start(&ctx, |_, _| async move {
-            match kept.await {
+            match driver.await {
                 Ok(()) => Outcome::Undefined,
                 Err(error) => Outcome::Fail(errors::from_io("write", &error)),
             }
@@ -141,9 +143,9 @@ impl TcpHandle {
     pub(crate) fn read<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         self.start(&ctx, |connection, _| async move {
             match connection.read().await {
-                Ok(Received::Bytes(bytes)) => Outcome::Buffer(bytes),
-                Ok(Received::End) => Outcome::Null,
-                Ok(Received::Cancelled) => Outcome::Undefined,
+                Ok(ReadOutcome::Bytes(bytes)) => Outcome::Buffer(bytes),
+                Ok(ReadOutcome::End) => Outcome::Null,
+                Ok(ReadOutcome::Cancelled) => Outcome::Undefined,
                 Err(error) => Outcome::Fail(errors::from_io("read", &error)),
             }
         })

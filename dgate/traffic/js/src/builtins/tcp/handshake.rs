@@ -1,7 +1,7 @@
-//! The upgrade of a socket to TLS, with the settings of `tls_options.ts`.
+//! Upgrades a module's TCP socket to TLS, using the settings that `tls_options.ts` builds.
 
 use super::connection::Connection;
-use super::errors::{self, certificate_code, coded};
+use super::errors::{self, certificate_code, node_error};
 use crate::engine::operation::{IntoObject, Outcome};
 use crate::engine::raw;
 use dgate_core::internal::upstream::{CertificateFault, Dialer, SocketTls};
@@ -9,7 +9,7 @@ use dgate_core::upstream::TlsConfig;
 use rquickjs::{Ctx, Object, Result, Value};
 use serde::Deserialize;
 
-/// `TlsSettings` of `native.ts`.
+/// Mirrors `TlsSettings` in `native.ts`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Settings {
@@ -43,7 +43,7 @@ impl From<Settings> for SocketTls {
     }
 }
 
-/// Waits until the plain bytes are sent, and makes the handshake.
+/// Flushes pending plaintext, then performs the TLS handshake.
 pub(super) async fn secure(
     dialer: &Dialer,
     connection: &Connection,
@@ -70,7 +70,7 @@ pub(super) async fn secure(
     }))
 }
 
-/// `Handshake` of `native.ts`.
+/// The result of a TLS handshake. Mirrors `Handshake` in `native.ts`.
 struct Handshake {
     chain: Vec<Vec<u8>>,
     fault: Option<CertificateFault>,
@@ -85,7 +85,7 @@ impl IntoObject for Handshake {
         object.set("chain", chain.collect::<Result<Vec<_>>>()?)?;
         object.set("version", self.version)?;
         if let Some(fault) = self.fault {
-            let error = coded(certificate_code(fault.code), fault.message);
+            let error = node_error(certificate_code(fault.code), fault.message);
             object.set("fault", error.value(ctx)?)?;
         }
         if let Some(protocol) = self.protocol {

@@ -1,23 +1,22 @@
-// A connection with callbacks. The sockets of Node and of Workers are both views of one, and an upgrade to TLS hands it
-// from one socket to the next.
+// `Link` wraps a native TCP connection in a callback API. Both `node:net` and `cloudflare:sockets` build their sockets on it, and a TLS upgrade transfers the link from the plain socket to the TLS socket.
 import { socketClosed, unreadPlainBytes, withDetails } from "dgate:tcp/errors";
 import { type Addresses, type Handle, type Handshake, native } from "dgate:tcp/native";
 import type { Upgrade } from "dgate:tcp/tls_options";
 
-/** The socket that uses a link. */
-export interface LinkUser {
+/** Receives a link's events. Implemented by the socket that owns the link. */
+export interface LinkListener {
   connected(): void;
-  /** `fault` is what was accepted because of `rejectUnauthorized: false`. */
+  /** `fault` is a certificate error that was tolerated because of `rejectUnauthorized: false`. */
   secured(handshake: Handshake, fault: unknown): void;
-  /** Returns whether to read on. */
+  /** Returns whether to continue reading. */
   received(bytes: ArrayBuffer): boolean;
-  /** The other side sends no more. */
+  /** The peer has closed its write half. */
   ended(): void;
   closed(error?: unknown): void;
 }
 
-/** Gets an error if the socket has closed first. */
-type Drained = (error?: unknown) => void;
+/** Receives an error if the socket closed before it drained. */
+type DrainCallback = (error?: unknown) => void;
 
 export class Link {
   addresses?: Addresses;
@@ -29,15 +28,15 @@ export class Link {
   #wantsBytes = false;
   #isReading = false;
   #hasEnded = false;
-  #waitingForDrain: Drained[] = [];
-  /** Runs when both the handshake and the last plain read have ended. */
+  #waitingForDrain: DrainCallback[] = [];
+  /** Completes the upgrade if the handshake finished while a plaintext read was still pending. */
   #afterPlainRead?: () => void;
 
   constructor(
     readonly host: string,
     readonly port: number,
     family: number,
-    public user: LinkUser,
+    public user: LinkListener,
   ) {
     this.#handle = native.socket();
     this.#then(this.#handle.keep(), () => this.close());
@@ -48,12 +47,12 @@ export class Link {
     return this.#handle.bytesWritten();
   }
 
-  /** The bytes that the network has taken or delivered. */
+  /** The total number of bytes sent and received. */
   get bytesTransferred(): number {
     return this.#handle.bytesTransferred();
   }
 
-  /** Asks for the next bytes. */
+  /** Requests the next chunk. */
   read(): void {
     this.#wantsBytes = true;
     if (this.#isReading || !this.#isConnected || this.#isSecuring || this.#hasEnded || this.isClosed) return;
@@ -61,22 +60,22 @@ export class Link {
     this.#then(this.#handle.read(), this.#onRead);
   }
 
-  /** Returns whether the network has taken everything. A string is sent as UTF-8. */
+  /** Writes a chunk and returns whether the write queue is empty. Strings are sent as UTF-8. */
   write(chunk: string | ArrayBufferView | ArrayBuffer): boolean {
     return this.#handle.write(chunk);
   }
 
-  /** Ends the output after all writes. Returns whether that has happened. */
+  /** Shuts down the write half after all queued writes. Returns whether the shutdown has completed. */
   end(): boolean {
     return this.#handle.end();
   }
 
-  whenDrained(callback: Drained): void {
+  whenDrained(callback: DrainCallback): void {
     if (this.isClosed) return void callback(socketClosed());
     if (this.#waitingForDrain.push(callback) === 1) this.#then(this.#handle.drained(), this.#onDrained);
   }
 
-  /** Starts TLS after the bytes that are written so far. */
+  /** Starts TLS once the bytes written so far have been sent. */
   secure(upgrade: Upgrade): void {
     this.#isSecuring = true;
     this.#wantsBytes = false;
@@ -106,11 +105,11 @@ export class Link {
   #onDrained = (wasDrained: boolean): void => {
     if (this.isClosed) return;
     if (!wasDrained) {
-      // The callbacks get the error from `close`. The first `keep` cannot report it if it has ended with its request.
+      // Call `keep` again to fetch the error, which `close` passes to the callbacks. The first `keep` cannot report it if it was cancelled with its request.
       this.#handle.keep().catch(this.#onError);
       return;
     }
-    // Other code may have written before this callback has got its turn.
+    // Other code may have written more data before this callback ran.
     if (!this.#handle.isDrained()) this.#then(this.#handle.drained(), this.#onDrained);
     else for (const waiting of this.#waitingForDrain.splice(0)) waiting();
   };
@@ -127,7 +126,7 @@ export class Link {
     this.#isReading = false;
     if (this.isClosed) return;
     if (this.#isSecuring) {
-      // They would pass for bytes that TLS has protected.
+      // Reject plaintext received during the upgrade, because it would be mistaken for TLS-protected data.
       if (bytes) this.close(unreadPlainBytes());
       else this.#afterPlainRead?.();
     } else if (bytes) this.#deliver(bytes);
@@ -152,7 +151,7 @@ export class Link {
     if (this.isClosed) return;
     let fault: unknown;
     try {
-      fault = upgrade.faultOf(handshake);
+      fault = upgrade.certificateError(handshake);
     } catch (error) {
       return void this.close(error);
     }

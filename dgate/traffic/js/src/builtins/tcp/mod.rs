@@ -1,21 +1,20 @@
 //! TCP sockets for database drivers: `node:net`, `node:tls`, `node:dns`, and the base of `cloudflare:sockets`.
 //!
-//! A `connection` is the state of one socket, and `handle` gives it to JavaScript. `reach` applies the permissions of
-//! `fetch`. `link.ts` turns a handle into callbacks, on which `socket.ts` and `workers/sockets.ts` build their streams.
+//! `connection` holds a socket's state, and `handle` exposes it to JavaScript. `destination` applies the same network permissions as `fetch`. `link.ts` wraps a handle in callbacks, on which `socket.ts` and `workers/sockets.ts` build their streams.
 //!
-//! `engine/lasting.rs` decides how long a socket lives, and who pays for its callbacks.
+//! The engine decides how long a socket lives, and whose limits apply to its callbacks.
 
 mod certificate;
 mod connection;
+mod destination;
 mod errors;
 mod handle;
 mod handshake;
-mod reach;
 
 use super::builtin::Builtin;
 
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("tcp/address"),
     part!("tcp/certificate"),
     part!("tcp/dns").node("dns"),

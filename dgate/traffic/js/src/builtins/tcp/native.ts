@@ -1,4 +1,4 @@
-// The native functions of sockets, which `handle.rs` defines.
+// Type declarations for the native socket and DNS functions in `handle.rs`.
 import { natives } from "dgate:idl";
 
 export interface Addresses {
@@ -20,7 +20,7 @@ export interface TlsSettings {
 }
 
 export interface Handshake {
-  /** The certificates of the server, its own first. */
+  /** The server's certificate chain, leaf first. */
   chain: ArrayBuffer[];
   /** Why the certificate would be rejected without `acceptsAll`. */
   fault?: Error;
@@ -28,25 +28,22 @@ export interface Handshake {
   protocol?: string;
 }
 
-/**
- * A promise of a handle gives `undefined` if the socket is closed first. Call its `then` at once: the callback then belongs to
- * the engine, and not to the request that happens to run.
- */
+/** A native socket. Its promises resolve to `undefined` if the socket closes first. Call `then` on them immediately, so that the callback belongs to the engine and not to whichever request is running. */
 export interface Handle {
   connect(host: string, port: number, family: number): Promise<Addresses | undefined>;
-  /** Sends what waits for the network. It is settled when the socket has closed. */
+  /** Flushes queued writes in the background. Settles when the socket closes. */
   keep(): Promise<void>;
-  /** Gives `null` at the end of the input. */
+  /** Resolves to `null` at EOF. */
   read(): Promise<ArrayBuffer | null | undefined>;
-  /** Like `end`, it returns whether the network has taken everything. */
+  /** Like `end`, returns whether everything has been flushed. */
   write(chunk: string | ArrayBufferView | ArrayBuffer): boolean;
   end(): boolean;
   bytesWritten(): number;
   bytesTransferred(): number;
-  /** Gives `false` if the socket is closed first. */
+  /** Resolves to `false` if the socket closes first. */
   drained(): Promise<boolean>;
   isDrained(): boolean;
-  /** Later writes wait for `acceptPeer`. `settings` is JSON. */
+  /** Starts TLS with JSON-encoded `TlsSettings`. Later writes are withheld until `acceptPeer`. */
   secure(settings: string): Promise<Handshake | undefined>;
   acceptPeer(): void;
   close(): void;

@@ -1,4 +1,4 @@
-// `node:net`, for clients. A module cannot listen.
+// The client side of `node:net`. Modules cannot listen for connections.
 import { isIP, isIPv4, isIPv6 } from "dgate:tcp/address";
 import { unsupported } from "dgate:tcp/errors";
 import { Socket, toOptions } from "dgate:tcp/socket";

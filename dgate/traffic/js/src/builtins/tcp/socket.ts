@@ -1,7 +1,7 @@
-// `Socket` of `node:net`: a duplex stream on a link.
+// `net.Socket`: a Node duplex stream on top of a TCP connection (`Link`).
 import { copyOf } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
-import { coded, needFunction, needNumber, needString, outOfRange } from "dgate:node/errors";
+import { nodeError, outOfRange, validateFunction, validateNumber, validateString } from "dgate:node/errors";
 import { destroyOnAbort } from "dgate:node/stream/base";
 import { Duplex } from "dgate:node/stream/duplex";
 import { ReadableState } from "dgate:node/stream/reading";
@@ -9,15 +9,15 @@ import { type Any, type Callback, nextTick, type Options } from "dgate:node/stre
 import { WritableState } from "dgate:node/stream/writing";
 import { isIP, toFamily, toPort } from "dgate:tcp/address";
 import { socketClosed, unsupported } from "dgate:tcp/errors";
-import { Link, type LinkUser } from "dgate:tcp/link";
+import { Link, type LinkListener } from "dgate:tcp/link";
 
-/** The bytes that a paused socket buffers. One read may come on top. */
+/** The number of bytes that a paused socket buffers. One further read may exceed it. */
 const READ_AHEAD = 16 * 1024;
 
-/** Longer writes count in `writableLength` until the network has taken them. */
+/** Larger writes go through the stream's queue, so that they count in `writableLength` until they are sent. */
 const MAX_DIRECT_WRITE = 4096;
 
-/** The arguments of `connect`: options, a port with a host, or a path, and then a listener. */
+/** Normalizes the arguments of `connect`: an options object, a port and host, or a path, followed by a listener. */
 export function toOptions(args: unknown[]): [Options, Callback | undefined] {
   const [first, second] = args;
   const last = args.at(-1);
@@ -33,12 +33,12 @@ const streamOptions = (options: Options): Options => ({
   readableHighWaterMark: options.readableHighWaterMark ?? READ_AHEAD,
   writableHighWaterMark: options.writableHighWaterMark,
   decodeStrings: false,
-  // `close` has an argument, so the socket emits it.
+  // The socket emits `close` itself, in order to pass `hadError`.
   emitClose: false,
 });
 
-/** Whether a write can skip the queue of the stream with its ticks, as the usual command of a driver does. */
-function needsNoQueue(state: WritableState, chunk: unknown): boolean {
+/** Whether a write can take the fast path, which bypasses the stream's queue and ticks. Most database commands can. */
+function canBypassQueue(state: WritableState, chunk: unknown): boolean {
   if (state.writing || state.corked > 0 || state.ending || state.destroyed || state.length > 0) return false;
   const isPlain = typeof chunk === "string" ? state.defaultEncoding === "utf8" : chunk instanceof Uint8Array;
   return isPlain && (chunk as Uint8Array).length < Math.min(MAX_DIRECT_WRITE, state.highWaterMark);
@@ -49,16 +49,16 @@ export class Socket extends Duplex {
   bytesRead = 0;
   timeout?: number;
   _link?: Link;
-  /** The socket on the other side of an upgrade to TLS. They close together. */
+  /** Links the plain socket and the TLS socket of an upgrade, so that they close together. */
   _partner?: Socket;
   #options: Options;
-  /** Writes that wait for the option `lookup`. */
+  /** A write or shutdown that is waiting for the custom `lookup` function. */
   #afterLookup?: () => void;
   #timer?: ReturnType<typeof setTimeout>;
   #lastActivity = 0;
 
-  constructor(given?: Options) {
-    const options = given ?? {};
+  constructor(rawOptions?: Options) {
+    const options = rawOptions ?? {};
     super(streamOptions(options));
     if (options.fd !== undefined) throw unsupported("a socket cannot be made from a file descriptor: call `connect`");
     this.#options = options;
@@ -71,15 +71,15 @@ export class Socket extends Duplex {
     if (options.localAddress || options.localPort)
       throw unsupported("`localAddress` and `localPort` are not supported");
     if (options.port === undefined)
-      throw coded(TypeError, "ERR_MISSING_ARGS", 'The "options" or "port" or "path" argument must be specified');
+      throw nodeError(TypeError, "ERR_MISSING_ARGS", 'The "options" or "port" or "path" argument must be specified');
     const port = toPort(options.port);
     const host = options.host || "localhost";
-    needString(host, "options.host");
+    validateString(host, "options.host");
     if (listener) this.once("connect", listener);
-    if (this.destroyed) this.#revive();
+    if (this.destroyed) this.#resetForReconnect();
     else if (this.connecting || this._link) {
       const code = this.connecting ? "EALREADY" : "EISCONN";
-      nextTick(() => this.destroy(coded(Error, code, `connect ${code} ${host}:${port}`)));
+      nextTick(() => this.destroy(nodeError(Error, code, `connect ${code} ${host}:${port}`)));
       return this;
     }
     const family = toFamily(options.family);
@@ -91,12 +91,12 @@ export class Socket extends Duplex {
 
   _open(host: string, port: number, family: number): void {
     this._link = new Link(host, port, family, this._user());
-    // As in Node, a socket notices the end of its input even if nobody reads.
+    // Start reading so that, as in Node, the socket detects EOF even without a consumer.
     if (this._readableState.reading) this._link.read();
     else if (!this.isPaused()) this.read(0);
   }
 
-  _user(): LinkUser {
+  _user(): LinkListener {
     return {
       connected: () => this._onConnected(),
       secured: () => {},
@@ -111,13 +111,13 @@ export class Socket extends Duplex {
 
   _onConnected(): void {
     this.connecting = false;
-    this.#noteActivity();
+    this.#recordActivity();
     this.emit("connect");
     this.emit("ready");
   }
 
   #lookUp(lookup: Any, host: string, port: number, family: number): void {
-    needFunction(lookup, "options.lookup");
+    validateFunction(lookup, "options.lookup");
     lookup(host, { family, all: false }, (error: unknown, found: string | { address: string }[]) => {
       if (this.destroyed) return;
       if (error) return void this.destroy(error);
@@ -128,7 +128,7 @@ export class Socket extends Duplex {
   }
 
   /** Makes a closed socket ready for another connection. */
-  #revive(): void {
+  #resetForReconnect(): void {
     const { encoding } = this._readableState;
     const options = streamOptions(this.#options);
     this._readableState = new ReadableState(options, "readable");
@@ -140,7 +140,7 @@ export class Socket extends Duplex {
 
   #onBytes(bytes: ArrayBuffer): boolean {
     this.bytesRead += bytes.byteLength;
-    if (this.timeout) this.#noteActivity();
+    if (this.timeout) this.#recordActivity();
     const chunk = Buffer.from(bytes);
     if (this.#options.onread) return this.#fillBuffers(chunk);
     const state = this._readableState;
@@ -148,13 +148,13 @@ export class Socket extends Duplex {
       this.push(chunk);
       return false;
     }
-    // The usual case of a driver needs no buffer, and none of its ticks.
+    // Fast path for flowing mode: emit directly, without buffering or extra ticks.
     state.dataEmitted = true;
     this.emit("data", chunk);
     return true;
   }
 
-  /** Passes bytes to the option `onread`. */
+  /** Passes bytes to the `onread` callback. */
   #fillBuffers(chunk: Uint8Array): boolean {
     const { buffer, callback } = this.#options.onread;
     for (let at = 0; at < chunk.length; ) {
@@ -175,19 +175,19 @@ export class Socket extends Duplex {
   write(chunk: Any, encoding?: Any, callback?: Any): boolean {
     const state = this._writableState;
     const link = this._link;
-    if (link && encoding === undefined && callback === undefined && !this.connecting && needsNoQueue(state, chunk)) {
-      if (this.timeout) this.#noteActivity();
-      // If the network is busy, an empty write makes the next ones wait.
+    if (link && encoding === undefined && callback === undefined && !this.connecting && canBypassQueue(state, chunk)) {
+      if (this.timeout) this.#recordActivity();
+      // If the bytes were queued, an empty write applies backpressure to later writes.
       return link.write(chunk) || super.write("");
     }
     if (state.ending && this._readableState.endEmitted && !this.allowHalfOpen) {
-      const error = coded(Error, "EPIPE", "This socket has been ended by the other party");
+      const error = nodeError(Error, "EPIPE", "This socket has been ended by the other party");
       const listener = typeof encoding === "function" ? encoding : callback;
       if (typeof listener === "function") nextTick(listener, error);
       this.destroy(error);
       return false;
     }
-    // What waits for the network counts as memory, even if the same bytes are written many times.
+    // Copy queued chunks so that they count towards the memory limit, even if one buffer is written repeatedly.
     if (state.writing && ArrayBuffer.isView(chunk)) return super.write(copyOf(chunk), encoding, callback);
     return super.write(chunk, encoding, callback);
   }
@@ -197,10 +197,10 @@ export class Socket extends Duplex {
     if (!link) return void this.#withoutLink(() => this._write(chunk, encoding, done), done);
     const isText = typeof chunk === "string";
     const bytes = isText && encoding !== "utf8" ? Buffer.from(chunk, encoding as BufferEncoding) : chunk;
-    if (this.timeout) this.#noteActivity();
+    if (this.timeout) this.#recordActivity();
     if (link.write(bytes)) return void done();
     link.whenDrained((error) => {
-      if (!error) this.#noteActivity();
+      if (!error) this.#recordActivity();
       done(error);
     });
   }
@@ -240,41 +240,41 @@ export class Socket extends Duplex {
 
   /** Emits `timeout` after this many milliseconds without reads and writes. */
   setTimeout(timeout: number, listener?: Callback): this {
-    needNumber(timeout, "msecs");
+    validateNumber(timeout, "msecs");
     if (!(timeout >= 0 && timeout < Number.POSITIVE_INFINITY))
       throw outOfRange("msecs", "a non-negative finite number", timeout);
     if (this.destroyed) return this;
     this.timeout = timeout;
     clearTimeout(this.#timer);
     this.#timer = undefined;
-    this.#noteActivity();
+    this.#recordActivity();
     if (listener && timeout > 0) this.once("timeout", listener);
     else if (listener) this.removeListener("timeout", listener);
     return this;
   }
 
-  #noteActivity(): void {
+  #recordActivity(): void {
     if (!this.timeout) return;
     this.#lastActivity = performance.now();
     this.#timer ??= this.#checkIdleAfter(this.timeout);
   }
 
-  /** Activity does not move the timer, which would cost each read an operation. The timer looks at it when it fires. */
+  /** Schedules an idle check. The timer inspects `#lastActivity` when it fires, because restarting it would add a native operation to every read. */
   #checkIdleAfter(delay: number): ReturnType<typeof setTimeout> {
-    const seen = this.#lastActivity;
+    const previousActivity = this.#lastActivity;
     const transferred = this._link?.bytesTransferred;
     return setTimeout(() => {
-      // A long write has no events while it makes progress.
+      // A large write emits no events while it progresses, so compare the byte counter.
       const isWriting = this.writableLength > 0 && this._link?.bytesTransferred !== transferred;
       if (isWriting && !this.connecting) this.#lastActivity = performance.now();
-      const left = this.#lastActivity + (this.timeout ?? 0) - performance.now();
-      const isIdle = this.#lastActivity === seen || left <= 0;
-      this.#timer = isIdle ? undefined : this.#checkIdleAfter(left);
+      const remaining = this.#lastActivity + (this.timeout ?? 0) - performance.now();
+      const isIdle = this.#lastActivity === previousActivity || remaining <= 0;
+      this.#timer = isIdle ? undefined : this.#checkIdleAfter(remaining);
       if (isIdle) this.emit("timeout");
     }, delay);
   }
 
-  // Each socket sends without delay and has keep-alive, and none keeps its engine alive.
+  // These are no-ops: `TCP_NODELAY` and keep-alive are always enabled, and sockets never keep the engine alive.
   setNoDelay(): this {
     return this;
   }

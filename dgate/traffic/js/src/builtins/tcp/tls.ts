@@ -1,9 +1,9 @@
-// `node:tls`, for clients.
-import { needString } from "dgate:node/errors";
+// The client side of `node:tls`: opens TLS connections and upgrades existing sockets.
+import { validateString } from "dgate:node/errors";
 import type { Any, Options } from "dgate:node/stream/state";
 import { type Certificate, checkServerIdentity, peerCertificate } from "dgate:tcp/certificate";
 import { socketClosed, unreadPlainBytes, unsupported } from "dgate:tcp/errors";
-import type { LinkUser } from "dgate:tcp/link";
+import type { LinkListener } from "dgate:tcp/link";
 import type { Handshake } from "dgate:tcp/native";
 import { createServer, Server } from "dgate:tcp/net";
 import { Socket, toOptions } from "dgate:tcp/socket";
@@ -16,7 +16,7 @@ export const DEFAULT_MAX_VERSION = "TLSv1.3";
 
 export const createSecureContext = (options?: TlsOptions) => new SecureContext(options);
 
-/** Only `connect` makes these sockets. */
+/** A constructor token, so that only `connect` can create a `TLSSocket`. */
 const FROM_CONNECT = Symbol("from connect");
 
 export class TLSSocket extends Socket {
@@ -28,7 +28,7 @@ export class TLSSocket extends Socket {
   servername: string;
   #upgrade: Upgrade;
   #handshake?: Handshake;
-  /** A write or the end that waits until the plain socket has handed its link over. */
+  /** A write or shutdown that is waiting for the plain socket to hand over its connection. */
   #afterHandover?: () => void;
 
   constructor(token: unknown, options: Options, upgrade: Upgrade) {
@@ -44,7 +44,7 @@ export class TLSSocket extends Socket {
     if (this._readableState.reading) this._read();
   }
 
-  /** Continues the connection of a plain socket, after all that it has been given to write. */
+  /** Takes over a plain socket's connection after its pending writes have completed. */
   _takeOver(plain: Socket): void {
     this._partner = plain;
     plain._partner = this;
@@ -78,7 +78,7 @@ export class TLSSocket extends Socket {
     else super._final(done);
   }
 
-  override _user(): LinkUser {
+  override _user(): LinkListener {
     return { ...super._user(), secured: (handshake, fault) => this.#onSecured(handshake, fault) };
   }
 
@@ -97,13 +97,13 @@ export class TLSSocket extends Socket {
     this.emit("secureConnect");
   }
 
-  getPeerCertificate(hasIssuers = false): Certificate {
-    return peerCertificate(this.#handshake?.chain ?? [], hasIssuers);
+  getPeerCertificate(withIssuers = false): Certificate {
+    return peerCertificate(this.#handshake?.chain ?? [], withIssuers);
   }
   getProtocol(): string | null {
     return this.#handshake?.version ?? null;
   }
-  // No session is resumed, so that each connection checks a certificate.
+  // Sessions are never resumed, so that every connection verifies a certificate.
   isSessionReused(): boolean {
     return false;
   }
@@ -115,12 +115,12 @@ export class TLSSocket extends Socket {
 export function connect(...args: unknown[]): TLSSocket {
   const [address, listener] = toOptions(args);
   // In `connect(port, host, options)`, further options follow the address.
-  const options: Options = Object.assign({}, address, ...args.slice(1).filter((one) => typeof one === "object"));
+  const options: Options = Object.assign({}, address, ...args.slice(1).filter((arg) => typeof arg === "object"));
   const plain = options.socket;
   if (plain && (!(plain instanceof Socket) || plain instanceof TLSSocket))
     throw unsupported("the option `socket` must be a plain socket of `node:net`");
   const host = options.host || plain?._link?.host || "localhost";
-  needString(host, "options.host");
+  validateString(host, "options.host");
   const socket = new TLSSocket(FROM_CONNECT, options, toUpgrade(options, host));
   if (listener) socket.once("secureConnect", listener);
   if (options.timeout) socket.setTimeout(options.timeout);

@@ -1,5 +1,5 @@
-// Node's options for TLS, which `tls.connect` and `startTls` both take.
-import { coded, invalidType, needFunction } from "dgate:node/errors";
+// Converts Node's TLS options, as passed to `tls.connect` and `startTls`, to native settings.
+import { invalidType, nodeError, validateFunction } from "dgate:node/errors";
 import { type Certificate, checkServerIdentity, peerCertificate } from "dgate:tcp/certificate";
 import { unsupported } from "dgate:tcp/errors";
 import type { Handshake, TlsSettings } from "dgate:tcp/native";
@@ -18,11 +18,11 @@ export interface TlsOptions {
   ALPNProtocols?: unknown;
 }
 
-/** What an upgrade needs. */
+/** The settings and certificate check for a TLS upgrade. */
 export interface Upgrade {
   settings: TlsSettings;
-  /** What is wrong with the certificate, if anything. */
-  faultOf(handshake: Handshake): unknown;
+  /** Returns the certificate verification error, if any. */
+  certificateError(handshake: Handshake): unknown;
 }
 
 type Credentials = Pick<TlsSettings, "ca" | "cert" | "key" | "requiresTls13">;
@@ -36,8 +36,8 @@ function toText(value: unknown, name: string): string {
 
 function toPem(value: unknown, name: string): string | undefined {
   if (!value) return undefined;
-  const texts = [value].flat().map((one) => toText(one, name));
-  return texts.join("\n");
+  const blocks = [value].flat().map((item) => toText(item, name));
+  return blocks.join("\n");
 }
 
 function credentialsOf(options: TlsOptions): Credentials {
@@ -59,35 +59,35 @@ export class SecureContext {
   }
   static credentialsOf(context: unknown): Credentials {
     if (context instanceof SecureContext) return context.#credentials;
-    throw coded(TypeError, "ERR_TLS_INVALID_CONTEXT", "context must be a SecureContext");
+    throw nodeError(TypeError, "ERR_TLS_INVALID_CONTEXT", "context must be a SecureContext");
   }
 }
 
-function toProtocols(given: unknown): string[] {
-  if (!given) return [];
-  if (!Array.isArray(given)) throw invalidType("options.ALPNProtocols", "an instance of Array", given);
-  return given.map((name) => toText(name, "ALPNProtocols"));
+function toProtocols(value: unknown): string[] {
+  if (!value) return [];
+  if (!Array.isArray(value)) throw invalidType("options.ALPNProtocols", "an instance of Array", value);
+  return value.map((name) => toText(name, "ALPNProtocols"));
 }
 
-/** `host` is the name that the certificate must have, unless the options have a `servername`. */
+/** Prepares a TLS upgrade. The certificate must match `options.servername`, or `host` by default. */
 export function toUpgrade(options: TlsOptions, host: string): Upgrade {
   const { secureContext } = options;
   const name = options.servername || host;
   const checkName = options.checkServerIdentity ?? checkServerIdentity;
-  needFunction(checkName, "options.checkServerIdentity");
-  // A function of the module replaces only the check of the name, and never that of the chain.
-  const hasOwnCheck = checkName !== checkServerIdentity;
+  validateFunction(checkName, "options.checkServerIdentity");
+  // A custom `checkServerIdentity` replaces only host name verification, never chain verification.
+  const hasCustomCheck = checkName !== checkServerIdentity;
   return {
     settings: {
       ...(secureContext ? SecureContext.credentialsOf(secureContext) : credentialsOf(options)),
       name: `${name}`,
-      checksName: !hasOwnCheck,
+      checksName: !hasCustomCheck,
       acceptsAll: options.rejectUnauthorized === false,
       protocols: toProtocols(options.ALPNProtocols),
     },
-    faultOf({ fault, chain }) {
+    certificateError({ fault, chain }) {
       if (fault) return fault;
-      return hasOwnCheck ? checkName(name, peerCertificate(chain, true)) : undefined;
+      return hasCustomCheck ? checkName(name, peerCertificate(chain, true)) : undefined;
     },
   };
 }

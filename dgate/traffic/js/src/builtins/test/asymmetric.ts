@@ -1,4 +1,4 @@
-// `expect.any` and its relatives. Each stands for many values, at any depth of an expected value.
+// Asymmetric matchers such as `expect.any(Number)`, which can appear at any depth in an expected value.
 
 import { isObject } from "dgate:comparison";
 import { type Asymmetric, equal } from "dgate:test/equality";
@@ -10,7 +10,7 @@ class Matcher implements Asymmetric {
 
   constructor(name: string, sample: unknown, accepts: Accepts) {
     this.#accepts = accepts;
-    // A failure shows this property: `Matcher { any: [class Number] }`.
+    // Failure messages display this property: `Matcher { any: [class Number] }`.
     Object.assign(this, { [name]: sample });
   }
 
@@ -35,7 +35,7 @@ function any(type: unknown): Matcher {
   if (typeof type !== "function") {
     throw new TypeError("expect.any needs a class, such as Number; for any value, use expect.anything()");
   }
-  // As in Vitest, `Object` accepts null and no functions.
+  // As in Vitest, `Object` matches null but not functions.
   if (type === Object) return new Matcher("any", type, (value) => typeof value === "object");
   return new Matcher("any", type, (value) => PRIMITIVES.get(type) === typeof value || value instanceof type);
 }
@@ -85,5 +85,5 @@ function invertible(isInverted: boolean) {
   return Object.fromEntries(entries);
 }
 
-/** The members of `expect`. */
+/** The static methods of `expect`. */
 export const asymmetricMatchers = { any, anything, ...invertible(false), not: invertible(true) };

@@ -1,4 +1,4 @@
-// `test.each` and `describe.each`: one test or group for each row of a table, with the values of the row in its name.
+// Parameterized tests: `test.each` and `describe.each` declare a test or group per table row, and interpolate the row's values into its name.
 
 import { isObject } from "dgate:comparison";
 import { show } from "dgate:test/matchers";
@@ -6,7 +6,7 @@ import { show } from "dgate:test/matchers";
 type Body = (...args: unknown[]) => unknown;
 type Declare = (name: string, body: Body, options?: unknown) => void;
 
-/** `%s` and the like, `$name.of.property` and `$0`. */
+/** Matches placeholders such as `%s`, `$user.name` and `$0`. */
 const PLACEHOLDER = /%[sdifjoO#$%]|\$[\p{ID_Continue}$]+(?:\.[\p{ID_Continue}$]+)*/gu;
 
 const inOneLine = (value: unknown) => show(value).replace(/\n\s*/g, " ");
@@ -27,7 +27,7 @@ const FORMATS: Record<string, (value: unknown) => string> = {
   "%O": inOneLine,
 };
 
-/** The text for `$user.name` or `$0`. */
+/** Expands a placeholder such as `$user.name` or `$0`. */
 function property(placeholder: string, values: unknown[]): string {
   const keys = placeholder.slice(1).split(".");
   const [first] = values;
@@ -38,7 +38,7 @@ function property(placeholder: string, values: unknown[]): string {
   return asText(found);
 }
 
-function nameOf(template: string, values: unknown[], index: number): string {
+function formatName(template: string, values: unknown[], index: number): string {
   const remaining = [...values];
   return template.replace(PLACEHOLDER, (placeholder) => {
     if (placeholder === "%%") return "%";
@@ -49,7 +49,7 @@ function nameOf(template: string, values: unknown[], index: number): string {
   });
 }
 
-/** The rows of a tagged template, whose first line has the names of the columns, separated by `|`. */
+/** Parses a tagged template table. Its first line lists the column names, separated by `|`. */
 function rowsOfTemplate(heading: string, cells: unknown[]): object[] {
   const columns = heading.split("|").map((column) => column.trim());
   if (cells.length % columns.length !== 0) {
@@ -72,7 +72,7 @@ export function each(declare: Declare) {
       if (typeof body !== "function") throw new TypeError("each(cases) needs a name and a function");
       for (const [index, row] of rows.entries()) {
         const values = Array.isArray(row) ? row : [row];
-        declare(nameOf(String(name), values, index), () => (isSpread ? body(...values) : body(row)), options);
+        declare(formatName(String(name), values, index), () => (isSpread ? body(...values) : body(row)), options);
       }
     };
   };

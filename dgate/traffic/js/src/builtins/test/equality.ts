@@ -1,10 +1,10 @@
-// The rules of `toEqual`, `toStrictEqual` and `toMatchObject`.
+// Deep equality for the `toEqual`, `toStrictEqual` and `toMatchObject` matchers.
 
 import { Comparison, isEnumerable, isObject, matchAll, tagOf } from "dgate:comparison";
 import { contents } from "dgate:contents";
 import { bytesOf } from "dgate:idl";
 
-/** Stands for all values that it accepts, such as `expect.any(Number)`. */
+/** An asymmetric matcher such as `expect.any(Number)`, which equals every value that it accepts. */
 export interface Asymmetric {
   asymmetricMatch(value: unknown): boolean;
 }
@@ -12,7 +12,7 @@ export interface Asymmetric {
 export const isAsymmetric = (value: unknown): value is Asymmetric =>
   isObject(value) && "asymmetricMatch" in value && typeof value.asymmetricMatch === "function";
 
-/** The state of an object of the web platform. */
+/** The internal state of a web platform object, such as `Headers`. */
 interface Contents {
   unique?: boolean;
   pairs?: unknown;
@@ -23,9 +23,9 @@ interface Contents {
 export const contentsOf = contents as (object: object) => Contents | undefined;
 
 const BOXED = [Number, String, Boolean, BigInt, Symbol];
-/** The state of these cannot be read, so each equals only itself. */
+/** Types that are compared by identity, because their state cannot be read. */
 const OPAQUE = [Promise, WeakMap, WeakSet, WeakRef];
-/** Only the state of these counts, and not their properties. */
+/** Types that are compared by internal state, ignoring their properties. */
 const STATE_ONLY = [Date, RegExp, Error, Iterator, ArrayBuffer, Set, Map, ...BOXED];
 
 const isOneOf = (value: object, types: { prototype: object }[]) =>
@@ -33,7 +33,7 @@ const isOneOf = (value: object, types: { prototype: object }[]) =>
 
 const enumerableKeys = (object: object) => Reflect.ownKeys(object).filter((key) => isEnumerable(object, key));
 
-/** Classes and properties with the value `undefined` do not count. */
+/** Implements `toEqual`, which ignores classes and `undefined` properties. */
 class LooseComparison extends Comparison {
   override equal(a: unknown, b: unknown): boolean {
     if (isAsymmetric(b) && !isAsymmetric(a)) return b.asymmetricMatch(a);
@@ -75,14 +75,14 @@ class LooseComparison extends Comparison {
     return a.length === b.length && matchAll(a, b, (item, other) => this.equal(item, other));
   }
 
-  /** Compares the state of objects of the web platform. True if neither is one. */
+  /** Compares the state of two web platform objects. Returns true if neither value is such an object. */
   #sameContents(a?: Contents, b?: Contents): boolean {
     if (a === undefined || b === undefined) return a === b;
     if (a.unique || !this.equal(a.pairs ?? a.fields, b.pairs ?? b.fields)) return false;
     if (a.body === undefined) return true;
     const left = a.body();
     const right = b.body?.();
-    // Either result could make a test pass wrongly.
+    // Throw for streamed bodies, because either boolean result could let a test pass incorrectly.
     if (left === undefined || right === undefined) {
       throw new TypeError("a body that is a stream cannot be compared: compare the result of `text()` or `json()`");
     }
@@ -90,14 +90,14 @@ class LooseComparison extends Comparison {
   }
 }
 
-/** A property of the data with the name `constructor` does not count as the class. */
+/** Returns an object's class, ignoring any own property named `constructor`. */
 const classOf = (object: object): unknown => Object.getPrototypeOf(object)?.constructor;
 
-/** Classes, properties with the value `undefined`, holes in arrays and the details of errors count too. */
+/** Implements `toStrictEqual`, which also compares classes, `undefined` properties, array holes and error details. */
 class StrictComparison extends LooseComparison {
   protected override sameState(a: object, b: object): boolean {
     if (classOf(a) !== classOf(b)) return false;
-    // The items are among the keys.
+    // The elements are compared as properties.
     if (Array.isArray(a)) return a.length === (b as unknown[]).length;
     const cause = b instanceof Error ? b.cause : undefined;
     if (cause !== undefined && !this.equal((a as Error).cause, cause)) return false;

@@ -1,4 +1,4 @@
-// `expect`: runs the checks of `matchers.ts` on values and promises, and describes their failures.
+// Implements `expect`: applies the matchers in `matchers.ts` to values and promises, and formats failure messages.
 
 import { asymmetricMatchers } from "dgate:test/asymmetric";
 import { checks, isExpectedError, show } from "dgate:test/matchers";
@@ -11,7 +11,7 @@ Object.defineProperty(AssertionError.prototype, "name", {
   writable: true,
 });
 
-/** The errors for expectations of promises that were not awaited yet. */
+/** The errors to report for asynchronous assertions that have not been awaited. */
 export const unawaited = new Set<Error>();
 
 /** A call such as `.not.toBe(1)`. */
@@ -26,7 +26,7 @@ type Settlement = "resolves" | "rejects";
 
 const brief = (thrown: unknown) => (thrown instanceof Error ? String(thrown) : show(thrown));
 
-/** A spy is shown with what the check has looked at. */
+/** Formats the value under test. For a spy, includes the calls or results that the matcher examined. */
 function subject(value: unknown, { name }: Assertion): string {
   if (!isSpy(value)) return show(value);
   const { calls, results } = value.mock;
@@ -66,30 +66,31 @@ function check(value: unknown, assertion: Assertion): string | undefined {
   return passes === assertion.isNegated ? failure(subject(value, assertion), assertion) : undefined;
 }
 
-function checkSettled(outcome: Outcome, how: Settlement, assertion: Assertion): string | undefined {
+function checkSettled(outcome: Outcome, settlement: Settlement, assertion: Assertion): string | undefined {
   if ("value" in outcome) {
-    if (how === "resolves") return check(outcome.value, assertion);
+    if (settlement === "resolves") return check(outcome.value, assertion);
     return `expected a promise that rejects, and it resolves to ${show(outcome.value)}`;
   }
-  if (how === "resolves") return `expected a promise that resolves, and it rejects with ${brief(outcome.thrown)}`;
+  if (settlement === "resolves")
+    return `expected a promise that resolves, and it rejects with ${brief(outcome.thrown)}`;
   return assertion.name === "toThrow" ? checkThrow(outcome, assertion) : check(outcome.thrown, assertion);
 }
 
 /** Like a promise, but records whether it was awaited. */
 class Awaited {
   readonly #promise: Promise<void>;
-  readonly #note: Error;
+  readonly #missingAwait: Error;
 
-  constructor(promise: Promise<void>, note: Error) {
+  constructor(promise: Promise<void>, missingAwait: Error) {
     this.#promise = promise;
-    this.#note = note;
-    unawaited.add(note);
+    this.#missingAwait = missingAwait;
+    unawaited.add(missingAwait);
     promise.catch(() => {});
   }
 
   // biome-ignore lint/suspicious/noThenProperty: `await` must call it
   then(done?: () => unknown, failed?: (error: unknown) => unknown) {
-    unawaited.delete(this.#note);
+    unawaited.delete(this.#missingAwait);
     return this.#promise.then(done, failed);
   }
 
@@ -98,7 +99,7 @@ class Awaited {
   }
 
   finally(end: () => void) {
-    unawaited.delete(this.#note);
+    unawaited.delete(this.#missingAwait);
     return this.#promise.finally(end);
   }
 }
@@ -108,11 +109,11 @@ function assertNow(value: unknown, assertion: Assertion) {
   if (message !== undefined) throw new AssertionError(message);
 }
 
-function assertLater(promise: unknown, how: Settlement, assertion: Assertion): Awaited {
-  // Created here, because the stack of a later error would not contain this line.
-  const error = new AssertionError(`await is missing before expect(…).${how}.${assertion.name}`);
+function assertLater(promise: unknown, settlement: Settlement, assertion: Assertion): Awaited {
+  // Create the error now, so that its stack points to the assertion in the test.
+  const error = new AssertionError(`await is missing before expect(…).${settlement}.${assertion.name}`);
   const settled = (outcome: Outcome) => {
-    const message = checkSettled(outcome, how, assertion);
+    const message = checkSettled(outcome, settlement, assertion);
     if (message === undefined) return;
     error.message = message;
     throw error;
@@ -126,7 +127,7 @@ function assertLater(promise: unknown, how: Settlement, assertion: Assertion): A
 
 const NAMES = [...Object.keys(checks), "toThrow"];
 
-/** An object with a method for each check, and with `not`. */
+/** Builds an object with a method for each matcher, plus `not`. */
 function matchers(assert: (assertion: Assertion) => unknown, isNegated = false): object {
   const methods: Record<string, unknown> = {};
   for (const name of NAMES) methods[name] = (...args: unknown[]) => assert({ name, args, isNegated });
@@ -134,7 +135,9 @@ function matchers(assert: (assertion: Assertion) => unknown, isNegated = false):
 }
 
 function expectation(value: unknown): object {
-  const later = (how: Settlement) => ({ get: () => matchers((assertion) => assertLater(value, how, assertion)) });
+  const later = (settlement: Settlement) => ({
+    get: () => matchers((assertion) => assertLater(value, settlement, assertion)),
+  });
   const now = matchers((assertion) => assertNow(value, assertion));
   return Object.defineProperties(now, { resolves: later("resolves"), rejects: later("rejects") });
 }

@@ -1,4 +1,4 @@
-// The checks of `expect`. Each says whether a value passes, and throws a TypeError if it does not apply to the value.
+// The matchers for `expect`. Each returns whether a value passes, and throws a `TypeError` if it does not apply to the value.
 
 import { isObject } from "dgate:comparison";
 import { inspect } from "dgate:console";
@@ -12,7 +12,7 @@ type Value = any;
 export const show = (value: unknown): string => (inspect as (value: unknown) => string)(value);
 
 function itemsOf(value: Value, matcher: string): unknown[] {
-  // The items of a map or of headers are new arrays, so `not.toContain` would always pass.
+  // Iterating a `Map` or `Headers` yields fresh arrays, so `not.toContain` would always pass.
   const hasPairs = value instanceof Map || (isObject(value) && contentsOf(value)?.pairs !== undefined);
   const isIterable = value?.[Symbol.iterator] !== undefined;
   if (!isIterable || (hasPairs && matcher === "toContain")) {
@@ -58,7 +58,7 @@ function indexOfCall(nth: number): number {
   return nth - 1;
 }
 
-/** Compares the first calls. False if one of the spies has none. */
+/** Compares the order of two spies' first calls. Returns false if either was never called. */
 const isCalledBefore = (first: unknown, second: unknown) =>
   recordingOf(first).invocationCallOrder[0] < recordingOf(second).invocationCallOrder[0];
 
@@ -104,7 +104,7 @@ export const checks: Record<string, (value: Value, ...args: Value[]) => boolean>
   toHaveNthReturnedWith: (spy, nth, expected) => returnedAt(spy, indexOfCall(nth), expected),
 };
 
-/** The check of `toThrow`, for what was thrown. */
+/** Whether a thrown value matches the argument of `toThrow`. */
 export function isExpectedError(thrown: unknown, expected: unknown): boolean {
   if (expected === undefined) return true;
   if (typeof expected === "function") return thrown instanceof expected;

@@ -1,4 +1,4 @@
-// `fn` and `spyOn`: functions that record their calls, and whose results a test can set.
+// Spies for `dgate/test`. `fn` and `spyOn` create functions that record their calls and return configurable results.
 
 import { isObject } from "dgate:comparison";
 
@@ -10,7 +10,7 @@ interface Result {
   value: unknown;
 }
 
-/** `mock` of a spy. Each list has an item for each call, except `instances`. */
+/** A spy's `mock` property. Each array has one entry per call. */
 export class Recording {
   readonly calls: unknown[][] = [];
   readonly results: Result[] = [];
@@ -32,7 +32,7 @@ export interface Spy extends Implementation {
 
 /** All spies of the test file. */
 const spies = new Set<Spy>();
-/** For each spy that replaces a property, the function that puts the original back. */
+/** Maps each spy that replaces a property to a function that restores the original. */
 const installed = new Map<Spy, () => void>();
 let callCount = 0;
 
@@ -43,7 +43,7 @@ function requireFunction(value: unknown, what: string): Implementation {
   return value as Implementation;
 }
 
-/** Records a call. `run` makes it, and returns its result. */
+/** Invokes `run` and records the call and its result. */
 function record(recording: Recording, context: unknown, args: unknown[], run: () => unknown): unknown {
   const result: Result = { type: "incomplete", value: undefined };
   recording.calls.push(args);
@@ -74,7 +74,7 @@ function createSpy(original: Implementation | undefined, defaultName: string): S
     if (!target) return record(recording, this, args, () => next?.apply(this, args));
     const at = recording.calls.length;
     return record(recording, this, args, () => {
-      // The instance of a class needs the methods of that class.
+      // Use the implementation as `new.target`, so that the instance gets its methods.
       const instance = next ? Reflect.construct(next, args, target === (spy as unknown) ? next : target) : this;
       recording.contexts[at] = instance;
       recording.instances[at] = instance;
@@ -121,11 +121,11 @@ function createSpy(original: Implementation | undefined, defaultName: string): S
     },
     mockRestore,
   };
-  // Not enumerable, so that a failure does not list them.
+  // Non-enumerable, so that failure messages do not list these members.
   for (const [key, value] of Object.entries(members)) {
     Object.defineProperty(spy, key, { value, writable: true, configurable: true });
   }
-  if (original) resemble(spy, original);
+  if (original) copyFunctionShape(spy, original);
   spies.add(spy);
   return spy;
 }
@@ -135,7 +135,7 @@ function returnThis(this: unknown) {
 }
 
 /** Gives a spy the length, the prototype and the static members of a function, because callers may read them. */
-function resemble(spy: Spy, original: Implementation) {
+function copyFunctionShape(spy: Spy, original: Implementation) {
   Object.defineProperty(spy, "length", { value: original.length });
   if (isObject(original.prototype)) spy.prototype = original.prototype;
   Object.setPrototypeOf(spy, original);
@@ -175,13 +175,13 @@ class SpiedProperty {
     this.#isOwn = Object.hasOwn(object, key);
   }
 
-  /** The accessors without spies. A plain value gets some. */
+  /** Returns the original accessors, synthesizing a getter for a data property. */
   accessors(): Pick<PropertyDescriptor, Access> {
     const original = this.#original;
     return "value" in original ? { get: () => original.value } : { get: original.get, set: original.set };
   }
 
-  /** Defines the property with its current spies. Without any, it is as it was. */
+  /** Installs the current spies, or restores the original property if there are none. */
   define() {
     const { value, ...accessors } = this.spies;
     const attributes = { configurable: true, enumerable: this.#original.enumerable };
@@ -229,7 +229,7 @@ export function spyOn(object: object, key: PropertyKey, access?: Access): Spy {
   return spy;
 }
 
-/** The same functions under the name that tests for Vitest use. */
+/** A Vitest-compatible `vi` object. */
 export const vi = {
   fn,
   spyOn,

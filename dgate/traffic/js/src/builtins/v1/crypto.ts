@@ -1,5 +1,5 @@
-// `dgate/crypto` of version 1. Bytes are an `ArrayBuffer`, and `base64url` is padded.
-import { input, native } from "dgate:crypto/native";
+// The DGate 1 version of `dgate/crypto`. Unlike the current API, it returns bytes as an `ArrayBuffer` and pads `base64url`.
+import { inputBytes, native } from "dgate:crypto/native";
 import { Buffer } from "dgate:node/buffer";
 
 export { randomInt, randomUUID, timingSafeEqual } from "dgate/crypto";
@@ -18,7 +18,7 @@ function start(algorithm: string, ...key: Uint8Array[]) {
   if (!hasher) throw new TypeError(`unknown hash "${algorithm}": use md5, sha1, sha256, sha384 or sha512`);
   const hash = {
     update(data: unknown) {
-      hasher.update(input(data, "data"));
+      hasher.update(inputBytes(data, "data"));
       return hash;
     },
     digest: (encoding?: string) => encode(hasher.digest(), encoding),
@@ -27,11 +27,11 @@ function start(algorithm: string, ...key: Uint8Array[]) {
 }
 
 export const createHash = (algorithm: string) => start(algorithm);
-export const createHmac = (algorithm: string, key: unknown) => start(algorithm, input(key, "key"));
+export const createHmac = (algorithm: string, key: unknown) => start(algorithm, inputBytes(key, "key"));
 export const hmac = (algorithm: string, key: unknown, data: unknown, encoding?: string) =>
   createHmac(algorithm, key).update(data).digest(encoding);
 export const [md5, sha1, sha256, sha384, sha512] = ["md5", "sha1", "sha256", "sha384", "sha512"].map(
   (algorithm) => (data: unknown, encoding?: string) => start(algorithm).update(data).digest(encoding),
 );
-export const hexEncode = (data: unknown): string => Buffer.from(input(data, "data")).toString("hex");
+export const hexEncode = (data: unknown): string => Buffer.from(inputBytes(data, "data")).toString("hex");
 export const randomBytes = (size: number) => encode(native.randomBytes(size));

@@ -1,4 +1,4 @@
-// `dgate` of version 1.
+// The DGate 1 version of the `dgate` module, for modules with `api: v1`.
 import { sleep as wait } from "dgate";
 
 const UNITS: Record<string, number> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1e3, m: 6e4, h: 36e5 };
@@ -17,7 +17,7 @@ export function sleep(time: number | string): Promise<void> {
 }
 export { sleep as asyncSleep };
 
-/** Returns a promise only if `work` does. A promise is truthy, so it would pass `if (retry(…))`. */
+/** Calls `work` until it returns a truthy value. Only returns a promise if `work` does, because a promise would always satisfy `if (retry(…))`. */
 export function retry(attempts: number, work: (attempt: number) => unknown): unknown {
   function from(attempt: number, result?: unknown): unknown {
     while (!result && attempt < attempts) result = work(attempt++);

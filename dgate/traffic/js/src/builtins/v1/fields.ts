@@ -1,33 +1,33 @@
-// Headers, queries and cookies in the forms of version 1 (methods) and version 2 (plain objects).
+// Presents headers, query parameters and cookies to legacy modules: through methods for DGate 1, and as plain objects for DGate 2.
 import { natives } from "dgate:idl";
 
 const native = natives<{ values(headers: Headers, name: string): string[] }>("dgate:v1/fields");
 
-// The old versions had UTF-8 in headers, and `Headers` has one character for each byte.
-const WIDE = /[\u0080-\uffff]/;
+// DGate 1 and 2 treated header values as UTF-8, whereas `Headers` uses one character per byte.
+const NON_ASCII = /[\u0080-\uffff]/;
 export const toWire = (value: unknown, text = String(value ?? "")) =>
-  WIDE.test(text) ? String.fromCharCode(...new TextEncoder().encode(text)) : text;
-// What another module has set as a text stays one.
+  NON_ASCII.test(text) ? String.fromCharCode(...new TextEncoder().encode(text)) : text;
+// A value with characters above U+00FF was set as a string by another module, and must not be decoded.
 const DECODED = /[\u0100-\uffff]/;
 const fromWire = (text: string) =>
-  WIDE.test(text) && !DECODED.test(text)
+  NON_ASCII.test(text) && !DECODED.test(text)
     ? new TextDecoder().decode(Uint8Array.from(text, (byte) => byte.charCodeAt(0)))
     : text;
 
 type Fields = Headers | URLSearchParams;
 
-const written = (fields: Fields, value: unknown) => (fields instanceof Headers ? toWire(value) : String(value));
+const encodeValue = (fields: Fields, value: unknown) => (fields instanceof Headers ? toWire(value) : String(value));
 
-/** Version 1. `get` returns the first value, or an empty text. */
-export function methodsOf(fields: Fields) {
+/** Returns the DGate 1 interface. Its `get` returns the first value, or an empty string. */
+export function toV1Methods(fields: Fields) {
   const values = (name: string) =>
     fields instanceof Headers ? native.values(fields, name).map(fromWire) : fields.getAll(name);
   return {
     values,
     get: (name: string) => values(name)[0] ?? "",
     has: (name: string) => fields.has(name),
-    set: (name: string, value: unknown) => fields.set(name, written(fields, value)),
-    add: (name: string, value: unknown) => fields.append(name, written(fields, value)),
+    set: (name: string, value: unknown) => fields.set(name, encodeValue(fields, value)),
+    add: (name: string, value: unknown) => fields.append(name, encodeValue(fields, value)),
     del: (name: string) => fields.delete(name),
     encode: () => String(fields),
     toJSON: () => Object.fromEntries([...fields.keys()].map((name) => [name, values(name)])),
@@ -36,17 +36,17 @@ export function methodsOf(fields: Fields) {
 
 export type Plain = Record<string, unknown>;
 
-/** Version 2. */
-export const plainOf = (fields: Fields): Plain =>
+/** Returns the DGate 2 representation. */
+export const toV2Object = (fields: Fields): Plain =>
   Object.fromEntries([...fields].map(([name, value]) => [name, fields instanceof Headers ? fromWire(value) : value]));
 
-/** Applies only what differs, so that other fields keep their repeated values and their bytes. */
+/** Applies only the differences, so that unchanged fields keep their repeated values and exact bytes. */
 export function applyChanges(fields: Fields, before: Plain, after: Plain): void {
   for (const name of Object.keys(before)) if (!Object.hasOwn(after, name)) fields.delete(name);
   for (const [name, value] of Object.entries(after)) {
     if (value === before[name]) continue;
     fields.delete(name);
-    for (const one of [value ?? []].flat()) fields.append(name, written(fields, one));
+    for (const item of [value ?? []].flat()) fields.append(name, encodeValue(fields, item));
   }
 }
 
@@ -58,7 +58,7 @@ export function cookiesOf(headers: Headers) {
   return [...pairs].map(([, name, value]) => ({ name, value: value.trim().replace(/^"(.*)"$/, "$1") }));
 }
 
-/** The value of `Set-Cookie`. Like version 1, it drops the characters that would end a value. */
+/** Builds a `Set-Cookie` value. Like DGate 1, it strips characters that would terminate a value. */
 export function cookie(name: string, value: string, options: Plain = {}): string {
   const clean = (text: unknown) => String(text).replace(/[^ -~]|[";\\]/g, "");
   if (!/^[\w!#$%&'*+.^`|~-]+$/.test(name)) throw new TypeError(`invalid cookie name "${name}"`);

@@ -1,22 +1,21 @@
-// The request, the upstream's response and the module's own response. Each has the shapes of both old versions, and
-// a function that converts it back after the hook.
+// Legacy wrappers for the request, the upstream response and the module's own response. Each supports both the DGate 1 and the DGate 2 API, and has a `finish` function that applies the hook's changes.
 import { natives } from "dgate:idl";
-import { applyChanges, cookie, cookiesOf, methodsOf, type Plain, plainOf } from "dgate:v1/fields";
+import { applyChanges, cookie, cookiesOf, type Plain, toV1Methods, toV2Object } from "dgate:v1/fields";
 import type { Context } from "dgate";
 
 type Data = string | BufferSource;
 
 const native = natives<{ uncheckedUrl(request: Request): string }>("dgate:v1/messages");
 
-const UNREAD = "this body is not available here: read that of the request in requestModifier or requestHandler";
+const UNREAD = "this body is not available here: read the request body in requestModifier or requestHandler";
 
 const decode = (bytes: ArrayBuffer) => new TextDecoder().decode(bytes);
 
 const dataOf = (data: unknown) =>
   (data instanceof ArrayBuffer || ArrayBuffer.isView(data) ? data : String(data ?? "")) as Data;
 
-/** A body that was read before the hook (`null` if there is none, `undefined` if it was not read), or a new one. */
-function bodyOf(headers: Headers, bytes: ArrayBuffer | null | undefined) {
+/** Wraps a body that the hook can read or replace. `bytes` is `null` if there is no body, and `undefined` if it was not buffered. */
+function wrapBody(headers: Headers, bytes: ArrayBuffer | null | undefined) {
   let text: string | undefined;
   const body = {
     written: undefined as Data | undefined,
@@ -36,7 +35,7 @@ function bodyOf(headers: Headers, bytes: ArrayBuffer | null | undefined) {
       headers.set("content-type", "application/json");
       body.writeBody(JSON.stringify(data ?? null));
     },
-    /** The property `body` of version 2. */
+    /** The descriptor for DGate 2's `body` property. */
     property: {
       enumerable: bytes !== undefined,
       get() {
@@ -44,14 +43,14 @@ function bodyOf(headers: Headers, bytes: ArrayBuffer | null | undefined) {
         if (bytes !== null) text ??= decode(body.bytes());
         return text ?? null;
       },
-      // Binary data survives if a module assigns the text that it has read.
+      // Ignore assignments of the unchanged string, so that binary data is not corrupted.
       set: (value: unknown) => value === (bytes === null ? null : text) || body.writeBody(value),
     },
   };
   return body;
 }
 
-/** Adds a writable property that is computed on first use, because reading the path makes `..` an error. */
+/** Adds a writable property that is computed on first use. Paths must be lazy, because once a module reads the path, requests that contain `..` are rejected. */
 export function defineLazy(object: object, name: string, compute: () => unknown): void {
   function set(value: unknown) {
     Reflect.defineProperty(object, name, { value, writable: true });
@@ -63,18 +62,18 @@ export function defineLazy(object: object, name: string, compute: () => unknown)
 const decodePath = (path: string) =>
   path.replace(/(%[\da-f]{2})+/gi, (run) => new URLSearchParams(`a=${run}`).get("a") ?? run);
 
-export function requestOf(ctx: Context, bytes: ArrayBuffer | null | undefined) {
+export function wrapRequest(ctx: Context, bytes: ArrayBuffer | null | undefined) {
   const { request } = ctx;
   const { method, headers } = request;
   const url = new URL(native.uncheckedUrl(request));
   const { href } = url;
-  const body = bodyOf(headers, bytes);
-  const first = {
+  const body = wrapBody(headers, bytes);
+  const v1 = {
     method,
     path: url.pathname,
     host: headers.get("host") ?? url.host,
-    headers: methodsOf(headers),
-    query: methodsOf(new URLSearchParams(url.search)),
+    headers: toV1Methods(headers),
+    query: toV1Methods(new URLSearchParams(url.search)),
     remoteAddress: ctx.client.ip ?? "",
     contentLength: Number(headers.get("content-length") ?? (bytes === null ? 0 : -1)),
     readBody: body.bytes,
@@ -82,8 +81,8 @@ export function requestOf(ctx: Context, bytes: ArrayBuffer | null | undefined) {
     writeBody: body.writeBody,
     writeJson: body.writeJson,
   };
-  const before = { method, path: url.pathname, query: plainOf(url.searchParams), headers: plainOf(headers) };
-  // Version 2 shows only the last value of a repeated parameter. If a module uses it, the upstream gets no other.
+  const before = { method, path: url.pathname, query: toV2Object(url.searchParams), headers: toV2Object(headers) };
+  // DGate 2 exposes only the last value of a repeated parameter. If the module uses it, forward only that value upstream.
   function dropRepeats(name: string | symbol): true {
     if (typeof name === "string" && url.searchParams.getAll(name).length > 1)
       url.searchParams.set(name, String(before.query[name]));
@@ -94,10 +93,10 @@ export function requestOf(ctx: Context, bytes: ArrayBuffer | null | undefined) {
     get: (_, name) => dropRepeats(name) && Reflect.get(query, name),
     set: (_, name, value) => dropRepeats(name) && Reflect.set(query, name, value),
   });
-  const shape = Object.assign(() => first, before, { query: watched, headers: { ...before.headers } });
+  const shape = Object.assign(() => v1, before, { query: watched, headers: { ...before.headers } });
   Object.defineProperties(shape, { body: body.property, toJSON: { value: () => ({ ...shape }) } });
   const checkedPath = () => new URL(request.url).pathname;
-  defineLazy(first, "path", () => decodePath(checkedPath()));
+  defineLazy(v1, "path", () => decodePath(checkedPath()));
   defineLazy(shape, "path", checkedPath);
   function finish(): Request | undefined {
     applyChanges(headers, before.headers, shape.headers);
@@ -105,50 +104,50 @@ export function requestOf(ctx: Context, bytes: ArrayBuffer | null | undefined) {
     applyChanges(url.searchParams, before.query, shape.query === watched ? query : shape.query);
     const path = Object.getOwnPropertyDescriptor(shape, "path")?.value ?? before.path;
     if (path !== before.path) url.pathname = path;
-    const moved = url.href === href ? undefined : new Request(url, request);
-    if (shape.method === method && body.written === undefined) return moved;
-    return new Request(moved ?? request, { method: shape.method, body: body.written });
+    const rewritten = url.href === href ? undefined : new Request(url, request);
+    if (shape.method === method && body.written === undefined) return rewritten;
+    return new Request(rewritten ?? request, { method: shape.method, body: body.written });
   }
   return { shape, finish };
 }
 
-export function upstreamOf({ response }: Context, bytes: ArrayBuffer | null | undefined) {
+export function wrapUpstreamResponse({ response }: Context, bytes: ArrayBuffer | null | undefined) {
   const { status, headers } = response;
-  const body = bodyOf(headers, bytes);
+  const body = wrapBody(headers, bytes);
   let read: Promise<ArrayBuffer> | undefined;
   const redirect = (code: number) => (url: string) => {
-    first.status(code).headers.set("location", url);
+    v1.status(code).headers.set("location", url);
     body.writeBody("");
   };
-  const first = {
-    headers: methodsOf(headers),
+  const v1 = {
+    headers: toV1Methods(headers),
     statusCode: status,
     statusText: `${status} ${response.statusText}`.trim(),
     contentLength: Number(headers.get("content-length") ?? -1),
     status(code: number) {
-      first.statusCode = code;
-      return first;
+      v1.statusCode = code;
+      return v1;
     },
     async readBody() {
       if (bytes !== undefined || body.written !== undefined) return body.bytes();
       read ??= response.arrayBuffer();
       return read;
     },
-    readJson: async (): Promise<unknown> => JSON.parse(decode(await first.readBody())),
+    readJson: async (): Promise<unknown> => JSON.parse(decode(await v1.readBody())),
     writeBody: body.writeBody,
     writeJson: body.writeJson,
     redirect: redirect(307),
     redirectPermanent: redirect(301),
   };
-  const before = plainOf(headers);
-  const second = Object.defineProperty({ statusCode: status, headers: { ...before } }, "body", body.property);
+  const before = toV2Object(headers);
+  const v2 = Object.defineProperty({ statusCode: status, headers: { ...before } }, "body", body.property);
   function finish(): Response | undefined {
-    applyChanges(headers, before, second.headers);
-    const code = first.statusCode === status ? second.statusCode : first.statusCode;
+    applyChanges(headers, before, v2.headers);
+    const code = v1.statusCode === status ? v2.statusCode : v1.statusCode;
     if (code !== status) response.status = code;
     return body.written === undefined || code === 101 ? undefined : respond([body.written], code, headers);
   }
-  return { first, second, finish };
+  return { v1, v2, finish };
 }
 
 function respond(parts: Data[], status: number, headers: Headers): Response {
@@ -157,48 +156,48 @@ function respond(parts: Data[], status: number, headers: Headers): Response {
   return new Response([204, 205, 304].includes(status) ? null : body, { status, headers });
 }
 
-export function writerOf(ctx: Context, headers: Headers) {
+export function createResponseWriter(ctx: Context, headers: Headers) {
   const parts: Data[] = [];
-  const redirect = (code: number) => (url: string) => first.status(code).location(url).end();
-  const first = {
-    headers: methodsOf(headers),
+  const redirect = (code: number) => (url: string) => v1.status(code).location(url).end();
+  const v1 = {
+    headers: toV1Methods(headers),
     status(code: number) {
       status = code;
-      return first;
+      return v1;
     },
     location(url: string) {
-      first.headers.set("location", url);
-      return first;
+      v1.headers.set("location", url);
+      return v1;
     },
     cookie(name: string, value: string, options?: Plain) {
       headers.append("set-cookie", cookie(name, value, options));
-      return first;
+      return v1;
     },
     end(data?: unknown) {
-      // Version 1 has sent the status by now, so a later one has no effect.
-      sent ??= status ?? 200;
+      // DGate 1 would have sent the status at this point, so later changes have no effect.
+      sentStatus ??= status ?? 200;
       parts.push(dataOf(data));
     },
-    send: (data?: unknown) => first.end(data),
+    send: (data?: unknown) => v1.end(data),
     json(data: unknown) {
       headers.set("content-type", "application/json");
-      first.end(JSON.stringify(data ?? null));
+      v1.end(JSON.stringify(data ?? null));
     },
     redirect: redirect(307),
     redirectPermanent: redirect(301),
     getCookies: () => cookiesOf(ctx.request.headers),
-    getCookie: (name: string) => first.getCookies().find((one) => one.name === name) ?? null,
+    getCookie: (name: string) => v1.getCookies().find((entry) => entry.name === name) ?? null,
   };
   let status: number | undefined;
-  let sent: number | undefined;
-  const shape = Object.assign(() => first, { statusCode: 200, headers: {} as Plain, body: "" });
-  /** The response, if the hook has written one. `isNeeded` makes an empty one otherwise. */
+  let sentStatus: number | undefined;
+  const shape = Object.assign(() => v1, { statusCode: 200, headers: {} as Plain, body: "" });
+  /** Returns the response that the hook wrote. If it wrote none, `isNeeded` forces an empty response. */
   function finish(hasStatus: boolean, isNeeded: boolean): Response | undefined {
-    const isSecond = hasStatus || shape.statusCode !== 200 || shape.body !== "";
-    if (sent === undefined && !isSecond && !isNeeded) return undefined;
+    const usesV2Api = hasStatus || shape.statusCode !== 200 || shape.body !== "";
+    if (sentStatus === undefined && !usesV2Api && !isNeeded) return undefined;
     applyChanges(headers, {}, shape.headers);
     if (shape.body !== "") parts.push(dataOf(shape.body));
-    return respond(parts, sent ?? (isSecond ? shape.statusCode : (status ?? 204)), headers);
+    return respond(parts, sentStatus ?? (usesV2Api ? shape.statusCode : (status ?? 204)), headers);
   }
   return { shape, finish };
 }

@@ -1,5 +1,4 @@
-//! The adapter for modules with `api: v1`, which were written for DGate 1 or 2. `hooks.ts` makes today's hooks from the
-//! old ones, and the files that [`IMPORTS`] lists replace `dgate/*`.
+//! The compatibility layer for legacy modules (`api: v1`), which were written for DGate 1 or 2. `hooks.ts` adapts their hooks to the current API, and the modules in [`IMPORTS`] replace `dgate/*`.
 
 use super::builtin::Builtin;
 use super::state;
@@ -9,11 +8,11 @@ use crate::engine::code::OldCode;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Function, Object, Result, Value};
 
-/// The export in which a module offers the hooks that it only declares.
+/// The name of the generated export that holds the hooks that a module declares without exporting them.
 pub(crate) const DECLARED: &str = "__dgateHooks";
 
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("v1/wildcard"),
     part!("v1/hooks").natives(&[state::install_document]),
     part!("v1/fields").natives(&[install]),
@@ -41,18 +40,18 @@ fn install_messages<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("uncheckedUrl", Func::from(unchecked_url))
 }
 
-/// Like `request.url`, but does not count as the module's check of the path.
+/// Like `request.url`, but does not record that the module has read the path.
 fn unchecked_url<'js>(request: Class<'js, Request<'js>>) -> Result<String> {
     Ok(request.try_borrow()?.href())
 }
 
-/// The built-in module that an old module gets for this import, if it is not today's.
+/// Returns the legacy replacement for an imported built-in module, if there is one.
 pub(crate) fn import(specifier: &str) -> Option<&'static str> {
     let found = IMPORTS.iter().find(|(old, _)| *old == specifier);
     found.map(|(_, name)| *name)
 }
 
-/// The exports of an old module, with hooks for today's API.
+/// Returns a legacy module's exports with its hooks adapted to the current API.
 pub(crate) fn adapt<'js>(
     ctx: &Ctx<'js>,
     exports: Object<'js>,
@@ -69,7 +68,7 @@ pub(crate) fn adapt<'js>(
     ))
 }
 
-/// The specifier for an import of another module. Earlier versions allowed capital letters in the names of modules.
+/// Lowercases a relative import, because earlier versions allowed upper-case letters in module names. Returns `None` for other imports.
 pub(crate) fn lowercase_sibling(specifier: &str) -> Option<String> {
     specifier
         .starts_with("./")

@@ -1,4 +1,4 @@
-// `dgate/storage` of version 1: the values of `dgate/cache`, without promises.
+// DGate 1's `dgate/storage` module: synchronous access to the same values as `dgate/cache`.
 import native from "dgate:native";
 
 export const getCache = (key: string): unknown => native.cacheGet(String(key)) ?? null;

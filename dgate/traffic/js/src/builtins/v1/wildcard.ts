@@ -1,9 +1,9 @@
-// The path parameter `*` of DGate 1. Its path `/files/*` is `/files/**` now, and `/st*` is `/st{_rest}/**`.
+// Reconstructs DGate 1's `*` path parameter. On import, the route `/files/*` becomes `/files/**`, and `/st*` becomes `/st{_rest}/**`.
 
 const REST = "{_rest}";
 
-/** Whether a segment of a path can be this segment of a pattern. The router has checked the details. */
-function fits(pattern: string, segment: string | undefined): boolean {
+/** Loosely matches a path segment against a pattern segment. The router has already done the exact match. */
+function matchesSegment(pattern: string, segment: string | undefined): boolean {
   if (segment === undefined) return false;
   const open = pattern.indexOf("{");
   return open >= 0 ? segment.startsWith(pattern.slice(0, open)) : pattern === "*" || pattern === segment;
@@ -17,13 +17,13 @@ function decoded(segment: string): string {
   }
 }
 
-/** What the wildcard of the route has matched in this path. The longest of the patterns counts. */
+/** Returns the part of `path` that the route's wildcard matched. The longest matching pattern wins. */
 export function wildcard(patterns: readonly string[], path: string): string | undefined {
   const segments = path.split("/").map(decoded);
   const prefixes = patterns
     .filter((pattern) => pattern.endsWith("/**"))
     .map((pattern) => pattern.split("/").slice(0, -1));
-  const matching = prefixes.filter((prefix) => prefix.every((part, index) => fits(part, segments[index])));
+  const matching = prefixes.filter((prefix) => prefix.every((part, index) => matchesSegment(part, segments[index])));
   const [prefix] = matching.sort((a, b) => b.length - a.length);
   if (prefix === undefined) return undefined;
   const last = prefix[prefix.length - 1];

@@ -1,15 +1,15 @@
-// `Blob` and `File` (W3C File API). Their bytes are in the heap and never change, so slices and clones share them.
+// `Blob` and `File` (W3C File API). Their bytes are immutable and live on the JavaScript heap, so slices and clones share them.
 import { TextDecoder, TextEncoder } from "dgate:encoding";
-import { bytesOf, dictionary, isObject, need, tag, usv } from "dgate:idl";
+import { bytesOf, dictionary, isObject, requireArguments, tag, usv } from "dgate:idl";
 import { streamFrom } from "dgate:streams";
 
 type Bytes = Uint8Array<ArrayBuffer>;
 
-/** `Request` and `Response` call the method with this key for the bytes and the content type of a body. */
+/** The method that `Request` and `Response` call to get a body's bytes and content type. */
 export const EXTRACT = Symbol.for("dgate.body");
 
-/** The size of the chunks of `stream()`. */
-const CHUNK = 64 * 1024;
+/** The chunk size for `stream()`. */
+const CHUNK_BYTES = 64 * 1024;
 
 const encoder = new TextEncoder();
 export const encode = (text: string): Bytes => encoder.encode(text);
@@ -25,7 +25,7 @@ export function join(parts: readonly Uint8Array[]): Bytes {
 }
 
 export let isBlob: (value: unknown) => value is Blob;
-/** The bytes of a blob, without a copy. They must not reach a module. */
+/** Returns a blob's bytes without copying them. They must never be exposed to user code. */
 export let bytesIn: (blob: Blob) => Bytes;
 let fill: <T extends Blob>(blob: T, bytes: Bytes, type: string) => T;
 export let isFile: (value: unknown) => value is File;
@@ -43,21 +43,21 @@ function partsOf(parts: unknown, what: string): (Uint8Array | string)[] {
   return list;
 }
 
-/** A type with characters that are not printable ASCII counts as none. */
-const typeOf = (type: string) => (/^[ -~]*$/.test(type) ? type.toLowerCase() : "");
+/** Lowercases a MIME type. A type that is not printable ASCII becomes empty. */
+const normalizeType = (type: string) => (/^[ -~]*$/.test(type) ? type.toLowerCase() : "");
 
 function build(blob: Blob, parts: (Uint8Array | string)[], options: BlobPropertyBag | undefined): void {
   const bag = dictionary(options, "the options");
-  const { endings: given = "transparent" } = bag;
-  const endings = `${given}`;
+  const { endings: rawEndings = "transparent" } = bag;
+  const endings = `${rawEndings}`;
   if (endings !== "transparent" && endings !== "native") throw new TypeError("endings must be transparent or native");
   const { type = "" } = bag;
   const text = (part: string) => encode(endings === "native" ? part.replace(/\r\n?/g, "\n") : part);
-  const kind = typeOf(`${type}`);
+  const kind = normalizeType(`${type}`);
   fill(blob, join(parts.map((part) => (typeof part === "string" ? text(part) : part))), kind);
 }
 
-/** Rounds as `[Clamp]` of Web IDL does: a half goes to the even number. */
+/** Rounds half to even, like Web IDL's `[Clamp]`. */
 function position(value: number): number {
   const rounded = Math.round(+value);
   return (rounded - value === 0.5 && rounded % 2 !== 0 ? rounded - 1 : rounded) || 0;
@@ -89,13 +89,13 @@ export class Blob {
     return this.#type;
   }
   slice(start = 0, end = this.#bytes.length, type = ""): Blob {
-    return blobOf(this.#bytes.subarray(position(start), position(end)), `${type}`);
+    return createBlob(this.#bytes.subarray(position(start), position(end)), `${type}`);
   }
   stream(): ReadableStream<Uint8Array> {
     let rest = this.#bytes;
     const pull = () => {
-      const chunk = rest.slice(0, CHUNK);
-      rest = rest.subarray(CHUNK);
+      const chunk = rest.slice(0, CHUNK_BYTES);
+      rest = rest.subarray(CHUNK_BYTES);
       return chunk.length > 0 ? chunk : null;
     };
     return streamFrom({ pull });
@@ -123,7 +123,7 @@ export class File extends Blob {
   }
 
   constructor(...args: [parts: unknown, name: string, options?: FilePropertyBag]) {
-    need(args, 2, "File");
+    requireArguments(args, 2, "File");
     const [parts, name, options] = args;
     const list = partsOf(parts, "File");
     super();
@@ -143,13 +143,15 @@ export class File extends Blob {
 tag(Blob);
 tag(File);
 
-/** A blob that takes over these bytes. */
-export const blobOf = (bytes: Bytes, type: string): Blob => fill(new Blob(), bytes, typeOf(type));
+/** Creates a blob that takes ownership of `bytes`. */
+export const createBlob = (bytes: Bytes, type: string): Blob => fill(new Blob(), bytes, normalizeType(type));
 
-/** A file that takes over these bytes. */
-export const fileOf = (bytes: Bytes, name: string, type: string, lastModified?: number): File =>
-  fill(new File([], name, { lastModified }), bytes, typeOf(type));
+/** Creates a file that takes ownership of `bytes`. */
+export const createFile = (bytes: Bytes, name: string, type: string, lastModified?: number): File =>
+  fill(new File([], name, { lastModified }), bytes, normalizeType(type));
 
-/** The copy of `structuredClone`. */
+/** Clones a blob or file for `structuredClone`. */
 export const copyOf = (blob: Blob): Blob =>
-  isFile(blob) ? fileOf(bytesIn(blob), blob.name, blob.type, blob.lastModified) : blobOf(bytesIn(blob), blob.type);
+  isFile(blob)
+    ? createFile(bytesIn(blob), blob.name, blob.type, blob.lastModified)
+    : createBlob(bytesIn(blob), blob.type);

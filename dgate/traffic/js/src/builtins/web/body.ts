@@ -1,8 +1,8 @@
-// `blob()` and `formData()` of requests and responses. Both read the body with `bytes()`, so its limits apply.
+// The `blob()` and `formData()` methods of `Request` and `Response`. Both read the body with `bytes()`, so the same limits apply.
 import { TextDecoder } from "dgate:encoding";
 import { natives } from "dgate:idl";
 import { URLSearchParams } from "dgate:url";
-import { type Blob, blobOf, fileOf } from "dgate:web/blob";
+import { type Blob, createBlob, createFile } from "dgate:web/blob";
 import { FormData } from "dgate:web/form";
 import { extract, serialize } from "dgate:web/mime";
 
@@ -17,15 +17,15 @@ interface Part {
   end: number;
 }
 
-const native = natives<{ parts(body: Bytes, boundary: string, most: number): Part[] }>("dgate:web/body");
+const native = natives<{ parts(body: Bytes, boundary: string, maxParts: number): Part[] }>("dgate:web/body");
 
-/** A field needs far more memory in the engine than in the body, and a full heap would fail other requests too. */
+/** A parsed field uses far more memory than its encoded form, and exhausting the heap would also fail other requests. */
 const MAX_FIELDS = 10_000;
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const tooMany = () => new TypeError(`invalid form data: it has more than ${MAX_FIELDS} fields`);
 
-/** `filename*` has the form `UTF-8''na%C3%AFve.txt`, and comes before `filename`. */
+/** Returns a part's file name. `filename*`, as in `UTF-8''na%C3%AFve.txt`, takes precedence over `filename`. */
 function filenameOf({ filename, encodedFilename }: Part): string | undefined {
   if (encodedFilename === undefined) return filename;
   const [, text] = /^utf-8'[^']*'(.*)$/i.exec(encodedFilename) ?? [];
@@ -44,7 +44,7 @@ function multipart(bytes: Bytes, boundary: string | undefined): FormData {
     const content = bytes.subarray(part.start, part.end);
     const filename = filenameOf(part);
     const type = part.type ?? "text/plain";
-    form.append(part.name, filename === undefined ? decoder.decode(content) : fileOf(content, filename, type));
+    form.append(part.name, filename === undefined ? decoder.decode(content) : createFile(content, filename, type));
   }
   return form;
 }
@@ -55,7 +55,7 @@ function urlencoded(bytes: Bytes): FormData {
     if (++fields > MAX_FIELDS) throw tooMany();
   }
   const form = new FormData();
-  // `URLSearchParams` would drop a question mark at the start.
+  // Prepend `&`, because `URLSearchParams` would strip a leading question mark.
   new URLSearchParams(`&${text}`).forEach((value: string, name: string) => {
     form.append(name, value);
   });
@@ -65,7 +65,7 @@ function urlencoded(bytes: Bytes): FormData {
 export async function blob(message: Request | Response): Promise<Blob> {
   const bytes = (await message.bytes()) as Bytes;
   const type = extract(message.headers.get("content-type"));
-  return blobOf(bytes, type === undefined ? "" : serialize(type));
+  return createBlob(bytes, type === undefined ? "" : serialize(type));
 }
 
 export async function formData(message: Request | Response): Promise<FormData> {

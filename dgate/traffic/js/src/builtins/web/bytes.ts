@@ -1,6 +1,6 @@
-// Reading a byte stream into a buffer of the reader (WHATWG Streams §4.5, §4.8 and §4.9.5).
+// BYOB ("bring your own buffer") reads from byte streams (WHATWG Streams §4.5, §4.8 and §4.9.5).
 //
-// `streams.js` handles byte streams alone until such a read waits. The reads that wait are `pulls` in its state.
+// `streams.js` handles byte streams by itself until a BYOB read is pending. Pending reads are stored in the stream state's `pulls`.
 import { dictionary, enforceRange, tag } from "dgate:idl";
 import * as streams from "dgate:streams";
 
@@ -8,18 +8,18 @@ type Bytes = Uint8Array<ArrayBuffer>;
 type View = ArrayBufferView<ArrayBuffer> & { BYTES_PER_ELEMENT?: number };
 type ViewClass = new (buffer: ArrayBuffer, offset: number, length: number) => View;
 
-/** A pull-into descriptor of the standard. */
-interface Pull {
+/** The specification's "pull-into descriptor". */
+interface PullInto {
   buffer: ArrayBuffer;
-  /** The length of the buffer, which is 0 after a transfer. */
+  /** The buffer's original length, because `byteLength` becomes 0 after a transfer. */
   capacity: number;
   offset: number;
   length: number;
   filled: number;
-  least: number;
+  minBytes: number;
   unit: number;
   type: ViewClass;
-  /** Whether its reader was released. What the source writes goes to the queue. */
+  /** Whether the reader was released. Bytes that the source writes then go to the queue. */
   isOrphan: boolean;
 }
 
@@ -30,14 +30,14 @@ interface Request {
 }
 
 interface Reader {
-  s: State | null;
+  stream: StreamState | null;
   requests: Request[];
   closed: { promise: Promise<undefined> };
   byob?: boolean;
 }
 
-/** The part of the state of `streams.js` that this file uses. */
-interface State {
+/** The subset of the stream state in `streams.js` that this file uses. */
+interface StreamState {
   bytes: boolean;
   state: "readable" | "closed" | "errored";
   error: unknown;
@@ -45,52 +45,53 @@ interface State {
   disturbed: boolean;
   reader: Reader | null;
   queue: { items: Bytes[]; sizes: number[]; total: number; push(chunk: Bytes, size: number): void; shift(): Bytes };
-  pulls?: Pull[];
+  pulls?: PullInto[];
   /** The value of `byobRequest`. */
   offer?: ReadableStreamBYOBRequest;
   /** Whether the source has ever read `byobRequest`. */
   responds?: boolean;
 }
 
-const ILLEGAL = {};
+const INTERNAL = {};
 const { get: arrayName } =
   Object.getOwnPropertyDescriptor(Object.getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag) ?? {};
 
-const moved = (buffer: ArrayBuffer) => buffer.transferToFixedLength();
-const partial = () => new TypeError("the stream ends within an element of the view");
+const transferBuffer = (buffer: ArrayBuffer) => buffer.transferToFixedLength();
+const partialElementError = () => new TypeError("the stream ends within an element of the view");
 
-function wait(s: State, pull: Pull): void {
-  s.pulls ??= [];
-  s.pulls.push(pull);
+function addPendingRead(stream: StreamState, pull: PullInto): void {
+  stream.pulls ??= [];
+  stream.pulls.push(pull);
 }
 
-function pullOf(view: View, min: number): Pull {
+function pullOf(view: View, min: number): PullInto {
   const name = arrayName?.call(view) as "Uint8Array" | undefined;
   const type = name === undefined ? DataView : globalThis[name];
   const { byteOffset: offset, byteLength: length, BYTES_PER_ELEMENT: unit = 1 } = view;
-  const buffer = moved(view.buffer);
+  const buffer = transferBuffer(view.buffer);
   return {
     buffer,
     capacity: buffer.byteLength,
     offset,
     length,
     filled: 0,
-    least: min * unit,
+    minBytes: min * unit,
     unit,
     type,
     isOrphan: false,
   };
 }
 
-const viewOf = (pull: Pull) => new pull.type(moved(pull.buffer), pull.offset, Math.floor(pull.filled / pull.unit));
+const viewOf = (pull: PullInto) =>
+  new pull.type(transferBuffer(pull.buffer), pull.offset, Math.floor(pull.filled / pull.unit));
 
-/** Moves bytes from the queue into a read. Returns whether it has enough. */
-function fill({ queue }: State, pull: Pull): boolean {
-  const most = pull.filled + Math.min(queue.total, pull.length - pull.filled);
-  const whole = most - (most % pull.unit);
-  const isReady = whole >= pull.least;
+/** Moves bytes from the queue into a pending read. Returns whether its minimum is reached. */
+function fill({ queue }: StreamState, pull: PullInto): boolean {
+  const maxFilled = pull.filled + Math.min(queue.total, pull.length - pull.filled);
+  const whole = maxFilled - (maxFilled % pull.unit);
+  const isReady = whole >= pull.minBytes;
   const target = new Uint8Array(pull.buffer, pull.offset);
-  const end = isReady ? whole : most;
+  const end = isReady ? whole : maxFilled;
   while (pull.filled < end) {
     const [head] = queue.items;
     const count = Math.min(head.length, end - pull.filled);
@@ -106,36 +107,36 @@ function fill({ queue }: State, pull: Pull): boolean {
   return isReady;
 }
 
-/** Takes the reads that the queue can complete. They are settled afterwards, because that may run code of the module. */
-function takeReady(s: State, pulls: Pull[]): Pull[] {
+/** Removes the reads that the queue can complete. The caller settles them afterwards, because that may run user code. */
+function takeReady(stream: StreamState, pulls: PullInto[]): PullInto[] {
   const ready = [];
-  while (pulls.length > 0 && s.queue.total > 0 && fill(s, pulls[0])) ready.push(...pulls.splice(0, 1));
+  while (pulls.length > 0 && stream.queue.total > 0 && fill(stream, pulls[0])) ready.push(...pulls.splice(0, 1));
   return ready;
 }
 
-function commit(s: State, pulls: Pull[]): void {
-  const requests = s.reader?.requests.splice(0, pulls.length) ?? [];
-  const step = s.state === "closed" ? "close" : "chunk";
+function commit(stream: StreamState, pulls: PullInto[]): void {
+  const requests = stream.reader?.requests.splice(0, pulls.length) ?? [];
+  const step = stream.state === "closed" ? "close" : "chunk";
   for (const [at, request] of requests.entries()) request[step](viewOf(pulls[at]));
 }
 
 /** Moves the last bytes of a read to the queue. */
-function giveBack(s: State, pull: Pull, count: number): void {
+function requeueTail(stream: StreamState, pull: PullInto, count: number): void {
   const end = pull.offset + pull.filled;
-  if (count > 0) s.queue.push(new Uint8Array(pull.buffer.slice(end - count, end)), count);
+  if (count > 0) stream.queue.push(new Uint8Array(pull.buffer.slice(end - count, end)), count);
   pull.filled -= count;
 }
 
-/** Ends the validity of `byobRequest`. */
-function withdraw(s: State): void {
-  if (s.offer !== undefined) invalidate(s.offer);
-  s.offer = undefined;
+/** Invalidates the current `byobRequest`. */
+function invalidateRequest(stream: StreamState): void {
+  if (stream.offer !== undefined) invalidate(stream.offer);
+  stream.offer = undefined;
 }
 
-/** Serves the reads that wait from the queue. */
-function serve(s: State, pulls: Pull[]): void {
-  const { reader, queue } = s;
-  if (reader?.byob) commit(s, takeReady(s, pulls));
+/** Fulfills pending reads from the queue. */
+function serve(stream: StreamState, pulls: PullInto[]): void {
+  const { reader, queue } = stream;
+  if (reader?.byob) commit(stream, takeReady(stream, pulls));
   else {
     while (reader !== null && reader.requests.length > 0 && queue.total > 0) {
       pulls.shift();
@@ -144,110 +145,110 @@ function serve(s: State, pulls: Pull[]): void {
   }
 }
 
-/** `enqueue` while a read waits. */
-export function push(s: State, pulls: Pull[], chunk: Bytes): void {
+/** Implements `enqueue` while a BYOB read is pending. */
+export function push(stream: StreamState, pulls: PullInto[], chunk: Bytes): void {
   const [first] = pulls;
   if (first.buffer.detached) throw new TypeError("the buffer of byobRequest is detached");
-  withdraw(s);
-  first.buffer = moved(first.buffer);
+  invalidateRequest(stream);
+  first.buffer = transferBuffer(first.buffer);
   if (first.isOrphan) {
-    giveBack(s, first, first.filled);
+    requeueTail(stream, first, first.filled);
     pulls.shift();
   }
-  s.queue.push(chunk, chunk.length);
-  serve(s, pulls);
-  streams.pullIfNeeded(s);
+  stream.queue.push(chunk, chunk.length);
+  serve(stream, pulls);
+  streams.pullIfNeeded(stream);
 }
 
-function respond(s: State, pulls: Pull[], count: number): void {
+function respond(stream: StreamState, pulls: PullInto[], count: number): void {
   const [first] = pulls;
-  withdraw(s);
-  if (s.state === "closed") {
+  invalidateRequest(stream);
+  if (stream.state === "closed") {
     if (first.isOrphan) pulls.shift();
-    if (s.reader?.byob) commit(s, pulls.splice(0));
+    if (stream.reader?.byob) commit(stream, pulls.splice(0));
     return;
   }
   first.filled += count;
   if (first.isOrphan) {
-    giveBack(s, first, first.filled);
+    requeueTail(stream, first, first.filled);
     pulls.shift();
-    if (pulls.length > 0) commit(s, takeReady(s, pulls));
-    else serve(s, pulls);
-  } else if (first.filled >= first.least) {
-    giveBack(s, first, first.filled % first.unit);
+    if (pulls.length > 0) commit(stream, takeReady(stream, pulls));
+    else serve(stream, pulls);
+  } else if (first.filled >= first.minBytes) {
+    requeueTail(stream, first, first.filled % first.unit);
     pulls.shift();
-    commit(s, [first, ...takeReady(s, pulls)]);
+    commit(stream, [first, ...takeReady(stream, pulls)]);
   }
-  streams.pullIfNeeded(s);
+  streams.pullIfNeeded(stream);
 }
 
-/** Comes before `close` while a read waits. */
-export function beforeClose(s: State, pulls: Pull[]): void {
+/** Prepares to close the stream while a BYOB read is pending. */
+export function beforeClose(stream: StreamState, pulls: PullInto[]): void {
   if (pulls[0].filled % pulls[0].unit !== 0) {
-    const error = partial();
-    streams.fail(s, error);
+    const error = partialElementError();
+    streams.fail(stream, error);
     throw error;
   }
-  // The standard lets the read wait for `respond(0)`. A source that only knows `enqueue` never calls that.
+  // The specification leaves the read pending until `respond(0)`, which a source that only uses `enqueue` never calls.
   queueMicrotask(() => {
-    if (!s.responds && pulls.length > 0) respond(s, pulls, 0);
+    if (!stream.responds && pulls.length > 0) respond(stream, pulls, 0);
   });
 }
 
-/** Drops the reads that wait, after an error or `cancel`. */
-export function clear(s: State, pulls: Pull[]): void {
-  withdraw(s);
+/** Discards pending reads after an error or cancellation. */
+export function clear(stream: StreamState, pulls: PullInto[]): void {
+  invalidateRequest(stream);
   pulls.length = 0;
 }
 
-/** The source may still write into the first read of a released reader. */
-export function release(_: State, pulls: Pull[]): void {
+/** Handles a released reader. Keeps the first read, because the source may still write into its buffer. */
+export function release(_: StreamState, pulls: PullInto[]): void {
   pulls.length = 1;
   pulls[0].isOrphan = true;
 }
 
-/** Offers a new buffer to the source for a read of a default reader (`autoAllocateChunkSize`). */
-export function allocate(s: State, size: number): void {
-  wait(s, pullOf(new Uint8Array(size), 1));
+/** Allocates a buffer for a default reader's read (`autoAllocateChunkSize`). */
+export function allocate(stream: StreamState, size: number): void {
+  addPendingRead(stream, pullOf(new Uint8Array(size), 1));
 }
 
-/** The value of `byobRequest` while a read waits. */
-export function offer(s: State, pulls: Pull[]): ReadableStreamBYOBRequest {
-  s.offer ??= new ReadableStreamBYOBRequest(ILLEGAL, s, pulls);
-  return s.offer;
+/** Returns the `byobRequest` for the first pending read. */
+export function offer(stream: StreamState, pulls: PullInto[]): ReadableStreamBYOBRequest {
+  stream.offer ??= new ReadableStreamBYOBRequest(INTERNAL, stream, pulls);
+  return stream.offer;
 }
 
-export function readInto(s: State, reader: Reader, view: View, min: number, request: Request): void {
-  s.disturbed = true;
-  if (s.state === "errored") {
-    request.error(s.error);
+export function readInto(stream: StreamState, reader: Reader, view: View, min: number, request: Request): void {
+  stream.disturbed = true;
+  if (stream.state === "errored") {
+    request.error(stream.error);
     return;
   }
   const pull = pullOf(view, min);
-  const isFirst = !s.pulls?.length;
-  if (s.state === "closed" && isFirst) request.close(viewOf(pull));
-  else if (isFirst && s.queue.total > 0 && fill(s, pull)) {
-    streams.drained(s);
+  const isFirst = !stream.pulls?.length;
+  if (stream.state === "closed" && isFirst) request.close(viewOf(pull));
+  else if (isFirst && stream.queue.total > 0 && fill(stream, pull)) {
+    streams.drained(stream);
     request.chunk(viewOf(pull));
-  } else if (!isFirst || !s.closing) {
-    wait(s, pull);
+  } else if (!isFirst || !stream.closing) {
+    addPendingRead(stream, pull);
     reader.requests.push(request);
-    streams.pullIfNeeded(s);
+    streams.pullIfNeeded(stream);
   } else if (pull.filled % pull.unit === 0) {
-    // The last bytes are fewer than `min`.
-    streams.drained(s);
+    // The stream ends with fewer than `min` elements.
+    streams.drained(stream);
     request.close(viewOf(pull));
   } else {
-    streams.fail(s, partial());
-    request.error(s.error);
+    streams.fail(stream, partialElementError());
+    request.error(stream.error);
   }
 }
 
 let invalidate: (request: ReadableStreamBYOBRequest) => void;
 
 export class ReadableStreamBYOBRequest {
-  #s: State;
-  #pulls: Pull[];
+  #stream: StreamState;
+  #pulls: PullInto[];
   #view: Bytes | null;
 
   static {
@@ -256,20 +257,20 @@ export class ReadableStreamBYOBRequest {
     };
   }
 
-  constructor(token: object, s: State, pulls: Pull[]) {
-    if (token !== ILLEGAL) throw new TypeError("Illegal constructor");
+  constructor(token: object, stream: StreamState, pulls: PullInto[]) {
+    if (token !== INTERNAL) throw new TypeError("Illegal constructor");
     const [{ buffer, offset, filled, length }] = pulls;
-    this.#s = s;
+    this.#stream = stream;
     this.#pulls = pulls;
     this.#view = new Uint8Array(buffer, offset + filled, length - filled);
   }
   get view(): Bytes | null {
     return this.#view;
   }
-  #first(buffer: ArrayBuffer | undefined, count: number): Pull {
-    if (this.#view === null) throw new TypeError("this byobRequest has been answered");
+  #first(buffer: ArrayBuffer | undefined, count: number): PullInto {
+    if (this.#view === null) throw new TypeError("this byobRequest is no longer valid");
     if (buffer?.detached) throw new TypeError("the buffer of the view is detached");
-    if ((this.#s.state === "closed") !== (count === 0)) {
+    if ((this.#stream.state === "closed") !== (count === 0)) {
       throw new TypeError("the number of bytes must be 0 after close(), and more than 0 before");
     }
     const [first] = this.#pulls;
@@ -279,8 +280,8 @@ export class ReadableStreamBYOBRequest {
   respond(bytesWritten: number): void {
     const count = enforceRange(bytesWritten, "bytesWritten");
     const first = this.#first(this.#view?.buffer, count);
-    first.buffer = moved(first.buffer);
-    respond(this.#s, this.#pulls, count);
+    first.buffer = transferBuffer(first.buffer);
+    respond(this.#stream, this.#pulls, count);
   }
   respondWithNewView(view: View): void {
     if (!ArrayBuffer.isView(view)) throw new TypeError("respondWithNewView needs a view of an ArrayBuffer");
@@ -289,26 +290,26 @@ export class ReadableStreamBYOBRequest {
     if (view.byteOffset !== first.offset + first.filled || view.buffer.byteLength !== first.capacity) {
       throw new RangeError("the new view must have the offset and the buffer length of byobRequest.view");
     }
-    first.buffer = moved(view.buffer);
-    respond(this.#s, this.#pulls, count);
+    first.buffer = transferBuffer(view.buffer);
+    respond(this.#stream, this.#pulls, count);
   }
 }
 
 export class ReadableStreamBYOBReader {
   #reader: Reader;
 
-  constructor(stream: unknown) {
-    const s: State = streams.stateOf(stream);
-    if (!s.bytes) throw new TypeError("a BYOB reader needs a stream of type bytes");
-    this.#reader = streams.acquire(s);
+  constructor(instance: unknown) {
+    const stream: StreamState = streams.stateOf(instance);
+    if (!stream.bytes) throw new TypeError("a BYOB reader needs a stream of type bytes");
+    this.#reader = streams.acquire(stream);
     this.#reader.byob = true;
   }
   get closed(): Promise<undefined> {
     return this.#reader.closed.promise;
   }
   cancel(reason: unknown = undefined): Promise<void> {
-    const { s } = this.#reader;
-    return s === null ? Promise.reject(new TypeError("the reader was released")) : streams.cancel(s, reason);
+    const { stream } = this.#reader;
+    return stream === null ? Promise.reject(new TypeError("the reader was released")) : streams.cancel(stream, reason);
   }
   read(view: View, options: { min?: number } | undefined = undefined): Promise<{ value?: View; done: boolean }> {
     return new Promise((resolve, reject) => {
@@ -317,11 +318,12 @@ export class ReadableStreamBYOBReader {
       }
       const { min = 1 } = dictionary(options, "the read options");
       const reader = this.#reader;
-      const least = enforceRange(min, "min");
-      if (least === 0) throw new TypeError("min is zero");
-      if (least * (view.BYTES_PER_ELEMENT ?? 1) > view.byteLength) throw new RangeError("min is larger than the view");
-      if (reader.s === null) throw new TypeError("the reader was released");
-      readInto(reader.s, reader, view, least, {
+      const minElements = enforceRange(min, "min");
+      if (minElements === 0) throw new TypeError("min is zero");
+      if (minElements * (view.BYTES_PER_ELEMENT ?? 1) > view.byteLength)
+        throw new RangeError("min is larger than the view");
+      if (reader.stream === null) throw new TypeError("the reader was released");
+      readInto(reader.stream, reader, view, minElements, {
         chunk: (value) => resolve({ value, done: false }),
         close: (value) => resolve({ value, done: true }),
         error: reject,
@@ -329,7 +331,7 @@ export class ReadableStreamBYOBReader {
     });
   }
   releaseLock(): void {
-    if (this.#reader.s !== null) streams.release(this.#reader);
+    if (this.#reader.stream !== null) streams.release(this.#reader);
   }
 }
 tag(ReadableStreamBYOBRequest);

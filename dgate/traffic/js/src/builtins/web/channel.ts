@@ -1,22 +1,21 @@
-// `MessageChannel`, whose ports stay in their engine.
+// `MessageChannel` and `MessagePort`. Ports cannot be transferred to another engine.
 //
-// A message arrives in a microtask. A timer would end with its request, and a scheduler that all requests share would then
-// wait for that message forever.
+// Messages are delivered in a microtask. A timer would be cancelled when its request ends, and a scheduler shared by all requests would then wait for that message forever.
 import { structuredClone } from "dgate:clone";
-import { need, tag } from "dgate:idl";
+import { requireArguments, tag } from "dgate:idl";
 import { MessageEvent } from "dgate:socket/events";
 
 type Handler = ((event: Event) => unknown) | null;
 
 const INTERNAL = Symbol("internal");
 
-let connect: (one: MessagePort, other: MessagePort) => void;
+let connect: (first: MessagePort, second: MessagePort) => void;
 
 export class MessagePort extends EventTarget {
   /** `undefined` after one of the two ports was closed. */
-  #other: MessagePort | undefined;
-  /** The messages that wait for `start`. `undefined` afterwards. */
-  #waiting: unknown[] | undefined = [];
+  #peer: MessagePort | undefined;
+  /** Messages queued until `start` is called. `undefined` afterwards. */
+  #queued: unknown[] | undefined = [];
   #isClosed = false;
   #handler: Handler = null;
   readonly #callHandler = (event: Event) => this.#handler?.call(this, event);
@@ -27,9 +26,9 @@ export class MessagePort extends EventTarget {
   }
 
   static {
-    connect = (one, other) => {
-      one.#other = other;
-      other.#other = one;
+    connect = (first, second) => {
+      first.#peer = second;
+      second.#peer = first;
     };
   }
 
@@ -43,32 +42,32 @@ export class MessagePort extends EventTarget {
   }
 
   postMessage(...args: [message: unknown, options?: ArrayBuffer[] | { transfer?: ArrayBuffer[] }]): void {
-    need(args, 1, "postMessage");
+    requireArguments(args, 1, "postMessage");
     const [message, options] = args;
     const data: unknown = structuredClone(message, (Array.isArray(options) ? { transfer: options } : options) as never);
-    if (this.#other !== undefined) this.#other.#receive(data);
+    if (this.#peer !== undefined) this.#peer.#receive(data);
   }
 
   start(): void {
-    const waiting = this.#waiting ?? [];
-    this.#waiting = undefined;
+    const waiting = this.#queued ?? [];
+    this.#queued = undefined;
     for (const data of waiting) this.#receive(data);
   }
 
   close(): void {
     this.#isClosed = true;
-    if (this.#other !== undefined) this.#other.#other = undefined;
-    this.#other = undefined;
+    if (this.#peer !== undefined) this.#peer.#peer = undefined;
+    this.#peer = undefined;
   }
 
   #receive(data: unknown): void {
-    if (this.#waiting !== undefined) {
-      this.#waiting.push(data);
+    if (this.#queued !== undefined) {
+      this.#queued.push(data);
       return;
     }
     queueMicrotask(() => {
       if (this.#isClosed) return;
-      // An option that is `undefined` would become `null`.
+      // The `MessageEvent` constructor converts `undefined` data to `null`, so restore it.
       const event = new MessageEvent("message", { data });
       this.dispatchEvent(data === undefined ? Object.defineProperty(event, "data", { value: data }) : event);
     });

@@ -1,11 +1,13 @@
-import { isPlatformObject, load, need } from "dgate:idl";
+// `structuredClone` (WHATWG HTML). As in the specification, `memory` maps each visited object to its clone, which preserves cycles and shared references.
+
+import { isPlatformObject, load, requireArguments } from "dgate:idl";
 
 const { getPrototypeOf, keys, hasOwn } = Object;
 const objectProto = Object.prototype;
 const getter = (proto, name) => Object.getOwnPropertyDescriptor(proto, name).get;
 const arrayName = getter(getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag);
 const ERRORS = { Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError };
-// Functions that throw for all values except those of their own class.
+// Brand checks: each method throws unless its receiver is a real instance of the class.
 const BRANDS = [
   [Date, Date.prototype.getTime], [RegExp, getter(RegExp.prototype, "source")],
   [Map, getter(Map.prototype, "size")], [Set, getter(Set.prototype, "size")],
@@ -15,7 +17,7 @@ const BRANDS = [
 ];
 const OPAQUE = [Promise, WeakMap, WeakSet, WeakRef];
 
-const refuse = (what) => {
+const throwCloneError = (what) => {
   throw new DOMException(`${what} could not be cloned`, "DataCloneError");
 };
 
@@ -53,7 +55,7 @@ function cloneView(value, name, memory) {
 }
 
 function cloneBuffer(value, memory) {
-  if (value.detached) refuse("a detached ArrayBuffer");
+  if (value.detached) throwCloneError("a detached ArrayBuffer");
   let copy;
   if (value.resizable) {
     copy = new ArrayBuffer(value.byteLength, { maxByteLength: value.maxByteLength });
@@ -65,7 +67,7 @@ function cloneBuffer(value, memory) {
   return copy;
 }
 
-function fields(from, to, memory) {
+function copyProperties(from, to, memory) {
   for (const key of keys(from)) {
     if (!hasOwn(from, key)) continue;
     const value = clone(from[key], memory);
@@ -77,7 +79,7 @@ function fields(from, to, memory) {
 
 function clone(value, memory) {
   if (typeof value !== "object" || value === null) {
-    if (typeof value === "function" || typeof value === "symbol") refuse(typeof value === "symbol" ? String(value) : "a function");
+    if (typeof value === "function" || typeof value === "symbol") throwCloneError(typeof value === "symbol" ? String(value) : "a function");
     return value;
   }
   if (memory.has(value)) return memory.get(value);
@@ -85,7 +87,7 @@ function clone(value, memory) {
   if (Array.isArray(value)) {
     copy = new Array(value.length);
     memory.set(value, copy);
-    return fields(value, copy, memory);
+    return copyProperties(value, copy, memory);
   }
   const proto = getPrototypeOf(value);
   if (proto !== objectProto && proto !== null) {
@@ -122,7 +124,7 @@ function clone(value, memory) {
         copy = Object(brand.prototype.valueOf.call(value));
         break;
       case Symbol:
-        refuse("a Symbol object");
+        throwCloneError("a Symbol object");
     }
     const blobs = ["Blob", "File"].includes(value[Symbol.toStringTag]) ? load("dgate:web/blob") : undefined;
     if (blobs?.isBlob(value)) copy = blobs.copyOf(value);
@@ -130,26 +132,26 @@ function clone(value, memory) {
       memory.set(value, copy);
       return copy;
     }
-    if (isPlatformObject(value) || OPAQUE.some((constructor) => value instanceof constructor)) refuse(`an object of class ${proto.constructor?.name}`);
+    if (isPlatformObject(value) || OPAQUE.some((constructor) => value instanceof constructor)) throwCloneError(`an object of class ${proto.constructor?.name}`);
   }
   copy = {};
   memory.set(value, copy);
-  return fields(value, copy, memory);
+  return copyProperties(value, copy, memory);
 }
 
 export function structuredClone(value, options = undefined) {
-  need(arguments, 1, "structuredClone");
+  requireArguments(arguments, 1, "structuredClone");
   const transfer = options?.transfer === undefined ? [] : [...options.transfer], memory = new Map();
-  if (new Set(transfer).size !== transfer.length) refuse("an object that is listed twice in transfer");
+  if (new Set(transfer).size !== transfer.length) throwCloneError("an object that is listed twice in transfer");
   for (const buffer of transfer) {
-    if (!(buffer instanceof ArrayBuffer) || buffer.detached) refuse("an object in transfer that is not an attached ArrayBuffer");
+    if (!(buffer instanceof ArrayBuffer) || buffer.detached) throwCloneError("an object in transfer that is not an attached ArrayBuffer");
   }
-  // Copies replace the transferred buffers until the operation can no longer fail.
+  // Clone into placeholder buffers, and only detach the originals once cloning can no longer fail.
   const moved = new Map(transfer.map((buffer) => [buffer, buffer.resizable ? new ArrayBuffer(buffer.byteLength, { maxByteLength: buffer.maxByteLength }) : new ArrayBuffer(buffer.byteLength)]));
-  for (const [buffer, stand] of moved) memory.set(buffer, stand);
+  for (const [buffer, placeholder] of moved) memory.set(buffer, placeholder);
   const copy = clone(value, memory);
-  for (const [buffer, stand] of moved) {
-    new Uint8Array(stand).set(new Uint8Array(buffer));
+  for (const [buffer, placeholder] of moved) {
+    new Uint8Array(placeholder).set(new Uint8Array(buffer));
     buffer.transfer();
   }
   return copy;

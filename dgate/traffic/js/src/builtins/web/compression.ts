@@ -1,6 +1,6 @@
 // `CompressionStream` and `DecompressionStream` (WHATWG Compression).
 //
-// A `TransformStream` does not fit, because it cannot pause within a chunk, and a small one may decompress to gigabytes.
+// These are not built on `TransformStream`, because it cannot apply backpressure within a chunk, and a small chunk may decompress to gigabytes.
 import { bytesOf, natives, tag } from "dgate:idl";
 import { ReadableStream } from "dgate:streams";
 import { WritableStream } from "dgate:writable";
@@ -14,22 +14,22 @@ const native = natives<{ codec(format: string, compresses: boolean): Codec }>("d
 
 const FORMATS = ["gzip", "deflate", "deflate-raw"];
 
-/** The most input of one step. */
-const STEP = 32 * 1024;
+/** Maximum input per native call. */
+const MAX_STEP_INPUT = 32 * 1024;
 
-/** How much output may wait for a reader. Code for Workers often writes all input before it gets a reader. */
-const WITH_READER = 64 * 1024;
-const WITHOUT_READER = 1024 * 1024;
+/** Output buffer limits. The limit without a reader is higher, because Workers code often writes all input before it starts reading. */
+const MAX_BUFFERED_WITH_READER = 64 * 1024;
+const MAX_BUFFERED_WITHOUT_READER = 1024 * 1024;
 
-/** Both sides of a stream, and the codec between them. */
-class Pair {
+/** A writable and a readable stream, connected by a codec. */
+class CodecStreams {
   readonly readable: ReadableStream;
   readonly writable: WritableStream;
   #output!: ReadableByteStreamController;
   #input!: WritableStreamDefaultController;
   #create: () => Codec;
   #codec: Codec | undefined;
-  /** Continues a write that waits for the reader. */
+  /** Resumes a write that was paused by backpressure. */
   #resume: (() => void) | undefined;
   #failure: { reason: unknown } | undefined;
 
@@ -53,7 +53,7 @@ class Pair {
     this.writable = new WritableStream({
       start: (controller: WritableStreamDefaultController) => {
         this.#input = controller;
-        // `abort` of a sink would be called only after a write that waits.
+        // Use the signal, because the sink's `abort` would not run until a paused write completes.
         const { signal } = controller;
         signal.addEventListener("abort", () => {
           this.#stop(signal.reason);
@@ -71,8 +71,8 @@ class Pair {
     this.#resume?.();
   }
 
-  /** The number of bytes that wait for the reader. */
-  get #waiting(): number {
+  /** The number of buffered output bytes. */
+  get #bufferedBytes(): number {
     return -(this.#output.desiredSize ?? 0);
   }
 
@@ -81,8 +81,8 @@ class Pair {
       await work();
     } catch (error) {
       this.#stop(error);
-      // An error drops the output that waits. If there is some, the read after it fails.
-      if (this.#waiting === 0) this.#output.error(error);
+      // Erroring the stream would discard buffered output. If there is any, the next `pull` throws instead.
+      if (this.#bufferedBytes === 0) this.#output.error(error);
       throw error;
     }
   }
@@ -90,22 +90,23 @@ class Pair {
   async #convert(chunk: Uint8Array, last: boolean): Promise<void> {
     this.#codec ??= this.#create();
     let rest = chunk;
-    let isOwn = false;
+    let isCopied = false;
     for (;;) {
       if (this.#failure !== undefined) throw this.#failure.reason;
-      const { read, output, ended } = this.#codec.step(rest.subarray(0, STEP), last);
-      const isStuck = read === 0 && output.length === 0;
+      const { read, output, ended } = this.#codec.step(rest.subarray(0, MAX_STEP_INPUT), last);
+      const madeNoProgress = read === 0 && output.length === 0;
       rest = rest.subarray(read);
       if (output.length > 0) this.#output.enqueue(output);
       if (ended && last) {
         this.#codec.free();
         return this.#output.close();
       }
-      if (isStuck && last) throw new TypeError("the compressed data is incomplete");
-      if (isStuck && rest.length === 0) return;
-      if (this.#waiting <= (this.readable.locked ? WITH_READER : WITHOUT_READER)) continue;
-      // The module may use its buffer again in the meantime.
-      if (!isOwn) [rest, isOwn] = [rest.slice(), true];
+      if (madeNoProgress && last) throw new TypeError("the compressed data is incomplete");
+      if (madeNoProgress && rest.length === 0) return;
+      if (this.#bufferedBytes <= (this.readable.locked ? MAX_BUFFERED_WITH_READER : MAX_BUFFERED_WITHOUT_READER))
+        continue;
+      // Copy the input before pausing, because user code may reuse its buffer.
+      if (!isCopied) [rest, isCopied] = [rest.slice(), true];
       await new Promise<void>((resolve) => {
         this.#resume = resolve;
       });
@@ -114,28 +115,28 @@ class Pair {
 }
 
 export class CompressionStream {
-  #pair: Pair;
+  #streams: CodecStreams;
   constructor(format: string) {
-    this.#pair = new Pair(`${format}`, true);
+    this.#streams = new CodecStreams(`${format}`, true);
   }
   get readable() {
-    return this.#pair.readable;
+    return this.#streams.readable;
   }
   get writable() {
-    return this.#pair.writable;
+    return this.#streams.writable;
   }
 }
 
 export class DecompressionStream {
-  #pair: Pair;
+  #streams: CodecStreams;
   constructor(format: string) {
-    this.#pair = new Pair(`${format}`, false);
+    this.#streams = new CodecStreams(`${format}`, false);
   }
   get readable() {
-    return this.#pair.readable;
+    return this.#streams.readable;
   }
   get writable() {
-    return this.#pair.writable;
+    return this.#streams.writable;
   }
 }
 tag(CompressionStream);

@@ -1,26 +1,26 @@
-// `console` and `reportError`, with the inspector for the log.
+// `console` and `reportError`, which format values and write them to the gateway log.
 import { contents } from "dgate:contents";
 import { natives } from "dgate:idl";
 import native from "dgate:native";
 import { Inspector, plural } from "dgate:web/inspector";
 
 const { peek } = native;
-// Removes the secrets of `env`. Strings pass it before they are escaped or cut, and each record passes it again.
-const { hide } = natives("dgate:console");
-// Loggers such as Hono's write the colors of a terminal, which the log would show as escaped text.
+// Redacts `env` secrets. Applied to strings before they are escaped or truncated, and again to each complete record.
+const { hide: redact } = natives("dgate:console");
+// ANSI color codes, which loggers such as Hono's emit and which would appear escaped in the log.
 const COLORS = /\x1b\[[\d;:]*m/g;
-const log = (level, text) => native.log(level, hide(text.includes("\x1b") ? text.replace(COLORS, "") : text));
-const { getOwnPropertyDescriptor: own, getPrototypeOf } = Object;
-// In characters, for one record of the log.
+const log = (level, text) => native.log(level, redact(text.includes("\x1b") ? text.replace(COLORS, "") : text));
+const { getOwnPropertyDescriptor: ownDescriptor, getPrototypeOf } = Object;
+// Maximum characters per log record.
 const MAX_LENGTH = 10_000;
 const DEFAULT_DEPTH = 4;
 const LINE_WIDTH = 72;
 const MAX_ITEMS = 100;
 // Errors are shown at any depth, so their number is limited.
 const MAX_ERRORS = 32;
-// Of `console.count` and of `console.time`.
+// Maximum number of labels for `console.count`, and for `console.time`.
 const MAX_LABELS = 1000;
-const getter = (proto, name) => own(proto, name).get;
+const getter = (proto, name) => ownDescriptor(proto, name).get;
 const typed = getPrototypeOf(Uint8Array.prototype);
 const arrayName = getter(typed, Symbol.toStringTag);
 const arrayLength = getter(typed, "length");
@@ -30,11 +30,11 @@ const sizeOfSet = getter(Set.prototype, "size");
 const byteLength = getter(ArrayBuffer.prototype, "byteLength");
 const { entries: mapEntries } = Map.prototype, { values: setValues } = Set.prototype;
 
-// The value of an own or inherited property, if reading it runs no getter and no trap.
+// Reads an own or inherited data property without running getters or proxy traps.
 function dataProperty(object, key) {
   for (let at = object; at !== null; at = getPrototypeOf(at)) {
     if (peek(at) !== undefined) return undefined;
-    const found = own(at, key);
+    const found = ownDescriptor(at, key);
     if (found !== undefined) return found.value;
   }
   return undefined;
@@ -42,19 +42,19 @@ function dataProperty(object, key) {
 
 function className(object) {
   for (let at = getPrototypeOf(object); at !== null; at = getPrototypeOf(at)) {
-    const constructor = own(at, "constructor")?.value;
-    const name = typeof constructor === "function" ? own(constructor, "name")?.value : undefined;
+    const constructor = ownDescriptor(at, "constructor")?.value;
+    const name = typeof constructor === "function" ? ownDescriptor(constructor, "name")?.value : undefined;
     if (typeof name === "string" && name !== "") return name;
     if (peek(at) !== undefined) break;
   }
   return null;
 }
 
-// Calls no code of a module, and stops after about `MAX_LENGTH` characters.
+// Formats values without running user code, and stops after about `MAX_LENGTH` characters.
 class LogInspector extends Inspector {
-  // The characters that may still be written.
+  // The remaining character budget.
   remaining = MAX_LENGTH;
-  // The object to which a cycle has led back.
+  // The target of the most recent circular reference.
   circular = null;
   errors = 0;
 
@@ -70,8 +70,8 @@ class LogInspector extends Inspector {
     return text;
   }
 
-  string(given) {
-    const text = hide(given);
+  string(raw) {
+    const text = redact(raw);
     const more = text.length > MAX_LENGTH ? `... ${text.length - MAX_LENGTH} more characters` : "";
     return this.quote(text, MAX_LENGTH) + more;
   }
@@ -113,7 +113,7 @@ class LogInspector extends Inspector {
     if (Array.isArray(value)) {
       if (isTooDeep) return "[Array]";
       const prefix = name === "Array" ? "" : `${name ?? "[Array: null prototype]"}(${value.length}) `;
-      return this.braces(prefix, this.items(value.length, (i) => own(value, i)), value, "[]", /^\d+$/);
+      return this.braces(prefix, this.items(value.length, (i) => ownDescriptor(value, i)), value, "[]", /^\d+$/);
     }
     if (ArrayBuffer.isView(value)) {
       const kind = arrayName.call(value);
@@ -131,13 +131,13 @@ class LogInspector extends Inspector {
       if (value instanceof boxed) return this.braces(`[${boxed.name}: ${super.value(boxed.prototype.valueOf.call(value))}]`, [], value, "{}", /^(\d+|length)$/);
     }
     if (isTooDeep) return `[${name ?? "Object: null prototype"}]`;
-    // An iterator would lose the items that are shown.
+    // Listing an iterator's items would consume them.
     if (value instanceof Iterator) return this.braces(`${dataProperty(value, Symbol.toStringTag) ?? name} `, ["<items unknown>"], value);
-    const inside = contents(value);
-    if (inside !== undefined) {
-      const { pairs, fields = pairs, hidden } = inside;
+    const state = contents(value);
+    if (state !== undefined) {
+      const { pairs, fields = pairs, hidden } = state;
       const line = (entry) => (pairs ? this.pair(entry, hidden) : this.field(entry));
-      return this.braces(`${inside.name ?? name} `, this.limited(fields.length, fields, line), value);
+      return this.braces(`${state.name ?? name} `, this.limited(fields.length, fields, line), value);
     }
     if (value instanceof DataView) return this.braces(`${name} `, this.dataViewEntries(value), value);
     if (value instanceof Map) {
@@ -162,12 +162,12 @@ class LogInspector extends Inspector {
   }
 
   functionName(value, kind) {
-    const ownName = own(value, "name")?.value;
+    const ownName = ownDescriptor(value, "name")?.value;
     const name = typeof ownName === "string" ? ownName : "";
-    const prototype = own(value, "prototype");
+    const prototype = ownDescriptor(value, "prototype");
     if (prototype !== undefined && !prototype.writable && kind === "Function") {
       const parent = getPrototypeOf(value);
-      const base = typeof parent === "function" ? own(parent, "name")?.value : "";
+      const base = typeof parent === "function" ? ownDescriptor(parent, "name")?.value : "";
       return this.classLabel(name, base);
     }
     return this.functionLabel(kind ?? "Function (null prototype)", name);
@@ -179,7 +179,7 @@ class LogInspector extends Inspector {
     const message = dataProperty(value, "message");
     const label = typeof name === "string" && name !== "Error" ? name : (className(value) ?? "Error");
     let head = value instanceof DOMException ? `${value.name}: ${value.message}` : message ? `${label}: ${message}` : label;
-    let stack = own(value, "stack")?.value ?? stackOf.call(value);
+    let stack = ownDescriptor(value, "stack")?.value ?? stackOf.call(value);
     if (typeof stack === "string" && stack !== "") {
       stack = (native.mapStack?.(stack) ?? stack).trimEnd();
       head = stack.startsWith(head) ? stack : `${head}${native.missingHint?.(head) ?? ""}\n${stack}`;
@@ -188,14 +188,14 @@ class LogInspector extends Inspector {
     }
     const indent = "  ".repeat(this.path.length - 1);
     const lines = [];
-    // An error inside another one is part of its reason, and does not count as a level.
+    // Nested errors explain the failure, so they do not count towards the depth limit.
     this.depth += 2;
     for (const key of ["cause", "errors", "error", "suppressed"]) {
-      const found = own(value, key);
+      const found = ownDescriptor(value, key);
       if (found !== undefined && !found.enumerable) lines.push(`[${key}]: ${this.property(found)}`);
     }
     this.depth -= 2;
-    return this.braces(hide(head).replaceAll("\n", `\n${indent}`) + (lines.length ? " " : ""), lines, value, "{}", /^(stack|message|name)$/);
+    return this.braces(redact(head).replaceAll("\n", `\n${indent}`) + (lines.length ? " " : ""), lines, value, "{}", /^(stack|message|name)$/);
   }
 
   property(found) {
@@ -238,7 +238,7 @@ class LogInspector extends Inspector {
     const listed = lines.length;
     for (const key of Reflect.ownKeys(value)) {
       if (typeof key === "string" && hidden?.test(key)) continue;
-      const found = own(value, key);
+      const found = ownDescriptor(value, key);
       if (found === undefined || !found.enumerable) continue;
       if (lines.length >= listed + MAX_ITEMS || this.remaining <= 0) {
         lines.push("...");
@@ -251,12 +251,12 @@ class LogInspector extends Inspector {
     const width = lines.reduce((sum, line) => sum + line.length + 2, 0);
     if (width <= LINE_WIDTH && !lines.some((line) => line.includes("\n"))) return `${prefix}${open} ${lines.join(", ")} ${close}`;
     const indent = "  ".repeat(this.path.length);
-    const rows = open === "[" ? packed(lines) : lines;
+    const rows = open === "[" ? packRows(lines) : lines;
     return `${prefix}${open}\n${rows.map((row) => indent + row).join(",\n")}\n${indent.slice(2)}${close}`;
   }
 }
 
-function packed(lines) {
+function packRows(lines) {
   if (lines.length <= 6 || lines.some((line) => line.length > 20 || line.includes("\n"))) return lines;
   const rows = [];
   for (const line of lines) {
@@ -291,14 +291,14 @@ function json(value) {
   }
 }
 
-const plain = (value, depth) => (typeof value === "string" ? hide(value) : inspect(value, depth));
+const plain = (value, depth) => (typeof value === "string" ? redact(value) : inspect(value, depth));
 
 export function format(...args) {
   const parts = [];
   let next = 0;
   if (typeof args[0] === "string" && args.length > 1) {
     next = 1;
-    parts.push(hide(args[0]).replace(/%[sdifjoOc%]/g, (directive) => {
+    parts.push(redact(args[0]).replace(/%[sdifjoOc%]/g, (directive) => {
       if (directive === "%%") return "%";
       if (next >= args.length) return directive;
       const value = args[next++];
@@ -342,14 +342,14 @@ function setBounded(map, label, value) {
 }
 
 function elapsed(label, args) {
-  const begun = timers.get(label);
-  if (begun === undefined) return write("warn", `No such label '${label}' for console.time()`);
-  write("info", `${label}: ${(native.now() - begun).toFixed(3)}ms${args.length > 0 ? ` ${format(...args)}` : ""}`);
+  const startedAt = timers.get(label);
+  if (startedAt === undefined) return write("warn", `No such label '${label}' for console.time()`);
+  write("info", `${label}: ${(native.now() - startedAt).toFixed(3)}ms${args.length > 0 ? ` ${format(...args)}` : ""}`);
 }
 
 function table(rows, columns) {
   if (typeof rows !== "object" || rows === null || peek(rows) !== undefined || contents(rows) !== undefined) return write("info", format(rows));
-  const list = rows instanceof Map ? [...rows] : rows instanceof Set ? [...rows].map((v, i) => [i, v]) : Object.keys(rows).map((k) => [k, own(rows, k)]);
+  const list = rows instanceof Map ? [...rows] : rows instanceof Set ? [...rows].map((v, i) => [i, v]) : Object.keys(rows).map((k) => [k, ownDescriptor(rows, k)]);
   const shown = list.slice(0, MAX_ITEMS).map(([k, v]) => [k, rows instanceof Map || rows instanceof Set ? { value: v } : v]);
   const cell = (found) => (found === undefined ? "" : "value" in found ? inspect(found.value, 0) : "[Getter]");
   const isRow = ({ value }) => typeof value === "object" && value !== null && peek(value) === undefined;
@@ -359,7 +359,7 @@ function table(rows, columns) {
   const heads = Array.isArray(columns) ? columns.map(String) : [...names];
   const lines = [["(index)", ...heads, ...(plainValues && !columns ? ["Values"] : [])]];
   for (const [k, v] of shown) {
-    const row = [`${typeof k === "object" ? inspect(k, 0) : String(k)}`, ...heads.map((h) => (isRow(v) ? cell(own(v.value, h)) : ""))];
+    const row = [`${typeof k === "object" ? inspect(k, 0) : String(k)}`, ...heads.map((h) => (isRow(v) ? cell(ownDescriptor(v.value, h)) : ""))];
     if (plainValues && !columns) row.push(isRow(v) ? "" : cell(v));
     lines.push(row);
   }

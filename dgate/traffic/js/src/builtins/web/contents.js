@@ -1,5 +1,4 @@
-// Built-in objects keep their state in private fields or in Rust. This module reads it for `console` and `toEqual`.
-// Reading has no effect: it starts no stream, and consumes no body.
+// Reads the internal state of built-in objects, which is stored in private fields or in Rust, for `console` and `toEqual`. Reading has no side effects: it never starts a stream or consumes a body.
 import { AbortSignal, CustomEvent, Event } from "dgate:events";
 import { isPlatformPrototype, load } from "dgate:idl";
 import native from "dgate:native";
@@ -31,10 +30,10 @@ const readers = new Map([
   })],
 ]);
 
-// For a copy of a prototype, which `own_names.ts` makes.
-export const readLike = (copy, original) => void readers.set(copy, readers.get(original));
+// Registers a copied prototype (see `own_names.ts`) with the same reader as the original.
+export const aliasPrototype = (copy, original) => void readers.set(copy, readers.get(original));
 
-// The classes of optional modules, by name, so that this module does not load them.
+// Classes from lazily loaded modules are matched by name, to avoid loading them.
 const blob = (names) => (object) => ({ fields: pick(object, names), body: () => load("dgate:web/blob").bytesIn(object) });
 const optional = new Map([
   ["Blob", blob(["size", "type"])],
@@ -42,7 +41,7 @@ const optional = new Map([
   ["FormData", list],
 ]);
 
-// The values of the getters of a class. Some throw, such as `desiredSize` of a released writer.
+// Calls all getters on a prototype, skipping any that throw, such as a released writer's `desiredSize`.
 function getters(object, prototype) {
   const fields = [];
   for (const [name, { get }] of Object.entries(getOwnPropertyDescriptors(prototype))) {
@@ -53,13 +52,16 @@ function getters(object, prototype) {
   return fields;
 }
 
-// Returns nothing for objects that are not built in. Otherwise the result has `pairs` or `fields`, both lists of
-// `[name, value]`. A `unique` object has more state than these, so it equals only itself. `body()` returns the bytes of
-// a message, null if it has none, and undefined if they have to be read. The values of the `hidden` names stay out of logs.
+// Returns a built-in object's state, or undefined for other objects:
+//
+// - `pairs` or `fields`: a list of `[name, value]` entries.
+// - `unique`: set if the object has further state, so that it only equals itself.
+// - `body()`: returns the body's bytes, null if there is no body, or undefined if it is unread.
+// - `hidden`: the names whose values must not be logged.
 export function contents(object) {
-  for (let at = getPrototypeOf(object); at !== null; at = getPrototypeOf(at)) {
-    if (readers.has(at)) return readers.get(at)(object);
-    if (isPlatformPrototype(at)) return optional.get(at[Symbol.toStringTag])?.(object) ?? { fields: getters(object, at), unique: true };
+  for (let prototype = getPrototypeOf(object); prototype !== null; prototype = getPrototypeOf(prototype)) {
+    if (readers.has(prototype)) return readers.get(prototype)(object);
+    if (isPlatformPrototype(prototype)) return optional.get(prototype[Symbol.toStringTag])?.(object) ?? { fields: getters(object, prototype), unique: true };
   }
   return undefined;
 }

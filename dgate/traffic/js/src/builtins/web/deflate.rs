@@ -1,7 +1,6 @@
-//! Native functions of `compression.ts`: the formats gzip, deflate and deflate-raw, in steps of a limited size.
+//! Native gzip, deflate and deflate-raw codecs for `compression.ts`, which work in steps of bounded size.
 //!
-//! The gzip types of `flate2` do not fit. Its writers have no limit for their output, and its readers keep output back
-//! until more input arrives. So this file reads and writes the header and the trailer itself (RFC 1952).
+//! This file handles the gzip header and trailer (RFC 1952) itself, because `flate2`'s gzip types are unsuitable: its writers produce unbounded output, and its readers withhold output until more input arrives.
 
 use crate::engine::json::time_limit_error;
 use crate::engine::raw::{self, MemoryCharge};
@@ -12,24 +11,23 @@ use rquickjs::class::Trace;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Result, Value};
 
-/// The most output of one step.
+/// Maximum output per step, in bytes.
 const MAX_STEP_OUTPUT: usize = 64 * 1024;
 
-/// The memory of the tables and windows of a compressor and of a decompressor.
+/// The memory used by each codec's tables and window.
 const COMPRESSOR_BYTES: usize = 320 * 1024;
 const DECOMPRESSOR_BYTES: usize = 48 * 1024;
 
-/// Deflate, without a name and a time, from an unknown system.
+/// A minimal header: deflate compression, no file name or timestamp, and an unknown operating system.
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
 
-/// The longest gzip header. Its extra field alone may have 64 KiB.
+/// Maximum size of a gzip header. The extra field alone can be 64 KiB.
 const MAX_HEADER: usize = 128 * 1024;
 
-const DAMAGED: &str = "the compressed data is invalid";
+const INVALID_DATA: &str = "the compressed data is invalid";
 
 type StepResult<T> = std::result::Result<T, &'static str>;
 
-/// Installs `codec`.
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("codec", Func::from(codec))
 }
@@ -45,7 +43,7 @@ fn codec(ctx: Ctx<'_>, Text(format): Text, compresses: bool) -> Result<Class<'_,
     Class::instance(ctx, Codec { state })
 }
 
-/// The state of a stream. It is in a closure, so modules cannot access it.
+/// The native state of a compression stream. User modules cannot access it.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub(crate) struct Codec {
@@ -55,7 +53,7 @@ pub(crate) struct Codec {
 
 #[rquickjs::methods]
 impl Codec {
-    /// Returns `{read, output, ended}`. `last` says that no input follows.
+    /// Runs one step and returns `{read, output, ended}`. `last` marks the end of the input.
     fn step<'js>(&mut self, ctx: Ctx<'js>, input: Value<'js>, last: bool) -> Result<Object<'js>> {
         if vm(&ctx)?.clock.is_time_up() {
             return Err(time_limit_error(&ctx));
@@ -75,7 +73,7 @@ impl Codec {
         Ok(result)
     }
 
-    /// Frees the memory at once, because the collector of the engine does not know its size.
+    /// Frees the codec immediately, because the garbage collector is unaware of its size.
     fn free(&mut self) {
         self.state = None;
     }
@@ -97,9 +95,9 @@ enum Direction {
 pub(super) struct CodecState {
     direction: Direction,
     pub(super) stage: Stage,
-    /// The checksum of the plain data. Only gzip has one.
+    /// The checksum of the uncompressed data, for gzip only.
     crc: Option<Crc>,
-    /// The part of the header or trailer that has arrived.
+    /// The header or trailer bytes received so far.
     frame: Vec<u8>,
 }
 
@@ -119,7 +117,7 @@ impl CodecState {
         }
     }
 
-    /// Works on the current stage, and returns how much of the input it has read. `output` is empty and does not grow.
+    /// Advances the current stage and returns the number of input bytes consumed. `output` must be empty, and is filled at most to its capacity.
     pub(super) fn step(
         &mut self,
         input: &[u8],
@@ -174,7 +172,7 @@ impl CodecState {
         if let Some(crc) = &mut self.crc {
             crc.update(uncompressed);
         }
-        if status.ok_or(DAMAGED)? == Status::StreamEnd {
+        if status.ok_or(INVALID_DATA)? == Status::StreamEnd {
             self.stage = match self.crc {
                 Some(_) => Stage::Trailer,
                 None => Stage::End,

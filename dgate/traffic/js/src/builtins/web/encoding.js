@@ -1,5 +1,7 @@
+// `TextEncoder` and `TextDecoder` (WHATWG Encoding). `encoding.rs` performs the conversions.
+
 import native from "dgate:native";
-import { bytesOf, dictionary, need, tag } from "dgate:idl";
+import { bytesOf, dictionary, requireArguments, tag } from "dgate:idl";
 
 const { utf8Encode, utf8EncodeInto, encodingName, decodeAll, decoder } = native;
 
@@ -11,10 +13,10 @@ export class TextEncoder {
     return utf8Encode(`${input}`);
   }
   encodeInto(source, destination) {
-    need(arguments, 2, "encodeInto");
+    requireArguments(arguments, 2, "encodeInto");
     const text = `${source}`;
     if (!(destination instanceof Uint8Array)) throw new TypeError("the destination of encodeInto is not a Uint8Array");
-    // Each code unit needs at least one byte. One more keeps a surrogate pair at the end together.
+    // Each code unit needs at least one byte, so truncate the input. One extra unit avoids splitting a surrogate pair.
     const [read, bytes] = utf8EncodeInto(text.slice(0, destination.length + 1), destination.length);
     destination.set(bytes);
     return { read, written: bytes.length };

@@ -1,4 +1,4 @@
-//! Native functions of `encoding.js` for `TextEncoder` and `TextDecoder`, based on `encoding_rs`.
+//! Native functions for `TextEncoder` and `TextDecoder` (`encoding.js`), based on `encoding_rs`.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -42,7 +42,7 @@ fn encoding(name: &str) -> &'static Encoding {
     Encoding::for_label_no_replacement(name.as_bytes()).unwrap_or(UTF_8)
 }
 
-/// Decodes `bytes`. Returns nothing if they are malformed and `fatal` is set.
+/// Decodes `bytes`. Returns `None` if they are malformed and `fatal` is set.
 fn decode_all<'js>(
     ctx: Ctx<'js>,
     Text(name): Text,
@@ -121,7 +121,7 @@ pub(crate) struct StreamDecoder {
 
 #[rquickjs::methods]
 impl StreamDecoder {
-    /// Decodes the next chunk. Returns nothing if it is malformed and `fatal` is set.
+    /// Decodes the next chunk. Returns `None` if it is malformed and `fatal` is set.
     fn decode<'js>(
         &self,
         ctx: Ctx<'js>,

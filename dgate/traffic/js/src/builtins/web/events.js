@@ -1,16 +1,20 @@
-import native from "dgate:native";
-import { define, dictionary, enforceRange, isObject, load, need } from "dgate:idl";
+// `Event`, `CustomEvent`, `EventTarget`, `AbortSignal` and `AbortController` (WHATWG DOM).
+//
+// The module-level `let` functions are assigned in static blocks, which gives them access to private fields. `const _ = this.#field` is a brand check that throws for other receivers.
 
-const ILLEGAL = {};
+import native from "dgate:native";
+import { define, dictionary, enforceRange, isObject, load, requireArguments } from "dgate:idl";
+
+const INTERNAL = {};
 
 let eventState, listenersChanged;
 
 export class Event {
-  #s;
+  #state;
   constructor(type, options = undefined) {
-    need(arguments, 1, "Event");
+    requireArguments(arguments, 1, "Event");
     const { bubbles, cancelable, composed } = dictionary(options, "event options");
-    this.#s = {
+    this.#state = {
       type: `${type}`, bubbles: Boolean(bubbles), cancelable: Boolean(cancelable), composed: Boolean(composed),
       target: null, current: null, phase: 0, stop: false, stopNow: false, canceled: false,
       passive: false, dispatching: false, trusted: false, time: native.now(),
@@ -18,66 +22,66 @@ export class Event {
   }
   static {
     eventState = (event) => {
-      if (!isObject(event) || !(#s in event)) throw new TypeError("the argument is not an Event");
-      return event.#s;
+      if (!isObject(event) || !(#state in event)) throw new TypeError("the argument is not an Event");
+      return event.#state;
     };
   }
   get type() {
-    return this.#s.type;
+    return this.#state.type;
   }
   get target() {
-    return this.#s.target;
+    return this.#state.target;
   }
   get srcElement() {
-    return this.#s.target;
+    return this.#state.target;
   }
   get currentTarget() {
-    return this.#s.current;
+    return this.#state.current;
   }
   get eventPhase() {
-    return this.#s.phase;
+    return this.#state.phase;
   }
   get bubbles() {
-    return this.#s.bubbles;
+    return this.#state.bubbles;
   }
   get cancelable() {
-    return this.#s.cancelable;
+    return this.#state.cancelable;
   }
   get composed() {
-    return this.#s.composed;
+    return this.#state.composed;
   }
   get defaultPrevented() {
-    return this.#s.canceled;
+    return this.#state.canceled;
   }
   get returnValue() {
-    return !this.#s.canceled;
+    return !this.#state.canceled;
   }
   set returnValue(value) {
     if (!value) this.preventDefault();
   }
   get cancelBubble() {
-    return this.#s.stop;
+    return this.#state.stop;
   }
   set cancelBubble(value) {
-    if (value) this.#s.stop = true;
+    if (value) this.#state.stop = true;
   }
   get isTrusted() {
-    return this.#s.trusted;
+    return this.#state.trusted;
   }
   get timeStamp() {
-    return this.#s.time;
+    return this.#state.time;
   }
   composedPath() {
-    return this.#s.current === null ? [] : [this.#s.current];
+    return this.#state.current === null ? [] : [this.#state.current];
   }
   stopPropagation() {
-    this.#s.stop = true;
+    this.#state.stop = true;
   }
   stopImmediatePropagation() {
-    this.#s.stop = this.#s.stopNow = true;
+    this.#state.stop = this.#state.stopNow = true;
   }
   preventDefault() {
-    if (this.#s.cancelable && !this.#s.passive) this.#s.canceled = true;
+    if (this.#state.cancelable && !this.#state.passive) this.#state.canceled = true;
   }
 }
 for (const [name, value] of [["NONE", 0], ["CAPTURING_PHASE", 1], ["AT_TARGET", 2], ["BUBBLING_PHASE", 3]]) {
@@ -111,29 +115,29 @@ export class EventTarget {
     };
     hasListeners = (target, type) => target.#listeners?.has(type) ?? false;
     dispatch = (target, event, trusted) => {
-      const s = eventState(event), list = target.#listeners?.get(s.type);
-      s.trusted = trusted;
-      s.target = target;
-      if (list !== undefined && !s.stop) {
-        s.dispatching = true;
-        s.phase = 2;
-        s.current = target;
-        target.#invoke(list, event, s);
-        s.phase = 0;
-        s.current = null;
-        s.dispatching = false;
+      const state = eventState(event), list = target.#listeners?.get(state.type);
+      state.trusted = trusted;
+      state.target = target;
+      if (list !== undefined && !state.stop) {
+        state.dispatching = true;
+        state.phase = 2;
+        state.current = target;
+        target.#invoke(list, event, state);
+        state.phase = 0;
+        state.current = null;
+        state.dispatching = false;
       }
-      s.passive = s.stop = s.stopNow = false;
-      return !s.canceled;
+      state.passive = state.stop = state.stopNow = false;
+      return !state.canceled;
     };
   }
 
-  #invoke(list, event, s) {
+  #invoke(list, event, state) {
     for (const listener of list) {
       if (listener.removed) continue;
       const { callback } = listener;
-      if (listener.once) this.#remove(s.type, callback, listener.capture);
-      s.passive = listener.passive;
+      if (listener.once) this.#remove(state.type, callback, listener.capture);
+      state.passive = listener.passive;
       try {
         if (typeof callback === "function") callback.call(this, event);
         else {
@@ -144,8 +148,8 @@ export class EventTarget {
       } catch (error) {
         load("dgate:console").reportError(error);
       }
-      s.passive = false;
-      if (s.stopNow) break;
+      state.passive = false;
+      if (state.stopNow) break;
     }
   }
   #remove(type, callback, capture) {
@@ -159,7 +163,7 @@ export class EventTarget {
 
   addEventListener(type, callback, options = undefined) {
     const _ = this.#listeners;
-    need(arguments, 2, "addEventListener");
+    requireArguments(arguments, 2, "addEventListener");
     type = `${type}`;
     if (callback !== null && callback !== undefined && !isObject(callback)) throw new TypeError("the listener is not a function or an object");
     const { capture, once, passive, signal } = isObject(options) ? options : { capture: options };
@@ -170,12 +174,12 @@ export class EventTarget {
   }
   removeEventListener(type, callback, options = undefined) {
     const _ = this.#listeners;
-    need(arguments, 2, "removeEventListener");
+    requireArguments(arguments, 2, "removeEventListener");
     this.#remove(`${type}`, callback, Boolean(isObject(options) ? options.capture : options));
   }
   dispatchEvent(event) {
     const _ = this.#listeners;
-    need(arguments, 1, "dispatchEvent");
+    requireArguments(arguments, 1, "dispatchEvent");
     if (eventState(event).dispatching) throw new DOMException("the event is already being dispatched", "InvalidStateError");
     return dispatch(this, event, false);
   }
@@ -190,24 +194,24 @@ export class AbortSignal extends EventTarget {
   /** @type {Iterable<AbortSignal> | null} */
   #sources = null;
   #dependents = null;
-  #kept = null;
+  #retained = null;
   #handler = null;
 
   constructor(token) {
-    if (token !== ILLEGAL) throw new TypeError("Illegal constructor");
+    if (token !== INTERNAL) throw new TypeError("Illegal constructor");
     super();
   }
 
   static {
     isSignal = (value) => isObject(value) && #aborted in value;
-    // Calls `step` on abort, before the listeners. Returns a function that cancels this.
+    // Calls `step` on abort, before the listeners. Returns a function that unregisters the step.
     onAbort = (signal, step) => {
       if (signal.#aborted) return () => {};
       (signal.#steps ??= new Set()).add(step);
-      signal.#keep();
+      signal.#updateRetention();
       return () => {
         signal.#steps?.delete(step);
-        signal.#keep();
+        signal.#updateRetention();
       };
     };
     abortSignal = (signal, reason = new DOMException("This operation was aborted", "AbortError")) => {
@@ -217,14 +221,14 @@ export class AbortSignal extends EventTarget {
         const dependent = ref.deref();
         if (dependent !== undefined && !dependent.#aborted) all.push(dependent);
       }
-      for (const one of all) {
-        one.#aborted = true;
-        one.#reason = reason;
+      for (const current of all) {
+        current.#aborted = true;
+        current.#reason = reason;
       }
-      for (const one of all) one.#run();
+      for (const current of all) current.#run();
     };
     listenersChanged = (target, type) => {
-      if (type === "abort" && #aborted in target) target.#keep();
+      if (type === "abort" && #aborted in target) target.#updateRetention();
     };
   }
 
@@ -239,17 +243,17 @@ export class AbortSignal extends EventTarget {
       }
     }
     if (hasListeners(this, "abort")) dispatch(this, new Event("abort"), true);
-    for (const source of this.#sources ?? []) source.#kept?.delete(this);
+    for (const source of this.#sources ?? []) source.#retained?.delete(this);
     this.#sources = null;
-    this.#kept = null;
+    this.#retained = null;
   }
-  // Sources hold their dependents weakly, and strongly only while those have listeners.
-  #keep() {
+  // A source signal references its dependents weakly, and also strongly while they have listeners.
+  #updateRetention() {
     if (this.#sources === null || this.#aborted) return;
-    const wanted = hasListeners(this, "abort") || (this.#steps !== null && this.#steps.size > 0);
+    const isObserved = hasListeners(this, "abort") || (this.#steps !== null && this.#steps.size > 0);
     for (const source of this.#sources) {
-      if (wanted) (source.#kept ??= new Set()).add(this);
-      else source.#kept?.delete(this);
+      if (isObserved) (source.#retained ??= new Set()).add(this);
+      else source.#retained?.delete(this);
     }
   }
   #follow(source) {
@@ -288,20 +292,20 @@ export class AbortSignal extends EventTarget {
   }
 
   static abort(reason = undefined) {
-    const signal = new AbortSignal(ILLEGAL);
+    const signal = new AbortSignal(INTERNAL);
     abortSignal(signal, reason);
     return signal;
   }
   static timeout(milliseconds) {
-    need(arguments, 1, "AbortSignal.timeout");
-    const signal = new AbortSignal(ILLEGAL), delay = Math.min(enforceRange(milliseconds, "the timeout"), 0x7fffffff);
-    const late = () => abortSignal(signal, new DOMException("The operation was aborted due to timeout", "TimeoutError"));
-    native.timeout(delay).then(late);
+    requireArguments(arguments, 1, "AbortSignal.timeout");
+    const signal = new AbortSignal(INTERNAL), delay = Math.min(enforceRange(milliseconds, "the timeout"), 0x7fffffff);
+    const onTimeout = () => abortSignal(signal, new DOMException("The operation was aborted due to timeout", "TimeoutError"));
+    native.timeout(delay).then(onTimeout);
     return signal;
   }
   static any(signals) {
-    need(arguments, 1, "AbortSignal.any");
-    const list = [...signals], result = new AbortSignal(ILLEGAL);
+    requireArguments(arguments, 1, "AbortSignal.any");
+    const list = [...signals], result = new AbortSignal(INTERNAL);
     if (!list.every(isSignal)) throw new TypeError("AbortSignal.any needs AbortSignals");
     const aborted = list.find((signal) => signal.#aborted);
     if (aborted !== undefined) {
@@ -317,7 +321,7 @@ export class AbortSignal extends EventTarget {
   }
 }
 
-export const newSignal = () => new AbortSignal(ILLEGAL);
+export const newSignal = () => new AbortSignal(INTERNAL);
 
 export class AbortController {
   #signal = newSignal();

@@ -1,7 +1,9 @@
+// A `FinalizationRegistry` that validates its arguments but never runs cleanup callbacks.
+
 import { tag } from "dgate:idl";
 
 // Throws a TypeError for values that cannot be held weakly.
-const weak = (value) => void new WeakSet().add(value);
+const assertWeakTarget = (value) => void new WeakSet().add(value);
 
 // The standard lets a host skip cleanup callbacks. The engine's own class would run them in an unrelated request, with
 // that request's limits and permissions.
@@ -13,13 +15,13 @@ export class FinalizationRegistry {
   }
 
   register(target, held, token = undefined) {
-    weak(target);
+    assertWeakTarget(target);
     if (target === held) throw new TypeError("the held value must not be the target");
     if (token !== undefined) this.#tokens.add(token);
   }
 
   unregister(token) {
-    weak(token);
+    assertWeakTarget(token);
     return this.#tokens.delete(token);
   }
 }

@@ -1,43 +1,43 @@
-// `FormData` (WHATWG XMLHttpRequest §4), and its form as a body. `body.ts` parses one.
-import { need, tag, usv } from "dgate:idl";
-import { bytesIn, EXTRACT, encode, type File, fileOf, isBlob, isFile, join } from "dgate:web/blob";
+// `FormData` (WHATWG XMLHttpRequest §4) and its multipart serialization. Parsing is in `body.ts`.
+import { requireArguments, tag, usv } from "dgate:idl";
+import { bytesIn, createFile, EXTRACT, encode, type File, isBlob, isFile, join } from "dgate:web/blob";
 
 type Value = string | File;
 type Entry = [name: string, value: Value];
 
 function entryOf(args: unknown[], what: string): Entry {
-  need(args, 2, what);
+  requireArguments(args, 2, what);
   const name = usv(args[0]);
   const value = args[1];
   const filename = args[2];
   if (!isBlob(value)) {
-    // Libraries pass on a file name that they did not get.
+    // An explicit `undefined` is allowed, because libraries forward their own optional file name argument.
     if (filename !== undefined) throw new TypeError(`the value for ${what} must be a Blob if there is a file name`);
     return [name, usv(value)];
   }
   if (isFile(value) && filename === undefined) return [name, value];
   const time = isFile(value) ? value.lastModified : undefined;
-  return [name, fileOf(bytesIn(value), filename === undefined ? "blob" : usv(filename), value.type, time)];
+  return [name, createFile(bytesIn(value), filename === undefined ? "blob" : usv(filename), value.type, time)];
 }
 
 function nameOf(args: unknown[], what: string): string {
-  need(args, 1, what);
+  requireArguments(args, 1, what);
   return usv(args[0]);
 }
 
-const lines = (text: string) => text.replace(/\r\n?|\n/g, "\r\n");
+const normalizeNewlines = (text: string) => text.replace(/\r\n?|\n/g, "\r\n");
 const quoted = (name: string) => `"${name.replace(/["\r\n]/g, encodeURIComponent)}"`;
 
-/** The `multipart/form-data` encoding of HTML. */
+/** Encodes entries as `multipart/form-data`. Returns the body and its content type. */
 function multipart(entries: readonly Entry[]): [Uint8Array, string] {
-  // Nobody who provides a value must be able to guess the boundary.
+  // The boundary must be unpredictable, so that a value cannot inject parts.
   const boundary = `----formdata${crypto.randomUUID().replaceAll("-", "")}`;
   const parts: Uint8Array[] = [];
   let text = "";
   for (const [name, value] of entries) {
-    text += `--${boundary}\r\nContent-Disposition: form-data; name=${quoted(lines(name))}`;
+    text += `--${boundary}\r\nContent-Disposition: form-data; name=${quoted(normalizeNewlines(name))}`;
     if (typeof value === "string") {
-      text += `\r\n\r\n${lines(value)}\r\n`;
+      text += `\r\n\r\n${normalizeNewlines(value)}\r\n`;
       continue;
     }
     const type = value[EXTRACT]()[1] || "application/octet-stream";
@@ -79,7 +79,7 @@ export class FormData {
     const wanted = nameOf(args, "has");
     return this.#entries.some(([name]) => name === wanted);
   }
-  /** Sees changes that are made during the iteration. */
+  /** A live iterator, which reflects changes made during iteration. */
   *#each<T>(pick: (entry: Entry) => T): Generator<T> {
     for (let at = 0; at < this.#entries.length; at++) yield pick(this.#entries[at]);
   }

@@ -1,4 +1,4 @@
-//! The fuzz target for what modules parse in bodies: multipart forms, JSON, and the frame of gzip.
+//! The fuzz target for the body parsers that modules use: multipart forms, JSON and gzip framing. JSON and gzip results are compared with `serde_json` and `flate2`.
 
 use super::deflate::{CodecState, Stage};
 use super::multipart::PartReader;
@@ -21,8 +21,8 @@ pub const TARGET: FuzzTarget = FuzzTarget {
     check,
 };
 
-/// Inputs that decompress to more are not compared.
-const LARGEST: usize = 1 << 20;
+/// Inputs that decompress to more than this many bytes are not compared.
+const MAX_OUTPUT_BYTES: usize = 1 << 20;
 
 fn check(input: &[u8]) {
     if let Ok(text) = std::str::from_utf8(input) {
@@ -39,21 +39,21 @@ fn check(input: &[u8]) {
     let [first, others @ ..] = cuts(input).map(|chunks| gunzip(&chunks));
     assert!(others.iter().all(|other| *other == first));
     if let Some(plain) = first {
-        let mut model = Vec::new();
+        let mut expected = Vec::new();
         assert!(
             flate2::read::GzDecoder::new(input)
-                .read_to_end(&mut model)
+                .read_to_end(&mut expected)
                 .is_ok()
         );
-        assert_eq!(plain, model);
+        assert_eq!(plain, expected);
     }
 }
 
 fn check_json(text: &str) {
     let mut reader = JsonReader::new(text);
     let read = read_json(&mut reader, 0).filter(|_| reader.is_at_end());
-    let model = serde_json::from_str(text).ok().map(with_floats);
-    assert_eq!(read, model, "{text}");
+    let expected = serde_json::from_str(text).ok().map(with_floats);
+    assert_eq!(read, expected, "{text}");
 }
 
 /// Like serde_json, this rejects infinite numbers and a depth of 128.
@@ -82,7 +82,7 @@ fn read_json(reader: &mut JsonReader<'_>, depth: usize) -> Option<Value> {
     }
 }
 
-/// JavaScript has only one type of number.
+/// Converts all numbers to floats, as JavaScript does.
 fn with_floats(value: Value) -> Value {
     match value {
         Value::Number(number) => number.as_f64().into(),
@@ -97,7 +97,7 @@ fn with_floats(value: Value) -> Value {
     }
 }
 
-/// The data, if the chunks are exactly one valid member.
+/// Decompresses the chunks. Returns `None` unless they form exactly one valid gzip member.
 fn gunzip(chunks: &[&[u8]]) -> Option<Vec<u8>> {
     let mut state = CodecState::new("gzip", false);
     let mut plain = Vec::new();
@@ -108,7 +108,7 @@ fn gunzip(chunks: &[&[u8]]) -> Option<Vec<u8>> {
             let read = state.step(rest, &mut output, false).ok()?;
             rest = &rest[read..];
             plain.extend(&output);
-            if plain.len() > LARGEST {
+            if plain.len() > MAX_OUTPUT_BYTES {
                 return None;
             }
             if read == 0 && output.is_empty() && stage == state.stage {

@@ -1,7 +1,6 @@
-// The iterators of `Headers`, which see changes.
+// Live iterators for `Headers`, which reflect changes made during iteration.
 //
-// After a change, an iterator continues behind the last name that it has returned. The standard continues at the same index,
-// so a loop that deletes headers would skip some. That does not happen in workerd, and modules rely on it.
+// After a change, an iterator resumes after the last name that it returned. The specification resumes at the same index, so a loop that deletes headers would skip some. workerd does not skip any, and modules rely on that.
 import { natives } from "dgate:idl";
 
 type Entry = [name: string, value: string];
@@ -9,23 +8,23 @@ type Entry = [name: string, value: string];
 interface Natives {
   /** The entries, sorted by name. */
   list(headers: Headers): Entry[];
-  /** A number that changes with the headers. */
+  /** A counter that changes whenever the headers are modified. */
   version(headers: Headers): number;
 }
 
 const { list, version } = natives<Natives>("dgate:web/headers");
 
-/** Whether a name is that of a copy, such as `x-old-host` for `host`. A loop that visits its copies would never end. */
+/** Whether `name` is derived from `original`, as `x-old-host` is from `host`. A loop that visits the copies it creates would never end. */
 const isCopy = (name: string, original: string) => name.endsWith(`-${original}`) || name.startsWith(`${original}-`);
 
-/** The entries that follow `last` now. `expected` are those that followed it before the change. */
+/** Returns the entries that now follow `last`. `expected` lists the entries that followed it before the change. */
 function remaining(headers: Headers, last: string, expected: Entry[], copies: Set<string>): Entry[] {
   const known = new Set(expected.map(([name]) => name));
   const now = list(headers);
   for (const [name] of now) {
     if (!known.has(name) && isCopy(name, last)) copies.add(name);
   }
-  // Each `Set-Cookie` has its own entry. Those that are left stay as they were, unless all were deleted.
+  // Each `Set-Cookie` is a separate entry. Keep the unvisited cookies, unless the header was deleted.
   const hasLast = now.some(([name]) => name === last);
   const cookies = expected.filter(([name]) => hasLast && name === last);
   return [...cookies, ...now.filter(([name]) => name > last && !copies.has(name))];
@@ -33,7 +32,7 @@ function remaining(headers: Headers, last: string, expected: Entry[], copies: Se
 
 /** `part` is the index in the entry to return. Without it, the whole entry is returned. */
 function* iterate(headers: Headers, part?: 0 | 1): Generator<Entry | string> {
-  let seen = version(headers);
+  let lastVersion = version(headers);
   let pending = list(headers);
   let copies: Set<string> | undefined;
   let index = 0;
@@ -42,8 +41,8 @@ function* iterate(headers: Headers, part?: 0 | 1): Generator<Entry | string> {
     const name = entry[0];
     yield part === undefined ? entry : entry[part];
     const current = version(headers);
-    if (current === seen) continue;
-    seen = current;
+    if (current === lastVersion) continue;
+    lastVersion = current;
     copies ??= new Set();
     pending = remaining(headers, name, pending.slice(index), copies);
     index = 0;
@@ -57,7 +56,7 @@ Object.defineProperties(iterate.prototype, {
 });
 
 function begin(headers: Headers, part?: 0 | 1) {
-  // Throws at once for another object.
+  // Validate the receiver now, because the generator only runs on the first `next`.
   version(headers);
   return iterate(headers, part);
 }

@@ -1,4 +1,4 @@
-// `IdentityTransformStream` and `FixedLengthStream` of Cloudflare Workers. They pass bytes on, also to BYOB readers.
+// Cloudflare Workers' `IdentityTransformStream` and `FixedLengthStream`. They forward bytes unchanged and support BYOB readers.
 import { TextEncoder } from "dgate:encoding";
 import { bytesOf, enforceRange, tag } from "dgate:idl";
 import { stateOf } from "dgate:streams";
@@ -7,18 +7,18 @@ import { TransformStream } from "dgate:transform";
 /** A stream with this key is sent with `Content-Length`. */
 const LENGTH = Symbol.for("dgate.length");
 
-/** A copy, because a byte stream takes the buffer of a chunk away. */
+/** Copies a chunk, because a byte stream detaches the buffers that it receives. */
 const copy = (chunk: unknown) =>
   typeof chunk === "string" ? new TextEncoder().encode(chunk) : new Uint8Array(bytesOf(chunk, "a chunk"));
 
-/** Hands the length from the constructor of `FixedLengthStream` to that of its parent. */
-class Fixed {
+/** Passes the length from `FixedLengthStream` to its parent constructor. */
+class ExpectedLength {
   constructor(readonly length: number) {}
 }
 
 export class IdentityTransformStream extends TransformStream {
   constructor(strategy: QueuingStrategy<unknown> | undefined = undefined, fixed: unknown = undefined) {
-    const length = fixed instanceof Fixed ? fixed.length : undefined;
+    const length = fixed instanceof ExpectedLength ? fixed.length : undefined;
     let written = 0;
     const transformer: Transformer<unknown, Uint8Array> = {
       transform(chunk, controller) {
@@ -37,7 +37,7 @@ export class IdentityTransformStream extends TransformStream {
     state.bytes = true;
     if (length === undefined) return;
     Object.defineProperty(this.readable, LENGTH, { value: length });
-    // A receiver leaves as soon as it has all bytes. That must not fail `close()` of the writer.
+    // A receiver may cancel as soon as it has all bytes, which must not make the writer's `close()` fail.
     const { source } = state;
     const { cancel } = source;
     source.cancel = (reason: unknown) => (written === length ? Promise.resolve() : cancel(reason));
@@ -46,7 +46,7 @@ export class IdentityTransformStream extends TransformStream {
 
 export class FixedLengthStream extends IdentityTransformStream {
   constructor(length: number | bigint, strategy: QueuingStrategy<unknown> | undefined = undefined) {
-    super(strategy, new Fixed(enforceRange(length, "the length")));
+    super(strategy, new ExpectedLength(enforceRange(length, "the length")));
   }
 }
 tag(IdentityTransformStream);

@@ -1,13 +1,16 @@
+// Shared support for built-in modules: Web IDL argument conversions, class registration and lazy loading.
+
 import native from "dgate:native";
 
 const { defineProperty } = Object;
-const platform = new WeakSet();
+const platformPrototypes = new WeakSet();
 
+// Converts a value to a Web IDL `USVString`.
 export const usv = (value) => (typeof value === "string" ? value : `${value}`).toWellFormed();
 
 export const isObject = (value) => (typeof value === "object" && value !== null) || typeof value === "function";
 
-export function need(args, count, what) {
+export function requireArguments(args, count, what) {
   if (args.length < count) {
     throw new TypeError(`${what} needs ${count} argument${count > 1 ? "s" : ""}, but only ${args.length} given`);
   }
@@ -25,6 +28,7 @@ export function enforceRange(value, what) {
   return number;
 }
 
+// Registers platform classes and exposes them as globals.
 export function define(...classes) {
   for (const constructor of classes) {
     tag(constructor);
@@ -36,12 +40,12 @@ const loaded = { __proto__: null };
 export const load = (module) => (loaded[module] ??= native.load(module));
 export const natives = (module) => native.natives(module);
 
-// Defines globals whose module is loaded on first access, because most slots do not need them.
-export function later(module, names, enumerable) {
+// Defines globals that load their module on first access, because most engines never use them.
+export function defineLazyGlobals(module, names, enumerable) {
   for (const name of names) {
     // One function is the getter and the setter, to save memory.
-    const access = (...given) => {
-      const value = given.length > 0 ? given[0] : load(module)[name];
+    const access = (...args) => {
+      const value = args.length > 0 ? args[0] : load(module)[name];
       Reflect.defineProperty(globalThis, name, { value, writable: true, enumerable, configurable: true });
       return value;
     };
@@ -49,16 +53,17 @@ export function later(module, names, enumerable) {
   }
 }
 
+// Sets a class's `Symbol.toStringTag` and marks its instances as platform objects.
 export function tag(constructor, name = constructor.name) {
   defineProperty(constructor.prototype, Symbol.toStringTag, { value: name, configurable: true });
-  platform.add(constructor.prototype);
+  platformPrototypes.add(constructor.prototype);
 }
 
-export const isPlatformPrototype = (prototype) => platform.has(prototype);
+export const isPlatformPrototype = (prototype) => platformPrototypes.has(prototype);
 
 export function isPlatformObject(object) {
   for (let proto = Object.getPrototypeOf(object); proto !== null; proto = Object.getPrototypeOf(proto)) {
-    if (platform.has(proto)) return true;
+    if (platformPrototypes.has(proto)) return true;
   }
   return false;
 }

@@ -1,12 +1,11 @@
-// Turns any value into text: primitives, proxies, accessors and the state of built-in objects.
+// The base class for formatting values: primitives, proxies, accessors and built-in objects.
 //
-// A subclass adds the limits and the layout. That of `console` has no options, calls no code of a module, and limits
-// its output for the log. That of `util.inspect` gives the text of Node.
+// Subclasses add limits and layout. The `console` subclass has no options, never runs user code, and truncates its output for the log. The `util.inspect` subclass matches Node's output.
 import native from "dgate:native";
 
 type Entry = [key: unknown, value: unknown];
 
-/** The state of an object of the web platform, from `dgate:contents`. */
+/** The internal state of a web platform object, from `dgate:contents`. */
 export interface Contents {
   pairs?: Entry[];
   fields: Entry[];
@@ -14,8 +13,8 @@ export interface Contents {
   hidden?: unknown[];
 }
 
-/** The proxies of the runtime that show another object than their target. */
-export const standIns = new WeakMap<object, () => object>();
+/** Maps built-in proxies, such as `env`, to the object to display instead of their target. */
+export const displayOverrides = new WeakMap<object, () => object>();
 
 export const plural = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? "" : "s"}`;
 
@@ -28,7 +27,7 @@ const ESCAPES: Record<string, string> = {
   "\\": "\\\\",
 };
 
-/** The quotation mark that needs no escapes in this text, if there is one. */
+/** Picks a quotation mark that needs no escaping, if possible. */
 function quotationMark(text: string): string {
   if (!text.includes("'")) return "'";
   if (!text.includes('"')) return '"';
@@ -36,15 +35,15 @@ function quotationMark(text: string): string {
 }
 
 export abstract class Inspector {
-  /** The objects around the current value. */
+  /** The ancestors of the value being formatted. */
   protected readonly path: object[] = [];
 
   protected abstract string(value: string): string;
 
-  /** An object or a function that is not a proxy. */
+  /** Formats an object or function that is not a proxy. */
   protected abstract object(value: object): string;
 
-  /** Marks the text of a value of this kind, for example with a colour. */
+  /** Applies the style for a kind of value, such as a colour. */
   protected style(text: string, _kind: string): string {
     return text;
   }
@@ -57,7 +56,7 @@ export abstract class Inspector {
     if (typeof value !== "object" && typeof value !== "function") return this.style(String(value), typeof value);
 
     // A proxy is shown as its target, so that its traps do not run.
-    let target: object = standIns.get(value)?.() ?? value;
+    let target: object = displayOverrides.get(value)?.() ?? value;
     for (let inner = native.peek(target); inner?.[0] === "proxy"; inner = native.peek(target)) {
       if (inner[1] === undefined) return "<Revoked Proxy>";
       target = inner[1];
@@ -65,7 +64,7 @@ export abstract class Inspector {
     return this.object(target);
   }
 
-  /** The first `length` characters of a text as a string literal. */
+  /** Formats the first `length` characters as a string literal. */
   protected quote(text: string, length = text.length): string {
     const mark = quotationMark(text);
     const body = text.slice(0, length).replace(/[\\'\p{Cc}\p{Cs}]/gu, (character) => {
@@ -104,7 +103,7 @@ export abstract class Inspector {
     return `${name}: ${this.value(value)}`;
   }
 
-  /** An entry of a map or of headers. The text often goes to the log, so it omits the values of `hidden` keys. */
+  /** Formats a map or header entry. Redacts the values of `hidden` keys, because the output is often logged. */
   protected pair([key, value]: Entry, hidden?: unknown[]): string {
     return `${this.value(key)} => ${hidden?.includes(key) ? "<hidden>" : this.value(value)}`;
   }
@@ -119,7 +118,7 @@ export abstract class Inspector {
     return (["byteLength", "byteOffset", "buffer"] as const).map((name) => this.field([name, view[name]]));
   }
 
-  /** The entries of a buffer that starts with the bytes `shown`. `more` describes the other bytes. */
+  /** Formats an `ArrayBuffer`. `shown` is its first bytes, and `more` summarizes the rest. */
   protected bufferEntries(shown: Uint8Array, more: string, byteLength: number): string[] {
     const bytes = Array.from(shown, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
     return [

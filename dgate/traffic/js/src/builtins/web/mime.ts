@@ -1,14 +1,14 @@
-// Parses `Content-Type` (WHATWG MIME Sniffing §4.4, and "extract a MIME type" of Fetch).
+// Parses and serializes `Content-Type` (WHATWG MIME Sniffing §4.4, and Fetch's "extract a MIME type").
 
 export interface MimeType {
-  /** Such as `text/html`, in lower case. */
+  /** The lower-case type and subtype, such as `text/html`. */
   essence: string;
   parameters: Map<string, string>;
 }
 
 const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 const PARAMETER = /;[ \t]*([^;=]*)(?:=(?:"((?:[^"\\]|\\[\s\S]?)*)"?[^;]*|([^;]*)))?/gy;
-/** A value of a list: a comma between quotes does not end it. */
+/** Matches one item of a comma-separated list, ignoring quoted commas. */
 const VALUE = /(?:[^",]|"(?:[^"\\]|\\[\s\S]?)*"?)+/g;
 
 function parse(text: string): MimeType | undefined {
@@ -25,7 +25,7 @@ function parse(text: string): MimeType | undefined {
   return { essence, parameters };
 }
 
-/** The last valid type of the header. It keeps the charset of an earlier one with the same essence. */
+/** Returns the header's last valid type, which inherits the charset from an earlier type with the same essence. */
 export function extract(header: string | null): MimeType | undefined {
   let last: MimeType | undefined;
   let charset: string | undefined;

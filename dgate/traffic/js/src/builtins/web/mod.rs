@@ -1,9 +1,9 @@
-//! The web globals that need no I/O: the modules below `dgate:web` and their native functions.
+//! The web platform APIs that need no I/O, such as URLs, streams, encodings and events.
 //!
 //! Importing `dgate:web` defines the globals. The modules expect these functions: `native.load(name)` loads a module
 //! and returns its exports, `native.log(level, text)` writes to the log, `native.mapStack(text)` is optional and maps
 //! positions in errors, `native.now()` is the clock of `performance`, and `native.timeout(ms)` returns a promise.
-//! `native.prototypes` and `native.peekBody` are optional, for the classes of the bridge.
+//! `native.prototypes` and `native.peekBody` are optional, and expose native classes such as `Request` for inspection.
 
 mod deflate;
 mod encoding;
@@ -19,9 +19,9 @@ mod url;
 use super::builtin::Builtin;
 use rquickjs::{Array, Ctx, Function, Object, Result, Value, promise::PromiseState};
 
-/// The optional modules.
+/// The web modules that are loaded on first use.
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     part!("web/headers").natives(&[crate::bridge::headers::install]).hints(&["headers", "Headers"]),
     module!("dgate:pipe", "web/pipe.js").optional().hints(&["pipeTo", "pipeThrough", "tee", "clone"]),
     part!("web/blob").globals(&["Blob", "File"]),
@@ -48,7 +48,7 @@ pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 }
 
 /// Returns the internal state of a value: `["proxy", target]` for a proxy, `[state, result]` for a promise, otherwise
-/// nothing.
+/// `None`.
 fn peek<'js>(ctx: Ctx<'js>, value: Value<'js>) -> Result<Option<Array<'js>>> {
     let (kind, inner) = if let Some(proxy) = value.as_proxy() {
         ("proxy", proxy.target().ok().map(Object::into_value))

@@ -1,7 +1,6 @@
-//! The native function of `body.ts` that splits a `multipart/form-data` body (RFC 7578) into its parts.
+//! Splits a `multipart/form-data` body (RFC 7578) into parts, for `formData()` in `body.ts`.
 //!
-//! Names are read as browsers write them: a backslash is an ordinary character, and a quote is `%22`. The crates
-//! for this format are asynchronous, copy each part, and read backslashes as escapes.
+//! Names are parsed as browsers encode them: a backslash is an ordinary character, and a quote is `%22`. Existing crates are not used because they are asynchronous, copy each part, and treat backslashes as escapes.
 
 use crate::engine::json::time_limit_error;
 use crate::engine::pausable::may_continue;
@@ -13,12 +12,11 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Result, Value};
 use std::ops::Range;
 
-/// The most bytes in the headers of a part.
+/// Maximum size of a part's headers.
 const MAX_HEAD: usize = 16 * 1024;
 
 type ParseResult<T> = std::result::Result<T, &'static str>;
 
-/// Installs `parts`.
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("parts", Func::from(parts))
 }
@@ -89,7 +87,7 @@ impl<'a> PartReader<'a> {
         Ok(reader)
     }
 
-    /// Whether the boundary that ends here is a whole delimiter, and not the start of a longer line. If so, moves on.
+    /// Returns whether the boundary that ends at `at` is a complete delimiter and not the prefix of a longer line. If so, advances to the next part.
     fn ends_delimiter(&mut self, at: usize) -> bool {
         let rest = &self.body[at..];
         let is_last = rest.starts_with(b"--");
@@ -107,7 +105,7 @@ impl<'a> PartReader<'a> {
         is_whole
     }
 
-    /// Moves behind the next delimiter, and returns its start.
+    /// Advances past the next delimiter and returns its start.
     fn skip_past_delimiter(&mut self, mut from: usize) -> Option<usize> {
         loop {
             let start = from + self.delimiter.find(&self.body[from..])?;
@@ -179,7 +177,7 @@ impl Part {
     }
 }
 
-/// Splits at the closing quote. Some clients write a quote as `\"`, so that closes only at the end of a parameter.
+/// Splits at the closing quote. Some clients escape quotes as `\"`, so that sequence only ends the value at the end of a parameter.
 fn split_at_quote(text: &str) -> Option<(&str, &str)> {
     let mut quotes = text.match_indices('"');
     quotes.find_map(|(at, _)| {

@@ -1,6 +1,6 @@
-//! Native functions of `pattern.ts` for `URLPattern`, based on the crate `urlpattern`.
+//! Native functions for `URLPattern` (`pattern.ts`), based on the `urlpattern` crate.
 //!
-//! The crate turns a pattern into regular expressions. The engine runs them, so that the limit `cpu` applies.
+//! The crate compiles a pattern to regular expressions. The JavaScript engine executes them, so that the `cpu` limit applies.
 
 use super::url::time_to_parse;
 use crate::engine::json::time_limit_error;
@@ -17,10 +17,10 @@ use urlpattern::quirks::{self, StringOrInit, UrlPatternInit};
 use urlpattern::regexp::RegExp;
 use urlpattern::{Error, RegexSyntax, UrlPatternOptions};
 
-/// The longest pattern. The time of the parser grows with the square of the number of groups.
+/// Maximum pattern size in bytes. Parsing time is quadratic in the number of groups.
 const MAX_PATTERN: usize = 16 * 1024;
 
-/// The memory of the compiled expression for a protocol.
+/// The size limit for the compiled protocol expression.
 const MAX_PROTOCOL_REGEX_BYTES: usize = 256 * 1024;
 
 /// Installs `compile` and `components`. Both take and return JSON.
@@ -29,7 +29,7 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("components", Func::from(components))
 }
 
-/// The source of a regular expression of JavaScript.
+/// The source of a JavaScript regular expression.
 struct RegexSource(String);
 
 impl RegExp for RegexSource {
@@ -41,7 +41,7 @@ impl RegExp for RegexSource {
         Ok(Self(pattern.to_owned()))
     }
 
-    /// The parser only asks whether the protocol matches one of six short names, such as `https`.
+    /// The parser only calls this to test the protocol against six special schemes, such as `https`.
     fn matches<'a>(&self, text: &'a str) -> Option<Vec<Option<&'a str>>> {
         let regex = RegexBuilder::new(&self.0)
             .size_limit(MAX_PROTOCOL_REGEX_BYTES)
@@ -54,7 +54,7 @@ impl RegExp for RegexSource {
     }
 }
 
-/// Parses `[pattern, base]`, and returns the normal form, the expression and the group names of each component.
+/// Parses `[pattern, base]`, and returns each component's normalized pattern, regular expression and group names.
 fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     if json.len() > MAX_PATTERN {
         return Err(Exception::throw_type(
@@ -66,7 +66,7 @@ fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
         serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
     run_catching_panics(&ctx, time_for(json.len().pow(2) / 4), move || {
         let init = match input {
-            // The function for both forms would check the protocol in the syntax of Rust.
+            // `process_construct_pattern_input` would parse the protocol with Rust's regex syntax.
             StringOrInit::String(text) => {
                 let base = base.map(|base| base.parse()).transpose();
                 let base = base.map_err(Error::Url)?;
@@ -91,7 +91,7 @@ fn components(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     })
 }
 
-/// Runs a function of the crate, which has assertions about its input. A failed one must not end the engine.
+/// Runs a `urlpattern` function. The crate asserts on its input, and a panic must not terminate the engine.
 fn run_catching_panics<T: Serialize>(
     ctx: &Ctx<'_>,
     estimate: Duration,

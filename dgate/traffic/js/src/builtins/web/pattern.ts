@@ -17,7 +17,7 @@ const native = natives<{ compile(json: string): string; components(json: string)
 const each = <T>(make: (name: (typeof NAMES)[number]) => T) =>
   Object.fromEntries(NAMES.map((name) => [name, make(name)])) as Components<T>;
 
-/** An object keeps only its known members, as texts. A `URL` is such an object. */
+/** Converts an argument to a string or a `URLPatternInit` with only the known members. A `URL` is treated as an init object. */
 function inputOf(value: unknown): Input {
   if (value === undefined || value === null) return {};
   if (!isObject(value)) return usv(value);
@@ -30,7 +30,7 @@ function inputOf(value: unknown): Input {
 }
 
 function regexpOf(source: string, flags: string): RegExp {
-  // The standard asks for `v`. It rejects classes such as `[a-z-]`, which older runtimes accept.
+  // The specification requires the `v` flag. Fall back to `u` for classes such as `[a-z-]`, which older runtimes accept.
   for (const syntax of ["v", "u"]) {
     try {
       return new RegExp(source, flags + syntax);
@@ -65,7 +65,7 @@ export class URLPattern {
 
   constructor(pattern: unknown = undefined, second: unknown = undefined, third: unknown = undefined) {
     const input = inputOf(pattern);
-    // A `URL` has no options, and can only be meant as the base.
+    // A `URL` in second position is always the base, never the options.
     const isOptions = second === undefined || second === null || (isObject(second) && !(second instanceof URL));
     const base = isOptions && (third === undefined || second === undefined) ? null : usv(second);
     const { ignoreCase } = dictionary((base === null ? (second ?? third) : third) as URLPatternOptions, "the options");

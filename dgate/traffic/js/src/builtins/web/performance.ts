@@ -4,7 +4,7 @@ import { tag } from "dgate:idl";
 import native from "dgate:native";
 
 const now: () => number = native.now;
-// The engine's own `timeOrigin` is a value of the monotonic clock, and cannot be changed.
+// The engine's `timeOrigin` is a read-only monotonic clock value, so derive the Unix time here.
 const origin = Date.now() - now();
 let exists = false;
 

@@ -1,29 +1,29 @@
-// `tee`, `pipeTo` and `pipeThrough` of `ReadableStream`. They work on the state `s` of `streams.js`.
+// Implements `tee`, `pipeTo` and `pipeThrough` for `ReadableStream`. The functions operate on the internal stream states from `streams.js` and `writable.js`.
 import { isSignal, onAbort } from "dgate:events";
 import { copyOf, dictionary, load } from "dgate:idl";
-import { Deferred, handled } from "dgate:queue";
-import { acquire, begin, cancel, fail, finish, newReadable, open, push, read, release, stateOf } from "dgate:streams";
+import { Deferred, markHandled } from "dgate:queue";
+import { acquire, begin, cancel, fail, finish, newReadable, canEnqueue, push, read, release, stateOf } from "dgate:streams";
 import * as writable from "dgate:writable";
 
 const noop = () => {};
 
-// If the reader of a branch has brought a buffer, the source gets a copy of it.
+// Reads on behalf of a branch. If the branch has a pending BYOB read, the source gets a copy of its buffer.
 function readFor(branch, reader, request) {
   const pull = branch.pulls?.[0];
   reader.byob = pull !== undefined;
   if (pull === undefined) read(reader, request);
-  else load("dgate:web/bytes").readInto(reader.s, reader, new Uint8Array(pull.buffer, pull.offset, pull.length).slice(pull.filled), 1, request);
+  else load("dgate:web/bytes").readInto(reader.stream, reader, new Uint8Array(pull.buffer, pull.offset, pull.length).slice(pull.filled), 1, request);
 }
 
-// A branch fails alone if it ends within an element of a view.
+// Closes a branch. If it ends in the middle of a typed array element, only that branch fails.
 function end(branch) {
   try {
-    if (open(branch)) finish(branch);
+    if (canEnqueue(branch)) finish(branch);
   } catch {}
 }
 
-export function tee(s) {
-  const reader = acquire(s), branches = [], canceled = [false, false], reasons = [], done = new Deferred();
+export function tee(source) {
+  const reader = acquire(source), branches = [], canceled = [false, false], reasons = [], done = new Deferred();
   let reading = false, again;
   const pull = (i) => {
     if (reading) {
@@ -33,12 +33,12 @@ export function tee(s) {
     reading = true;
     readFor(branches[i], reader, {
       chunk(chunk) {
-        // In a microtask, so that an error of the stream arrives before the data that was read with it.
+        // Defer to a microtask, so that a stream error is observed before the chunk that was read with it.
         queueMicrotask(() => {
           again = undefined;
-          const second = s.bytes && !canceled[0] && !canceled[1] ? copyOf(chunk) : chunk;
-          if (open(branches[0])) push(branches[0], chunk);
-          if (open(branches[1])) push(branches[1], second);
+          const second = source.bytes && !canceled[0] && !canceled[1] ? copyOf(chunk) : chunk;
+          if (canEnqueue(branches[0])) push(branches[0], chunk);
+          if (canEnqueue(branches[1])) push(branches[1], second);
           reading = false;
           if (again !== undefined) pull(again);
         });
@@ -58,10 +58,10 @@ export function tee(s) {
     const stop = (reason) => {
       canceled[i] = true;
       reasons[i] = reason;
-      if (canceled[1 - i]) done.resolve(cancel(s, reasons));
+      if (canceled[1 - i]) done.resolve(cancel(source, reasons));
       return done.promise;
     };
-    branches.push(newReadable({ pull: () => pull(i), cancel: stop }, undefined, s.bytes ? 0 : 1, s.bytes));
+    branches.push(newReadable({ pull: () => pull(i), cancel: stop }, undefined, source.bytes ? 0 : 1, source.bytes));
   }
   for (const branch of branches) begin(branch, Promise.resolve());
   reader.closed.promise.then(undefined, (error) => {
@@ -71,10 +71,10 @@ export function tee(s) {
   return branches.map((branch) => branch.self);
 }
 
-function pipe(s, w, { preventClose, preventAbort, preventCancel, signal }) {
-  const reader = acquire(s), writer = writable.acquire(w), result = new Deferred();
+function pipe(source, dest, { preventClose, preventAbort, preventCancel, signal }) {
+  const reader = acquire(source), writer = writable.acquire(dest), result = new Deferred();
   let ending = false, lastWrite = Promise.resolve(), unlisten = noop;
-  s.disturbed = true;
+  source.disturbed = true;
 
   const settle = (failed, error) => {
     writable.release(writer);
@@ -97,18 +97,18 @@ function pipe(s, w, { preventClose, preventAbort, preventCancel, signal }) {
       if (action === undefined) return settle(failed, error);
       action().then(() => settle(failed, error), (e) => settle(true, e));
     };
-    if (w.state === "writable" && !writable.closing(w)) written().then(act);
+    if (dest.state === "writable" && !writable.isClosing(dest)) written().then(act);
     else act();
   };
-  const sourceFailed = (error) => shutdown(preventAbort ? undefined : () => writable.abort(w, error), true, error);
+  const sourceFailed = (error) => shutdown(preventAbort ? undefined : () => writable.abort(dest, error), true, error);
   const sourceClosed = () => shutdown(preventClose ? undefined : () => writable.closeOrPropagate(writer));
-  const sinkFailed = (error) => shutdown(preventCancel ? undefined : () => cancel(s, error), true, error);
+  const sinkFailed = (error) => shutdown(preventCancel ? undefined : () => cancel(source, error), true, error);
 
   if (signal !== undefined) {
     const stop = () => {
       const error = signal.reason, actions = [];
-      if (!preventAbort) actions.push(() => (w.state === "writable" ? writable.abort(w, error) : Promise.resolve()));
-      if (!preventCancel) actions.push(() => (s.state === "readable" ? cancel(s, error) : Promise.resolve()));
+      if (!preventAbort) actions.push(() => (dest.state === "writable" ? writable.abort(dest, error) : Promise.resolve()));
+      if (!preventCancel) actions.push(() => (source.state === "readable" ? cancel(source, error) : Promise.resolve()));
       shutdown(() => Promise.all(actions.map((action) => action())), true, error);
     };
     if (signal.aborted) {
@@ -118,15 +118,15 @@ function pipe(s, w, { preventClose, preventAbort, preventCancel, signal }) {
     unlisten = onAbort(signal, stop);
   }
 
-  if (s.state === "errored") sourceFailed(s.error);
+  if (source.state === "errored") sourceFailed(source.error);
   else reader.closed.promise.then(undefined, sourceFailed);
-  if (w.state === "errored") sinkFailed(w.error);
+  if (dest.state === "errored") sinkFailed(dest.error);
   else writer.closed.promise.then(undefined, sinkFailed);
-  if (s.state === "closed") sourceClosed();
+  if (source.state === "closed") sourceClosed();
   else reader.closed.promise.then(sourceClosed, noop);
-  if (writable.closing(w) || w.state === "closed") {
+  if (writable.isClosing(dest) || dest.state === "closed") {
     const error = new TypeError("the destination is closed");
-    shutdown(preventCancel ? undefined : () => cancel(s, error), true, error);
+    shutdown(preventCancel ? undefined : () => cancel(source, error), true, error);
   }
 
   const step = () => {
@@ -135,7 +135,7 @@ function pipe(s, w, { preventClose, preventAbort, preventCancel, signal }) {
       if (ending) return;
       read(reader, {
         chunk(chunk) {
-          lastWrite = handled(writable.write(writer, chunk));
+          lastWrite = markHandled(writable.write(writer, chunk));
           step();
         },
         close: noop,
@@ -153,18 +153,18 @@ function optionsOf(options) {
   return { preventClose: Boolean(preventClose), preventAbort: Boolean(preventAbort), preventCancel: Boolean(preventCancel), signal };
 }
 
-function start(s, destination, options, what) {
-  const w = writable.writableOf(destination), settings = optionsOf(options);
-  if (s.reader !== null) throw new TypeError("the stream is locked to a reader");
-  if (w.writer !== null) throw new TypeError(`${what} is locked to a writer`);
-  return pipe(s, w, settings);
+function start(source, destination, options, what) {
+  const dest = writable.writableOf(destination), settings = optionsOf(options);
+  if (source.reader !== null) throw new TypeError("the stream is locked to a reader");
+  if (dest.writer !== null) throw new TypeError(`${what} is locked to a writer`);
+  return pipe(source, dest, settings);
 }
 
-export const pipeTo = (s, destination, options) => start(s, destination, options, "the destination");
+export const pipeTo = (source, destination, options) => start(source, destination, options, "the destination");
 
-export function pipeThrough(s, transform, options) {
+export function pipeThrough(source, transform, options) {
   const { readable } = dictionary(transform, "the transform");
   stateOf(readable);
-  handled(start(s, transform.writable, options, "the writable side"));
+  markHandled(start(source, transform.writable, options, "the writable side"));
   return readable;
 }

@@ -1,8 +1,10 @@
+// Building blocks shared by the web streams: deferred promises, user callbacks, queuing strategies and the chunk queue.
+
 import { dictionary } from "dgate:idl";
 
 const noop = () => {};
 
-export const handled = (promise) => {
+export const markHandled = (promise) => {
   promise.then(undefined, noop);
   return promise;
 };
@@ -12,28 +14,28 @@ export class Deferred {
   constructor() {
     const { promise, resolve, reject } = Promise.withResolvers();
     this.promise = promise;
-    this.fulfil = resolve;
-    this.refuse = reject;
+    this.resolvePromise = resolve;
+    this.rejectPromise = reject;
   }
   resolve(value) {
     this.pending = false;
-    this.fulfil(value);
+    this.resolvePromise(value);
   }
   reject(error) {
     this.pending = false;
-    this.refuse(error);
+    this.rejectPromise(error);
   }
-  // Rejects this promise if it is pending, otherwise returns a new rejected one. It counts as handled.
+  // Rejects this deferred if it is pending, or else returns a new rejected one. The rejection is marked as handled.
   rejected(error) {
-    const one = this.pending ? this : new Deferred();
-    handled(one.promise);
-    one.reject(error);
-    return one;
+    const deferred = this.pending ? this : new Deferred();
+    markHandled(deferred.promise);
+    deferred.reject(error);
+    return deferred;
   }
 }
 
-// Calls a callback of the user and returns its result as a promise.
-export function attempt(callback, self, args) {
+// Calls a user callback and returns its result or exception as a promise.
+export function callAsPromise(callback, self, args) {
   try {
     return Promise.resolve(Reflect.apply(callback, self, args));
   } catch (error) {
@@ -41,19 +43,19 @@ export function attempt(callback, self, args) {
   }
 }
 
-// Set by `node/frames.ts`.
+// Binds callbacks to the current async context. Set when `node/frames.ts` is loaded.
 let bind;
 export function bindCallbacksWith(binder) {
   bind = binder;
 }
 
-export function method(object, name, what) {
+export function getCallback(object, name, what) {
   const callback = object[name];
   if (callback !== undefined && typeof callback !== "function") throw new TypeError(`${name} of ${what} is not a function`);
   return bind && callback ? bind(callback) : callback;
 }
 
-export function strategyOf(strategy, mark) {
+export function parseStrategy(strategy, mark) {
   const { highWaterMark = mark, size } = dictionary(strategy, "the queuing strategy");
   const number = highWaterMark === undefined ? undefined : Number(highWaterMark);
   if (size !== undefined && typeof size !== "function") throw new TypeError("size of the queuing strategy is not a function");

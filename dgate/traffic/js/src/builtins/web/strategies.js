@@ -1,8 +1,8 @@
-// The two queuing strategies of streams.
-import { isObject, need, tag } from "dgate:idl";
+// `ByteLengthQueuingStrategy` and `CountQueuingStrategy` (WHATWG Streams). `const _ = this.#field` is a brand check that throws for other receivers.
+import { isObject, requireArguments, tag } from "dgate:idl";
 
-function markOf(init, what) {
-  need([init], 1, what);
+function readHighWaterMark(init, what) {
+  requireArguments([init], 1, what);
   if (!isObject(init) || init.highWaterMark === undefined) throw new TypeError(`${what} needs { highWaterMark }`);
   return Number(init.highWaterMark);
 }
@@ -10,29 +10,29 @@ function markOf(init, what) {
 const byteSize = { size: (chunk) => chunk.byteLength }.size, countSize = { size: () => 1 }.size;
 
 export class ByteLengthQueuingStrategy {
-  #mark;
+  #highWaterMark;
   constructor(init) {
-    this.#mark = markOf(init, "ByteLengthQueuingStrategy");
+    this.#highWaterMark = readHighWaterMark(init, "ByteLengthQueuingStrategy");
   }
   get highWaterMark() {
-    return this.#mark;
+    return this.#highWaterMark;
   }
   get size() {
-    const _ = this.#mark;
+    const _ = this.#highWaterMark;
     return byteSize;
   }
 }
 
 export class CountQueuingStrategy {
-  #mark;
+  #highWaterMark;
   constructor(init) {
-    this.#mark = markOf(init, "CountQueuingStrategy");
+    this.#highWaterMark = readHighWaterMark(init, "CountQueuingStrategy");
   }
   get highWaterMark() {
-    return this.#mark;
+    return this.#highWaterMark;
   }
   get size() {
-    const _ = this.#mark;
+    const _ = this.#highWaterMark;
     return countSize;
   }
 }

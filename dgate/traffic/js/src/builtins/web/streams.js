@@ -1,9 +1,10 @@
-// `ReadableStream`. What few modules use is loaded later: pipes and `tee` from `pipe.js`, and reads into a buffer of the
-// reader from `bytes.ts`.
-import { define, dictionary, enforceRange, isObject, load, need, tag } from "dgate:idl";
-import { Deferred, Queue, attempt, handled, method, strategyOf } from "dgate:queue";
+// `ReadableStream` with its default reader and controllers (WHATWG Streams). Rarely used features are loaded on demand: piping and `tee` from `pipe.js`, and BYOB reads from `bytes.ts`.
+//
+// The classes are thin wrappers. Most functions operate on the internal state that `create` returns.
+import { define, dictionary, enforceRange, isObject, load, requireArguments, tag } from "dgate:idl";
+import { Deferred, Queue, callAsPromise, markHandled, getCallback, parseStrategy } from "dgate:queue";
 
-const ILLEGAL = {}, NATIVE = {};
+const INTERNAL = {}, NATIVE = {};
 const noop = () => {};
 
 const pipes = () => load("dgate:pipe"), buffers = () => load("dgate:web/bytes");
@@ -11,8 +12,8 @@ const pipes = () => load("dgate:pipe"), buffers = () => load("dgate:web/bytes");
 let makeController, makeReader;
 export let stateOf, nativeBodyOf, isDisturbed, isUnusable;
 
-// Calls a function of `bytes.ts` if reads into buffers wait.
-const withPulls = (s, name) => (s.pulls?.length > 0 ? buffers()[name](s, s.pulls) : null);
+// Calls the named function in `bytes.ts` if BYOB reads are pending.
+const withPulls = (stream, name) => (stream.pulls?.length > 0 ? buffers()[name](stream, stream.pulls) : null);
 
 // The state of a stream. `source` is {pull, cancel}, which both return promises; `bytes` marks a byte stream.
 function create(self, source, size, mark, bytes = false) {
@@ -22,102 +23,102 @@ function create(self, source, size, mark, bytes = false) {
   };
 }
 
-export function begin(s, started) {
+export function begin(stream, started) {
   started.then(
     () => {
-      s.started = true;
-      pullIfNeeded(s);
+      stream.started = true;
+      pullIfNeeded(stream);
     },
-    (error) => fail(s, error),
+    (error) => fail(stream, error),
   );
 }
 
-export const open = (s) => s.state === "readable" && !s.closing;
-export const desiredSize = (s) => (s.state === "errored" ? null : s.state === "closed" ? 0 : s.mark - s.queue.total);
+export const canEnqueue = (stream) => stream.state === "readable" && !stream.closing;
+export const desiredSize = (stream) => (stream.state === "errored" ? null : stream.state === "closed" ? 0 : stream.mark - stream.queue.total);
 
-export const wanted = (s) => open(s) && s.started && (s.reader?.requests.length > 0 || desiredSize(s) > 0);
+export const shouldPull = (stream) => canEnqueue(stream) && stream.started && (stream.reader?.requests.length > 0 || desiredSize(stream) > 0);
 
-export function pullIfNeeded(s) {
-  if (!wanted(s)) return;
-  if (s.pulling) {
-    s.pullAgain = true;
+export function pullIfNeeded(stream) {
+  if (!shouldPull(stream)) return;
+  if (stream.pulling) {
+    stream.pullAgain = true;
     return;
   }
-  s.pulling = true;
-  s.source.pull().then(
+  stream.pulling = true;
+  stream.source.pull().then(
     () => {
-      s.pulling = false;
-      if (s.pullAgain) {
-        s.pullAgain = false;
-        pullIfNeeded(s);
+      stream.pulling = false;
+      if (stream.pullAgain) {
+        stream.pullAgain = false;
+        pullIfNeeded(stream);
       }
     },
-    (error) => fail(s, error),
+    (error) => fail(stream, error),
   );
 }
 
-export function enqueue(s, chunk) {
-  if (!open(s)) throw new TypeError("the stream is closed or closing");
-  if (s.bytes) {
+export function enqueue(stream, chunk) {
+  if (!canEnqueue(stream)) throw new TypeError("the stream is closed or closing");
+  if (stream.bytes) {
     if (!ArrayBuffer.isView(chunk)) throw new TypeError("a chunk of a byte stream is not a view of an ArrayBuffer");
     if (chunk.byteLength === 0) throw new TypeError("a chunk of a byte stream is empty");
     const { byteOffset, byteLength } = chunk;
     chunk = new Uint8Array(chunk.buffer.transferToFixedLength(), byteOffset, byteLength);
   }
-  push(s, chunk);
+  push(stream, chunk);
 }
 
-export function push(s, chunk) {
-  if (s.pulls?.length > 0) return buffers().push(s, s.pulls, chunk);
-  const request = s.reader?.requests.shift();
+export function push(stream, chunk) {
+  if (stream.pulls?.length > 0) return buffers().push(stream, stream.pulls, chunk);
+  const request = stream.reader?.requests.shift();
   if (request !== undefined) request.chunk(chunk);
   else {
     try {
-      const { size } = s;
-      s.queue.push(chunk, s.bytes ? chunk.byteLength : size === undefined ? 1 : size(chunk));
+      const { size } = stream;
+      stream.queue.push(chunk, stream.bytes ? chunk.byteLength : size === undefined ? 1 : size(chunk));
     } catch (error) {
-      fail(s, error);
+      fail(stream, error);
       throw error;
     }
   }
-  pullIfNeeded(s);
+  pullIfNeeded(stream);
 }
 
-export function finish(s) {
-  if (!open(s)) throw new TypeError("the stream is closed or closing");
-  s.closing = true;
-  if (s.queue.items.length > 0) return;
-  withPulls(s, "beforeClose");
-  close(s);
+export function finish(stream) {
+  if (!canEnqueue(stream)) throw new TypeError("the stream is closed or closing");
+  stream.closing = true;
+  if (stream.queue.items.length > 0) return;
+  withPulls(stream, "beforeClose");
+  close(stream);
 }
 
-// Follows a read from the queue.
-export function drained(s) {
-  if (s.closing && s.queue.items.length === 0) close(s);
-  else pullIfNeeded(s);
+// Called after reading from the queue, to complete a pending close or pull more data.
+export function drained(stream) {
+  if (stream.closing && stream.queue.items.length === 0) close(stream);
+  else pullIfNeeded(stream);
 }
 
-function close(s) {
-  s.state = "closed";
-  s.source = null;
-  const { reader } = s;
+function close(stream) {
+  stream.state = "closed";
+  stream.source = null;
+  const { reader } = stream;
   if (reader === null) return;
   reader.closed.resolve();
-  // The reads of a BYOB reader wait until the source gives their buffers back.
-  if (reader.byob && s.pulls?.length > 0) return;
+  // BYOB reads stay pending until the source returns their buffers.
+  if (reader.byob && stream.pulls?.length > 0) return;
   const { requests } = reader;
   reader.requests = [];
   for (const request of requests) request.close();
 }
 
-export function fail(s, error) {
-  if (s.state !== "readable") return;
-  s.state = "errored";
-  s.error = error;
-  s.queue.clear();
-  withPulls(s, "clear");
-  s.source = null;
-  const { reader } = s;
+export function fail(stream, error) {
+  if (stream.state !== "readable") return;
+  stream.state = "errored";
+  stream.error = error;
+  stream.queue.clear();
+  withPulls(stream, "clear");
+  stream.source = null;
+  const { reader } = stream;
   if (reader === null) return;
   reader.closed.reject(error);
   const { requests } = reader;
@@ -125,25 +126,25 @@ export function fail(s, error) {
   for (const request of requests) request.error(error);
 }
 
-export function cancel(s, reason) {
-  s.disturbed = true;
-  if (s.state === "closed") return Promise.resolve();
-  if (s.state === "errored") return Promise.reject(s.error);
-  const { source } = s;
-  s.queue.clear();
-  withPulls(s, "clear");
-  close(s);
+export function cancel(stream, reason) {
+  stream.disturbed = true;
+  if (stream.state === "closed") return Promise.resolve();
+  if (stream.state === "errored") return Promise.reject(stream.error);
+  const { source } = stream;
+  stream.queue.clear();
+  withPulls(stream, "clear");
+  close(stream);
   return source.cancel(reason).then(noop);
 }
 
-// The state of a reader. Pipes, tees and the gateway use it without the reader object.
-export function acquire(s) {
-  if (s.reader !== null) throw new TypeError("the stream is locked to a reader");
-  const reader = { s, requests: [], closed: new Deferred() };
-  handled(reader.closed.promise);
-  s.reader = reader;
-  if (s.state === "closed") reader.closed.resolve();
-  else if (s.state === "errored") reader.closed.reject(s.error);
+// Locks the stream and returns a reader's internal state. Pipes, tees and the gateway use it without a reader object.
+export function acquire(stream) {
+  if (stream.reader !== null) throw new TypeError("the stream is locked to a reader");
+  const reader = { stream, requests: [], closed: new Deferred() };
+  markHandled(reader.closed.promise);
+  stream.reader = reader;
+  if (stream.state === "closed") reader.closed.resolve();
+  else if (stream.state === "errored") reader.closed.reject(stream.error);
   return reader;
 }
 
@@ -151,80 +152,80 @@ export function release(reader) {
   const error = new TypeError("the reader was released"), { requests } = reader;
   reader.closed = reader.closed.rejected(error);
   reader.requests = [];
-  withPulls(reader.s, "release");
-  reader.s.reader = null;
-  reader.s = null;
+  withPulls(reader.stream, "release");
+  reader.stream.reader = null;
+  reader.stream = null;
   for (const request of requests) request.error(error);
 }
 
 // `request` is {chunk, close, error}. Exactly one of them is called, once.
 export function read(reader, request) {
-  const { s } = reader, { queue } = s;
-  s.disturbed = true;
-  if (s.state === "closed") request.close();
-  else if (s.state === "errored") request.error(s.error);
+  const { stream } = reader, { queue } = stream;
+  stream.disturbed = true;
+  if (stream.state === "closed") request.close();
+  else if (stream.state === "errored") request.error(stream.error);
   else if (queue.items.length > 0) {
     const chunk = queue.shift();
-    drained(s);
+    drained(stream);
     request.chunk(chunk);
   } else {
-    if (s.allocate !== undefined) buffers().allocate(s, s.allocate);
+    if (stream.allocate !== undefined) buffers().allocate(stream, stream.allocate);
     reader.requests.push(request);
-    pullIfNeeded(s);
+    pullIfNeeded(stream);
   }
 }
 
 export class ReadableStreamDefaultController {
-  #s;
-  constructor(token, s) {
-    if (token !== ILLEGAL) throw new TypeError("Illegal constructor");
-    this.#s = s;
+  #stream;
+  constructor(token, stream) {
+    if (token !== INTERNAL) throw new TypeError("Illegal constructor");
+    this.#stream = stream;
   }
   static {
-    makeController = (s) => (s.bytes ? new ReadableByteStreamController(ILLEGAL, s) : new ReadableStreamDefaultController(ILLEGAL, s));
+    makeController = (stream) => (stream.bytes ? new ReadableByteStreamController(INTERNAL, stream) : new ReadableStreamDefaultController(INTERNAL, stream));
   }
   get desiredSize() {
-    return desiredSize(this.#s);
+    return desiredSize(this.#stream);
   }
   enqueue(chunk = undefined) {
-    enqueue(this.#s, chunk);
+    enqueue(this.#stream, chunk);
   }
   close() {
-    finish(this.#s);
+    finish(this.#stream);
   }
   error(reason = undefined) {
-    fail(this.#s, reason);
+    fail(this.#stream, reason);
   }
 }
 
 export class ReadableByteStreamController {
-  #s;
-  constructor(token, s) {
-    if (token !== ILLEGAL) throw new TypeError("Illegal constructor");
-    this.#s = s;
+  #stream;
+  constructor(token, stream) {
+    if (token !== INTERNAL) throw new TypeError("Illegal constructor");
+    this.#stream = stream;
   }
   get byobRequest() {
-    this.#s.responds = true;
-    return withPulls(this.#s, "offer");
+    this.#stream.responds = true;
+    return withPulls(this.#stream, "offer");
   }
   get desiredSize() {
-    return desiredSize(this.#s);
+    return desiredSize(this.#stream);
   }
   enqueue(chunk) {
-    need(arguments, 1, "enqueue");
-    enqueue(this.#s, chunk);
+    requireArguments(arguments, 1, "enqueue");
+    enqueue(this.#stream, chunk);
   }
   close() {
-    finish(this.#s);
+    finish(this.#stream);
   }
   error(reason = undefined) {
-    fail(this.#s, reason);
+    fail(this.#stream, reason);
   }
 }
 
 export class ReadableStream {
-  // The stream of a native body creates its state on first use, because most are only passed on.
-  #s;
+  // For a native body, the state is created on first use, because most bodies are only forwarded.
+  #stream;
   #body;
   /** @param {unknown} [source] @param {unknown} [strategy] */
   constructor(source = undefined, strategy = undefined) {
@@ -232,53 +233,53 @@ export class ReadableStream {
       this.#body = strategy;
       return;
     }
-    if (source === ILLEGAL) {
-      this.#s = create(this, strategy.source, strategy.size, strategy.mark, strategy.bytes);
+    if (source === INTERNAL) {
+      this.#stream = create(this, strategy.source, strategy.size, strategy.mark, strategy.bytes);
       return;
     }
     if (source === undefined) source = {};
     else if (!isObject(source)) throw new TypeError("the source is not an object");
-    const given = strategyOf(strategy), { autoAllocateChunkSize: chunkSize } = source;
-    const [onCancel, onPull, onStart] = ["cancel", "pull", "start"].map((name) => method(source, name, "the source"));
+    const queuing = parseStrategy(strategy), { autoAllocateChunkSize: chunkSize } = source;
+    const [onCancel, onPull, onStart] = ["cancel", "pull", "start"].map((name) => getCallback(source, name, "the source"));
     const { type } = source, bytes = type !== undefined;
     if (bytes && `${type}` !== "bytes") throw new TypeError(`invalid source type: ${String(type)}`);
-    const { mark = bytes ? 0 : 1, size } = given;
+    const { mark = bytes ? 0 : 1, size } = queuing;
     if (bytes && size !== undefined) throw new RangeError("a byte stream cannot have a size function");
-    const s = (this.#s = create(this, {
-      pull: () => (onPull === undefined ? Promise.resolve() : attempt(onPull, source, [s.controller])),
-      cancel: (reason) => (onCancel === undefined ? Promise.resolve() : attempt(onCancel, source, [reason])),
+    const stream = (this.#stream = create(this, {
+      pull: () => (onPull === undefined ? Promise.resolve() : callAsPromise(onPull, source, [stream.controller])),
+      cancel: (reason) => (onCancel === undefined ? Promise.resolve() : callAsPromise(onCancel, source, [reason])),
     }, size, mark, bytes));
-    if (bytes && chunkSize !== undefined) s.allocate = enforceRange(chunkSize, "autoAllocateChunkSize");
-    if (s.allocate === 0) throw new TypeError("autoAllocateChunkSize is zero");
-    s.controller = makeController(s);
-    begin(s, Promise.resolve(onStart?.call(source, s.controller)));
+    if (bytes && chunkSize !== undefined) stream.allocate = enforceRange(chunkSize, "autoAllocateChunkSize");
+    if (stream.allocate === 0) throw new TypeError("autoAllocateChunkSize is zero");
+    stream.controller = makeController(stream);
+    begin(stream, Promise.resolve(onStart?.call(source, stream.controller)));
   }
 
   static {
     stateOf = (value) => {
-      if (!isObject(value) || !(#s in value)) throw new TypeError("the argument is not a ReadableStream");
-      return (value.#s ??= nativeState(value, value.#body));
+      if (!isObject(value) || !(#stream in value)) throw new TypeError("the argument is not a ReadableStream");
+      return (value.#stream ??= nativeState(value, value.#body));
     };
-    nativeBodyOf = (stream) => stream.#body;
-    isDisturbed = (stream) => stream.#s !== undefined && stream.#s.disturbed;
-    isUnusable = (stream) => {
-      // `stateOf` reports an object that only inherits from ReadableStream, such as a proxy.
-      const s = #s in stream ? stream.#s : stateOf(stream);
-      return s !== undefined && (s.disturbed || s.reader !== null);
+    nativeBodyOf = (instance) => instance.#body;
+    isDisturbed = (instance) => instance.#stream !== undefined && instance.#stream.disturbed;
+    isUnusable = (instance) => {
+      // `stateOf` throws for an object that merely inherits from `ReadableStream`, such as a proxy.
+      const stream = #stream in instance ? instance.#stream : stateOf(instance);
+      return stream !== undefined && (stream.disturbed || stream.reader !== null);
     };
   }
 
   static from(iterable) {
-    need(arguments, 1, "ReadableStream.from");
+    requireArguments(arguments, 1, "ReadableStream.from");
     const asyncMethod = iterable?.[Symbol.asyncIterator], iterator = (asyncMethod ?? iterable?.[Symbol.iterator])?.call(iterable);
     if (!isObject(iterator)) throw new TypeError("the argument of ReadableStream.from is not iterable");
     const { next } = iterator, isAsync = asyncMethod !== undefined && asyncMethod !== null;
-    const s = newReadable({
+    const stream = newReadable({
       async pull() {
         const result = await next.call(iterator);
-        if (!isObject(result)) throw new TypeError("the iterator gave no object");
-        if (result.done) finish(s);
-        else enqueue(s, isAsync ? result.value : await result.value);
+        if (!isObject(result)) throw new TypeError("the iterator result is not an object");
+        if (result.done) finish(stream);
+        else enqueue(stream, isAsync ? result.value : await result.value);
       },
       async cancel(reason) {
         const end = iterator.return;
@@ -286,21 +287,21 @@ export class ReadableStream {
         if (!isObject(await end.call(iterator, reason))) throw new TypeError("return of the iterator returned a value that is not an object");
       },
     }, undefined, 0);
-    begin(s, Promise.resolve());
-    return s.self;
+    begin(stream, Promise.resolve());
+    return stream.self;
   }
 
   get locked() {
     return stateOf(this).reader !== null;
   }
   cancel(reason = undefined) {
-    if (!isObject(this) || !(#s in this)) return Promise.reject(new TypeError("cancel needs a ReadableStream"));
+    if (!isObject(this) || !(#stream in this)) return Promise.reject(new TypeError("cancel needs a ReadableStream"));
     if (this.locked) return Promise.reject(new TypeError("the stream is locked to a reader"));
     return cancel(stateOf(this), reason);
   }
   getReader(options = undefined) {
-    const s = stateOf(this), { mode } = dictionary(options, "the reader options");
-    if (mode === undefined) return makeReader(s);
+    const stream = stateOf(this), { mode } = dictionary(options, "the reader options");
+    if (mode === undefined) return makeReader(stream);
     if (`${mode}` !== "byob") throw new TypeError(`invalid reader mode: ${String(mode)}`);
     return new (buffers().ReadableStreamBYOBReader)(this);
   }
@@ -315,13 +316,13 @@ export class ReadableStream {
     }
   }
   pipeThrough(transform, options = undefined) {
-    const s = stateOf(this);
-    need(arguments, 1, "pipeThrough");
-    return pipes().pipeThrough(s, transform, options);
+    const stream = stateOf(this);
+    requireArguments(arguments, 1, "pipeThrough");
+    return pipes().pipeThrough(stream, transform, options);
   }
   values(options = undefined) {
-    const s = stateOf(this), { preventCancel } = dictionary(options, "the iterator options");
-    return new StreamIterator(acquire(s), Boolean(preventCancel));
+    const stream = stateOf(this), { preventCancel } = dictionary(options, "the iterator options");
+    return new StreamIterator(acquire(stream), Boolean(preventCancel));
   }
 }
 Object.defineProperty(ReadableStream.prototype, Symbol.asyncIterator, { value: ReadableStream.prototype.values, writable: true, configurable: true });
@@ -366,7 +367,7 @@ class StreamIterator {
     return this.#then(async () => {
       if (!this.#done) {
         this.#done = true;
-        const reader = this.#reader, canceled = this.#preventCancel ? undefined : cancel(reader.s, value);
+        const reader = this.#reader, canceled = this.#preventCancel ? undefined : cancel(reader.stream, value);
         release(reader);
         await canceled;
       }
@@ -381,22 +382,22 @@ tag(StreamIterator, "ReadableStream AsyncIterator");
 const released = () => Promise.reject(new TypeError("the reader was released"));
 
 export class ReadableStreamDefaultReader {
-  #r;
-  constructor(stream) {
-    this.#r = acquire(stateOf(stream));
+  #readerState;
+  constructor(instance) {
+    this.#readerState = acquire(stateOf(instance));
   }
   static {
-    makeReader = (s) => new ReadableStreamDefaultReader(s.self);
+    makeReader = (stream) => new ReadableStreamDefaultReader(stream.self);
   }
   get closed() {
-    return this.#r.closed.promise;
+    return this.#readerState.closed.promise;
   }
   cancel(reason = undefined) {
-    return this.#r.s === null ? released() : cancel(this.#r.s, reason);
+    return this.#readerState.stream === null ? released() : cancel(this.#readerState.stream, reason);
   }
   read() {
-    const reader = this.#r;
-    if (reader.s === null) return released();
+    const reader = this.#readerState;
+    if (reader.stream === null) return released();
     return new Promise((resolve, reject) => {
       read(reader, {
         chunk: (value) => resolve({ value, done: false }),
@@ -406,58 +407,58 @@ export class ReadableStreamDefaultReader {
     });
   }
   releaseLock() {
-    if (this.#r.s !== null) release(this.#r);
+    if (this.#readerState.stream !== null) release(this.#readerState);
   }
 }
 
-export const newReadable = (source, size, mark, bytes = false) => stateOf(new ReadableStream(ILLEGAL, { source, size, mark, bytes }));
+export const newReadable = (source, size, mark, bytes = false) => stateOf(new ReadableStream(INTERNAL, { source, size, mark, bytes }));
 
 define(ReadableStream, ReadableStreamDefaultReader, ReadableStreamDefaultController, ReadableByteStreamController);
 
 export const isStream = (value) => value instanceof ReadableStream;
-export const isLocked = (stream) => stateOf(stream).reader !== null;
+export const isLocked = (instance) => stateOf(instance).reader !== null;
 
 // A byte stream that pulls only when it is read. `body.pull()` returns a promise of a Uint8Array, or
 // of null at the end, and `body.cancel()` is optional.
 /** @returns {any} The class gets its async iterator at run time. */
 export const streamFrom = (body) => new ReadableStream(NATIVE, body);
 
-function nativeState(stream, body) {
-  const s = create(stream, {
+function nativeState(instance, body) {
+  const stream = create(instance, {
     async pull() {
       let chunk = await body.pull();
       while (chunk !== null && chunk.length === 0) chunk = await body.pull();
-      if (!open(s)) return;
-      if (chunk === null) finish(s);
-      else push(s, chunk);
+      if (!canEnqueue(stream)) return;
+      if (chunk === null) finish(stream);
+      else push(stream, chunk);
     },
-    cancel: () => attempt(body.cancel ?? noop, body, []),
+    cancel: () => callAsPromise(body.cancel ?? noop, body, []),
   }, undefined, 0, true);
-  begin(s, Promise.resolve());
-  return s;
+  begin(stream, Promise.resolve());
+  return stream;
 }
 
 // Reads all bytes of a stream. Beyond `limit` bytes, cancels the stream and rejects with the result of `tooLarge()`.
-export function readAll(stream, limit = Infinity, tooLarge = () => new RangeError(`the body is larger than ${limit} bytes`)) {
+export function readAll(instance, limit = Infinity, tooLarge = () => new RangeError(`the body is larger than ${limit} bytes`)) {
   return new Promise((resolve, reject) => {
-    const s = stateOf(stream), reader = acquire(s), chunks = [];
+    const stream = stateOf(instance), reader = acquire(stream), chunks = [];
     let size = 0;
-    const giveUp = (error) => {
-      handled(cancel(s, error));
+    const abort = (error) => {
+      markHandled(cancel(stream, error));
       release(reader);
       reject(error);
     };
     const request = {
       chunk(chunk) {
-        if (!(chunk instanceof Uint8Array)) return giveUp(new TypeError("a chunk of the body is not a Uint8Array"));
+        if (!(chunk instanceof Uint8Array)) return abort(new TypeError("a chunk of the body is not a Uint8Array"));
         size += chunk.length;
-        if (size > limit) return giveUp(tooLarge());
+        if (size > limit) return abort(tooLarge());
         chunks.push(chunk);
         step();
       },
       close() {
         release(reader);
-        if (s.bytes && chunks.length === 1 && size === chunks[0].buffer.byteLength) return resolve(chunks[0]);
+        if (stream.bytes && chunks.length === 1 && size === chunks[0].buffer.byteLength) return resolve(chunks[0]);
         const all = new Uint8Array(size);
         let at = 0;
         for (const chunk of chunks) {
@@ -472,7 +473,7 @@ export function readAll(stream, limit = Infinity, tooLarge = () => new RangeErro
       },
     };
     let running = false, more = false;
-    // A loop, because a recursion would grow with the number of queued chunks.
+    // Loop instead of recursing, so that the stack does not grow with the number of queued chunks.
     const step = () => {
       more = true;
       if (running) return;

@@ -10,17 +10,17 @@ export class TextEncoderStream {
 
   constructor() {
     // The first half of a surrogate pair at the end of a chunk.
-    let half = "";
+    let highSurrogate = "";
     const transformer: Transformer<unknown, Uint8Array> = {
       transform(chunk, controller) {
-        let text = `${half}${chunk}`;
+        let text = `${highSurrogate}${chunk}`;
         const last = text.charCodeAt(text.length - 1);
-        half = last >= 0xd800 && last <= 0xdbff ? text.slice(-1) : "";
-        if (half !== "") text = text.slice(0, -1);
+        highSurrogate = last >= 0xd800 && last <= 0xdbff ? text.slice(-1) : "";
+        if (highSurrogate !== "") text = text.slice(0, -1);
         if (text !== "") controller.enqueue(encoder.encode(text));
       },
       flush(controller) {
-        if (half !== "") controller.enqueue(encoder.encode(half));
+        if (highSurrogate !== "") controller.enqueue(encoder.encode(highSurrogate));
       },
     };
     this.#stream = new TransformStream(transformer);

@@ -1,58 +1,60 @@
+// `TransformStream` and its controller (WHATWG Streams). The functions operate on an internal state that connects a writable side (`writable.js`) to a readable side (`streams.js`).
+
 import { isObject, tag } from "dgate:idl";
-import { Deferred, attempt, method, strategyOf } from "dgate:queue";
+import { Deferred, callAsPromise, getCallback, parseStrategy } from "dgate:queue";
 import * as readable from "dgate:streams";
 import * as writable from "dgate:writable";
 
-const ILLEGAL = {};
+const INTERNAL = {};
 let makeController;
 
-function setBackpressure(t, backpressure) {
-  t.change?.resolve();
-  t.change = new Deferred();
-  t.backpressure = backpressure;
+function setBackpressure(stream, backpressure) {
+  stream.change?.resolve();
+  stream.change = new Deferred();
+  stream.backpressure = backpressure;
 }
 
-function errorWritable(t, error) {
-  t.transformer = null;
-  writable.errorIfNeeded(t.w, error);
-  if (t.backpressure) setBackpressure(t, false);
+function errorWritable(stream, error) {
+  stream.transformer = null;
+  writable.errorIfNeeded(stream.writable, error);
+  if (stream.backpressure) setBackpressure(stream, false);
 }
 
-function fail(t, error) {
-  readable.fail(t.r, error);
-  errorWritable(t, error);
+function fail(stream, error) {
+  readable.fail(stream.readable, error);
+  errorWritable(stream, error);
 }
 
-function enqueue(t, chunk) {
-  if (!readable.open(t.r)) throw new TypeError("the readable side is closed or closing");
+function enqueue(stream, chunk) {
+  if (!readable.canEnqueue(stream.readable)) throw new TypeError("the readable side is closed or closing");
   try {
-    readable.enqueue(t.r, chunk);
+    readable.enqueue(stream.readable, chunk);
   } catch (error) {
-    errorWritable(t, error);
-    throw t.r.error;
+    errorWritable(stream, error);
+    throw stream.readable.error;
   }
-  if (!readable.wanted(t.r) && !t.backpressure) setBackpressure(t, true);
+  if (!readable.shouldPull(stream.readable) && !stream.backpressure) setBackpressure(stream, true);
 }
 
-async function transform(t, chunk) {
-  if (t.backpressure) {
-    await t.change.promise;
-    if (t.w.state === "erroring") throw t.w.error;
+async function transform(stream, chunk) {
+  if (stream.backpressure) {
+    await stream.change.promise;
+    if (stream.writable.state === "erroring") throw stream.writable.error;
   }
   try {
-    await t.transformer.transform(chunk);
+    await stream.transformer.transform(chunk);
   } catch (error) {
-    fail(t, error);
+    fail(stream, error);
     throw error;
   }
 }
 
-// `ended` is a single promise for the first call of close, abort or cancel.
-function end(t, run, settled) {
-  if (t.ended !== null) return t.ended.promise;
-  t.ended = new Deferred();
-  const { promise } = t.ended, { transformer } = t;
-  t.transformer = null;
+// Ends the transform. Only the first close, abort or cancel runs; later calls share its promise.
+function end(stream, run, settled) {
+  if (stream.ended !== null) return stream.ended.promise;
+  stream.ended = new Deferred();
+  const { promise } = stream.ended, { transformer } = stream;
+  stream.transformer = null;
   (transformer === null ? Promise.resolve() : run(transformer)).then(
     () => settled(undefined),
     (error) => settled({ error }),
@@ -60,108 +62,108 @@ function end(t, run, settled) {
   return promise;
 }
 
-function abort(t, reason) {
-  return end(t, (transformer) => transformer.cancel(reason), (failed) => {
+function abort(stream, reason) {
+  return end(stream, (transformer) => transformer.cancel(reason), (failed) => {
     if (failed !== undefined) {
-      readable.fail(t.r, failed.error);
-      t.ended.reject(failed.error);
-    } else if (t.r.state === "errored") t.ended.reject(t.r.error);
+      readable.fail(stream.readable, failed.error);
+      stream.ended.reject(failed.error);
+    } else if (stream.readable.state === "errored") stream.ended.reject(stream.readable.error);
     else {
-      readable.fail(t.r, reason);
-      t.ended.resolve();
+      readable.fail(stream.readable, reason);
+      stream.ended.resolve();
     }
   });
 }
 
-function close(t) {
-  return end(t, (transformer) => transformer.flush(), (failed) => {
+function close(stream) {
+  return end(stream, (transformer) => transformer.flush(), (failed) => {
     if (failed !== undefined) {
-      readable.fail(t.r, failed.error);
-      t.ended.reject(failed.error);
-    } else if (t.r.state === "errored") t.ended.reject(t.r.error);
+      readable.fail(stream.readable, failed.error);
+      stream.ended.reject(failed.error);
+    } else if (stream.readable.state === "errored") stream.ended.reject(stream.readable.error);
     else {
-      if (readable.open(t.r)) readable.finish(t.r);
-      t.ended.resolve();
+      if (readable.canEnqueue(stream.readable)) readable.finish(stream.readable);
+      stream.ended.resolve();
     }
   });
 }
 
-function cancel(t, reason) {
-  return end(t, (transformer) => transformer.cancel(reason), (failed) => {
+function cancel(stream, reason) {
+  return end(stream, (transformer) => transformer.cancel(reason), (failed) => {
     if (failed !== undefined) {
-      errorWritable(t, failed.error);
-      t.ended.reject(failed.error);
-    } else if (t.w.state === "errored") t.ended.reject(t.w.error);
+      errorWritable(stream, failed.error);
+      stream.ended.reject(failed.error);
+    } else if (stream.writable.state === "errored") stream.ended.reject(stream.writable.error);
     else {
-      errorWritable(t, reason);
-      t.ended.resolve();
+      errorWritable(stream, reason);
+      stream.ended.resolve();
     }
   });
 }
 
 export class TransformStreamDefaultController {
-  #t;
-  constructor(token, t) {
-    if (token !== ILLEGAL) throw new TypeError("Illegal constructor");
-    this.#t = t;
+  #stream;
+  constructor(token, stream) {
+    if (token !== INTERNAL) throw new TypeError("Illegal constructor");
+    this.#stream = stream;
   }
   static {
-    makeController = (t) => new TransformStreamDefaultController(ILLEGAL, t);
+    makeController = (stream) => new TransformStreamDefaultController(INTERNAL, stream);
   }
   get desiredSize() {
-    return readable.desiredSize(this.#t.r);
+    return readable.desiredSize(this.#stream.readable);
   }
   enqueue(chunk = undefined) {
-    enqueue(this.#t, chunk);
+    enqueue(this.#stream, chunk);
   }
   error(reason = undefined) {
-    fail(this.#t, reason);
+    fail(this.#stream, reason);
   }
   terminate() {
-    const t = this.#t;
-    if (readable.open(t.r)) readable.finish(t.r);
-    errorWritable(t, new TypeError("the transform was terminated"));
+    const stream = this.#stream;
+    if (readable.canEnqueue(stream.readable)) readable.finish(stream.readable);
+    errorWritable(stream, new TypeError("the transform was terminated"));
   }
 }
 
 export class TransformStream {
-  #t;
+  #stream;
   /** @param {unknown} [transformer] @param {unknown} [writableStrategy] @param {unknown} [readableStrategy] */
   constructor(transformer = undefined, writableStrategy = undefined, readableStrategy = undefined) {
     if (transformer === undefined || transformer === null) transformer = {};
     else if (!isObject(transformer)) throw new TypeError("the transformer is not an object");
-    const [onStart, onTransform, onFlush, onCancel] = ["start", "transform", "flush", "cancel"].map((name) => method(transformer, name, "the transformer"));
+    const [onStart, onTransform, onFlush, onCancel] = ["start", "transform", "flush", "cancel"].map((name) => getCallback(transformer, name, "the transformer"));
     for (const type of ["readableType", "writableType"]) {
       if (transformer[type] !== undefined) throw new RangeError(`${type} is reserved`);
     }
-    const read = strategyOf(readableStrategy, 0), write = strategyOf(writableStrategy, 1), started = Promise.withResolvers();
-    const call = (callback, ...args) => (callback === undefined ? Promise.resolve() : attempt(callback, transformer, args));
-    const t = (this.#t = { r: null, w: null, change: null, backpressure: undefined, ended: null, transformer: null });
-    const controller = makeController(t);
-    t.w = writable.newWritable({
-      write: (chunk) => transform(t, chunk), close: () => close(t), abort: (reason) => abort(t, reason),
+    const read = parseStrategy(readableStrategy, 0), write = parseStrategy(writableStrategy, 1), started = Promise.withResolvers();
+    const call = (callback, ...args) => (callback === undefined ? Promise.resolve() : callAsPromise(callback, transformer, args));
+    const stream = (this.#stream = { readable: null, writable: null, change: null, backpressure: undefined, ended: null, transformer: null });
+    const controller = makeController(stream);
+    stream.writable = writable.newWritable({
+      write: (chunk) => transform(stream, chunk), close: () => close(stream), abort: (reason) => abort(stream, reason),
     }, write.size, write.mark);
-    t.r = readable.newReadable({
+    stream.readable = readable.newReadable({
       pull() {
-        setBackpressure(t, false);
-        return t.change.promise;
+        setBackpressure(stream, false);
+        return stream.change.promise;
       },
-      cancel: (reason) => cancel(t, reason),
+      cancel: (reason) => cancel(stream, reason),
     }, read.size, read.mark);
-    setBackpressure(t, true);
-    t.transformer = {
-      transform: (chunk) => (onTransform === undefined ? attempt(enqueue, undefined, [t, chunk]) : attempt(onTransform, transformer, [chunk, controller])),
+    setBackpressure(stream, true);
+    stream.transformer = {
+      transform: (chunk) => (onTransform === undefined ? callAsPromise(enqueue, undefined, [stream, chunk]) : callAsPromise(onTransform, transformer, [chunk, controller])),
       flush: () => call(onFlush, controller), cancel: (reason) => call(onCancel, reason),
     };
-    writable.begin(t.w, started.promise);
-    readable.begin(t.r, started.promise);
+    writable.begin(stream.writable, started.promise);
+    readable.begin(stream.readable, started.promise);
     started.resolve(onStart && Reflect.apply(onStart, transformer, [controller]));
   }
   get readable() {
-    return this.#t.r.self;
+    return this.#stream.readable.self;
   }
   get writable() {
-    return this.#t.w.self;
+    return this.#stream.writable.self;
   }
 }
 

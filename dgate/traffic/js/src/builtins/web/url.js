@@ -1,5 +1,7 @@
+// `URL` and `URLSearchParams` (WHATWG URL). `url.rs` does the parsing. A URL is stored as its href plus component offsets, and search parameters as a flat list of alternating names and values.
+
 import native from "dgate:native";
-import { define, isObject, need, tag, usv } from "dgate:idl";
+import { define, isObject, requireArguments, tag, usv } from "dgate:idl";
 
 const { urlParse, urlSet, queryParse, queryText } = native;
 // The result of urlParse and urlSet: the href, followed by the positions of its parts.
@@ -8,10 +10,10 @@ const HOST_START = 6, HOST_END = 7, PORT_START = 8, PORT_END = 9, PATH_START = 1
 const PROTOCOL = 0, USERNAME = 1, PASSWORD = 2, HOST = 3, HOSTNAME = 4, PORT = 5, PATHNAME = 6, SEARCH = 7, HASH = 8;
 
 let linkParams, relinkParams;
-// The parameters of a query without its question mark.
+// Creates `URLSearchParams` from a query string that has no leading question mark.
 export let paramsFrom;
 
-const withoutMark = (text) => (text.startsWith("?") ? text.slice(1) : text);
+const stripQuestionMark = (text) => (text.startsWith("?") ? text.slice(1) : text);
 
 function listFrom(init) {
   const list = [];
@@ -53,15 +55,15 @@ Object.setPrototypeOf(ParamsIterator.prototype, Iterator.prototype);
 tag(ParamsIterator, "URLSearchParams Iterator");
 
 export class URLSearchParams {
-  // The text from which the list is parsed. Null after a change.
+  // The query string, which is parsed into `#list` on demand. Null after a modification.
   #text = "";
   #list = null;
-  // The parts of its URL. A reference to the URL would be a cycle, which only the garbage collector frees.
+  // The owning URL's parts. Referencing the URL itself would create a cycle, which reference counting cannot free.
   #parts = null;
 
   constructor(init = "") {
     if (init === "") return;
-    if (!isObject(init)) this.#text = withoutMark(usv(init));
+    if (!isObject(init)) this.#text = stripQuestionMark(usv(init));
     else this.#list = listFrom(init);
   }
 
@@ -97,39 +99,39 @@ export class URLSearchParams {
   }
   append(name, value) {
     const list = this.#items();
-    need(arguments, 2, "append");
+    requireArguments(arguments, 2, "append");
     list.push(usv(name), usv(value));
     this.#changed();
   }
   delete(name, value = undefined) {
     this.#items();
-    need(arguments, 1, "delete");
+    requireArguments(arguments, 1, "delete");
     name = usv(name);
     if (value !== undefined) value = usv(value);
-    const list = this.#items(), kept = [];
+    const list = this.#items(), remaining = [];
     for (let i = 0; i < list.length; i += 2) {
-      if (list[i] !== name || (value !== undefined && list[i + 1] !== value)) kept.push(list[i], list[i + 1]);
+      if (list[i] !== name || (value !== undefined && list[i + 1] !== value)) remaining.push(list[i], list[i + 1]);
     }
-    this.#list = kept;
+    this.#list = remaining;
     this.#changed();
   }
   get(name) {
     const list = this.#items();
-    if (name === undefined) need(arguments, 1, "get");
+    if (name === undefined) requireArguments(arguments, 1, "get");
     name = usv(name);
     for (let i = 0; i < list.length; i += 2) if (list[i] === name) return list[i + 1];
     return null;
   }
   getAll(name) {
     const list = this.#items(), all = [];
-    if (name === undefined) need(arguments, 1, "getAll");
+    if (name === undefined) requireArguments(arguments, 1, "getAll");
     name = usv(name);
     for (let i = 0; i < list.length; i += 2) if (list[i] === name) all.push(list[i + 1]);
     return all;
   }
   has(name, value = undefined) {
     const list = this.#items();
-    if (name === undefined) need(arguments, 1, "has");
+    if (name === undefined) requireArguments(arguments, 1, "has");
     name = usv(name);
     if (value !== undefined) value = usv(value);
     for (let i = 0; i < list.length; i += 2) {
@@ -139,20 +141,20 @@ export class URLSearchParams {
   }
   set(name, value) {
     this.#items();
-    need(arguments, 2, "set");
+    requireArguments(arguments, 2, "set");
     name = usv(name);
     value = usv(value);
-    const list = this.#items(), kept = [];
+    const list = this.#items(), remaining = [];
     let found = false;
     for (let i = 0; i < list.length; i += 2) {
-      if (list[i] !== name) kept.push(list[i], list[i + 1]);
+      if (list[i] !== name) remaining.push(list[i], list[i + 1]);
       else if (!found) {
         found = true;
-        kept.push(name, value);
+        remaining.push(name, value);
       }
     }
-    if (!found) kept.push(name, value);
-    this.#list = kept;
+    if (!found) remaining.push(name, value);
+    this.#list = remaining;
     this.#changed();
   }
   sort() {
@@ -192,10 +194,10 @@ function parse(url, base) {
   return urlParse(usv(url), base === undefined ? undefined : usv(base));
 }
 
-// Omits the URL, which may be the secret address of a webhook, because exceptions are logged.
+// Omits the URL, because exceptions are logged and URLs such as webhooks can be secret.
 const invalid = () => new TypeError("Invalid URL");
 
-// A URL whose `searchParams` is an object that was created from the same text before, with its changes since then.
+// Creates a URL that adopts an existing `URLSearchParams` for the same query, including any changes made to it.
 export let urlWith;
 
 export class URL {
@@ -203,7 +205,7 @@ export class URL {
   #params = null;
 
   constructor(url, base = undefined) {
-    if (url === undefined) need(arguments, 1, "URL");
+    if (url === undefined) requireArguments(arguments, 1, "URL");
     this.#parts = parse(url, base);
     if (this.#parts === undefined) throw invalid();
   }
@@ -217,12 +219,12 @@ export class URL {
   }
   /** @param {unknown} [url] @param {unknown} [base] */
   static parse(url, base = undefined) {
-    need(arguments, 1, "URL.parse");
+    requireArguments(arguments, 1, "URL.parse");
     const parts = parse(url, base);
     return parts === undefined ? null : new URL(parts[HREF]);
   }
   static canParse(url, base = undefined) {
-    need(arguments, 1, "URL.canParse");
+    requireArguments(arguments, 1, "URL.canParse");
     return parse(url, base) !== undefined;
   }
 
@@ -242,7 +244,7 @@ export class URL {
     if (this.#params !== null) linkParams(this.#params, parts);
   }
   #relink() {
-    if (this.#params !== null) relinkParams(this.#params, withoutMark(this.search));
+    if (this.#params !== null) relinkParams(this.#params, stripQuestionMark(this.search));
   }
 
   get href() {

@@ -1,4 +1,4 @@
-//! Native functions of `url.js` for `URL` and `URLSearchParams`, based on the `url` crate.
+//! Native functions for `URL` and `URLSearchParams` (`url.js`), based on the `url` crate.
 //!
 //! The classes are written in JavaScript. There, a URL is its href and the offsets of its parts, so that a getter only
 //! slices a string and needs no native call. Parsing, setters and form encoding are native.
@@ -21,13 +21,13 @@ pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("queryText", Function::new(ctx.clone(), query_text)?)
 }
 
-/// The estimate for parsing a URL or a part of one. Punycode makes a host in another script a hundred times slower.
+/// Estimates the time to parse a URL or component. Punycode makes non-ASCII hosts about a hundred times slower.
 pub(super) fn time_to_parse(text: &str) -> Duration {
     let factor = if text.is_ascii() { 1 } else { 100 };
     time_for_text(text.len().saturating_mul(factor))
 }
 
-/// Parses a URL, relative to a base if there is one. Returns nothing if it is invalid.
+/// Parses a URL against an optional base. Returns `None` if it is invalid.
 fn parse<'js>(
     ctx: Ctx<'js>,
     Text(input): Text,
@@ -44,7 +44,7 @@ fn parse<'js>(
         .transpose()
 }
 
-/// The href of a URL and the offsets that `url.js` defines.
+/// Builds an array of the href and the component offsets, in the order that `url.js` expects.
 fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Value<'js>> {
     let end = |position| url[..position].len();
     let port_end = end(Position::AfterPort);
@@ -75,7 +75,7 @@ fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Value<'js>> {
     Ok(LightValue::array(ctx, record)?.into_value())
 }
 
-/// Applies a setter to a URL. Returns nothing if the standard requires no change.
+/// Applies a component setter to a URL. Returns `None` if the specification says to ignore the value.
 fn set<'js>(
     ctx: Ctx<'js>,
     Text(href): Text,
@@ -127,11 +127,11 @@ fn query_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
 
 /// The inverse of [`query_parse`].
 fn query_text(list: Array<'_>) -> Result<String> {
-    let texts = list.iter::<Text>().collect::<Result<Vec<_>>>()?;
-    let bytes = texts.iter().map(|Text(text)| text.len() + 1).sum();
+    let strings = list.iter::<Text>().collect::<Result<Vec<_>>>()?;
+    let bytes = strings.iter().map(|Text(text)| text.len() + 1).sum();
     long_calls::run(list.ctx(), time_for_text(bytes), move || {
         let mut query = form_urlencoded::Serializer::new(String::new());
-        for [Text(name), Text(value)] in texts.as_chunks().0 {
+        for [Text(name), Text(value)] in strings.as_chunks().0 {
             query.append_pair(name, value);
         }
         query.finish()

@@ -1,4 +1,6 @@
-import { later } from "dgate:idl";
+// Installs the web platform globals, most of them lazily, and re-exports the internal functions that `runtime.js` needs.
+
+import { defineLazyGlobals } from "dgate:idl";
 import "dgate:events";
 import "dgate:url";
 
@@ -6,15 +8,15 @@ export { hrefOf, paramsFrom, urlWith } from "dgate:url";
 export { isSignal, newSignal, abortSignal, onAbort } from "dgate:events";
 export { readAll, streamFrom, isStream, isDisturbed, isLocked, isUnusable, nativeBodyOf } from "dgate:streams";
 
-later("dgate:console", ["console"], false);
-later("dgate:console", ["reportError"], true);
+defineLazyGlobals("dgate:console", ["console"], false);
+defineLazyGlobals("dgate:console", ["reportError"], true);
 
-later("dgate:encoding", ["TextDecoder", "TextEncoder"], false);
-later("dgate:strategies", ["ByteLengthQueuingStrategy", "CountQueuingStrategy"], false);
-later("dgate:clone", ["structuredClone"], true);
-later("dgate:transform", ["TransformStream", "TransformStreamDefaultController"], false);
-later("dgate:writable", ["WritableStream", "WritableStreamDefaultController", "WritableStreamDefaultWriter"], false);
-later("dgate:finalization", ["FinalizationRegistry"], false);
+defineLazyGlobals("dgate:encoding", ["TextDecoder", "TextEncoder"], false);
+defineLazyGlobals("dgate:strategies", ["ByteLengthQueuingStrategy", "CountQueuingStrategy"], false);
+defineLazyGlobals("dgate:clone", ["structuredClone"], true);
+defineLazyGlobals("dgate:transform", ["TransformStream", "TransformStreamDefaultController"], false);
+defineLazyGlobals("dgate:writable", ["WritableStream", "WritableStreamDefaultController", "WritableStreamDefaultWriter"], false);
+defineLazyGlobals("dgate:finalization", ["FinalizationRegistry"], false);
 
 const navigator = Object.freeze({ userAgent: "DGate" });
 for (const [name, value] of Object.entries({ self: globalThis, navigator })) {

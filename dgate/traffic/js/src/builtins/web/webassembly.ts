@@ -1,5 +1,4 @@
-// The global `WebAssembly`, which runs nothing. Frameworks start to compile a module while they load, also if no request
-// needs it. So its functions fail in the way that callers expect, with a message that names what is missing.
+// A stub for the global `WebAssembly`, which DGate does not support. Some frameworks start compiling WebAssembly at load time even if no request uses it, so these functions fail with the error type that callers expect and a message that explains why.
 
 class CompileError extends Error {}
 class LinkError extends Error {}
@@ -12,7 +11,7 @@ const failure = (name: string) =>
 function rejecting(name: string): () => Promise<never> {
   return () => {
     const result = Promise.reject(failure(name));
-    // The error belongs to the code that waits for the result. If none does, the log stays clean.
+    // Mark the rejection as handled, so that nothing is logged unless the result is awaited.
     result.catch(() => {});
     return result;
   };

@@ -1,347 +1,349 @@
+// `WritableStream` with its writer and controller (WHATWG Streams). The classes are thin wrappers around functions that operate on an internal state. The functions are named after the specification's abstract operations, without the `WritableStream` prefix.
+
 import { isObject, tag } from "dgate:idl";
 import { abortSignal, newSignal } from "dgate:events";
-import { Deferred, Queue, attempt, handled, method, strategyOf } from "dgate:queue";
+import { Deferred, Queue, callAsPromise, markHandled, getCallback, parseStrategy } from "dgate:queue";
 
-const ILLEGAL = {}, CLOSE = {};
+const INTERNAL = {}, CLOSE = {};
 
 let makeController, makeWriter, streamOf;
 
-// The state `w` of a stream. The functions have their names from the Streams standard, without the common prefix.
+// Creates a stream's internal state.
 function create(self, sink, size, mark) {
-  const w = {
+  const stream = {
     self, sink, size, mark, state: "writable", error: undefined, writer: null, requests: [], inFlight: null, closeRequest: null,
     inFlightClose: null, pendingAbort: null, backpressure: false, queue: new Queue(), started: false, signal: null, abortedWith: undefined, controller: null,
   };
-  w.controller = makeController(w);
-  w.backpressure = desired(w) <= 0;
-  return w;
+  stream.controller = makeController(stream);
+  stream.backpressure = desired(stream) <= 0;
+  return stream;
 }
 
-export function begin(w, started) {
+export function begin(stream, started) {
   started.then(
     () => {
-      w.started = true;
-      advance(w);
+      stream.started = true;
+      advance(stream);
     },
     (error) => {
-      w.started = true;
-      deal(w, error);
+      stream.started = true;
+      dealWithRejection(stream, error);
     },
   );
 }
 
-const desired = (w) => w.mark - w.queue.total;
-export const closing = (w) => w.closeRequest !== null || w.inFlightClose !== null;
+const desired = (stream) => stream.mark - stream.queue.total;
+export const isClosing = (stream) => stream.closeRequest !== null || stream.inFlightClose !== null;
 
-export function abort(w, reason) {
-  if (w.state === "closed" || w.state === "errored") return Promise.resolve();
-  if (w.signal !== null) abortSignal(w.signal, reason);
-  else w.abortedWith = { reason };
-  if (w.state === "closed" || w.state === "errored") return Promise.resolve();
-  if (w.pendingAbort !== null) return w.pendingAbort.promise;
-  const wasErroring = w.state === "erroring";
-  w.pendingAbort = { ...Promise.withResolvers(), reason: wasErroring ? undefined : reason, wasErroring };
-  const { promise } = w.pendingAbort;
-  if (!wasErroring) startErroring(w, reason);
+export function abort(stream, reason) {
+  if (stream.state === "closed" || stream.state === "errored") return Promise.resolve();
+  if (stream.signal !== null) abortSignal(stream.signal, reason);
+  else stream.abortedWith = { reason };
+  if (stream.state === "closed" || stream.state === "errored") return Promise.resolve();
+  if (stream.pendingAbort !== null) return stream.pendingAbort.promise;
+  const wasErroring = stream.state === "erroring";
+  stream.pendingAbort = { ...Promise.withResolvers(), reason: wasErroring ? undefined : reason, wasErroring };
+  const { promise } = stream.pendingAbort;
+  if (!wasErroring) startErroring(stream, reason);
   return promise;
 }
 
-export function close(w) {
-  if (w.state === "closed" || w.state === "errored") return Promise.reject(new TypeError(`the stream is ${w.state}`));
-  w.closeRequest = Promise.withResolvers();
-  if (w.writer !== null && w.backpressure && w.state === "writable") w.writer.ready.resolve();
-  w.queue.push(CLOSE, 0);
-  advance(w);
-  return w.closeRequest?.promise ?? w.inFlightClose.promise;
+export function close(stream) {
+  if (stream.state === "closed" || stream.state === "errored") return Promise.reject(new TypeError(`the stream is ${stream.state}`));
+  stream.closeRequest = Promise.withResolvers();
+  if (stream.writer !== null && stream.backpressure && stream.state === "writable") stream.writer.ready.resolve();
+  stream.queue.push(CLOSE, 0);
+  advance(stream);
+  return stream.closeRequest?.promise ?? stream.inFlightClose.promise;
 }
 
-function startErroring(w, reason) {
-  w.state = "erroring";
-  w.error = reason;
-  if (w.writer !== null) w.writer.ready = w.writer.ready.rejected(reason);
-  if (w.inFlight === null && w.inFlightClose === null && w.started) finishErroring(w);
+function startErroring(stream, reason) {
+  stream.state = "erroring";
+  stream.error = reason;
+  if (stream.writer !== null) stream.writer.ready = stream.writer.ready.rejected(reason);
+  if (stream.inFlight === null && stream.inFlightClose === null && stream.started) finishErroring(stream);
 }
 
-function finishErroring(w) {
-  w.state = "errored";
-  w.queue.clear();
-  for (const request of w.requests) request.reject(w.error);
-  w.requests = [];
-  const pending = w.pendingAbort;
-  if (pending === null) return rejectCloseAndClosed(w);
-  w.pendingAbort = null;
+function finishErroring(stream) {
+  stream.state = "errored";
+  stream.queue.clear();
+  for (const request of stream.requests) request.reject(stream.error);
+  stream.requests = [];
+  const pending = stream.pendingAbort;
+  if (pending === null) return rejectCloseAndClosed(stream);
+  stream.pendingAbort = null;
   if (pending.wasErroring) {
-    pending.reject(w.error);
-    return rejectCloseAndClosed(w);
+    pending.reject(stream.error);
+    return rejectCloseAndClosed(stream);
   }
-  const { sink } = w;
-  w.sink = null;
+  const { sink } = stream;
+  stream.sink = null;
   sink.abort(pending.reason).then(
     () => {
       pending.resolve();
-      rejectCloseAndClosed(w);
+      rejectCloseAndClosed(stream);
     },
     (error) => {
       pending.reject(error);
-      rejectCloseAndClosed(w);
+      rejectCloseAndClosed(stream);
     },
   );
 }
 
-function rejectCloseAndClosed(w) {
-  if (w.closeRequest !== null) {
-    w.closeRequest.reject(w.error);
-    w.closeRequest = null;
+function rejectCloseAndClosed(stream) {
+  if (stream.closeRequest !== null) {
+    stream.closeRequest.reject(stream.error);
+    stream.closeRequest = null;
   }
-  if (w.writer !== null) {
-    handled(w.writer.closed.promise);
-    w.writer.closed.reject(w.error);
+  if (stream.writer !== null) {
+    markHandled(stream.writer.closed.promise);
+    stream.writer.closed.reject(stream.error);
   }
 }
 
-function deal(w, error) {
-  if (w.state === "writable") startErroring(w, error);
-  else if (w.state === "erroring") finishErroring(w);
+function dealWithRejection(stream, error) {
+  if (stream.state === "writable") startErroring(stream, error);
+  else if (stream.state === "erroring") finishErroring(stream);
 }
 
-export function errorIfNeeded(w, error) {
-  if (w.state === "writable") startErroring(w, error);
+export function errorIfNeeded(stream, error) {
+  if (stream.state === "writable") startErroring(stream, error);
 }
 
-function updateBackpressure(w, backpressure) {
-  if (w.writer !== null && backpressure !== w.backpressure) {
-    if (backpressure) w.writer.ready = new Deferred();
-    else w.writer.ready.resolve();
+function updateBackpressure(stream, backpressure) {
+  if (stream.writer !== null && backpressure !== stream.backpressure) {
+    if (backpressure) stream.writer.ready = new Deferred();
+    else stream.writer.ready.resolve();
   }
-  w.backpressure = backpressure;
+  stream.backpressure = backpressure;
 }
 
-function advance(w) {
-  if (!w.started || w.inFlight !== null || w.state === "closed" || w.state === "errored") return;
-  if (w.state === "erroring") {
-    if (w.inFlightClose === null) finishErroring(w);
+function advance(stream) {
+  if (!stream.started || stream.inFlight !== null || stream.state === "closed" || stream.state === "errored") return;
+  if (stream.state === "erroring") {
+    if (stream.inFlightClose === null) finishErroring(stream);
     return;
   }
-  if (w.queue.items.length === 0 || w.inFlightClose !== null) return;
-  const chunk = w.queue.items[0];
-  if (chunk === CLOSE) processClose(w);
-  else processWrite(w, chunk);
+  if (stream.queue.items.length === 0 || stream.inFlightClose !== null) return;
+  const chunk = stream.queue.items[0];
+  if (chunk === CLOSE) processClose(stream);
+  else processWrite(stream, chunk);
 }
 
-function processClose(w) {
-  w.inFlightClose = w.closeRequest;
-  w.closeRequest = null;
-  w.queue.shift();
-  const { sink } = w;
-  w.sink = null;
+function processClose(stream) {
+  stream.inFlightClose = stream.closeRequest;
+  stream.closeRequest = null;
+  stream.queue.shift();
+  const { sink } = stream;
+  stream.sink = null;
   sink.close().then(
     () => {
-      w.inFlightClose.resolve();
-      w.inFlightClose = null;
-      if (w.state === "erroring") {
-        w.error = undefined;
-        w.pendingAbort?.resolve();
-        w.pendingAbort = null;
+      stream.inFlightClose.resolve();
+      stream.inFlightClose = null;
+      if (stream.state === "erroring") {
+        stream.error = undefined;
+        stream.pendingAbort?.resolve();
+        stream.pendingAbort = null;
       }
-      w.state = "closed";
-      w.writer?.closed.resolve();
+      stream.state = "closed";
+      stream.writer?.closed.resolve();
     },
     (error) => {
-      w.inFlightClose.reject(error);
-      w.inFlightClose = null;
-      w.pendingAbort?.reject(error);
-      w.pendingAbort = null;
-      deal(w, error);
+      stream.inFlightClose.reject(error);
+      stream.inFlightClose = null;
+      stream.pendingAbort?.reject(error);
+      stream.pendingAbort = null;
+      dealWithRejection(stream, error);
     },
   );
 }
 
-function processWrite(w, chunk) {
-  w.inFlight = w.requests.shift();
-  w.sink.write(chunk).then(
+function processWrite(stream, chunk) {
+  stream.inFlight = stream.requests.shift();
+  stream.sink.write(chunk).then(
     () => {
-      w.inFlight.resolve();
-      w.inFlight = null;
-      w.queue.shift();
-      if (!closing(w) && w.state === "writable") updateBackpressure(w, desired(w) <= 0);
-      advance(w);
+      stream.inFlight.resolve();
+      stream.inFlight = null;
+      stream.queue.shift();
+      if (!isClosing(stream) && stream.state === "writable") updateBackpressure(stream, desired(stream) <= 0);
+      advance(stream);
     },
     (error) => {
-      w.inFlight.reject(error);
-      w.inFlight = null;
-      deal(w, error);
+      stream.inFlight.reject(error);
+      stream.inFlight = null;
+      dealWithRejection(stream, error);
     },
   );
 }
 
 export function write(writer, chunk) {
-  const { w } = writer;
+  const { stream } = writer;
   let size = 1;
-  if (w.size !== undefined && w.state === "writable") {
+  if (stream.size !== undefined && stream.state === "writable") {
     try {
-      const { size: sizeOf } = w;
+      const { size: sizeOf } = stream;
       size = sizeOf(chunk);
     } catch (error) {
-      errorIfNeeded(w, error);
+      errorIfNeeded(stream, error);
     }
   }
-  if (writer.w !== w) return Promise.reject(new TypeError("the writer was released"));
-  if (w.state === "errored") return Promise.reject(w.error);
-  if (closing(w) || w.state === "closed") return Promise.reject(new TypeError("the stream is closing or closed"));
-  if (w.state === "erroring") return Promise.reject(w.error);
+  if (writer.stream !== stream) return Promise.reject(new TypeError("the writer was released"));
+  if (stream.state === "errored") return Promise.reject(stream.error);
+  if (isClosing(stream) || stream.state === "closed") return Promise.reject(new TypeError("the stream is closing or closed"));
+  if (stream.state === "erroring") return Promise.reject(stream.error);
   const request = Promise.withResolvers();
-  w.requests.push(request);
+  stream.requests.push(request);
   try {
-    w.queue.push(chunk, size);
+    stream.queue.push(chunk, size);
   } catch (error) {
-    errorIfNeeded(w, error);
+    errorIfNeeded(stream, error);
     return request.promise;
   }
-  if (!closing(w) && w.state === "writable") updateBackpressure(w, desired(w) <= 0);
-  advance(w);
+  if (!isClosing(stream) && stream.state === "writable") updateBackpressure(stream, desired(stream) <= 0);
+  advance(stream);
   return request.promise;
 }
 
-// The state of a writer. Pipes use it without the writer object.
-export function acquire(w) {
-  if (w.writer !== null) throw new TypeError("the stream is locked to a writer");
-  const writer = { w, ready: new Deferred(), closed: new Deferred() };
-  handled(writer.ready.promise);
-  handled(writer.closed.promise);
-  w.writer = writer;
-  if (w.state === "writable" && (closing(w) || !w.backpressure)) writer.ready.resolve();
-  else if (w.state === "erroring") writer.ready.reject(w.error);
-  else if (w.state === "closed") {
+// Locks the stream and returns a writer's internal state. Pipes use it without a writer object.
+export function acquire(stream) {
+  if (stream.writer !== null) throw new TypeError("the stream is locked to a writer");
+  const writer = { stream, ready: new Deferred(), closed: new Deferred() };
+  markHandled(writer.ready.promise);
+  markHandled(writer.closed.promise);
+  stream.writer = writer;
+  if (stream.state === "writable" && (isClosing(stream) || !stream.backpressure)) writer.ready.resolve();
+  else if (stream.state === "erroring") writer.ready.reject(stream.error);
+  else if (stream.state === "closed") {
     writer.ready.resolve();
     writer.closed.resolve();
-  } else if (w.state === "errored") {
-    writer.ready.reject(w.error);
-    writer.closed.reject(w.error);
+  } else if (stream.state === "errored") {
+    writer.ready.reject(stream.error);
+    writer.closed.reject(stream.error);
   }
   return writer;
 }
 
 export function release(writer) {
-  const { w } = writer, error = new TypeError("the writer was released");
+  const { stream } = writer, error = new TypeError("the writer was released");
   writer.ready = writer.ready.rejected(error);
   writer.closed = writer.closed.rejected(error);
-  w.writer = null;
-  writer.w = null;
+  stream.writer = null;
+  writer.stream = null;
 }
 
 export function closeOrPropagate(writer) {
-  const { w } = writer;
-  if (closing(w) || w.state === "closed") return Promise.resolve();
-  if (w.state === "errored") return Promise.reject(w.error);
-  return close(w);
+  const { stream } = writer;
+  if (isClosing(stream) || stream.state === "closed") return Promise.resolve();
+  if (stream.state === "errored") return Promise.reject(stream.error);
+  return close(stream);
 }
 
-export function desiredSize(w) {
-  if (w.state === "errored" || w.state === "erroring") return null;
-  return w.state === "closed" ? 0 : desired(w);
+export function desiredSize(stream) {
+  if (stream.state === "errored" || stream.state === "erroring") return null;
+  return stream.state === "closed" ? 0 : desired(stream);
 }
 
 export class WritableStreamDefaultController {
-  #w;
-  constructor(token, w) {
-    if (token !== ILLEGAL) throw new TypeError("Illegal constructor");
-    this.#w = w;
+  #stream;
+  constructor(token, stream) {
+    if (token !== INTERNAL) throw new TypeError("Illegal constructor");
+    this.#stream = stream;
   }
   static {
-    makeController = (w) => new WritableStreamDefaultController(ILLEGAL, w);
+    makeController = (stream) => new WritableStreamDefaultController(INTERNAL, stream);
   }
   get signal() {
-    const w = this.#w;
-    if (w.signal === null) {
-      w.signal = newSignal();
-      if (w.abortedWith !== undefined) abortSignal(w.signal, w.abortedWith.reason);
+    const stream = this.#stream;
+    if (stream.signal === null) {
+      stream.signal = newSignal();
+      if (stream.abortedWith !== undefined) abortSignal(stream.signal, stream.abortedWith.reason);
     }
-    return w.signal;
+    return stream.signal;
   }
   error(reason = undefined) {
-    errorIfNeeded(this.#w, reason);
+    errorIfNeeded(this.#stream, reason);
   }
 }
 
 export class WritableStream {
-  #w;
+  #stream;
   /** @param {unknown} [sink] @param {unknown} [strategy] */
   constructor(sink = undefined, strategy = undefined) {
-    if (sink === ILLEGAL) {
-      this.#w = create(this, strategy.sink, strategy.size, strategy.mark);
+    if (sink === INTERNAL) {
+      this.#stream = create(this, strategy.sink, strategy.size, strategy.mark);
       return;
     }
     if (sink === undefined) sink = {};
     else if (!isObject(sink)) throw new TypeError("the sink is not an object");
-    const { mark, size } = strategyOf(strategy, 1);
-    const [onStart, onWrite, onClose, onAborted] = ["start", "write", "close", "abort"].map((name) => method(sink, name, "the sink"));
+    const { mark, size } = parseStrategy(strategy, 1);
+    const [onStart, onWrite, onClose, onAborted] = ["start", "write", "close", "abort"].map((name) => getCallback(sink, name, "the sink"));
     if (sink.type !== undefined) throw new RangeError("type of a sink is reserved");
-    const call = (callback, ...args) => (callback === undefined ? Promise.resolve() : attempt(callback, sink, args));
-    const w = (this.#w = create(this, {
-      write: (chunk) => call(onWrite, chunk, w.controller), close: () => call(onClose), abort: (reason) => call(onAborted, reason),
+    const call = (callback, ...args) => (callback === undefined ? Promise.resolve() : callAsPromise(callback, sink, args));
+    const stream = (this.#stream = create(this, {
+      write: (chunk) => call(onWrite, chunk, stream.controller), close: () => call(onClose), abort: (reason) => call(onAborted, reason),
     }, size, mark));
-    begin(w, Promise.resolve(onStart && Reflect.apply(onStart, sink, [w.controller])));
+    begin(stream, Promise.resolve(onStart && Reflect.apply(onStart, sink, [stream.controller])));
   }
   static {
     streamOf = (value) => {
-      if (!isObject(value) || !(#w in value)) throw new TypeError("the argument is not a WritableStream");
-      return value.#w;
+      if (!isObject(value) || !(#stream in value)) throw new TypeError("the argument is not a WritableStream");
+      return value.#stream;
     };
   }
   get locked() {
-    return this.#w.writer !== null;
+    return this.#stream.writer !== null;
   }
   abort(reason = undefined) {
-    if (!isObject(this) || !(#w in this)) return Promise.reject(new TypeError("abort needs a WritableStream"));
+    if (!isObject(this) || !(#stream in this)) return Promise.reject(new TypeError("abort needs a WritableStream"));
     if (this.locked) return Promise.reject(new TypeError("the stream is locked to a writer"));
-    return abort(this.#w, reason);
+    return abort(this.#stream, reason);
   }
   close() {
-    if (!isObject(this) || !(#w in this)) return Promise.reject(new TypeError("close needs a WritableStream"));
-    if (this.locked || closing(this.#w)) return Promise.reject(new TypeError(this.locked ? "the stream is locked to a writer" : "the stream is closing"));
-    return close(this.#w);
+    if (!isObject(this) || !(#stream in this)) return Promise.reject(new TypeError("close needs a WritableStream"));
+    if (this.locked || isClosing(this.#stream)) return Promise.reject(new TypeError(this.locked ? "the stream is locked to a writer" : "the stream is closing"));
+    return close(this.#stream);
   }
   getWriter() {
-    return makeWriter(this.#w);
+    return makeWriter(this.#stream);
   }
 }
 
 export class WritableStreamDefaultWriter {
-  #s;
-  constructor(stream) {
-    this.#s = acquire(streamOf(stream));
+  #writer;
+  constructor(instance) {
+    this.#writer = acquire(streamOf(instance));
   }
   static {
-    makeWriter = (w) => new WritableStreamDefaultWriter(w.self);
+    makeWriter = (stream) => new WritableStreamDefaultWriter(stream.self);
   }
   get closed() {
-    return this.#s.closed.promise;
+    return this.#writer.closed.promise;
   }
   get ready() {
-    return this.#s.ready.promise;
+    return this.#writer.ready.promise;
   }
   get desiredSize() {
-    if (this.#s.w === null) throw new TypeError("the writer was released");
-    return desiredSize(this.#s.w);
+    if (this.#writer.stream === null) throw new TypeError("the writer was released");
+    return desiredSize(this.#writer.stream);
   }
   #with(run) {
-    return this.#s.w === null ? Promise.reject(new TypeError("the writer was released")) : run(this.#s.w);
+    return this.#writer.stream === null ? Promise.reject(new TypeError("the writer was released")) : run(this.#writer.stream);
   }
   abort(reason = undefined) {
-    return this.#with((w) => abort(w, reason));
+    return this.#with((stream) => abort(stream, reason));
   }
   close() {
-    return this.#with((w) => (closing(w) ? Promise.reject(new TypeError("the stream is closing")) : close(w)));
+    return this.#with((stream) => (isClosing(stream) ? Promise.reject(new TypeError("the stream is closing")) : close(stream)));
   }
   write(chunk = undefined) {
-    return this.#with(() => write(this.#s, chunk));
+    return this.#with(() => write(this.#writer, chunk));
   }
   releaseLock() {
-    if (this.#s.w !== null) release(this.#s);
+    if (this.#writer.stream !== null) release(this.#writer);
   }
 }
 
-export const writableOf = (stream) => streamOf(stream);
-export const newWritable = (sink, size, mark) => streamOf(new WritableStream(ILLEGAL, { sink, size, mark }));
+export const writableOf = (instance) => streamOf(instance);
+export const newWritable = (sink, size, mark) => streamOf(new WritableStream(INTERNAL, { sink, size, mark }));
 
 for (const type of [WritableStream, WritableStreamDefaultWriter, WritableStreamDefaultController]) tag(type);

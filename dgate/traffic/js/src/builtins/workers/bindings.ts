@@ -1,18 +1,15 @@
-// The values of `env` for another module, for a database, and for a binding that DGate lacks.
+// Creates the `env` objects for service bindings, Hyperdrive database bindings and unsupported bindings.
 import { natives, tag } from "dgate:idl";
 
 const native = natives<{ fetch(module: string, input: unknown, init: unknown): Promise<Response> }>(
   "dgate:workers/bindings",
 );
 
-/** Whether `await`, JSON or the language reads this property of any object. That does not use the binding. */
+/** Whether `await`, `JSON.stringify` or the language reads this key implicitly, which does not count as using the binding. */
 const isProbe = (key: string | symbol) => typeof key === "symbol" || key === "then" || key === "toJSON";
 
-/**
- * Stands for something that does not exist. Calling it or one of its properties throws, and so does turning it into a
- * text. Reading a property does not, because libraries look at all values of `env` to find their own.
- */
-export function missing<T extends object>(message: string, target: T): T {
+/** Creates a stub for an unsupported feature. Calling the stub or one of its properties throws, as does converting it to a string. Reading a property does not throw, because libraries scan `env` to find their bindings. */
+export function unsupportedStub<T extends object>(message: string, target: T): T {
   function fail(): never {
     throw new Error(message);
   }
@@ -29,7 +26,10 @@ export function missing<T extends object>(message: string, target: T): T {
 class UnsupportedBinding {}
 
 export const unsupported = (name: string, kind: string): object =>
-  missing(`env.${name} cannot be used: DGate does not support bindings of the kind ${kind}`, new UnsupportedBinding());
+  unsupportedStub(
+    `env.${name} cannot be used: DGate does not support bindings of the kind ${kind}`,
+    new UnsupportedBinding(),
+  );
 
 class Hyperdrive {}
 tag(Hyperdrive);
@@ -40,7 +40,7 @@ class Fetcher {
   readonly fetch: (input: unknown, init?: unknown) => Promise<Response>;
 
   constructor(module: string) {
-    // An own function, because clients such as Hono's take it without its object.
+    // An arrow function, because clients such as Hono's call it without a receiver.
     this.fetch = (input, init) => native.fetch(module, input, init);
   }
 }
@@ -50,7 +50,7 @@ export function service(name: string, module: string): object {
   return new Proxy(new Fetcher(module), {
     get(fetcher, key) {
       if (isProbe(key) || key in fetcher) return Reflect.get(fetcher, key);
-      return missing(
+      return unsupportedStub(
         `env.${name}.${String(key)} cannot be used: a service binding has only fetch, and no RPC`,
         () => {},
       );

@@ -1,12 +1,12 @@
-// `cloudflare:workers`. What needs RPC, Durable Objects or Workflows can be imported and extended, but never runs.
-import { standIns } from "dgate:web/inspector";
-import { missing } from "dgate:workers/bindings";
+// The `cloudflare:workers` module. Exports that need RPC, Durable Objects or Workflows are stubs, which can be imported and extended but never run.
+import { displayOverrides } from "dgate:web/inspector";
+import { unsupportedStub } from "dgate:workers/bindings";
 import { Entrypoint, WorkerEntrypoint } from "dgate:workers/entrypoint";
 import { current, type Env, waitUntil as nativeWaitUntil } from "dgate:workers/env";
 
 export { WorkerEntrypoint };
 
-// A module may keep this object in a variable, and each route may have its own values.
+// A proxy, because a module may store this object in a variable while the values differ per route.
 export const env: Env = new Proxy(
   {},
   {
@@ -19,7 +19,7 @@ export const env: Env = new Proxy(
     getOwnPropertyDescriptor: (_, name) => Reflect.getOwnPropertyDescriptor(current(), name),
   },
 );
-standIns.set(env, current);
+displayOverrides.set(env, current);
 
 export function waitUntil(work: unknown): void {
   nativeWaitUntil(work);
@@ -29,16 +29,16 @@ export class DurableObject extends Entrypoint {}
 export class WorkflowEntrypoint extends Entrypoint {}
 export class RpcTarget {}
 
-const absent = <T extends object>(name: string, target: T): T =>
-  missing(`${name} of cloudflare:workers cannot be used: DGate does not support it`, target);
+const stub = <T extends object>(name: string, target: T): T =>
+  unsupportedStub(`${name} of cloudflare:workers cannot be used: DGate does not support it`, target);
 
-export const RpcStub = absent("RpcStub", class {});
-export const RpcPromise = absent("RpcPromise", class {});
-export const RpcProperty = absent("RpcProperty", class {});
-export const ServiceStub = absent("ServiceStub", class {});
-export const withEnv = absent("withEnv", () => {});
-export const withExports = absent("withExports", () => {});
-export const withEnvAndExports = absent("withEnvAndExports", () => {});
-export const cache = absent("cache", {});
-export const tracing = absent("tracing", {});
-export const exports = absent("exports", {});
+export const RpcStub = stub("RpcStub", class {});
+export const RpcPromise = stub("RpcPromise", class {});
+export const RpcProperty = stub("RpcProperty", class {});
+export const ServiceStub = stub("ServiceStub", class {});
+export const withEnv = stub("withEnv", () => {});
+export const withExports = stub("withExports", () => {});
+export const withEnvAndExports = stub("withEnvAndExports", () => {});
+export const cache = stub("cache", {});
+export const tracing = stub("tracing", {});
+export const exports = stub("exports", {});

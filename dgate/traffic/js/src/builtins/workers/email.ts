@@ -1,4 +1,4 @@
-// `cloudflare:email`. Packages import it also if they never send a message.
+// A stub for `cloudflare:email`, which packages import even if they never send email.
 
 export class EmailMessage {
   constructor() {

@@ -1,6 +1,6 @@
-// A class that extends `WorkerEntrypoint`, as the default export of a module.
+// Supports modules whose default export is a class that extends `WorkerEntrypoint`.
 
-/** The base of the classes that get `ctx` and `env` in their constructor. */
+/** The base class for entry points, which receive `ctx` and `env` in their constructor. */
 export class Entrypoint {
   ctx: unknown;
   env: unknown;
@@ -13,7 +13,7 @@ export class Entrypoint {
 
 export class WorkerEntrypoint extends Entrypoint {}
 
-/** A handler that calls a method of a new instance. */
+/** Returns a handler that instantiates the class for each event and calls the named method. */
 function handler(type: typeof WorkerEntrypoint, name: string) {
   return (event: unknown, env: unknown, ctx: unknown): unknown => {
     const instance = new type(ctx, env);
@@ -23,12 +23,12 @@ function handler(type: typeof WorkerEntrypoint, name: string) {
   };
 }
 
-/** The exports of a module, with handlers in place of such a class. */
+/** Replaces a default-exported `WorkerEntrypoint` class with `fetch` and `scheduled` handlers. */
 export function adapt(exports: { default?: unknown }): object {
   const exported = exports.default;
   if (typeof exported !== "function" || !(exported.prototype instanceof WorkerEntrypoint)) return exports;
   const type = exported as typeof WorkerEntrypoint;
-  // `fetch` may be a field, which only an instance has.
+  // Always create a `fetch` handler, because `fetch` may be an instance field that is not on the prototype.
   const fetch = handler(type, "fetch");
   const scheduled = "scheduled" in type.prototype ? handler(type, "scheduled") : undefined;
   return { ...exports, default: { fetch, scheduled } };

@@ -1,13 +1,14 @@
-// `env` outside the arguments of a handler: for `process.env`, for `cloudflare:workers`, and as globals.
+// Provides `env` outside of handler arguments: for `process.env`, for `cloudflare:workers`, and as globals.
 import { natives } from "dgate:idl";
 
 export type Env = Record<string, unknown>;
 
 interface Natives {
-  /** The `env` of the running hook, or that of the module that is being loaded. */
+  /** Returns the `env` of the running hook, or of the module being loaded. */
   current(): Env;
-  /** The index of that module in its group. */
+  /** Returns the current module's index among the modules that share this engine. */
   owner(): number;
+  /** Marks a module as loading. Returns whether it needs its `env` exposed as globals. */
   loads(index: number): boolean;
   /** The names of the JSON values in the current `env`. */
   jsonNames(): string[];
@@ -17,12 +18,12 @@ interface Natives {
 const native = natives<Natives>("dgate:workers/env");
 export const { current, jsonNames, owner, waitUntil } = native;
 
-/** Runs right before the code at the top level of the module with this index. */
+/** Called just before the top-level code of the module at `index` runs. */
 export function begin(index: number): void {
   if (native.loads(index)) expose();
 }
 
-/** Makes each value a global, unless there is one of its name. The globals follow the route of the request. */
+/** Exposes each `env` value as a global, unless the name is taken. The getters return the current route's values. */
 export function expose(): void {
   for (const name of Object.keys(current())) {
     if (name in globalThis) continue;

@@ -1,5 +1,5 @@
-// The events of the global object: `fetch` and `scheduled` for the older form of Workers, `unhandledrejection` and `error`.
-import { dictionary, need, tag } from "dgate:idl";
+// Global event listeners: `fetch` and `scheduled` for Workers in the service worker syntax, plus `unhandledrejection` and `error`.
+import { dictionary, requireArguments, tag } from "dgate:idl";
 import { type Env, expose, owner } from "dgate:workers/env";
 
 type Listener = Parameters<EventTarget["addEventListener"]>[1];
@@ -78,33 +78,33 @@ class ExtendableEvent extends Event {
 class FetchEvent extends ExtendableEvent {
   readonly request: Request;
   readonly #context: Context;
-  #response: { given: unknown } | undefined;
-  #isOver = false;
+  #response: { value: unknown } | undefined;
+  #isDispatched = false;
 
   private constructor(request: Request, context: Context) {
     super("fetch", context);
     [this.request, this.#context] = [request, context];
   }
   respondWith(response: unknown) {
-    if (this.#isOver || this.#response) {
+    if (this.#isDispatched || this.#response) {
       const message = "respondWith must be called once, before the listener returns or waits";
       throw new DOMException(message, "InvalidStateError");
     }
-    this.#response = { given: response };
+    this.#response = { value: response };
   }
   passThroughOnException() {
     this.#context.passThroughOnException();
   }
 
-  /** The first listener that responds is the last one that is called. */
+  /** Calls listeners until one responds, and forwards the request if none does. */
   static handle(request: Request, _: Env, context: Context): unknown {
     expose();
     const event = new FetchEvent(request, context);
     for (const listener of [...handlersOf(owner()).fetch]) {
       call(listener, event);
-      if (event.#response) return event.#response.given;
+      if (event.#response) return event.#response.value;
     }
-    event.#isOver = true;
+    event.#isDispatched = true;
     return context.next(request);
   }
 }
@@ -122,7 +122,7 @@ for (const type of [ErrorEvent, PromiseRejectionEvent, FetchEvent, ScheduledEven
 
 type Handlers = Record<"fetch" | "scheduled", Set<Listener>>;
 
-/** By module. An exception of these listeners fails the request or the run, so no `EventTarget` may catch it. */
+/** Listeners by module index. They bypass `EventTarget`, which would catch exceptions that must fail the request or scheduled run. */
 const handlers: Handlers[] = [];
 
 function handlersOf(module: number): Handlers {
@@ -138,13 +138,13 @@ const call = (listener: Listener, event: Event): unknown =>
 const listenersOf = (type: string) =>
   type === "fetch" || type === "scheduled" ? handlersOf(owner())[type] : undefined;
 
-let reports = false;
+let dispatchesErrors = false;
 
 /** Lets `reportError` dispatch an event before it writes to the log. */
 function dispatchErrors() {
   const log = reportError;
   let isReporting = false;
-  reports = true;
+  dispatchesErrors = true;
   Reflect.set(globalThis, "reportError", (error: unknown) => {
     if (isReporting) return log(error);
     isReporting = true;
@@ -158,13 +158,13 @@ function dispatchErrors() {
 }
 
 export function addEventListener(...args: Parameters<EventTarget["addEventListener"]>): void {
-  need(args, 2, "addEventListener");
-  const own = listenersOf(args[0]);
-  if (args[0] === "error" && !reports) dispatchErrors();
-  if (own === undefined) {
+  requireArguments(args, 2, "addEventListener");
+  const listeners = listenersOf(args[0]);
+  if (args[0] === "error" && !dispatchesErrors) dispatchErrors();
+  if (listeners === undefined) {
     target.addEventListener(...args);
   } else if (args[1]) {
-    own.add(args[1]);
+    listeners.add(args[1]);
     expose();
   }
 }
@@ -176,16 +176,16 @@ export function removeEventListener(...args: Parameters<EventTarget["removeEvent
 
 export const dispatchEvent = (event: Event): boolean => target.dispatchEvent(event);
 
-/** The handler that stands for the listeners of a module, if there are any. */
+/** Returns a handler that dispatches to a module's listeners, or undefined if it has none. */
 export function handler(type: keyof Handlers, module: number) {
   if (handlersOf(module)[type].size === 0) return undefined;
   return type === "fetch" ? FetchEvent.handle : ScheduledEvent.handle;
 }
 
-/** Returns whether the rejection should be logged. */
-export function rejected(known: Promise<unknown> | undefined, reason: unknown): boolean {
-  // The gateway keeps no reference to a promise with a label, so an equal one takes its place.
-  const promise = known ?? Promise.reject(reason);
-  if (!known) promise.catch(() => {});
+/** Dispatches `unhandledrejection`. Returns whether the rejection should be logged. */
+export function rejected(original: Promise<unknown> | undefined, reason: unknown): boolean {
+  // The gateway does not retain promises that are tagged with their request, so substitute an equivalent promise.
+  const promise = original ?? Promise.reject(reason);
+  if (!original) promise.catch(() => {});
   return target.dispatchEvent(new PromiseRejectionEvent("unhandledrejection", { cancelable: true, promise, reason }));
 }

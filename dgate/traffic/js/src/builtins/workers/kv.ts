@@ -1,13 +1,13 @@
-// A collection in `env`, with the methods of a KV namespace of Workers.
+// A Cloudflare Workers KV namespace binding, backed by a DGate collection.
 //
-// A plain text is stored as a JSON string. A value that is binary, expires or has metadata is stored as
+// A plain string is stored as a JSON string. A value that is binary, expires or has metadata is stored as
 // `{"$kv": {"expiration", "metadata"}, "text" or "base64"}`. Any other document is read as its JSON text.
 import { bytesOf, tag, usv } from "dgate:idl";
 import native from "dgate:native";
-import { fromHere } from "dgate:stack";
+import { withCallerStack } from "dgate:stack";
 
-type Kind = "text" | "json" | "arrayBuffer" | "stream";
-type GetOptions = Kind | { type?: Kind } | undefined;
+type ValueType = "text" | "json" | "arrayBuffer" | "stream";
+type GetOptions = ValueType | { type?: ValueType } | undefined;
 interface PutOptions {
   expiration?: number | null;
   expirationTtl?: number | null;
@@ -18,53 +18,53 @@ interface ListOptions {
   limit?: number | null;
   cursor?: string | null;
 }
-interface About {
+interface EntryInfo {
   expiration?: number;
   metadata?: unknown;
 }
-interface Wrapped {
-  $kv: About;
+interface Envelope {
+  $kv: EntryInfo;
   text?: string;
   base64?: string;
 }
 interface Keys {
-  items: { name: string; about: About | null }[];
+  items: { name: string; about: EntryInfo | null }[];
   next: string | null;
 }
 
 const MAX_PAGE_KEYS = 1000;
 const MAX_GET_KEYS = 100;
-/** A value is a document, and has its limit. */
+/** Values are stored as documents, so the document size limit applies. */
 const MAX_VALUE_BYTES = 1024 * 1024;
 const MAX_METADATA_BYTES = 1024;
 
-function keyOf(key: unknown): string {
+function validateKey(key: unknown): string {
   const text = usv(key);
   if (text === "") throw new TypeError("the key is empty");
   return text;
 }
 
-/** Ids of documents have no control characters. `␛` and two digits stand for one, and `␛ff` for the sign itself. */
-const idOf = (key: string) =>
-  key.replace(/[\p{Cc}␛]/gu, (sign) => `␛${Math.min(sign.charCodeAt(0), 255).toString(16).padStart(2, "0")}`);
-const nameOf = (id: string) =>
+/** Escapes a key, because document IDs cannot contain control characters. Each becomes `␛` plus two hex digits, and `␛` itself becomes `␛ff`. */
+const escapeKey = (key: string) =>
+  key.replace(/[\p{Cc}␛]/gu, (character) => `␛${Math.min(character.charCodeAt(0), 255).toString(16).padStart(2, "0")}`);
+const unescapeKey = (id: string) =>
   id.replace(/␛([0-9a-f]{2})/g, (_, code) => (code === "ff" ? "␛" : String.fromCharCode(Number.parseInt(code, 16))));
 
-function kindOf(options: GetOptions): Kind {
+function kindOf(options: GetOptions): ValueType {
   const kind = (typeof options === "object" ? options?.type : options) ?? "text";
   if (["text", "json", "arrayBuffer", "stream"].includes(kind)) return kind;
   throw new TypeError(`unknown type \`${kind}\`: use text, json, arrayBuffer or stream`);
 }
 
-function unwrap(json: string): { value: string | Uint8Array<ArrayBuffer>; about: About } {
+function unwrap(json: string): { value: string | Uint8Array<ArrayBuffer>; about: EntryInfo } {
   const data = JSON.parse(json);
   if (typeof data === "string") return { value: data, about: {} };
   if (typeof data?.$kv !== "object" || data.$kv === null) return { value: json, about: {} };
-  const { $kv: about, text, base64 } = data as Wrapped;
+  const { $kv: about, text, base64 } = data as Envelope;
   return { value: text ?? Uint8Array.fromBase64(base64 ?? ""), about };
 }
 
-function convert(value: string | Uint8Array<ArrayBuffer>, kind: Kind): unknown {
+function convert(value: string | Uint8Array<ArrayBuffer>, kind: ValueType): unknown {
   if (kind === "text" || kind === "json") {
     const text = typeof value === "string" ? value : new TextDecoder().decode(value);
     return kind === "json" ? JSON.parse(text) : text;
@@ -87,7 +87,7 @@ async function collect(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> 
   return all;
 }
 
-function contentOf(value: unknown): Omit<Wrapped, "$kv"> {
+function contentOf(value: unknown): Omit<Envelope, "$kv"> {
   if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
     return { base64: bytesOf(value, "the value").toBase64() };
   }
@@ -96,7 +96,7 @@ function contentOf(value: unknown): Omit<Wrapped, "$kv"> {
 }
 
 /** The seconds until the value expires. */
-function lifetime({ expiration, expirationTtl }: PutOptions): number | undefined {
+function ttlSeconds({ expiration, expirationTtl }: PutOptions): number | undefined {
   if ((expirationTtl ?? expiration ?? null) === null) return undefined;
   const seconds = Number(expirationTtl ?? Number(expiration) - Date.now() / 1000);
   if (seconds > 0 && seconds < 2 ** 31) return seconds;
@@ -110,18 +110,18 @@ class KVNamespace {
     this.#name = name;
   }
 
-  async #read(key: unknown, kind: Kind): Promise<{ value: unknown; metadata: unknown } | null> {
-    const id = idOf(keyOf(key));
+  async #read(key: unknown, kind: ValueType): Promise<{ value: unknown; metadata: unknown } | null> {
+    const id = escapeKey(validateKey(key));
     const found: { data: string } | null = await native.stateRequest(this.#name, { method: "get", id });
     if (found === null) return null;
     const { value, about } = unwrap(found.data);
     return { value: convert(value, kind), metadata: about.metadata ?? null };
   }
 
-  async #readAll(names: unknown[], kind: Kind) {
+  async #readAll(names: unknown[], kind: ValueType) {
     if (names.length > MAX_GET_KEYS)
       throw new TypeError(`one call can read ${MAX_GET_KEYS} keys, but ${names.length} are given`);
-    return await Promise.all(names.map(async (key) => [keyOf(key), await this.#read(key, kind)] as const));
+    return await Promise.all(names.map(async (key) => [validateKey(key), await this.#read(key, kind)] as const));
   }
 
   async get(key: unknown, options?: GetOptions): Promise<unknown> {
@@ -136,32 +136,32 @@ class KVNamespace {
   }
 
   async put(key: unknown, value: unknown, options?: PutOptions | null): Promise<void> {
-    const name = keyOf(key);
-    const seconds = lifetime(options ?? {});
+    const name = validateKey(key);
+    const seconds = ttlSeconds(options ?? {});
     const metadata = options?.metadata ?? undefined;
     if (new TextEncoder().encode(JSON.stringify(metadata)).length > MAX_METADATA_BYTES) {
       throw new TypeError(`the metadata has more than ${MAX_METADATA_BYTES} bytes as JSON`);
     }
     const expiration = seconds && Math.round(Date.now() / 1000 + seconds);
-    // After an `await`, the stack of an error would no longer have the caller.
-    const content = contentOf(value instanceof ReadableStream ? await fromHere(collect(value)) : value);
+    // Only await for streams, because after an `await` an error's stack no longer includes the caller.
+    const content = contentOf(value instanceof ReadableStream ? await withCallerStack(collect(value)) : value);
     const isPlain = content.text !== undefined && seconds === undefined && metadata === undefined;
     const json = JSON.stringify(isPlain ? content.text : { $kv: { expiration, metadata }, ...content });
     const ttl = seconds && `${Math.ceil(seconds * 1000)}ms`;
-    await native.stateRequest(this.#name, { method: "put", id: idOf(name), json, options: { ttl } });
+    await native.stateRequest(this.#name, { method: "put", id: escapeKey(name), json, options: { ttl } });
   }
 
   async delete(key: unknown): Promise<void> {
-    await native.stateRequest(this.#name, { method: "delete", id: idOf(keyOf(key)) });
+    await native.stateRequest(this.#name, { method: "delete", id: escapeKey(validateKey(key)) });
   }
 
   async list(options?: ListOptions | null) {
     const { prefix, limit, cursor } = options ?? {};
     const count = Number(limit || MAX_PAGE_KEYS);
-    const query = { prefix: idOf(usv(prefix ?? "")), limit: count, cursor: cursor || undefined };
+    const query = { prefix: escapeKey(usv(prefix ?? "")), limit: count, cursor: cursor || undefined };
     const { items, next }: Keys = await native.stateRequest(this.#name, { method: "keys", options: query });
     const page = {
-      keys: items.map(({ name, about }) => ({ name: nameOf(name), ...about })),
+      keys: items.map(({ name, about }) => ({ name: unescapeKey(name), ...about })),
       list_complete: next === null,
     };
     return { ...page, ...(next === null ? {} : { cursor: next }), cacheStatus: null };

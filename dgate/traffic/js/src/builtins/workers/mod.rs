@@ -1,5 +1,4 @@
-//! What functions in the shape of Workers need: the bindings in `env`, the modules `cloudflare:*`, the events of the global
-//! object, `process` and `scheduler`.
+//! Cloudflare Workers compatibility: `env` bindings, the `cloudflare:*` modules, global event listeners, `process` and `scheduler`.
 
 use super::builtin::Builtin;
 use super::fetch;
@@ -15,7 +14,7 @@ const ENTRYPOINT: &str = "dgate:workers/entrypoint";
 const EVENTS: &str = "dgate:workers/events";
 
 #[rustfmt::skip]
-pub(super) const PARTS: &[Builtin] = &[
+pub(super) const MODULES: &[Builtin] = &[
     module!("cloudflare:email", "workers/email.ts").optional().public(),
     module!("cloudflare:sockets", "workers/sockets.ts").optional().public().hints(&["cloudflare:sockets"]),
     module!("cloudflare:workers", "workers/cloudflare.ts").optional().public(),
@@ -38,7 +37,7 @@ fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("loads", Func::from(begin_loading))
 }
 
-/// The `env` of the running hook, or that of the module that is being loaded.
+/// Returns the `env` of the running hook, or of the module being loaded.
 fn current_values(vm: &Vm<'_>) -> Option<Arc<Env>> {
     match &*vm.current.borrow() {
         Some(call) => Some(call.module.env.clone()),
@@ -66,7 +65,7 @@ fn json_names(ctx: Ctx<'_>) -> Result<Vec<String>> {
     Ok(json.map(|(name, _)| name.clone()).collect())
 }
 
-/// `ctx.waitUntil` of the running hook.
+/// Equivalent to calling `ctx.waitUntil` in the running hook.
 fn wait_until<'js>(ctx: Ctx<'js>, work: Value<'js>) -> Result<()> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "waitUntil")?;
@@ -83,7 +82,7 @@ pub(crate) fn adapt_entrypoint<'js>(vm: &Vm<'js>, exports: Object<'js>) -> Resul
     }
 }
 
-/// The index of the module whose hook runs, or that is being loaded.
+/// Returns the index of the module that is running a hook or being loaded.
 fn current_module_index(ctx: Ctx<'_>) -> Result<usize> {
     let vm = vm(&ctx)?;
     let running = vm.current.borrow().as_ref().map(|call| call.module.index);
@@ -100,14 +99,14 @@ fn begin_loading(ctx: Ctx<'_>, index: usize) -> Result<bool> {
         .is_some_and(|module| module.needs_globals()))
 }
 
-/// Makes the values of `env` globals.
+/// Exposes the `env` values as globals.
 pub(crate) fn expose_env(ctx: &Ctx<'_>) -> Result<()> {
     super::load(ctx, "dgate:workers/env")?
         .get::<_, Function>("expose")?
         .call(())
 }
 
-/// The handler that calls the listeners of a module for `fetch` or `scheduled`, if there are any.
+/// Returns a handler that dispatches to a module's `fetch` or `scheduled` listeners, if it has any.
 pub(crate) fn listener<'js>(
     vm: &Vm<'js>,
     hook: Hook,
@@ -121,7 +120,7 @@ pub(crate) fn listener<'js>(
     }
 }
 
-/// Dispatches `unhandledrejection`. The rejections that no listener takes over stay for the log.
+/// Dispatches `unhandledrejection` events. Rejections that no listener cancels remain queued for logging.
 pub(crate) fn announce_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
     let Some(Ok(announce)) = vm
         .loaded(EVENTS)

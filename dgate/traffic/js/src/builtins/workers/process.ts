@@ -1,32 +1,34 @@
-// `process`: the texts of `env`, and what packages read while they load. Nothing in it says that this is Node.
+// A minimal `process` object: `process.env`, and the properties that packages read at load time. It deliberately does not identify the runtime as Node.js.
 import { load } from "dgate:idl";
 import { queueTick } from "dgate:timers";
 import { current, type Env, jsonNames } from "dgate:workers/env";
 
-type Texts = Record<string, string | undefined>;
+type ProcessEnv = Record<string, string | undefined>;
 
-const made = new WeakMap<Env, Texts>();
+const variablesByEnv = new WeakMap<Env, ProcessEnv>();
 
-function texts(): Texts {
+function currentVariables(): ProcessEnv {
   const values = current();
-  let known = made.get(values);
-  if (known === undefined) {
-    known = Object.fromEntries(Object.entries(values).filter(([, value]) => typeof value === "string")) as Texts;
-    for (const name of jsonNames()) known[name] ??= JSON.stringify(values[name]);
-    made.set(values, known);
+  let variables = variablesByEnv.get(values);
+  if (variables === undefined) {
+    variables = Object.fromEntries(
+      Object.entries(values).filter(([, value]) => typeof value === "string"),
+    ) as ProcessEnv;
+    for (const name of jsonNames()) variables[name] ??= JSON.stringify(values[name]);
+    variablesByEnv.set(values, variables);
   }
-  return known;
+  return variables;
 }
 
-// A module may keep this object in a variable, and each route may have its own values.
-export const env: Texts = new Proxy({} as Texts, {
-  get: (_, name) => Reflect.get(texts(), name),
-  set: (_, name, value) => Reflect.set(texts(), name, String(value)),
-  has: (_, name) => name in texts(),
-  deleteProperty: (_, name) => Reflect.deleteProperty(texts(), name),
-  defineProperty: (_, name, property) => Reflect.defineProperty(texts(), name, property),
-  ownKeys: () => Reflect.ownKeys(texts()),
-  getOwnPropertyDescriptor: (_, name) => Reflect.getOwnPropertyDescriptor(texts(), name),
+// A proxy, because a module may store this object in a variable while the values differ per route.
+export const env: ProcessEnv = new Proxy({} as ProcessEnv, {
+  get: (_, name) => Reflect.get(currentVariables(), name),
+  set: (_, name, value) => Reflect.set(currentVariables(), name, String(value)),
+  has: (_, name) => name in currentVariables(),
+  deleteProperty: (_, name) => Reflect.deleteProperty(currentVariables(), name),
+  defineProperty: (_, name, property) => Reflect.defineProperty(currentVariables(), name, property),
+  ownKeys: () => Reflect.ownKeys(currentVariables()),
+  getOwnPropertyDescriptor: (_, name) => Reflect.getOwnPropertyDescriptor(currentVariables(), name),
 });
 
 export const versions: Record<string, string> = {};
@@ -40,14 +42,14 @@ export const title = "dgate";
 export const cwd = () => "/";
 export const uptime = () => performance.now() / 1000;
 
-/** Seconds and nanoseconds on the clock of `performance`, or since an earlier result. */
+/** Returns `performance.now()` as seconds and nanoseconds, optionally relative to an earlier result. */
 export function hrtime([seconds, nanoseconds]: [number, number] = [0, 0]): [number, number] {
   const elapsed = Math.round(performance.now() * 1e6) - seconds * 1e9 - nanoseconds;
   return [Math.floor(elapsed / 1e9), elapsed % 1e9];
 }
 hrtime.bigint = () => BigInt(Math.round(performance.now() * 1e6));
 
-/** Stands for a standard stream. Each write is one record in the log. */
+/** Creates a stand-in for stdout or stderr. Each write becomes one log record. */
 function output(fd: number, level: "log" | "error") {
   function write(chunk: string | Uint8Array, ...rest: unknown[]): boolean {
     const text = typeof chunk === "string" ? chunk : new TextDecoder().decode(chunk);
@@ -80,7 +82,7 @@ interface NodeModules {
   createRequire(): (name: string) => unknown;
 }
 
-/** A module of Node, or `undefined` if DGate lacks it. */
+/** Returns a built-in Node.js module, or `undefined` if it is not supported. */
 export function getBuiltinModule(name: string): unknown {
   const modules = load<NodeModules>("dgate:node/module");
   return modules.isBuiltin(name) ? modules.createRequire()(name) : undefined;
@@ -88,7 +90,7 @@ export function getBuiltinModule(name: string): unknown {
 
 type Method = (...args: unknown[]) => unknown;
 
-/** A method of `EventEmitter`, which is loaded at the first call. Only the module's own code emits events. */
+/** Wraps an `EventEmitter` method, loading `node:events` on first use. The runtime itself never emits process events. */
 function emitterMethod(name: string): Method {
   return (...args) => {
     const { EventEmitter } = load<typeof import("dgate:node/events")>("dgate:node/events");

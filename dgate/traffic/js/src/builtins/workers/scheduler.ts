@@ -1,4 +1,4 @@
-// The global `scheduler` of Workers.
+// Cloudflare Workers' global `scheduler`. `scheduler.wait` is a promise-based timer that can be aborted.
 
 function wait(milliseconds: number, options?: { signal?: AbortSignal }): Promise<void> {
   return new Promise((resolve, reject) => {

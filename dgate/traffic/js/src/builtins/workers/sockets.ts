@@ -1,7 +1,7 @@
-// `cloudflare:sockets`: a pair of web streams on a link.
+// The `cloudflare:sockets` module: exposes a TCP connection (`Link`) as a pair of web streams.
 import { load, tag } from "dgate:idl";
 import { socketClosed, unreadPlainBytes } from "dgate:tcp/errors";
-import { Link, type LinkUser } from "dgate:tcp/link";
+import { Link, type LinkListener } from "dgate:tcp/link";
 import type { TlsOptions } from "dgate:tcp/tls_options";
 
 interface SocketOptions {
@@ -14,7 +14,7 @@ interface SocketInfo {
   localAddress: string;
 }
 
-/** From this many unsent bytes, a writer is not `ready`. */
+/** The number of unsent bytes at which the writer gets backpressure. */
 const WRITE_AHEAD = 64 * 1024;
 
 const toUpgrade = (options: TlsOptions, host: string) =>
@@ -22,7 +22,7 @@ const toUpgrade = (options: TlsOptions, host: string) =>
 
 const withPort = (host: string, port: number) => (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
 
-/** A promise whose rejection nobody has to handle, because the streams report it too. */
+/** Creates a promise whose rejection is marked as handled, because the streams report the same error. */
 function quietResolvers<T>(): PromiseWithResolvers<T> {
   const resolvers = Promise.withResolvers<T>();
   resolvers.promise.catch(() => {});
@@ -43,14 +43,14 @@ class Socket {
   #hasInputEnded = false;
   #hasOutputEnded = false;
   #isClosing = false;
-  /** Whether bytes wait for the network. */
+  /** Whether the connection has unsent bytes. */
   #isBusy = false;
-  /** The writes whose promise is pending. */
-  #openWrites = 0;
-  /** Why no further writes are possible. */
-  #refusal?: Error;
+  /** The number of writes that have not completed. */
+  #pendingWrites = 0;
+  /** The error with which further writes fail. */
+  #writeError?: Error;
 
-  constructor(secureTransport: string, allowsHalfOpen: boolean, linkFor: (user: LinkUser) => Link) {
+  constructor(secureTransport: string, allowsHalfOpen: boolean, linkFor: (user: LinkListener) => Link) {
     this.secureTransport = secureTransport;
     this.#allowsHalfOpen = allowsHalfOpen;
     this.#link = linkFor({
@@ -68,7 +68,7 @@ class Socket {
       pull: () => this.#link.read(),
       cancel: () => this.#onInputCancelled(),
     };
-    // It reads one chunk ahead, so that it notices the end of its input.
+    // Read one chunk ahead, in order to detect EOF.
     this.readable = new ReadableStream(source, { highWaterMark: 1 });
     const sink: UnderlyingSink<BufferSource> = {
       start: (controller) => {
@@ -78,7 +78,7 @@ class Socket {
       close: () => this.#endOutput(),
       abort: () => (this.upgraded ? undefined : this.#link.close()),
     };
-    // `size` sees a chunk as soon as it is written, so `close` and `startTls` find all earlier ones in the link.
+    // Send from `size`, which runs synchronously on `write`, so that `close` and `startTls` are ordered after all earlier chunks.
     this.writable = new WritableStream(sink, { highWaterMark: WRITE_AHEAD, size: (chunk) => this.#send(chunk) });
   }
 
@@ -89,27 +89,27 @@ class Socket {
     return this.#closed.promise;
   }
 
-  /** Sends what was written, and closes both directions. */
+  /** Flushes pending writes and closes both directions. */
   close(): Promise<void> {
-    // An error is for those who wait for `closed`.
+    // Errors are only reported through `closed`.
     const done = this.closed.catch(() => {});
     if (this.upgraded || this.#isClosing) return done;
     this.#isClosing = true;
-    this.#refuseWrites("the socket is closed");
+    this.#rejectWrites("the socket is closed");
     const link = this.#link;
-    // A connect is not worth waiting for if there is nothing to send.
+    // Do not wait for the connection to open if there is nothing to send.
     if ((!link.addresses && !this.#isBusy) || link.end()) link.close();
     else link.whenDrained(() => link.close());
     return done;
   }
 
-  startTls(given?: TlsOptions & { expectedServerHostname?: string }): Socket {
+  startTls(rawOptions?: TlsOptions & { expectedServerHostname?: string }): Socket {
     if (this.secureTransport !== "starttls")
       throw new TypeError("startTls needs a plain socket that was opened with `secureTransport: 'starttls'`");
     if (this.upgraded) throw new TypeError("startTls was already called on this socket");
     const link = this.#link;
     if (link.isClosed || this.#isClosing) throw new TypeError("startTls was called on a closed socket");
-    const options = given ?? {};
+    const options = rawOptions ?? {};
     const upgrade = toUpgrade(options, options.expectedServerHostname ?? link.host);
     const hasUnreadBytes = (this.#input.desiredSize ?? 0) < 1;
     this.upgraded = true;
@@ -117,34 +117,34 @@ class Socket {
     if (hasUnreadBytes) link.close(unreadPlainBytes());
     else link.secure(upgrade);
     this.#endInput();
-    this.#refuseWrites("this socket was upgraded: use the one that startTls has returned");
-    // `postgres` waits for `closed`, and expects the new writer to be ready by then.
+    this.#rejectWrites("this socket was upgraded: use the one that startTls has returned");
+    // The `postgres` package awaits `closed` and expects the new writer to be ready by then.
     secure.opened.then(this.#opened.resolve, this.#opened.reject).then(() => this.#closed.resolve());
     return secure;
   }
 
   #send(chunk: BufferSource): number {
-    if (this.#refusal) throw this.#refusal;
+    if (this.#writeError) throw this.#writeError;
     if (!ArrayBuffer.isView(chunk) && !(chunk instanceof ArrayBuffer))
       throw new TypeError("a socket accepts only bytes: encode strings with a TextEncoder");
     this.#isBusy = !this.#link.write(chunk);
-    this.#openWrites++;
+    this.#pendingWrites++;
     return chunk.byteLength;
   }
 
   #onSent(): void {
-    this.#openWrites--;
+    this.#pendingWrites--;
     this.#failOutputIfIdle();
   }
 
-  /** Earlier writes still succeed. */
-  #refuseWrites(reason: string): void {
-    this.#refusal ??= new TypeError(reason);
+  /** Makes further writes fail. Pending writes still complete. */
+  #rejectWrites(reason: string): void {
+    this.#writeError ??= new TypeError(reason);
     this.#failOutputIfIdle();
   }
 
   #failOutputIfIdle(): void {
-    if (this.#refusal && this.#openWrites === 0) this.#output.error(this.#refusal);
+    if (this.#writeError && this.#pendingWrites === 0) this.#output.error(this.#writeError);
   }
 
   #drained(): Promise<void> {
@@ -205,18 +205,18 @@ class Socket {
     }
     this.#endInput();
     this.#closed.resolve();
-    this.#refuseWrites("the socket is closed");
+    this.#rejectWrites("the socket is closed");
   }
 }
 tag(Socket);
 
 function toAddress(address: unknown): { host: string; port: number } {
   const [, hostname, digits] = typeof address === "string" ? (/^(.+):(\d+)$/.exec(address) ?? []) : [];
-  const given = Object(typeof address === "string" ? { hostname, port: digits } : address);
-  const port = Number(given.port);
-  if (typeof given.hostname !== "string" || !Number.isInteger(port) || port < 1 || port > 65535)
+  const parts = Object(typeof address === "string" ? { hostname, port: digits } : address);
+  const port = Number(parts.port);
+  if (typeof parts.hostname !== "string" || !Number.isInteger(port) || port < 1 || port > 65535)
     throw new TypeError("connect needs `host:port` or `{ hostname, port }`, with a port from 1 to 65535");
-  return { host: given.hostname.replace(/^\[(.*)\]$/, "$1"), port };
+  return { host: parts.hostname.replace(/^\[(.*)\]$/, "$1"), port };
 }
 
 export function connect(address: unknown, options?: SocketOptions): Socket {

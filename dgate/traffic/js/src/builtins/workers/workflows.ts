@@ -1,4 +1,4 @@
-// `cloudflare:workflows`. Its only export is an error, which needs no Workflow. Starting one throws in its binding.
+// The `cloudflare:workflows` module, which only exports an error class. Workflows are not supported, so using a workflow binding throws.
 
 export class NonRetryableError extends Error {
   constructor(message: string, name = "NonRetryableError") {

@@ -1,4 +1,4 @@
-// `fromWeb` and `toWeb` of Node streams. Backpressure, errors and cancellation pass in both directions.
+// Converts between Node streams and web streams (`fromWeb` and `toWeb`). Backpressure, errors and cancellation propagate in both directions.
 import { invalidType } from "dgate:node/errors";
 import { destroyAny } from "dgate:node/stream/base";
 import { Duplex } from "dgate:node/stream/duplex";
@@ -18,7 +18,7 @@ import {
 } from "dgate:node/stream/state";
 import { Writable } from "dgate:node/stream/writable";
 
-/** Calls back with the outcome of a promise. An exception of the callback does not become a rejection. */
+/** Passes a promise's outcome to a callback in the next tick, so that an exception in the callback does not become a rejection. */
 function settle(promise: Promise<unknown>, done: Callback): void {
   promise.then(
     () => nextTick(done),
@@ -26,7 +26,7 @@ function settle(promise: Promise<unknown>, done: Callback): void {
   );
 }
 
-/** The options of a Node stream that reads from a web stream. `release` cancels it. */
+/** Returns options for a Node stream that reads from a web stream. `release` cancels the web stream. */
 function webSource(web: Any) {
   if (!isWebReadable(web)) throw invalidType("readableStream", "an instance of ReadableStream", web);
   const reader = web.getReader();
@@ -42,7 +42,7 @@ function webSource(web: Any) {
   };
 }
 
-/** The options of a Node stream that writes to a web stream. `release` aborts it, unless it is closed. */
+/** Returns options for a Node stream that writes to a web stream. `release` aborts the web stream unless it is closed. */
 function webSink(web: Any) {
   if (!isWebWritable(web)) throw invalidType("writableStream", "an instance of WritableStream", web);
   const writer = web.getWriter();
@@ -54,10 +54,10 @@ function webSink(web: Any) {
   };
 }
 
-/** Creates a Node stream over the sides of web streams. */
-function over(Type: Any, sides: Options[], options?: Options): Any {
+/** Creates a Node stream from the results of `webSource` and `webSink`. */
+function wrapWebStreams(Type: Any, sides: Options[], options?: Options): Any {
   const destroy = (error: unknown, done: Callback) => {
-    // `abort` waits for a write in progress, which may never end.
+    // Do not await the release, because `abort` waits for a write in progress, which may never complete.
     for (const side of sides) side.release(error);
     done(error);
   };
@@ -66,12 +66,12 @@ function over(Type: Any, sides: Options[], options?: Options): Any {
   return stream;
 }
 
-export const readableFromWeb = (web: Any, options?: Options) => over(Readable, [webSource(web)], options);
-export const writableFromWeb = (web: Any, options?: Options) => over(Writable, [webSink(web)], options);
+export const readableFromWeb = (web: Any, options?: Options) => wrapWebStreams(Readable, [webSource(web)], options);
+export const writableFromWeb = (web: Any, options?: Options) => wrapWebStreams(Writable, [webSink(web)], options);
 export const duplexFromWeb = (pair: Any, options?: Options) =>
-  over(Duplex, [webSource(pair?.readable), webSink(pair?.writable)], { allowHalfOpen: false, ...options });
+  wrapWebStreams(Duplex, [webSource(pair?.readable), webSink(pair?.writable)], { allowHalfOpen: false, ...options });
 
-const closedEarly = (error: Any) => (error.code === "ERR_STREAM_PREMATURE_CLOSE" ? abortError() : error);
+const mapPrematureClose = (error: Any) => (error.code === "ERR_STREAM_PREMATURE_CLOSE" ? abortError() : error);
 
 export function readableToWeb(stream: Any, options?: Options): ReadableStream {
   if (!isNodeReadable(stream)) throw invalidType("streamReadable", "an instance of Readable", stream);
@@ -81,14 +81,14 @@ export function readableToWeb(stream: Any, options?: Options): ReadableStream {
     stream.pause();
     stream.on("data", (chunk: unknown) => {
       if (isCancelled) return;
-      // The producer may use its buffer again.
+      // Copy the bytes, because the producer may reuse its buffer.
       controller.enqueue(holdsBytes && chunk instanceof Uint8Array ? new Uint8Array(chunk) : chunk);
       if ((controller.desiredSize ?? 0) <= 0) stream.pause();
     });
     finished(stream, { writable: false }, (error: unknown) => {
       if (isCancelled) return;
       isCancelled = true;
-      if (error) controller.error(closedEarly(error));
+      if (error) controller.error(mapPrematureClose(error));
       else controller.close();
     });
   };
@@ -115,7 +115,7 @@ export function writableToWeb(stream: Any): WritableStream {
       };
       ended.then(
         () => stream.writableEnded && resumeWriting(),
-        (error) => stop(closedEarly(error)),
+        (error) => stop(mapPrematureClose(error)),
       );
     },
     write(chunk: unknown) {

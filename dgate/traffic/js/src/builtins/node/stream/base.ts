@@ -1,4 +1,4 @@
-// `Stream`, and the life of all Node streams: construction, failure and destruction.
+// The `Stream` base class, and the lifecycle shared by all Node streams: construction, errors and destruction.
 
 import { invalidType } from "dgate:node/errors";
 import { type Emitter, EventEmitter } from "dgate:node/events";
@@ -8,7 +8,7 @@ const CONSTRUCTED = Symbol("constructed");
 
 export type StreamClass<T> = { new (options?: Options): T; (options?: Options): T; prototype: T } & Options;
 
-/** Copies the methods and accessors that a class declares. Methods are enumerable, for the mixins of packages. */
+/** Copies a class's methods and accessors. Methods become enumerable, because packages copy them into mixins. */
 export function copyMethods(target: object, methods: { prototype: object }): void {
   for (const name of Reflect.ownKeys(methods.prototype)) {
     if (name === "constructor" || Object.hasOwn(target, name)) continue;
@@ -17,7 +17,7 @@ export function copyMethods(target: object, methods: { prototype: object }): voi
   }
 }
 
-/** Makes a class of a function. Streams are not real classes, because packages call `Readable.call(this)`. */
+/** Sets up inheritance and methods for a constructor function. Streams are not ES classes, because packages call `Readable.call(this)`. */
 export function streamClass<T extends object>(create: Any, parent: Any, methods: { prototype: T }): StreamClass<T> {
   Object.setPrototypeOf(create, parent);
   Object.setPrototypeOf(create.prototype, parent.prototype);
@@ -27,7 +27,7 @@ export function streamClass<T extends object>(create: Any, parent: Any, methods:
 
 /** The methods of `Stream`. */
 export class StreamMethods extends (EventEmitter as unknown as new () => Emitter) {
-  /** The pipe of streams that only emit `data` and `end`. */
+  /** The legacy `pipe`, for streams that only emit `data` and `end`. */
   pipe(this: Any, target: Any, options?: Options): Any {
     let hasEnded = false;
     const onData = (chunk: unknown) => {
@@ -58,7 +58,7 @@ export class StreamMethods extends (EventEmitter as unknown as new () => Emitter
       [target, "error", onError],
     ];
     for (const [emitter, name, listener] of listeners) {
-      if (name === "error") listenFirst(emitter, name, listener);
+      if (name === "error") prependListener(emitter, name, listener);
       else emitter.on(name, listener);
     }
     target.emit("pipe", this);
@@ -74,16 +74,16 @@ export const Stream = streamClass(
   StreamMethods,
 );
 
-/** Adds a listener before all others, also to the emitters of packages that lack `prependListener`. */
-export function listenFirst(emitter: Any, name: string, listener: Any): void {
+/** Prepends a listener, even to third-party emitters that lack `prependListener`. */
+export function prependListener(emitter: Any, name: string, listener: Any): void {
   if (typeof emitter.prependListener === "function") return void emitter.prependListener(name, listener);
   const others = emitter._events?.[name];
   if (others) emitter._events[name] = [listener].concat(others);
   else emitter.on(name, listener);
 }
 
-/** Takes the functions among `options` as methods: `read` becomes `_read`. */
-export function takeMethods(stream: Any, options: Options, names: string[]): void {
+/** Installs function options as methods, so that `options.read` becomes `_read`. */
+export function installOptionMethods(stream: Any, options: Options, names: string[]): void {
   for (const name of names) {
     if (typeof options[name] === "function") stream[`_${name}`] = options[name];
   }
@@ -95,7 +95,7 @@ function setOnSides(stream: Any, field: string, value: boolean): void {
   for (const side of sidesOf(stream)) side[field] = value;
 }
 
-/** Keeps the first error of a stream. */
+/** Records an error unless the stream already has one. */
 export function recordError(stream: Any, error: unknown): void {
   if (!error) return;
   for (const side of sidesOf(stream)) side.errored ||= error;
@@ -130,7 +130,7 @@ function runDestroy(stream: Any, error: unknown, callback?: Callback): void {
   }
 }
 
-/** The method `destroy`. It calls `_destroy` once, and not before `_construct` has ended. */
+/** Implements `stream.destroy`. Calls `_destroy` once, after `_construct` has completed. */
 export function destroy(stream: Any, error?: unknown, callback?: Callback): void {
   const sides = sidesOf(stream);
   if (sides.some((side) => side.destroyed)) {
@@ -144,7 +144,7 @@ export function destroy(stream: Any, error?: unknown, callback?: Callback): void
 }
 
 /** Destroys a stream with an error. Without `autoDestroy`, it only emits the error. */
-export function fail(stream: Any, error: unknown, isSync = false): void {
+export function errorOrDestroy(stream: Any, error: unknown, isSync = false): void {
   const sides = sidesOf(stream);
   if (sides.some((side) => side.destroyed)) return;
   if (sides.some((side) => side.autoDestroy)) return void stream.destroy(error);
@@ -160,11 +160,11 @@ export function construct(stream: Any, begin: () => void): void {
   setOnSides(stream, "constructed", false);
   let isDone = false;
   const done = (error?: unknown) => {
-    if (isDone) return fail(stream, error ?? calledTwice());
+    if (isDone) return errorOrDestroy(stream, error ?? calledTwice());
     isDone = true;
     setOnSides(stream, "constructed", true);
     if (sidesOf(stream)[0].destroyed) stream.emit(CONSTRUCTED, error);
-    else if (error) fail(stream, error, true);
+    else if (error) errorOrDestroy(stream, error, true);
     else nextTick(begin);
   };
   nextTick(() => {
@@ -176,7 +176,7 @@ export function construct(stream: Any, begin: () => void): void {
   });
 }
 
-/** Destroys a stream of any package. */
+/** Destroys a stream, including third-party streams that have no `destroy` method. */
 export function destroyAny(stream: Any, error?: unknown): void {
   if (stream.destroyed) return;
   if (typeof stream.destroy === "function") stream.destroy(error);
@@ -185,7 +185,7 @@ export function destroyAny(stream: Any, error?: unknown): void {
   else nextTick(() => stream.emit("close"));
 }
 
-export function needSignal(signal: Any, name: string): void {
+export function validateAbortSignal(signal: Any, name: string): void {
   if (typeof signal !== "object" || signal === null || !("aborted" in signal))
     throw invalidType(name, "an instance of AbortSignal", signal);
 }

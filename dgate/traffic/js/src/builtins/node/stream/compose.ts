@@ -1,6 +1,6 @@
-// `Duplex.from` and `compose`, which make one duplex stream of other things.
+// `Duplex.from` and `compose`, which build a single duplex stream from streams, iterables, functions or promises.
 import { Buffer } from "dgate:node/buffer";
-import { coded, invalidType, invalidValue } from "dgate:node/errors";
+import { invalidType, invalidValue, nodeError } from "dgate:node/errors";
 import { readableFromWeb, writableFromWeb } from "dgate:node/stream/adapters";
 import { destroyAny } from "dgate:node/stream/base";
 import { Duplex, PassThrough } from "dgate:node/stream/duplex";
@@ -21,7 +21,7 @@ import {
   noop,
 } from "dgate:node/stream/state";
 
-/** A duplex stream that writes to `input` and reads from `output`. It finishes after `work`. */
+/** Creates a duplex stream that writes to `input` and reads from `output`. It does not finish until `work` has completed. */
 function join(input: Any, output: Any, work?: Promise<unknown>): Any {
   const parts = [input, output].filter(Boolean);
   const written = input && Promise.all([whenFinished(input, { readable: false }), work]);
@@ -54,12 +54,12 @@ function join(input: Any, output: Any, work?: Promise<unknown>): Any {
   return duplex;
 }
 
-/** A stream for a generator function, or for an async function that only consumes. */
+/** Creates a stream from a generator function, or from an async function that only consumes input. */
 function fromFunction(body: Any): Any {
   const input = new PassThrough({ objectMode: true, highWaterMark: 1 });
   const controller = new AbortController();
   input.on("error", () => controller.abort());
-  // What the function leaves unread is dropped, so that the writer can finish.
+  // Input that the function does not read is discarded, so that the writer can finish.
   const chunks = input.iterator({ destroyOnReturn: false });
   const result = body(chunks, { signal: controller.signal });
   if (isIterable(result)) {
@@ -102,14 +102,15 @@ export function duplexFrom(source: Any): Any {
   throw invalidType("body", "a stream, an iterable, a function, a promise, a Blob or a pair of streams", source);
 }
 
-export function compose(...given: Any[]): Any {
-  if (given.length === 0) throw coded(TypeError, "ERR_MISSING_ARGS", 'The "streams" argument must be specified');
-  if (given.length === 1) return duplexFrom(given[0]);
-  const stages = given.map((stage) => (isNodeStream(stage) ? stage : duplexFrom(stage)));
+export function compose(...streams: Any[]): Any {
+  if (streams.length === 0) throw nodeError(TypeError, "ERR_MISSING_ARGS", 'The "streams" argument must be specified');
+  if (streams.length === 1) return duplexFrom(streams[0]);
+  const stages = streams.map((stage) => (isNodeStream(stage) ? stage : duplexFrom(stage)));
   for (const [index, stage] of stages.entries()) {
     if (index < stages.length - 1 && !isNodeReadable(stage))
-      throw invalidValue(`streams[${index}]`, given[index], "must be readable");
-    if (index > 0 && !isNodeWritable(stage)) throw invalidValue(`streams[${index}]`, given[index], "must be writable");
+      throw invalidValue(`streams[${index}]`, streams[index], "must be readable");
+    if (index > 0 && !isNodeWritable(stage))
+      throw invalidValue(`streams[${index}]`, streams[index], "must be writable");
   }
   const piped = new Promise<void>((resolve, reject) => {
     runPipeline(stages, (error) => (error ? reject(error) : resolve()));

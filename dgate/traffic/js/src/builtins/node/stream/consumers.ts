@@ -22,7 +22,7 @@ export async function text(stream: Chunks): Promise<string> {
   return all + decoder.decode();
 }
 
-// Each `Buffer` has its own memory.
+// Buffers are never pooled, so the underlying `ArrayBuffer` can be returned without a copy.
 export const arrayBuffer = async (stream: Chunks) => (await buffer(stream)).buffer as ArrayBuffer;
 export const bytes = async (stream: Chunks) => new Uint8Array(await arrayBuffer(stream));
 export const blob = async (stream: Chunks) => new Blob([await arrayBuffer(stream)]);

@@ -1,13 +1,20 @@
-// The Node streams with two sides: `Duplex`, `Transform` and `PassThrough`.
+// Node streams that are both readable and writable: `Duplex`, `Transform` and `PassThrough`.
 import { load } from "dgate:idl";
-import { construct, copyMethods, destroyOnAbort, Stream, streamClass, takeMethods } from "dgate:node/stream/base";
+import {
+  construct,
+  copyMethods,
+  destroyOnAbort,
+  installOptionMethods,
+  Stream,
+  streamClass,
+} from "dgate:node/stream/base";
 import { adapters, addReadableSide, beginReading, Readable, ReadableMethods } from "dgate:node/stream/readable";
 import { type Any, type Callback, notImplemented, type Options } from "dgate:node/stream/state";
 import { addWritableSide, beginWriting, WritableMethods } from "dgate:node/stream/writable";
 import type { WritableState } from "dgate:node/stream/writing";
 
-/** The callback of a write that waits until the output of a `Transform` is read. */
-const HELD_WRITE = Symbol("held write");
+/** Stores a write callback that is deferred until the `Transform`'s output has been read. */
+const DEFERRED_WRITE = Symbol("held write");
 
 const isInstance = (stream: unknown, Type: Any): boolean => stream instanceof Type;
 
@@ -28,9 +35,9 @@ class DuplexMethods extends ReadableMethods {
 }
 
 export const Duplex = streamClass<Any>(
-  function Duplex(this: Any, given?: Options): Any {
-    if (!isInstance(this, Duplex)) return Reflect.construct(Duplex, [given]);
-    const options = given ?? {};
+  function Duplex(this: Any, rawOptions?: Options): Any {
+    if (!isInstance(this, Duplex)) return Reflect.construct(Duplex, [rawOptions]);
+    const options = rawOptions ?? {};
     addReadableSide(this, options, "readable");
     addWritableSide(this, options, "writable");
     Stream.call(this, options);
@@ -73,7 +80,7 @@ function flushAfterFinal(this: Any): void {
 }
 
 class TransformMethods extends DuplexMethods {
-  declare [HELD_WRITE]?: Callback;
+  declare [DEFERRED_WRITE]?: Callback;
 
   _transform(_chunk: Any, _encoding: string, _done: Callback): void {
     throw notImplemented("_transform");
@@ -85,13 +92,13 @@ class TransformMethods extends DuplexMethods {
       if (error) return done(error);
       if (result !== undefined && result !== null) this.push(result);
       const isFull = output.length !== lengthBefore && output.length >= output.highWaterMark;
-      if (isFull && !this._writableState.ended && !output.ended) this[HELD_WRITE] = done;
+      if (isFull && !this._writableState.ended && !output.ended) this[DEFERRED_WRITE] = done;
       else done();
     });
   }
   override _read(): void {
-    const done = this[HELD_WRITE];
-    this[HELD_WRITE] = undefined;
+    const done = this[DEFERRED_WRITE];
+    this[DEFERRED_WRITE] = undefined;
     done?.();
   }
 }
@@ -101,7 +108,7 @@ export const Transform = streamClass<Any>(
     if (!isInstance(this, Transform)) return Reflect.construct(Transform, [options]);
     Duplex.call(this, options);
     this._readableState.sync = false;
-    takeMethods(this, options ?? {}, ["transform", "flush"]);
+    installOptionMethods(this, options ?? {}, ["transform", "flush"]);
     this.on("prefinish", flushAfterFinal);
   },
   Duplex,
@@ -125,12 +132,12 @@ export const PassThrough = streamClass<Any>(
   PassThroughMethods,
 );
 
-/** Two streams of which each reads what the other one writes. */
+/** Creates two connected streams. Data written to one can be read from the other. */
 export function duplexPair(options?: Options): Any[] {
   const sides: Any[] = [0, 1].map((index) => {
     const write = (chunk: Any, _encoding: string, done: Callback) => {
       const other = sides[1 - index];
-      other[HELD_WRITE] = done;
+      other[DEFERRED_WRITE] = done;
       if (other.push(chunk)) TransformMethods.prototype._read.call(other);
     };
     const final = (done: Callback) => {

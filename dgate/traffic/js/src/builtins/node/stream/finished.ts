@@ -1,7 +1,7 @@
-// `finished`: reports once that a stream has ended, has failed or was closed too early.
+// `stream.finished`, which calls back once when a stream ends, fails or closes prematurely.
 import { load } from "dgate:idl";
-import { invalidType, needFunction } from "dgate:node/errors";
-import { needSignal } from "dgate:node/stream/base";
+import { invalidType, validateFunction } from "dgate:node/errors";
+import { validateAbortSignal } from "dgate:node/stream/base";
 import {
   type Any,
   abortError,
@@ -18,7 +18,7 @@ import {
   prematureClose,
 } from "dgate:node/stream/state";
 
-/** Whether all data was read. Streams without a state tell that only through their events. */
+/** Whether all data was read. Always false for legacy streams without `_readableState`, which only emit events. */
 function hasEnded(stream: Any): boolean {
   const state = stream._readableState;
   return Boolean(state && !state.errored && (state.endEmitted || (state.ended && state.length === 0)));
@@ -31,7 +31,7 @@ function hasFinished(stream: Any): boolean {
   return Boolean(state && !state.errored && (state.finished || (state.ended && state.length === 0)));
 }
 
-/** Calls `done` at the end of a Node stream. Returns the function that removes the listeners. */
+/** Calls `done` when a Node stream completes. Returns a function that removes the listeners. */
 function watch(stream: Any, options: Options, done: Callback): () => void {
   const reads = options.readable ?? isNodeReadable(stream);
   const writes = options.writable ?? isNodeWritable(stream);
@@ -62,15 +62,15 @@ function watch(stream: Any, options: Options, done: Callback): () => void {
   };
   const listeners: [string, Any][] = [];
   if (writes && !stream._writableState) {
-    const onOldEnd = () => stream.writable || onFinish();
-    listeners.push(["end", onOldEnd], ["close", onOldEnd]);
+    const onLegacyEnd = () => stream.writable || onFinish();
+    listeners.push(["end", onLegacyEnd], ["close", onLegacyEnd]);
   }
   listeners.push(["end", onEnd], ["finish", onFinish], ["close", onClose]);
   if (options.error !== false) listeners.push(["error", done]);
   for (const [name, listener] of listeners) stream.on(name, listener);
 
-  const isOver = state?.errorEmitted || (isRead && isWritten);
-  if (state?.closed || stream.closed === true || (isOver && !willClose)) nextTick(onClose);
+  const isDone = state?.errorEmitted || (isRead && isWritten);
+  if (state?.closed || stream.closed === true || (isDone && !willClose)) nextTick(onClose);
   return () => {
     for (const [name, listener] of listeners) stream.removeListener(name, listener);
   };
@@ -80,9 +80,9 @@ export function finished(stream: Any, ...rest: Any[]): () => void {
   const options: Options = (rest.length > 1 ? rest[0] : undefined) ?? {};
   let callback: Callback = rest.length > 1 ? rest[1] : rest[0];
   if (typeof options !== "object") throw invalidType("options", "of type object", options);
-  needFunction(callback, "callback");
+  validateFunction(callback, "callback");
   const { signal } = options;
-  if (signal !== undefined) needSignal(signal, "options.signal");
+  if (signal !== undefined) validateAbortSignal(signal, "options.signal");
 
   let unwatch = noop;
   const disarm = () => {
@@ -111,7 +111,7 @@ export function finished(stream: Any, ...rest: Any[]): () => void {
   };
 }
 
-/** `finished` of `node:stream/promises`. */
+/** The promise version of `finished`, for `node:stream/promises`. */
 export function whenFinished(stream: Any, options?: Options): Promise<void> {
   return new Promise((resolve, reject) => {
     const cleanUp = finished(stream, options, (error: unknown) => {

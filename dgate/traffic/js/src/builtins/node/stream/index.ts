@@ -1,7 +1,7 @@
 // `node:stream`. Its default export is the class `Stream`, with the other exports as properties.
 import { load } from "dgate:idl";
 import { invalidType } from "dgate:node/errors";
-import { destroyAny, destroyOnAbort, needSignal, Stream } from "dgate:node/stream/base";
+import { destroyAny, destroyOnAbort, Stream, validateAbortSignal } from "dgate:node/stream/base";
 import { Duplex, duplexPair, PassThrough, Transform } from "dgate:node/stream/duplex";
 import { finished } from "dgate:node/stream/finished";
 import { pipeline } from "dgate:node/stream/pipeline";
@@ -31,7 +31,7 @@ export function destroy(stream: Any, error?: unknown): void {
 }
 
 export function addAbortSignal(signal: AbortSignal, stream: Any): Any {
-  needSignal(signal, "signal");
+  validateAbortSignal(signal, "signal");
   if (state.isNodeStream(stream)) destroyOnAbort(signal, stream);
   else if (isWeb(stream)) web().failOnAbort(signal, stream);
   else throw invalidType("stream", "an instance of ReadableStream, WritableStream, or Stream", stream);

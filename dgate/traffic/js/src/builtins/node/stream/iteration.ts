@@ -15,15 +15,15 @@ import {
   type Options,
 } from "dgate:node/stream/state";
 
-/** The chunks of a stream. Leaving the loop destroys the stream, unless `destroyOnReturn` is false. */
+/** Iterates over a stream's chunks. Exiting the loop early destroys the stream, unless `destroyOnReturn` is false. */
 export async function* chunksOf(stream: Any, options?: Options): AsyncGenerator<Any, void> {
   let wake = noop;
-  let isOver = false;
+  let isDone = false;
   let failure: unknown;
   const onReadable = () => wake();
   stream.on("readable", onReadable);
   const unwatch = finished(stream, { writable: false }, (error: unknown) => {
-    isOver = true;
+    isDone = true;
     failure = error;
     wake();
   });
@@ -32,17 +32,17 @@ export async function* chunksOf(stream: Any, options?: Options): AsyncGenerator<
       const chunk = stream.destroyed ? null : stream.read();
       if (chunk !== null) yield chunk;
       else if (failure) throw failure;
-      else if (isOver) return;
+      else if (isDone) return;
       else await new Promise<void>((resolve) => (wake = resolve));
     }
   } catch (error) {
     failure ||= error;
-    isOver = true;
+    isDone = true;
     throw failure;
   } finally {
     const mayDestroy = failure || options?.destroyOnReturn !== false;
-    // The writable side of a duplex stream may still be in use after the end of the readable one.
-    const isAbandoned = !isOver || (failure && stream._readableState?.autoDestroy);
+    // A duplex stream's writable side may still be in use after its readable side has ended.
+    const isAbandoned = !isDone || (failure && stream._readableState?.autoDestroy);
     if (mayDestroy && isAbandoned) destroyAny(stream, isReadable(stream) ? abortError() : null);
     else {
       stream.removeListener("readable", onReadable);
@@ -51,7 +51,7 @@ export async function* chunksOf(stream: Any, options?: Options): AsyncGenerator<
   }
 }
 
-/** The options of a stream that reads from an iterable. A text or a `Buffer` is one chunk. */
+/** Returns options for a stream that reads from an iterable. A string or `Buffer` is emitted as a single chunk. */
 export function iterableSource(iterable: Any): Options {
   if (!isIterable(iterable)) throw invalidType("iterable", "an instance of Iterable", iterable);
   const items: Any = typeof iterable === "string" || iterable instanceof Buffer ? [iterable] : iterable;

@@ -1,36 +1,36 @@
 // The methods of `Readable` that treat it as a sequence, such as `map` and `toArray`.
-import { coded, invalidType, needFunction, needInteger, outOfRange } from "dgate:node/errors";
-import { destroyOnAbort, needSignal } from "dgate:node/stream/base";
+import { invalidType, nodeError, outOfRange, validateFunction, validateInteger } from "dgate:node/errors";
+import { destroyOnAbort, validateAbortSignal } from "dgate:node/stream/base";
 import { compose as composeStreams } from "dgate:node/stream/compose";
 import { Readable } from "dgate:node/stream/readable";
 import { type Any, abortError, isIterable, noop, type Options } from "dgate:node/stream/state";
 
-/** Stands for a chunk that `filter` drops. */
+/** A marker for chunks that `filter` drops. */
 const DROPPED = Symbol("dropped");
 
 function signalOf(options?: Options): AbortSignal | undefined {
   if (options === undefined || options === null) return undefined;
   if (typeof options !== "object") throw invalidType("options", "of type object", options);
-  if (options.signal !== undefined) needSignal(options.signal, "options.signal");
+  if (options.signal !== undefined) validateAbortSignal(options.signal, "options.signal");
   return options.signal;
 }
 
-/** The chunks of a stream. The signal destroys it. */
+/** Iterates over a stream's chunks. Aborting the signal destroys the stream. */
 function chunks(stream: Any, signal?: AbortSignal): AsyncIterableIterator<Any> {
   if (signal) destroyOnAbort(signal, stream.on("error", noop));
   return stream[Symbol.asyncIterator]();
 }
 
-/** The results of `action`, in the order of the chunks. It runs for up to `concurrency` chunks at a time. */
+/** Applies `action` to up to `concurrency` chunks at a time, and yields the results in order. */
 function mapped(stream: Any, action: Any, options?: Options): AsyncGenerator<Any> {
-  needFunction(action, "fn");
-  const outer = signalOf(options);
+  validateFunction(action, "fn");
+  const callerSignal = signalOf(options);
   const concurrency = Math.floor(options?.concurrency ?? 1);
-  needInteger(concurrency, "concurrency", 1);
+  validateInteger(concurrency, "concurrency", 1);
   async function* results() {
     const controller = new AbortController();
-    const signal = outer ? AbortSignal.any([outer, controller.signal]) : controller.signal;
-    const source = chunks(stream, outer);
+    const signal = callerSignal ? AbortSignal.any([callerSignal, controller.signal]) : controller.signal;
+    const source = chunks(stream, callerSignal);
     const start = async () => {
       const step = await source.next();
       if (signal.aborted) throw abortError(signal);
@@ -45,7 +45,7 @@ function mapped(stream: Any, action: Any, options?: Options): AsyncGenerator<Any
           running.push(next);
         }
         const step = await running.shift();
-        if (outer?.aborted) throw abortError(outer);
+        if (callerSignal?.aborted) throw abortError(callerSignal);
         if (step?.done !== false) return;
         if (step.value !== DROPPED) yield step.value;
       }
@@ -58,16 +58,16 @@ function mapped(stream: Any, action: Any, options?: Options): AsyncGenerator<Any
 }
 
 function filtered(stream: Any, test: Any, options?: Options): AsyncGenerator<Any> {
-  needFunction(test, "fn");
+  validateFunction(test, "fn");
   return mapped(
     stream,
-    async (chunk: unknown, more: unknown) => ((await test(chunk, more)) ? chunk : DROPPED),
+    async (chunk: unknown, context: unknown) => ((await test(chunk, context)) ? chunk : DROPPED),
     options,
   );
 }
 
-function countOf(given: unknown): number {
-  const count = Number(given) || 0;
+function countOf(value: unknown): number {
+  const count = Number(value) || 0;
   if (count < 0) throw outOfRange("number", ">= 0", count);
   return count;
 }
@@ -85,20 +85,20 @@ export function flatMap(stream: Any, action: Any, options?: Options): Any {
 
 export function drop(stream: Any, count: unknown, options?: Options): Any {
   const signal = signalOf(options);
-  let left = countOf(count);
+  let remaining = countOf(count);
   async function* rest() {
-    for await (const chunk of chunks(stream, signal)) if (left-- <= 0) yield chunk;
+    for await (const chunk of chunks(stream, signal)) if (remaining-- <= 0) yield chunk;
   }
   return Readable.from(rest());
 }
 
 export function take(stream: Any, count: unknown, options?: Options): Any {
   const signal = signalOf(options);
-  let left = countOf(count);
+  let remaining = countOf(count);
   async function* first() {
     for await (const chunk of chunks(stream, signal)) {
-      if (left-- > 0) yield chunk;
-      if (left <= 0) return;
+      if (remaining-- > 0) yield chunk;
+      if (remaining <= 0) return;
     }
   }
   return Readable.from(first());
@@ -132,21 +132,21 @@ export async function some(stream: Any, test: Any, options?: Options): Promise<b
 }
 
 export async function every(stream: Any, test: Any, options?: Options): Promise<boolean> {
-  needFunction(test, "fn");
-  const fails = async (chunk: unknown, more: unknown) => !(await test(chunk, more));
+  validateFunction(test, "fn");
+  const fails = async (chunk: unknown, context: unknown) => !(await test(chunk, context));
   return !(await some(stream, fails, options));
 }
 
 export async function reduce(stream: Any, reducer: Any, ...rest: Any[]): Promise<unknown> {
-  needFunction(reducer, "reducer");
+  validateFunction(reducer, "reducer");
   const signal = signalOf(rest[1]);
-  const more = { signal: signal ?? new AbortController().signal };
+  const context = { signal: signal ?? new AbortController().signal };
   let hasValue = rest.length > 0;
   let value = rest[0];
   for await (const chunk of chunks(stream, signal)) {
-    value = hasValue ? await reducer(value, chunk, more) : chunk;
+    value = hasValue ? await reducer(value, chunk, context) : chunk;
     hasValue = true;
   }
   if (hasValue) return value;
-  throw coded(TypeError, "ERR_MISSING_ARGS", "Reduce of an empty stream requires an initial value");
+  throw nodeError(TypeError, "ERR_MISSING_ARGS", "Reduce of an empty stream requires an initial value");
 }

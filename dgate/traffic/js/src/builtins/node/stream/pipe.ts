@@ -1,5 +1,5 @@
-// `pipe` and `unpipe` of a readable Node stream.
-import { fail, listenFirst } from "dgate:node/stream/base";
+// Implements `pipe` and `unpipe` for readable Node streams, including backpressure.
+import { errorOrDestroy, prependListener } from "dgate:node/stream/base";
 import type { Source } from "dgate:node/stream/reading";
 import { type Any, nextTick, type Options } from "dgate:node/stream/state";
 
@@ -28,13 +28,13 @@ export function pipe(source: Source, target: Any, options?: Options): void {
   const onError = (error: unknown) => {
     disconnect();
     target.removeListener("error", onError);
-    // This listener must not hide an error that nobody else handles.
+    // Re-emit the error if there is no other listener, so that it is not swallowed.
     if (target.listenerCount("error") > 0) return;
     const targetState = target._writableState ?? target._readableState;
-    if (targetState && !targetState.errorEmitted) fail(target, error);
+    if (targetState && !targetState.errorEmitted) errorOrDestroy(target, error);
     else target.emit("error", error);
   };
-  // A source that is piped twice to one target loses one pipe for each event.
+  // If a source is piped to the same target twice, each `unpipe` event removes only one pipe.
   const onUnpipe = (from: unknown, info?: { hasUnpiped: boolean }) => {
     if (from !== source || info?.hasUnpiped !== false) return;
     info.hasUnpiped = true;
@@ -54,7 +54,7 @@ export function pipe(source: Source, target: Any, options?: Options): void {
   else source.once("end", onEnd);
   target.on("unpipe", onUnpipe);
   source.on("data", onData);
-  listenFirst(target, "error", onError);
+  prependListener(target, "error", onError);
   target.once("close", disconnect);
   target.once("finish", disconnect);
   target.emit("pipe", source);

@@ -1,6 +1,6 @@
-// `pipeline`: connects Node streams, web streams, iterables and generator functions, and destroys all if one fails.
-import { coded, invalidType, needFunction } from "dgate:node/errors";
-import { destroyAny, needSignal } from "dgate:node/stream/base";
+// `stream.pipeline`, which connects Node streams, web streams, iterables and generator functions, and destroys every stage if one fails.
+import { invalidType, nodeError, validateFunction } from "dgate:node/errors";
+import { destroyAny, validateAbortSignal } from "dgate:node/stream/base";
 import { PassThrough } from "dgate:node/stream/duplex";
 import { finished } from "dgate:node/stream/finished";
 import { adapters, Readable } from "dgate:node/stream/readable";
@@ -24,22 +24,22 @@ import {
 export function invalidResult(expected: string, name: string, value: Any): Error {
   const got = value?.constructor?.name ? `instance of ${value.constructor.name}` : `type ${typeof value}`;
   const message = `Expected ${expected} to be returned from the "${name}" function but got ${got}.`;
-  return coded(TypeError, "ERR_INVALID_RETURN_VALUE", message);
+  return nodeError(TypeError, "ERR_INVALID_RETURN_VALUE", message);
 }
 
-/** A Node stream for a web stream. Other values stay as they are. */
-function withoutWeb(stage: Any): Any {
+/** Converts a web stream to a Node stream. Other values are returned unchanged. */
+function convertWebStream(stage: Any): Any {
   if (isWebPair(stage)) return adapters().duplexFromWeb(stage, { objectMode: true, allowHalfOpen: true });
   if (isWebWritable(stage)) return adapters().writableFromWeb(stage, { objectMode: true });
   return isWebReadable(stage) ? adapters().readableFromWeb(stage, { objectMode: true }) : stage;
 }
 
-/** One run of a pipeline. It ends when all its parts have ended. */
+/** A running pipeline, which completes when all of its stages have completed. */
 class Pipeline {
   #controller = new AbortController();
   /** The streams that have not finished. */
   #running = new Set<Any>();
-  /** Starts at 1, so that the run cannot end while it is being connected. */
+  /** The number of awaited stages. Starts at 1, so that the pipeline cannot complete while it is being connected. */
   #pending = 1;
   #error: Any;
   #value: unknown;
@@ -56,7 +56,7 @@ class Pipeline {
   }
 
   #fail(error: Any): void {
-    // The failure of one stream closes its neighbours, which may report that first.
+    // Prefer the root cause: a failing stream closes its neighbours, which may report a premature close first.
     if (!this.#error || this.#error.code === "ERR_STREAM_PREMATURE_CLOSE") this.#error = error;
     for (const stream of this.#running) {
       this.#running.delete(stream);
@@ -65,7 +65,7 @@ class Pipeline {
     this.#controller.abort();
   }
 
-  #partEnded(error?: unknown): void {
+  #stageEnded(error?: unknown): void {
     if (error) this.#fail(error);
     if (--this.#pending > 0) return;
     for (const cleanUp of this.#cleanUps) cleanUp();
@@ -82,9 +82,9 @@ class Pipeline {
     stream.on("error", onError);
     const unwatch = finished(stream, sides, (error: unknown) => {
       if (!error) this.#running.delete(stream);
-      if (isAwaited) this.#partEnded(error);
+      if (isAwaited) this.#stageEnded(error);
     });
-    // The caller goes on reading from the last stream, and then handles its errors.
+    // If the last stream is readable, the caller continues to read from it and takes over its error handling.
     if (sides.readable || !isReadable(stream)) return;
     this.#cleanUps.push(() => {
       if (this.#error) return;
@@ -96,7 +96,7 @@ class Pipeline {
   #pipe(source: Any, target: Any, endsTarget: boolean): void {
     source.pipe(target, { end: endsTarget });
     if (!endsTarget) return;
-    // `pipe` only disconnects from a target that has ended, and the source would never finish.
+    // `pipe` merely disconnects from a closed target, which would leave the source unfinished forever.
     target.on("close", () => {
       const state = source._readableState;
       if (state && !state.ended && !isDestroyed(source)) this.#fail(prematureClose());
@@ -110,7 +110,7 @@ class Pipeline {
     return stage(isIterable(input) ? input : Readable.wrap(input), options);
   }
 
-  /** The stream that stands for a function at the end. */
+  /** Wraps the result of a final function stage in a stream. */
   #finishWith(result: Any): Any {
     const output = new PassThrough({ objectMode: true });
     this.#watch(output, { readable: false, writable: true }, true);
@@ -130,7 +130,7 @@ class Pipeline {
     if (!isIterable(output))
       throw invalidType("val", "an instance of Readable, Iterable, AsyncIterable, or ReadableStream", output);
     const stream = Readable.from(output);
-    // A generator that waits cannot be ended, so the pipeline does not wait for it.
+    // A generator cannot be stopped during an `await`, so the pipeline does not wait for it.
     this.#watch(stream, { readable: true, writable: false }, false);
     return stream;
   }
@@ -138,11 +138,11 @@ class Pipeline {
   /** Connects the stages, and returns the last one. */
   connect(stages: Any[], endsLast: boolean): Any {
     let output: Any;
-    for (const [index, given] of stages.entries()) {
+    for (const [index, rawStage] of stages.entries()) {
       const isLast = index === stages.length - 1;
-      const stage = withoutWeb(given);
+      const stage = convertWebStream(rawStage);
       if (typeof stage === "function") {
-        output = withoutWeb(this.#call(stage, output, index));
+        output = convertWebStream(this.#call(stage, output, index));
         if (isLast) output = this.#finishWith(output);
         else if (!isIterable(output))
           throw invalidResult("Iterable or AsyncIterable", index === 0 ? "source" : `transform[${index - 1}]`, output);
@@ -153,40 +153,40 @@ class Pipeline {
       const source = index > 0 ? this.#streamOf(output) : undefined;
       if (!endsStage) this.#leaveOpen(source, stage);
       else if (isNodeStream(stage)) {
-        // A function decides itself how much of its input it reads.
+        // Do not wait for the input of a function stage, because the function may not read all of it.
         const isAwaited = typeof stages[index + 1] !== "function";
         this.#watch(stage, { readable: !isLast, writable: index > 0 }, isAwaited);
       }
       if (source) this.#pipe(source, stage, endsStage);
       output = stage;
     }
-    this.#partEnded();
+    this.#stageEnded();
     return output;
   }
 
-  /** With `end: false`, the pipeline ends with the input of its last stream. */
+  /** Handles `end: false`: the pipeline completes when the last stream's source ends. */
   #leaveOpen(source: Any, target: Any): void {
     this.#pending++;
-    finished(source, { writable: false }, (error: unknown) => this.#partEnded(error));
+    finished(source, { writable: false }, (error: unknown) => this.#stageEnded(error));
     this.#cleanUps.push(finished(target, { readable: false }, (error: unknown) => error && this.#fail(error)));
   }
 }
 
-export function runPipeline(given: Any[], callback: Callback, options: Options = {}): Any {
-  const stages = given.length === 1 && Array.isArray(given[0]) ? given[0] : given;
-  if (stages.length < 2) throw coded(TypeError, "ERR_MISSING_ARGS", 'The "streams" argument must be specified');
-  if (options.signal !== undefined) needSignal(options.signal, "options.signal");
+export function runPipeline(args: Any[], callback: Callback, options: Options = {}): Any {
+  const stages = args.length === 1 && Array.isArray(args[0]) ? args[0] : args;
+  if (stages.length < 2) throw nodeError(TypeError, "ERR_MISSING_ARGS", 'The "streams" argument must be specified');
+  if (options.signal !== undefined) validateAbortSignal(options.signal, "options.signal");
   const last = new Pipeline(callback, options.signal).connect(stages, options.end !== false);
   return typeof stages.at(-1) === "function" ? last : stages.at(-1);
 }
 
 export function pipeline(...stages: Any[]): Any {
   const callback = stages.pop();
-  needFunction(callback, "streams[stream.length - 1]");
+  validateFunction(callback, "streams[stream.length - 1]");
   return runPipeline(stages, callback);
 }
 
-/** `pipeline` of `node:stream/promises`. */
+/** The promise version of `pipeline`, for `node:stream/promises`. */
 export function whenPiped(...stages: Any[]): Promise<unknown> {
   const last = stages.at(-1);
   const isStream = isNodeStream(last) || isIterable(last) || isWebWritable(last) || isWebPair(last);

@@ -1,15 +1,15 @@
-// `Readable`. `reading.ts` has its buffer and its events.
+// The public API of `stream.Readable`. Buffering and event scheduling are in `reading.ts`.
 import { load } from "dgate:idl";
 import { invalidType } from "dgate:node/errors";
 import {
   construct,
   destroy,
   destroyOnAbort,
-  fail,
+  errorOrDestroy,
+  installOptionMethods,
   Stream,
   StreamMethods,
   streamClass,
-  takeMethods,
 } from "dgate:node/stream/base";
 import { whenFinished } from "dgate:node/stream/finished";
 import { chunksOf, iterableSource } from "dgate:node/stream/iteration";
@@ -21,7 +21,7 @@ import { StringDecoder } from "dgate:node/string_decoder";
 /** The methods of `operators.ts`, which is loaded when one of them is called. */
 const OPERATORS = "compose drop every filter find flatMap forEach map reduce some take toArray".split(" ");
 
-/** The conversions from and to web streams. */
+/** Lazily loads the web stream adapters. */
 export const adapters = () => load<Any>("dgate:node/stream/adapters");
 
 function onReadableListener(stream: ReadableMethods): void {
@@ -94,9 +94,9 @@ export class ReadableMethods extends StreamMethods {
     const state = this._readableState;
     state.decoder = new (StringDecoder as Any)(encoding);
     state.encoding = state.decoder.encoding;
-    const texts = state.buffer.map((chunk) => state.decoder.write(chunk));
-    const text = texts.join("");
-    if (state.objectMode) state.buffer = texts;
+    const strings = state.buffer.map((chunk) => state.decoder.write(chunk));
+    const text = strings.join("");
+    if (state.objectMode) state.buffer = strings;
     else {
       state.buffer = text ? [text] : [];
       state.length = text.length;
@@ -122,24 +122,24 @@ export class ReadableMethods extends StreamMethods {
     return this;
   }
   /** Reads from a stream that only emits `data` and `end`. */
-  wrap(old: Any): this {
+  wrap(legacy: Any): this {
     let isPaused = false;
-    old.on("data", (chunk: unknown) => {
-      if (this.push(chunk) || !old.pause) return;
+    legacy.on("data", (chunk: unknown) => {
+      if (this.push(chunk) || !legacy.pause) return;
       isPaused = true;
-      old.pause();
+      legacy.pause();
     });
-    old.on("end", () => this.push(null));
-    old.on("error", (error: unknown) => fail(this, error));
-    old.on("close", () => this.destroy());
-    old.on("destroy", () => this.destroy());
+    legacy.on("end", () => this.push(null));
+    legacy.on("error", (error: unknown) => errorOrDestroy(this, error));
+    legacy.on("close", () => this.destroy());
+    legacy.on("destroy", () => this.destroy());
     this._read = () => {
       if (!isPaused) return;
       isPaused = false;
-      old.resume?.();
+      legacy.resume?.();
     };
-    for (const name of Object.keys(old)) {
-      if (!(name in this) && typeof old[name] === "function") Reflect.set(this, name, old[name].bind(old));
+    for (const name of Object.keys(legacy)) {
+      if (!(name in this) && typeof legacy[name] === "function") Reflect.set(this, name, legacy[name].bind(legacy));
     }
     return this;
   }
@@ -212,14 +212,14 @@ export class ReadableMethods extends StreamMethods {
   }
 }
 
-/** Gives a stream its readable side. */
+/** Initializes the readable state of a `Readable` or `Duplex`. */
 export function addReadableSide(stream: Any, options: Options, side?: "readable"): void {
   stream._readableState = new ReadableState(options, side);
   if (options.encoding) ReadableMethods.prototype.setEncoding.call(stream, options.encoding);
-  takeMethods(stream, options, ["read", "destroy", "construct"]);
+  installOptionMethods(stream, options, ["read", "destroy", "construct"]);
 }
 
-/** Starts to read if somebody has asked for data during `_construct`. */
+/** Starts reading if data was requested during `_construct`. */
 export function beginReading(stream: Any): void {
   if (stream._readableState.needReadable) readAhead(stream);
 }
@@ -249,11 +249,11 @@ Readable.from = (iterable: unknown, options?: Options) =>
   new Readable({ objectMode: true, highWaterMark: 1, ...options, ...iterableSource(iterable) });
 Readable.fromWeb = (stream: unknown, options?: Options) => adapters().readableFromWeb(stream, options);
 Readable.toWeb = (stream: unknown, options?: Options) => adapters().readableToWeb(stream, options);
-Readable.wrap = (old: Any, options?: Options) => {
-  const objectMode = old.readableObjectMode ?? old.objectMode ?? true;
-  const destroyOld = (error: unknown, done: Callback) => {
-    old.destroy?.(error);
+Readable.wrap = (legacy: Any, options?: Options) => {
+  const objectMode = legacy.readableObjectMode ?? legacy.objectMode ?? true;
+  const destroyLegacy = (error: unknown, done: Callback) => {
+    legacy.destroy?.(error);
     done(error);
   };
-  return new Readable({ objectMode, ...options, destroy: destroyOld }).wrap(old);
+  return new Readable({ objectMode, ...options, destroy: destroyLegacy }).wrap(legacy);
 };

@@ -1,7 +1,7 @@
-// The readable side of a Node stream: its buffer, and when it calls `_read` and emits its events.
+// The state machine behind `stream.Readable`: buffers chunks, calls `_read` and emits events.
 import { Buffer } from "dgate:node/buffer";
-import { coded, invalidType, outOfRange } from "dgate:node/errors";
-import { fail } from "dgate:node/stream/base";
+import { invalidType, nodeError, outOfRange } from "dgate:node/errors";
+import { errorOrDestroy } from "dgate:node/stream/base";
 import { type Any, nextTick, SideState } from "dgate:node/stream/state";
 
 const MAX_READ_BYTES = 2 ** 30;
@@ -9,9 +9,9 @@ const MAX_READ_BYTES = 2 ** 30;
 export class ReadableState extends SideState {
   buffer: Any[] = [];
   pipes: Any[] = [];
-  /** The targets of pipes that are full. */
+  /** The pipe destinations that must emit `drain` before data flows again. */
   awaitedDrains = new Set<Any>();
-  /** `null` until somebody asks for data or pauses the stream. */
+  /** `null` until a consumer requests data or pauses the stream. */
   flowing: boolean | null = null;
   paused: boolean | null = null;
   /** Whether `_read` was called and has not pushed yet. */
@@ -34,36 +34,37 @@ export interface Source {
   [name: string]: Any;
 }
 
-/** Whether the stream wants further chunks. */
-const hasRoom = (state: ReadableState) => !state.ended && (state.length < state.highWaterMark || state.length === 0);
+/** Whether the producer should push more chunks. */
+const canPushMore = (state: ReadableState) =>
+  !state.ended && (state.length < state.highWaterMark || state.length === 0);
 
-/** Converts a chunk to what the buffer holds. `undefined` after an error. */
-function bufferable(stream: Source, chunk: Any, encoding: Any, isUnshift: boolean): Any {
+/** Converts a chunk to the buffer's representation. Returns `undefined` if the chunk is invalid. */
+function normalizeChunk(stream: Source, chunk: Any, encoding: Any, isUnshift: boolean): Any {
   const state = stream._readableState;
   if (chunk instanceof Buffer) return chunk;
   if (ArrayBuffer.isView(chunk)) return Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength);
   if (typeof chunk !== "string") {
     const expected = "of type string or an instance of Buffer or Uint8Array";
-    if (chunk !== undefined) fail(stream, invalidType("chunk", expected, chunk));
+    if (chunk !== undefined) errorOrDestroy(stream, invalidType("chunk", expected, chunk));
     return undefined;
   }
-  const given = encoding || state.defaultEncoding;
-  if (given === state.encoding) return chunk;
-  const bytes = Buffer.from(chunk, given);
+  const chunkEncoding = encoding || state.defaultEncoding;
+  if (chunkEncoding === state.encoding) return chunk;
+  const bytes = Buffer.from(chunk, chunkEncoding);
   return isUnshift && state.encoding ? bytes.toString(state.encoding as BufferEncoding) : bytes;
 }
 
-export function push(stream: Source, given: Any, encoding?: string): boolean {
+export function push(stream: Source, input: Any, encoding?: string): boolean {
   const state = stream._readableState;
-  if (given === null) return endInput(stream);
-  let chunk = state.objectMode ? given : bufferable(stream, given, encoding, false);
+  if (input === null) return endInput(stream);
+  let chunk = state.objectMode ? input : normalizeChunk(stream, input, encoding, false);
   if (!state.objectMode && !chunk?.length) {
     state.reading = false;
     readAhead(stream);
-    return hasRoom(state);
+    return canPushMore(state);
   }
   if (state.ended) {
-    fail(stream, coded(Error, "ERR_STREAM_PUSH_AFTER_EOF", "stream.push() after EOF"));
+    errorOrDestroy(stream, nodeError(Error, "ERR_STREAM_PUSH_AFTER_EOF", "stream.push() after EOF"));
     return false;
   }
   if (state.destroyed || state.errored) return false;
@@ -71,19 +72,19 @@ export function push(stream: Source, given: Any, encoding?: string): boolean {
   if (state.decoder && (typeof chunk !== "string" || state.objectMode)) chunk = state.decoder.write(chunk);
   if (state.objectMode || chunk.length > 0) add(stream, chunk, "push");
   else readAhead(stream);
-  return hasRoom(state);
+  return canPushMore(state);
 }
 
-export function unshift(stream: Source, given: Any, encoding?: string): boolean {
+export function unshift(stream: Source, input: Any, encoding?: string): boolean {
   const state = stream._readableState;
-  if (given === null) return endInput(stream);
-  const chunk = state.objectMode ? given : bufferable(stream, given, encoding, true);
-  if (!state.objectMode && !chunk?.length) return hasRoom(state);
+  if (input === null) return endInput(stream);
+  const chunk = state.objectMode ? input : normalizeChunk(stream, input, encoding, true);
+  if (!state.objectMode && !chunk?.length) return canPushMore(state);
   if (state.endEmitted)
-    fail(stream, coded(Error, "ERR_STREAM_UNSHIFT_AFTER_END_EVENT", "stream.unshift() after end event"));
+    errorOrDestroy(stream, nodeError(Error, "ERR_STREAM_UNSHIFT_AFTER_END_EVENT", "stream.unshift() after end event"));
   else if (state.destroyed || state.errored) return false;
   else add(stream, chunk, "unshift");
-  return hasRoom(state);
+  return canPushMore(state);
 }
 
 function emitData(stream: Source, chunk: Any): void {
@@ -163,7 +164,7 @@ export function readAhead(stream: Source): void {
   });
 }
 
-/** How much a call of `read` can return now. `size` is `NaN` for everything. */
+/** Returns how much data `read` can return now. `size` is `NaN` if no size was requested. */
 function available(state: ReadableState, size: number): number {
   if (size <= 0 || state.length === 0) return 0;
   if (state.objectMode) return 1;
@@ -197,14 +198,14 @@ function callRead(stream: Source): void {
   try {
     stream._read(state.highWaterMark);
   } catch (error) {
-    fail(stream, error);
+    errorOrDestroy(stream, error);
   }
   state.sync = false;
 }
 
-export function read(stream: Source, wanted?: Any): Any {
+export function read(stream: Source, requestedSize?: Any): Any {
   const state = stream._readableState;
-  const size = Number.isInteger(wanted) ? wanted : Number.parseInt(wanted, 10);
+  const size = Number.isInteger(requestedSize) ? requestedSize : Number.parseInt(requestedSize, 10);
   if (size > MAX_READ_BYTES) throw outOfRange("size", "<= 1GiB", size);
   if (size > state.highWaterMark) state.highWaterMark = 2 ** Math.ceil(Math.log2(size));
   if (size !== 0) state.emittedReadable = false;
@@ -243,7 +244,7 @@ function scheduleEnd(stream: Source): void {
 
 function emitEnd(stream: Source): void {
   const state = stream._readableState;
-  // `unshift` may have returned data in the meantime.
+  // `unshift` may have put data back in the meantime.
   if (state.errored || state.closeEmitted || state.endEmitted || state.length > 0) return;
   state.endEmitted = true;
   stream.emit("end");
@@ -260,7 +261,7 @@ export function resume(stream: Source): void {
   const state = stream._readableState;
   state.paused = false;
   if (state.flowing) return;
-  // A listener for `readable` decides itself when data flows.
+  // A `readable` listener pulls data itself, so it disables flowing mode.
   state.flowing = !state.readableListening;
   if (state.resumeScheduled) return;
   state.resumeScheduled = true;

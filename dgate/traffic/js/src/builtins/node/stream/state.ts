@@ -1,7 +1,7 @@
-// The state of the two sides of a Node stream, and what can be told from it.
+// State shared by the readable and writable sides of a Node stream, common errors, and predicates for inspecting streams.
 //
-// The fields have the names of Node, because packages read `_readableState` and `_writableState`.
-import { coded, inspect, needInteger } from "dgate:node/errors";
+// The field names match Node's, because packages read `_readableState` and `_writableState`.
+import { inspect, nodeError, validateInteger } from "dgate:node/errors";
 import { queueTick } from "dgate:timers";
 
 export { abortError } from "dgate:node/errors";
@@ -17,31 +17,31 @@ export function nextTick<A extends unknown[]>(callback: (...args: A) => void, ..
   queueTick(() => callback(...args));
 }
 
-export const prematureClose = () => coded(Error, "ERR_STREAM_PREMATURE_CLOSE", "Premature close");
-export const calledTwice = () => coded(Error, "ERR_MULTIPLE_CALLBACK", "Callback called multiple times");
-export const nullChunk = () => coded(TypeError, "ERR_STREAM_NULL_VALUES", "May not write null values to stream");
+export const prematureClose = () => nodeError(Error, "ERR_STREAM_PREMATURE_CLOSE", "Premature close");
+export const calledTwice = () => nodeError(Error, "ERR_MULTIPLE_CALLBACK", "Callback called multiple times");
+export const nullChunk = () => nodeError(TypeError, "ERR_STREAM_NULL_VALUES", "May not write null values to stream");
 export const notImplemented = (method: string) =>
-  coded(Error, "ERR_METHOD_NOT_IMPLEMENTED", `The ${method}() method is not implemented`);
+  nodeError(Error, "ERR_METHOD_NOT_IMPLEMENTED", `The ${method}() method is not implemented`);
 export const alreadyDestroyed = (method: string) =>
-  coded(Error, "ERR_STREAM_DESTROYED", `Cannot call ${method} after a stream was destroyed`);
+  nodeError(Error, "ERR_STREAM_DESTROYED", `Cannot call ${method} after a stream was destroyed`);
 
 const defaultMarks = { bytes: 64 * 1024, objects: 16 };
 
 export const getDefaultHighWaterMark = (objectMode?: boolean) => defaultMarks[objectMode ? "objects" : "bytes"];
 
 export function setDefaultHighWaterMark(objectMode: boolean, value: number): void {
-  needInteger(value, "value", 0, Number.MAX_SAFE_INTEGER);
+  validateInteger(value, "value", 0, Number.MAX_SAFE_INTEGER);
   defaultMarks[objectMode ? "objects" : "bytes"] = value;
 }
 
-/** What both sides have. */
+/** The base class of `ReadableState` and `WritableState`. */
 export class SideState {
   objectMode: boolean;
   highWaterMark: number;
   defaultEncoding: string;
   emitClose: boolean;
   autoDestroy: boolean;
-  /** The size of the buffered chunks: their bytes, or their number in object mode. */
+  /** The number of buffered bytes, or of buffered chunks in object mode. */
   length = 0;
   /** Whether `_read` or `_write` is on the stack. Events then wait for the next tick. */
   sync = true;
@@ -60,7 +60,7 @@ export class SideState {
     const mark = options[option] ?? getDefaultHighWaterMark(this.objectMode);
     if (!Number.isInteger(mark) || mark < 0) {
       const message = `The property 'options.${option}' is invalid. Received ${inspect(mark)}`;
-      throw coded(TypeError, "ERR_INVALID_ARG_VALUE", message);
+      throw nodeError(TypeError, "ERR_INVALID_ARG_VALUE", message);
     }
     this.highWaterMark = mark;
     this.defaultEncoding = options.defaultEncoding || "utf8";
@@ -92,20 +92,19 @@ export const isIterable = (value: Any): boolean =>
 export const isDestroyed = (stream: Any): boolean =>
   Boolean(stream?.destroyed || (stream?._writableState ?? stream?._readableState)?.destroyed);
 
-/** The error of a stream. */
 export const errorOf = (stream: Any): Any => stream?._writableState?.errored ?? stream?._readableState?.errored;
 
 export const isErrored = (stream: Any): boolean => Boolean(errorOf(stream));
 
 export const isDisturbed = (stream: Any): boolean => Boolean(stream?.readableDidRead || stream?.readableAborted);
 
-/** Whether a stream can still be read. `null` if it does not say. */
+/** Whether a stream can still be read. Returns `null` if it has no `readable` flag. */
 export function isReadable(stream: Any): boolean | null {
   if (typeof stream?.readable !== "boolean") return null;
   return stream.readable && !isDestroyed(stream) && isNodeReadable(stream) && !stream._readableState?.endEmitted;
 }
 
-/** Whether a stream can still be written to. `null` if it does not say. */
+/** Whether a stream can still be written to. Returns `null` if it has no `writable` flag. */
 export function isWritable(stream: Any): boolean | null {
   if (typeof stream?.writable !== "boolean") return null;
   return stream.writable && !isDestroyed(stream) && isNodeWritable(stream) && !stream._writableState?.ended;

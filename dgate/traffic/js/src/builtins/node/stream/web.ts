@@ -1,4 +1,4 @@
-// `node:stream/web`, which has the global classes.
+// The `node:stream/web` module, which re-exports the global web stream classes.
 
 // biome-ignore format: a list
 export const {

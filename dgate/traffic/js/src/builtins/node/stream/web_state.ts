@@ -1,4 +1,4 @@
-// Lets the functions of `node:stream` see the state of a web stream without locking it.
+// Lets `node:stream` functions observe a web stream's state without locking the stream.
 import { type Any, abortError, type Callback, isWebReadable, nextTick } from "dgate:node/stream/state";
 import { fail, stateOf } from "dgate:streams";
 import { errorIfNeeded, writableOf } from "dgate:writable";
@@ -10,7 +10,7 @@ const innerOf = (stream: Any): Any => (isWebReadable(stream) ? stateOf(stream) :
 export const is = (stream: Any, state: string): boolean => innerOf(stream).state === state;
 export const isDisturbed = (stream: Any): boolean => Boolean(innerOf(stream).disturbed);
 
-/** The functions that are called when the state changes. An accessor calls them, so other streams pay nothing. */
+/** Returns a stream's state change listeners. Installs an accessor on first use, so that unobserved streams have no overhead. */
 function watchersOf(inner: Any): (() => void)[] {
   if (inner[WATCHERS]) return inner[WATCHERS];
   let { state } = inner;

@@ -1,23 +1,23 @@
-// `Writable`. `writing.ts` has its queue and its events.
+// The public API of `stream.Writable`. The write queue and event scheduling are in `writing.ts`.
 import { load } from "dgate:idl";
-import { coded } from "dgate:node/errors";
+import { nodeError } from "dgate:node/errors";
 import {
   construct,
   destroy,
   destroyOnAbort,
-  fail,
+  errorOrDestroy,
+  installOptionMethods,
   Stream,
   StreamMethods,
   streamClass,
-  takeMethods,
 } from "dgate:node/stream/base";
 import { type Any, type Callback, nextTick, notImplemented, type Options } from "dgate:node/stream/state";
 import {
   end,
+  failPendingWrites,
   finishIfDone,
-  needEncoding,
-  rejectWaiting,
   sendBuffered,
+  validateEncoding,
   WritableState,
   write,
 } from "dgate:node/stream/writing";
@@ -53,19 +53,19 @@ export class WritableMethods extends StreamMethods {
   }
   setDefaultEncoding(encoding: string): this {
     const name = typeof encoding === "string" ? encoding.toLowerCase() : encoding;
-    needEncoding(name);
+    validateEncoding(name);
     this._writableState.defaultEncoding = name;
     return this;
   }
   destroy(error?: unknown, callback?: Callback): this {
     const state = this._writableState;
     const hasWaiting = state.buffered.length > 0 || state.onFinished.length > 0;
-    if (hasWaiting && !state.destroyed) nextTick(rejectWaiting, state);
+    if (hasWaiting && !state.destroyed) nextTick(failPendingWrites, state);
     destroy(this, error, callback);
     return this;
   }
   override pipe(): void {
-    fail(this, coded(Error, "ERR_STREAM_CANNOT_PIPE", "Cannot pipe, not readable"));
+    errorOrDestroy(this, nodeError(Error, "ERR_STREAM_CANNOT_PIPE", "Cannot pipe, not readable"));
   }
   [Symbol.for("nodejs.rejection")](error: unknown): void {
     this.destroy(error);
@@ -121,14 +121,14 @@ export class WritableMethods extends StreamMethods {
   }
 }
 
-/** Gives a stream its writable side. */
+/** Initializes the writable state of a `Writable` or `Duplex`. */
 export function addWritableSide(stream: Any, options: Options, side?: "writable"): void {
   stream._writableState = new WritableState(options, side);
   stream._writableState.decodeStrings = options.decodeStrings !== false;
-  takeMethods(stream, options, ["write", "writev", "final", "destroy", "construct"]);
+  installOptionMethods(stream, options, ["write", "writev", "final", "destroy", "construct"]);
 }
 
-/** Sends what was written during `_construct`. */
+/** Flushes the writes that were queued during `_construct`. */
 export function beginWriting(stream: Any): void {
   sendBuffered(stream);
   finishIfDone(stream, false);
@@ -147,7 +147,7 @@ export const Writable = streamClass(
 );
 
 Writable.prototype._writev = null;
-// A duplex stream inherits from `Readable` only.
+// Make `instanceof Writable` true for duplex streams, which only inherit from `Readable`.
 Object.defineProperty(Writable, Symbol.hasInstance, {
   value(this: unknown, value: Any): boolean {
     if (Function.prototype[Symbol.hasInstance].call(this, value)) return true;

@@ -1,7 +1,7 @@
-// The writable side of a Node stream: its queue, and when it calls `_write` and `_final`.
+// The state machine behind `stream.Writable`: queues chunks and calls `_write` and `_final`.
 import { Buffer } from "dgate:node/buffer";
-import { coded, invalidType } from "dgate:node/errors";
-import { fail, recordError } from "dgate:node/stream/base";
+import { invalidType, nodeError } from "dgate:node/errors";
+import { errorOrDestroy, recordError } from "dgate:node/stream/base";
 import {
   type Any,
   alreadyDestroyed,
@@ -21,14 +21,14 @@ interface Write {
 
 export class WritableState extends SideState {
   buffered: Write[] = [];
-  /** The callbacks of `end`. */
+  /** The callbacks passed to `end`. */
   onFinished: Callback[] = [];
   decodeStrings = true;
   corked = 0;
   /** Whether `_write` was called and has not called back yet. */
   writing = false;
   bufferProcessing = false;
-  /** The number of writes, and of `_final`, whose callback is still to come. */
+  /** The number of outstanding write and `_final` callbacks. */
   pendingcb = 0;
   needDrain = false;
   ending = false;
@@ -51,16 +51,16 @@ export interface Sink {
   [name: string]: Any;
 }
 
-export function needEncoding(encoding: string): void {
-  if (!Buffer.isEncoding(encoding)) throw coded(TypeError, "ERR_UNKNOWN_ENCODING", `Unknown encoding: ${encoding}`);
+export function validateEncoding(encoding: string): void {
+  if (!Buffer.isEncoding(encoding)) throw nodeError(TypeError, "ERR_UNKNOWN_ENCODING", `Unknown encoding: ${encoding}`);
 }
 
 const sizeOf = (state: WritableState, chunk: Any): number => (state.objectMode ? 1 : chunk.length);
 
-/** Converts the arguments of `write` to those of `_write`. */
-function toWrite(state: WritableState, chunk: Any, given: string | undefined, callback: Callback): Write {
-  if (given && given !== "buffer") needEncoding(given);
-  const encoding = given || state.defaultEncoding;
+/** Normalizes the arguments of `write` for `_write`. */
+function toWrite(state: WritableState, chunk: Any, requestedEncoding: string | undefined, callback: Callback): Write {
+  if (requestedEncoding && requestedEncoding !== "buffer") validateEncoding(requestedEncoding);
+  const encoding = requestedEncoding || state.defaultEncoding;
   if (chunk === null) throw nullChunk();
   if (state.objectMode || (typeof chunk === "string" && !state.decodeStrings)) return { chunk, encoding, callback };
   if (chunk instanceof Buffer) return { chunk, encoding: "buffer", callback };
@@ -71,25 +71,25 @@ function toWrite(state: WritableState, chunk: Any, given: string | undefined, ca
   return { chunk: Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength), encoding: "buffer", callback };
 }
 
-/** Returns whether the stream has room for more, or the error if it takes no more chunks. */
+/** Writes a chunk. Returns false to signal backpressure, or an error if the stream has ended or was destroyed. */
 export function write(stream: Sink, chunk: Any, encoding?: string, callback: Callback = noop): boolean | Error {
   const state = stream._writableState;
   const next = toWrite(state, chunk, encoding, callback);
   if (state.ending || state.destroyed) {
     const error = state.ending
-      ? coded(Error, "ERR_STREAM_WRITE_AFTER_END", "write after end")
+      ? nodeError(Error, "ERR_STREAM_WRITE_AFTER_END", "write after end")
       : alreadyDestroyed("write");
     nextTick(callback, error);
-    fail(stream, error, true);
+    errorOrDestroy(stream, error, true);
     return error;
   }
   state.pendingcb++;
   state.length += sizeOf(state, next.chunk);
-  const hasRoom = state.length < state.highWaterMark;
-  if (!hasRoom) state.needDrain = true;
+  const hasCapacity = state.length < state.highWaterMark;
+  if (!hasCapacity) state.needDrain = true;
   if (state.writing || state.corked > 0 || state.errored || !state.constructed) state.buffered.push(next);
   else send(stream, [next]);
-  return hasRoom && !state.errored && !state.destroyed;
+  return hasCapacity && !state.errored && !state.destroyed;
 }
 
 /** Passes one write to `_write`, or several to `_writev`. */
@@ -99,7 +99,7 @@ function send(stream: Sink, writes: Write[]): void {
   for (const { chunk } of writes) size += sizeOf(state, chunk);
   let isDone = false;
   const done = (error?: unknown) => {
-    if (isDone) return fail(stream, calledTwice());
+    if (isDone) return errorOrDestroy(stream, calledTwice());
     isDone = true;
     state.writing = false;
     state.length -= size;
@@ -116,11 +116,11 @@ function send(stream: Sink, writes: Write[]): void {
   state.sync = false;
 }
 
-/** Sends what has waited, unless the stream is corked or busy. */
+/** Flushes the queued writes, unless the stream is corked or busy. */
 export function sendBuffered(stream: Sink): void {
   const state = stream._writableState;
   if (state.corked > 0 || state.bufferProcessing || !state.constructed) return;
-  // The state of an outer `_write` that has called back at once.
+  // Preserve `sync` for an outer `_write` that invoked its callback synchronously.
   const { sync, buffered } = state;
   state.bufferProcessing = true;
   while (buffered.length > 0 && !state.writing && !state.destroyed && !state.errored)
@@ -139,13 +139,13 @@ function afterWrite(stream: Sink, writes: Write[], error: unknown): void {
     state.pendingcb--;
     callback(error ?? null);
   }
-  if (error || state.destroyed) rejectWaiting(state);
-  if (error) fail(stream, error);
+  if (error || state.destroyed) failPendingWrites(state);
+  if (error) errorOrDestroy(stream, error);
   else finishIfDone(stream, false);
 }
 
-/** Tells the callbacks of waiting writes and of `end` that the stream has failed. */
-export function rejectWaiting(state: WritableState): void {
+/** Passes the stream's error to the callbacks of queued writes and of `end`. */
+export function failPendingWrites(state: WritableState): void {
   if (state.writing) return;
   for (const { chunk, callback } of state.buffered.splice(0)) {
     state.length -= sizeOf(state, chunk);
@@ -165,12 +165,12 @@ function callFinal(stream: Sink): void {
   const state = stream._writableState;
   let isDone = false;
   const done = (error?: unknown) => {
-    if (isDone) return fail(stream, error ?? calledTwice());
+    if (isDone) return errorOrDestroy(stream, error ?? calledTwice());
     isDone = true;
     state.pendingcb--;
     if (error) {
       for (const callback of state.onFinished.splice(0)) callback(error);
-      fail(stream, error, state.sync);
+      errorOrDestroy(stream, error, state.sync);
     } else if (isFlushed(state)) {
       state.prefinished = true;
       stream.emit("prefinish");
@@ -232,7 +232,7 @@ export function end(stream: Sink, chunk: Any, encoding?: string, callback?: Call
     state.ended = true;
     if (state.destroyed && !state.writing) error = state.errored ?? alreadyDestroyed("end");
   } else if (state.finished)
-    error ??= coded(Error, "ERR_STREAM_ALREADY_FINISHED", "Cannot call end after a stream was finished");
+    error ??= nodeError(Error, "ERR_STREAM_ALREADY_FINISHED", "Cannot call end after a stream was finished");
   else if (state.destroyed) error ??= alreadyDestroyed("end");
   if (typeof callback !== "function") return;
   if (error) nextTick(callback, error);

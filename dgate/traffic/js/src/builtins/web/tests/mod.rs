@@ -1,4 +1,4 @@
-//! Runs the table in `web.js` in a runtime that has only these modules, with virtual time.
+//! Runs the test cases in `web.js` with virtual time, in a runtime that contains only the web modules.
 
 use dgate_typescript::{Language, transpile};
 use rquickjs::{
@@ -88,7 +88,7 @@ impl Loader for Sources {
 }
 
 fn load<'js>(ctx: Ctx<'js>, name: String) -> Result<Object<'js>> {
-    // An import finds the module if another one has loaded it already.
+    // Re-exporting reuses the module if it has already been loaded.
     let source = format!("export * from {name:?};");
     let (module, _) = Module::declare(ctx, format!("load {name}"), source)?.eval()?;
     module.namespace()
@@ -109,7 +109,7 @@ fn web_globals_conform_to_their_standards() {
             .unwrap();
         native.set("log", log).unwrap();
         native.set("load", Func::from(load)).unwrap();
-        // `console` asks the engine to hide secrets, and this runtime has none.
+        // Stub out the secret redaction that `console` needs, because this runtime has no secrets.
         let natives: Function = ctx.eval("() => ({ hide: (text) => text })").unwrap();
         native.set("natives", natives).unwrap();
         ctx.eval::<(), _>(format!("{{ {TIMERS} }}")).unwrap();

@@ -1,7 +1,7 @@
-//! Finds the addresses of a host that a module may reach, with the rules of `fetch`, and connects to them.
+//! Resolves and connects to a socket's destination, enforcing the same network permissions as `fetch`.
 
 use super::connection::Connection;
-use super::errors::{self, DENIED, coded};
+use super::errors::{self, DENIED, node_error};
 use crate::engine::call::Call;
 use crate::engine::host_environment::SocketRule;
 use crate::engine::lasting::Lasting;
@@ -12,53 +12,53 @@ use dgate_core::internal::upstream::DialError;
 use serde_json::json;
 use std::net::IpAddr;
 
-/// The number of sockets of a module on one node that causes a warning. PostgreSQL allows 100 connections by default.
-const MANY_SOCKETS: usize = 80;
+/// A module with this many open sockets on one node triggers a warning. PostgreSQL allows 100 connections by default.
+const SOCKET_WARNING_THRESHOLD: usize = 80;
 
-/// What a module wants to reach.
+/// The target of a connection or DNS lookup.
 pub(super) struct Destination {
-    /// A name, or an address without brackets.
+    /// A host name, or an IP address without brackets.
     pub(super) host: String,
     /// `None` for a lookup.
     pub(super) port: Option<u16>,
-    /// 4, 6, or 0 for both.
+    /// The IP version: 4, 6, or 0 for both.
     pub(super) family: u8,
 }
 
 impl Destination {
-    /// Connects a socket. The result has its addresses.
+    /// Connects a socket, and returns its local and remote addresses.
     pub(super) async fn connect(
         &self,
         call: &Call,
         lasting: &Lasting,
         connection: &Connection,
     ) -> Result<Outcome, OperationError> {
-        // The gateway cannot tell a query that reads from one that writes.
+        // Deny all connections in shadow requests, because the gateway cannot distinguish database reads from writes.
         if let Err(message) = call.may_write("a TCP connection") {
             lasting.discard_copies();
-            return Err(coded(DENIED, message));
+            return Err(node_error(DENIED, message));
         }
         let module = &call.module;
-        let Some(share) = module.count_socket() else {
+        let Some(permit) = module.count_socket() else {
             let message = format!(
                 "module `{}` has reached its limit of {} sockets and WebSockets: close some, or raise `limits.memory`",
                 module.name,
                 module.limits.max_sockets()
             );
-            return Err(refuse(call, "EMFILE", message));
+            return Err(log_and_reject(call, "EMFILE", message));
         };
-        connection.count_in_module(share, module.metrics.count_socket());
-        if module.metrics.open_sockets() >= MANY_SOCKETS {
+        connection.count_in_module(permit, module.metrics.count_socket());
+        if module.metrics.open_sockets() >= SOCKET_WARNING_THRESHOLD {
             let message = format!(
-                "the module has {MANY_SOCKETS} or more open sockets, because each worker has its own pool: lower the pool size, or use a pooler such as PgBouncer"
+                "the module has {SOCKET_WARNING_THRESHOLD} or more open sockets, because each worker has its own pool: lower the pool size, or use a pooler such as PgBouncer"
             );
             module.warn_once(&call.exchange(), &message);
         }
         let addresses = self.resolve(call).await?;
         let port = self.port.unwrap_or_default();
         let connected = module.services.dialer.connect(addresses, port).await;
-        let tcp = connected.map_err(|error| self.explain(error))?;
-        let failed = |error: std::io::Error| self.explain(error.into());
+        let tcp = connected.map_err(|error| self.dial_error(error))?;
+        let failed = |error: std::io::Error| self.dial_error(error.into());
         let remote = tcp.as_ref().peer_addr().map_err(failed)?;
         let local = tcp.as_ref().local_addr().map_err(failed)?;
         connection.set_connected(tcp);
@@ -71,15 +71,15 @@ impl Destination {
         Ok(Outcome::Json(addresses.to_string().into()))
     }
 
-    /// The addresses that the module may use, at least one.
+    /// Resolves the host to the IP addresses that the module may use. The result is never empty.
     pub(super) async fn resolve(&self, call: &Call) -> Result<Vec<IpAddr>, OperationError> {
         let target = self.permitted_target(call)?;
         let mut addresses = match call.module.services.dialer.resolve(&target).await {
             Ok(addresses) => addresses,
             Err(DialError::Forbidden(reason)) => return Err(self.not_permitted(call, &reason)),
-            Err(error) => return Err(self.explain(error)),
+            Err(error) => return Err(self.dial_error(error)),
         };
-        // As in Node, the family of an address in place of a name is not checked.
+        // As in Node, `family` is ignored if the host is an IP literal.
         if self.family != 0 && self.host.parse::<IpAddr>().is_err() {
             addresses.retain(|address| address.is_ipv4() == (self.family == 4));
         }
@@ -105,16 +105,16 @@ impl Destination {
         let Some(target) = Target::root(false, &permission_for(&self.host, None), None) else {
             return Err(errors::not_found(&self.host));
         };
-        let own = module.permissions.net.as_deref();
+        let permissions = module.permissions.net.as_deref();
         let environment = module.services.host_environment.as_ref();
         let rule = environment.map(|environment| environment.socket(&self.host, self.port));
         let target = match rule.unwrap_or(SocketRule::Permissions) {
-            SocketRule::Permissions => restrict(own, target, self.port),
+            SocketRule::Permissions => restrict(permissions, target, self.port),
             SocketRule::Permitted(entries) => restrict(Some(&entries), target, self.port)
-                .and_then(|target| restrict(own.or(Some(&entries)), target, self.port)),
+                .and_then(|target| restrict(permissions.or(Some(&entries)), target, self.port)),
             SocketRule::Refused(reason) => {
                 let message = format!("cannot reach {}: {reason}", self.address());
-                return Err(refuse(call, DENIED, message));
+                return Err(log_and_reject(call, DENIED, message));
             }
         };
         target.ok_or_else(|| self.not_permitted(call, "it needs a permission"))
@@ -131,20 +131,20 @@ impl Destination {
         let message = format!(
             "cannot reach {address}: {reason}: {keep_public}add `{address}` to `permissions.net` of module `{module}`"
         );
-        refuse(call, DENIED, message)
+        log_and_reject(call, DENIED, message)
     }
 
     fn address(&self) -> String {
         permission_for(&self.host, self.port)
     }
 
-    fn explain(&self, error: DialError) -> OperationError {
+    fn dial_error(&self, error: DialError) -> OperationError {
         errors::from_dial(error, &self.host, &self.address())
     }
 }
 
-/// Logs a refusal too, because drivers often hide it behind an error of their own.
-fn refuse(call: &Call, code: &'static str, message: String) -> OperationError {
+/// Creates an error and also logs it, because database drivers often replace it with their own error.
+fn log_and_reject(call: &Call, code: &'static str, message: String) -> OperationError {
     call.module.log_uncaught(&call.exchange(), "warn", &message);
-    coded(code, message)
+    node_error(code, message)
 }
