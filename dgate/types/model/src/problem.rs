@@ -1,5 +1,4 @@
-//! What the compiler of snapshots finds in resources. The ledger turns problems into rejections, and returns warnings
-//! with a change.
+//! Errors and warnings from compiling resources into a snapshot. The ledger converts errors into rejections, and returns warnings with the result of a change.
 
 use crate::input::Within;
 use crate::resource::Key;
@@ -24,6 +23,7 @@ pub struct Problem {
 
 impl Problem {
     /// An invalid value at a JSON pointer of a resource.
+    // Internal API, used by `dgate-snapshot` and other DGate crates.
     #[doc(hidden)]
     pub fn invalid(key: &Key, pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self {
@@ -56,28 +56,28 @@ pub struct Warning {
     pub detail: String,
 }
 
-/// A way on which strangers get past a protection.
+/// An access audit finding: a way for unauthenticated clients to bypass access control.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Opening {
-    /// The open route or stream, and the message.
+    /// The public route or stream, and the warning message.
     pub warning: Warning,
     /// [`Self::SIDE_DOOR`] or [`Self::OPENED`].
     pub code: &'static str,
-    /// The protected route, or the plugin or module that is skipped. A route of another namespace is `NAMESPACE/NAME`.
+    /// The protected route, plugin or module that is bypassed. A route in another namespace is written as `NAMESPACE/NAME`.
     pub around: String,
-    /// The method of a request that gets in. A stream has none.
+    /// The method of an example request that bypasses access control. `None` for a stream.
     pub method: Option<String>,
     /// The URL of that request, if one can be built.
     pub url: Option<String>,
 }
 
 impl Opening {
-    /// An open route leads to the destination of a protected one. It is reported as long as it exists.
+    /// An authentication bypass: a public route reaches the same destination as a protected one. Reported for as long as it exists.
     pub const SIDE_DOOR: &'static str = "side_door";
-    /// A change has given strangers what was protected. Only that change reports it.
+    /// A change made a protected route public. Reported only for that change.
     pub const OPENED: &'static str = "opened";
 
-    /// The namespace of the protected route, unless it is that of the open one. Its readers must see both.
+    /// Returns the protected route's namespace if it differs from the public route's. Viewing the finding requires access to both.
     pub fn other_namespace(&self) -> Option<&str> {
         self.around.split_once('/').map(|(namespace, _)| namespace)
     }

@@ -1,35 +1,33 @@
-//! The resources of `dgate serve --domain`, and the two namespaces by which scripts know them.
+//! The *site* that `dgate serve --domain` creates (a domain, a service and a route), and its legacy namespace alias.
 //!
-//! A new site is in the namespace `default`. Release 3.0.0 stored it in `app`, and its scripts name that. So `app` is an
-//! alias of `default` while the site is there and the namespace `app` is missing or empty. The Admin API and the
-//! configuration file resolve the alias before they read a resource, and nothing behind them knows it.
+//! A new site is stored in the `default` namespace. Release 3.0.0 used `app`, and existing scripts still refer to that name. `app` is therefore an alias for `default` as long as the site is in `default` and `app` is missing or empty. The Admin API and the configuration loader resolve the alias before deserializing a resource, so other code never sees it.
 //!
-//! What is written through the alias gets a tag. Other resources of `default` are never replaced or deleted through it.
+//! Resources written through the alias are tagged. Other resources in `default` can never be replaced or deleted through it.
 
 use crate::config::{Diagnostic, Node, Value};
 use crate::resource::{Key, Kind, Spec, State};
 use serde_json::json;
 use std::borrow::Cow;
 
-/// The name of each resource. It is also the namespace in which earlier releases store them.
+/// The name of each site resource, and of the namespace in which earlier releases stored them.
 pub const NAME: &str = "app";
 
 /// The namespace of a new site.
 pub const DEFAULT: &str = "default";
 
-/// The tag that tells the resources of a site in the namespace `default` from others with their name.
+/// The tag that distinguishes site resources in `default` from other resources with the same name.
 pub const TAG: &str = "serve-domain";
 
 /// The author of the revisions that `dgate serve --domain` creates.
 pub const AUTHOR: &str = "command line";
 
-/// The tag of what was written through the alias.
+/// The tag for resources that were written through the alias.
 const ALIAS_TAG: &str = "namespace-app";
 
-/// The kinds of the resources.
+/// The resource kinds that make up a site.
 pub const KINDS: [Kind; 3] = [Kind::Domain, Kind::Service, Kind::Route];
 
-/// A resource of the site in the namespace `default`.
+/// Returns the site's resource of this kind in the `default` namespace.
 pub fn in_default(state: &State, kind: Kind) -> Option<&Spec> {
     let spec = &state.get(&Key::new(kind, DEFAULT, NAME))?.spec;
     spec.tags().iter().any(|tag| tag == TAG).then_some(spec)
@@ -46,7 +44,7 @@ pub fn serves_any(state: &State, hosts: &[String]) -> bool {
         .any(|pattern| hosts.contains(pattern))
 }
 
-/// Whether the namespace `app` stands for `default`.
+/// Returns whether the `app` namespace is currently an alias for `default`.
 pub fn has_alias(state: &State) -> bool {
     if !KINDS.iter().any(|&kind| in_default(state, kind).is_some()) {
         return false;
@@ -59,8 +57,7 @@ pub fn has_alias(state: &State) -> bool {
         && !state.all().any(|(key, _)| is_inside(key))
 }
 
-/// Whether a script has created the namespace `app`, and has not shown yet that it means the site. The alias then covers
-/// only what refers to the site, and anything else goes into the namespace itself.
+/// Returns whether the `app` namespace exists but has not yet been used to refer to the site. In that case the alias only applies to resources that refer to the site, and others are stored in `app` itself.
 pub fn is_undecided(state: &State) -> bool {
     state.get(&Key::namespace(NAME)).is_some()
         && !state
@@ -68,12 +65,12 @@ pub fn is_undecided(state: &State) -> bool {
             .any(|(key, stored)| key.namespace == DEFAULT && has_alias_tag(&stored.spec))
 }
 
-/// Whether a resource with this kind and name is one of the site.
+/// Returns whether a kind and name identify a site resource.
 pub fn is_site(kind: Kind, name: &str) -> bool {
     name == NAME && KINDS.contains(&kind)
 }
 
-/// Whether `default` has this resource, and it is neither one of the site nor written through the alias.
+/// Returns whether this resource exists in `default` but is neither part of the site nor written through the alias.
 pub fn is_unrelated(state: &State, kind: Kind, name: &str) -> bool {
     let stored = state.get(&Key::new(kind, DEFAULT, name));
     !is_site(kind, name) && stored.is_some_and(|stored| !has_alias_tag(&stored.spec))
@@ -91,7 +88,7 @@ fn has_alias_tag(spec: &Spec) -> bool {
     spec.tags().iter().any(|tag| tag == ALIAS_TAG)
 }
 
-/// The resources to delete in order to remove the site from `default`. Its service stays if further routes may use it.
+/// Returns the resources to delete to remove the site from `default`. The service is retained if other routes may use it.
 pub fn removable(state: &State) -> Vec<Key> {
     let mut kinds = vec![Kind::Domain, Kind::Route];
     let mut routes = state.of_kind_in(Kind::Route, DEFAULT);
@@ -110,14 +107,14 @@ pub fn removable(state: &State) -> Vec<Key> {
 pub enum Origin {
     /// A request to the Admin API.
     Request,
-    /// The configuration file. It may replace what it has declared before.
+    /// The configuration file, which may replace resources that it previously declared.
     File,
 }
 
-/// A bundle with `default` in the place of the alias. One that brings a namespace `app` of its own is returned borrowed.
+/// Rewrites the `app` alias in a bundle to `default`. A bundle that uses `app` as a real namespace is returned unchanged.
 ///
 /// # Errors
-/// The resources that would replace [unrelated](is_unrelated) ones.
+/// Returns a diagnostic for each resource that would replace an [unrelated](is_unrelated) one.
 pub fn resolve_bundle<'a>(
     state: &State,
     bundle: &'a Node,
@@ -146,7 +143,7 @@ pub fn resolve_bundle<'a>(
             if !resolve_field(item, "namespace") {
                 continue;
             }
-            let name = name_of(item).to_owned();
+            let name = item_name(item).to_owned();
             let stored = state.get(&Key::new(kind, DEFAULT, &name));
             let is_from_file = origin == Origin::File && stored.is_some_and(|s| s.file.is_some());
             if is_unrelated(state, kind, &name) && !is_from_file {
@@ -162,8 +159,7 @@ pub fn resolve_bundle<'a>(
     Ok(Cow::Owned(resolved))
 }
 
-/// Whether a bundle is valid only after the site is stored: it uses the namespace `app`, or the service `app` in there,
-/// and neither the bundle nor the state has that.
+/// Returns whether a bundle requires the site to be created first, because it uses the `app` namespace or service and neither the bundle nor the state defines it.
 pub fn needs_site(state: &State, bundle: &Node) -> bool {
     if has_alias(state) || state.get(&Key::namespace(NAME)).is_some() {
         return false;
@@ -173,10 +169,10 @@ pub fn needs_site(state: &State, bundle: &Node) -> bool {
     }
     items_in_alias(bundle).any(|(_, item)| uses_service(item))
         && !items_in_alias(bundle)
-            .any(|(kind, item)| kind == Kind::Service && name_of(item) == NAME)
+            .any(|(kind, item)| kind == Kind::Service && item_name(item) == NAME)
 }
 
-/// Puts `default` into a field that has the alias. Returns whether it had.
+/// Replaces the alias in a field with `default`. Returns whether the field contained the alias.
 pub fn resolve_field(item: &mut Node, field: &str) -> bool {
     let has_alias = names_alias(item, field);
     if has_alias {
@@ -185,17 +181,17 @@ pub fn resolve_field(item: &mut Node, field: &str) -> bool {
     has_alias
 }
 
-/// Completes a whole resource that is written through the alias.
+/// Adds the required tags and fields to a complete resource that is written through the alias.
 pub fn complete_replacement(state: &State, kind: Kind, name: &str, item: &mut Node) {
     if is_site(kind, name) {
         keep_site_fields(state, kind, item);
-        note_use_of_site(state, item);
+        record_alias_use(state, item);
     } else if kind != Kind::Document {
         add_tag(item, ALIAS_TAG);
     }
 }
 
-/// Completes a merge patch of a resource of the site, so that an empty namespace `app` goes on standing for the site.
+/// Adds the alias tag to a merge patch of a site resource, so that an empty `app` namespace remains an alias.
 pub fn complete_site_patch(state: &State, kind: Kind, patch: &mut Node) {
     if let Some(stored) = in_default(state, kind)
         && is_undecided(state)
@@ -205,18 +201,17 @@ pub fn complete_site_patch(state: &State, kind: Kind, patch: &mut Node) {
     }
 }
 
-/// Completes the input for the namespace `app` with the tags of `default`.
+/// Copies the tags of `default` into a submitted `app` namespace.
 pub fn keep_default_tags(state: &State, item: &mut Node) {
     if let Some(stored) = state.get(&Key::namespace(DEFAULT)) {
         for tag in stored.spec.tags() {
             add_tag(item, tag);
         }
     }
-    note_use_of_site(state, item);
+    record_alias_use(state, item);
 }
 
-/// Completes the input for the namespace `app` with the plugins of `default` that it does not name, because those also
-/// guard other routes.
+/// Copies the plugins of `default` into a submitted `app` namespace unless it overrides them, because they also protect other routes.
 pub fn keep_default_plugins(state: &State, item: &mut Node) {
     let Some(stored) = state.get(&Key::namespace(DEFAULT)) else {
         return;
@@ -234,15 +229,14 @@ pub fn keep_default_plugins(state: &State, item: &mut Node) {
     item.set(&["plugins"], Node::new(Value::List(plugins)));
 }
 
-/// Records that an empty namespace `app` is meant for the site. See [`is_undecided`].
-fn note_use_of_site(state: &State, item: &mut Node) {
+/// Records that an empty `app` namespace refers to the site. See [`is_undecided`].
+fn record_alias_use(state: &State, item: &mut Node) {
     if state.get(&Key::namespace(NAME)).is_some() {
         add_tag(item, ALIAS_TAG);
     }
 }
 
-/// Completes the replacement of a resource named `app` with what the site needs in `default`, and did not need in a
-/// namespace of its own: the tag, and the hosts and the priority of its route.
+/// Preserves the fields that a site resource needs in `default` but did not need in a dedicated namespace: the site tag, and the route's hosts and priority.
 fn keep_site_fields(state: &State, kind: Kind, item: &mut Node) {
     let Some(stored) = in_default(state, kind) else {
         return;
@@ -254,18 +248,17 @@ fn keep_site_fields(state: &State, kind: Kind, item: &mut Node) {
     }
 }
 
-/// Whether the input of a namespace has plugins.
+/// Returns whether a submitted namespace lists plugins.
 pub fn has_plugins(namespace: &Node) -> bool {
     !list(namespace, "plugins").is_empty()
 }
 
-/// Whether the input of a route names the service of the site.
+/// Returns whether a submitted route uses the site's service.
 pub fn uses_service(item: &Node) -> bool {
     names_alias(item, "service")
 }
 
-/// Whether a bundle has the namespace `app` for another purpose than the site: with domains for other hosts only, or with
-/// routes and nothing that refers to the site. Plugins of the namespace may be the site's login, so they refer to it.
+/// Returns whether a bundle uses `app` as a real namespace: either its domains only cover other hosts, or it contains routes and nothing refers to the site. Namespace plugins count as a reference, because they may provide the site's authentication.
 fn has_own_namespace(state: &State, bundle: &Node) -> bool {
     let declared = declared_alias(bundle);
     let is_undecided = is_undecided(state);
@@ -276,8 +269,8 @@ fn has_own_namespace(state: &State, bundle: &Node) -> bool {
         return true;
     }
     let refers_to_site = |(kind, item): (Kind, &Node)| {
-        let stored = state.get(&Key::new(kind, DEFAULT, name_of(item)));
-        is_site(kind, name_of(item))
+        let stored = state.get(&Key::new(kind, DEFAULT, item_name(item)));
+        is_site(kind, item_name(item))
             || uses_service(item)
             || kind == Kind::Domain
             || stored.is_some_and(|stored| has_alias_tag(&stored.spec))
@@ -304,7 +297,7 @@ fn items_in_alias(bundle: &Node) -> impl Iterator<Item = (Kind, &Node)> {
     items.filter(|(_, item)| names_alias(item, "namespace"))
 }
 
-/// Whether a bundle has domains in `app`, and none of them has a host of the site.
+/// Returns whether a bundle declares domains in `app`, none of which includes a site host.
 fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
     let site_hosts = match in_default(state, Kind::Domain) {
         Some(Spec::Domain(domain)) => &*domain.patterns,
@@ -324,7 +317,7 @@ fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
     !patterns.is_empty() && !patterns.into_iter().any(is_site_host)
 }
 
-/// Adds the plugins of `app` to `default`. Without any, `app` is only declared, and `default` keeps what it has.
+/// Merges the plugins of the `app` namespace into `default`. Without plugins, the declaration is dropped and `default` is unchanged.
 fn resolve_namespaces(state: &State, items: &mut Vec<Node>) {
     let Some(at) = items.iter().position(|item| names_alias(item, "name")) else {
         return;
@@ -343,13 +336,13 @@ fn resolve_namespaces(state: &State, items: &mut Vec<Node>) {
     items.insert(at, alias);
 }
 
-fn name_of(item: &Node) -> &str {
+fn item_name(item: &Node) -> &str {
     item.get("name").and_then(Node::as_str).unwrap_or_default()
 }
 
-/// A plugin without a configuration can be written as its name.
+/// Returns the name of a plugin entry in either its short or long form.
 fn plugin_name(plugin: &Node) -> &str {
-    plugin.as_str().unwrap_or_else(|| name_of(plugin))
+    plugin.as_str().unwrap_or_else(|| item_name(plugin))
 }
 
 fn add_tag(item: &mut Node, tag: &str) {
@@ -360,7 +353,7 @@ fn names_alias(item: &Node, field: &str) -> bool {
     item.get(field).and_then(Node::as_str) == Some(NAME)
 }
 
-/// The items of a field. Empty if it is no list.
+/// Returns a field's items, or an empty slice if it is not a list.
 fn list<'a>(item: &'a Node, field: &str) -> &'a [Node] {
     match item.get(field).map(|node| &node.value) {
         Some(Value::List(items)) => items,
@@ -368,7 +361,7 @@ fn list<'a>(item: &'a Node, field: &str) -> &'a [Node] {
     }
 }
 
-/// Invalid input stays as it is, so that the validator reports it.
+/// Sets a field unless it already has a value. Invalid input is left for the validator to report.
 fn set_if_missing(item: &mut Node, field: &str, value: serde_json::Value) {
     let is_missing = item.get(field).is_none_or(|node| node.value == Value::Null);
     if is_missing && matches!(item.value, Value::Map(_)) {
@@ -377,13 +370,13 @@ fn set_if_missing(item: &mut Node, field: &str, value: serde_json::Value) {
 }
 
 /// Appends the items that a list does not have yet.
-fn add_to_list(item: &mut Node, field: &str, further: &[Node]) {
+fn add_to_list(item: &mut Node, field: &str, additions: &[Node]) {
     set_if_missing(item, field, json!([]));
     let Some(Value::List(items)) = item.get(field).map(|node| &node.value) else {
         return;
     };
     let mut items = items.clone();
-    for new in further {
+    for new in additions {
         if !items.iter().any(|known| known.to_json() == new.to_json()) {
             items.push(new.clone());
         }

@@ -1,4 +1,4 @@
-//! The error of building and starting a gateway.
+//! The error type for building and starting a gateway.
 
 use crate::config::ConfigError;
 
@@ -33,7 +33,8 @@ impl std::fmt::Debug for StartError {
 }
 
 impl StartError {
-    /// For `map_err`: the action `what` has failed.
+    /// Returns a `map_err` callback that adds the failed operation `what` to an I/O error.
+    // Internal API, used by `dgate-program` and other DGate crates.
     #[doc(hidden)]
     pub fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let what = what.into();

@@ -1,4 +1,4 @@
-//! The section `proxy.tls.acme`: the authority from which the gateway gets certificates.
+//! The `proxy.tls.acme` section, which configures automatic certificates from an ACME certificate authority.
 
 use super::{Config, DnsHook, SecretText};
 use crate::input::{Diagnostic, Node};
@@ -20,7 +20,7 @@ const DIRECTORIES: [(&str, &str); 2] = [
     ),
 ];
 
-/// The longest `on_demand.timeout`. The whole handshake has 60 s.
+/// The maximum `on_demand.timeout`, which must stay below the 60 s handshake timeout.
 const MAX_WAIT: Duration = Duration::from_secs(55);
 
 /// Automatic TLS certificates from an ACME certificate authority.
@@ -104,7 +104,7 @@ impl Default for OnDemandConfig {
         Self {
             collection: None,
             module: None,
-            // Let's Encrypt allows an account 100 orders in an hour.
+            // Let's Encrypt allows 100 orders per account per hour.
             names_per_hour: 50,
             timeout: Duration::from_secs(20),
         }
@@ -112,7 +112,8 @@ impl Default for OnDemandConfig {
 }
 
 impl OnDemandConfig {
-    /// The collection or the module that says which names are allowed.
+    /// Returns the collection or module that decides which hostnames are allowed, if exactly one is set.
+    // Internal API, used by `dgate-acme`.
     #[doc(hidden)]
     pub fn source(&self) -> Option<Key> {
         let key = |kind, path: &str| {
@@ -139,21 +140,21 @@ impl OnDemandConfig {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-acme`.
 #[doc(hidden)]
 impl AcmeConfig {
-    /// The URL of the directory.
+    /// Returns the ACME directory URL.
     pub fn url(&self) -> &str {
         let known = DIRECTORIES.iter().find(|(name, _)| *name == self.directory);
         known.map_or(&self.directory, |(_, url)| url)
     }
 
-    /// Whether the authority is known to certify only names of the public DNS.
+    /// Returns whether the CA is known to issue certificates only for public DNS names.
     pub fn is_public(&self) -> bool {
         DIRECTORIES.iter().any(|(_, url)| *url == self.url())
     }
 
-    /// Whether clients are known to distrust the certificates from the directory with this URL.
+    /// Returns whether `url` is a known staging directory, whose certificates clients do not trust.
     pub fn is_trial(url: &str) -> bool {
         url == DIRECTORIES[1].1
     }
@@ -161,21 +162,22 @@ impl AcmeConfig {
     pub(super) fn check(&self, config: &Config, node: &Node, errors: &mut Vec<Diagnostic>) {
         if config.storage.is_none() {
             let detail =
-                "`proxy.tls.acme` needs `storage`: otherwise each start orders new certificates";
+                "`proxy.tls.acme` needs `storage`: otherwise every restart orders new certificates";
             errors.push(node.diagnose("/proxy/tls/acme", detail));
         }
         if let Some(on_demand) = &self.on_demand {
             on_demand.check(node, errors);
         }
         if self.eab.as_ref().is_some_and(|eab| eab.key().is_none()) {
-            let detail = "`hmac_key` is not Base64: copy it as the authority shows it";
+            let detail = "`hmac_key` is not Base64: copy it exactly as the CA provides it";
             errors.push(node.diagnose("/proxy/tls/acme/eab/hmac_key", detail));
         }
     }
 }
 
 impl ExternalAccount {
-    /// The bytes of the key. Authorities show it in both alphabets of Base64, with and without padding.
+    /// Decodes the HMAC key. CAs use both the standard and the URL-safe Base64 alphabet, with or without padding.
+    // Internal API, used by `dgate-acme`.
     #[doc(hidden)]
     pub fn key(&self) -> Option<Vec<u8>> {
         let text = self.hmac_key.reveal().trim().trim_end_matches('=');

@@ -70,6 +70,7 @@ pub struct AdminTlsConfig {
 }
 
 impl AdminTlsConfig {
+    // Internal API, used by `dgate-program`.
     #[doc(hidden)]
     pub fn new(cert_file: PathBuf, key_file: PathBuf) -> Self {
         Self {
@@ -103,10 +104,10 @@ pub enum AdminAuth {
     Jwt(Jwt),
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-admin`.
 #[doc(hidden)]
 impl AdminAuth {
-    /// The rights of each user, key or grant, in their order.
+    /// Returns the permissions of each user, key or grant, in declaration order.
     pub fn rights(&self) -> Vec<Rights<'_>> {
         match self {
             Self::None => Vec::new(),
@@ -131,7 +132,7 @@ impl AdminAuth {
         }
     }
 
-    /// The pointers of rights that contradict each other, with the reasons.
+    /// Returns a JSON pointer and an error message for each entry with contradictory permissions.
     pub fn conflicting_rights(&self) -> Vec<(String, &'static str)> {
         let list = self.list_pointer();
         let mut conflicts = Vec::new();
@@ -238,7 +239,7 @@ pub struct Jwt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 #[schemars(inline)]
-#[allow(missing_docs, reason = "the names are those of RFC 7518")]
+#[allow(missing_docs, reason = "the names come from RFC 7518")]
 pub enum JwtAlgorithm {
     HS256,
     HS384,
@@ -305,7 +306,7 @@ impl AdminConfig {
         self.check_auth(node, errors);
     }
 
-    /// A field whose items are commented out must not make an admin, or let everybody in.
+    /// Rejects null access control fields. Otherwise, commenting out a field's items would select its default and grant admin or unrestricted access.
     fn check_empty_fields(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
         let list = self.auth.list_pointer();
         let mut pointers = Vec::new();
@@ -367,7 +368,7 @@ impl AdminConfig {
 }
 
 impl Jwt {
-    /// Checks that exactly one field has the key, and that it suits the algorithm.
+    /// Checks that exactly one key source is set, and that it matches the algorithm.
     fn key_error(&self, node: &Node) -> Option<Diagnostic> {
         let auth = "/admin/auth";
         let fields = [
@@ -400,7 +401,7 @@ impl Jwt {
     }
 }
 
-/// The indexes of texts that occurred before.
+/// Returns the index of each string that repeats an earlier one.
 fn duplicates<'a>(all: impl Iterator<Item = &'a str>) -> Vec<usize> {
     let mut seen = std::collections::HashSet::new();
     let repeated = all.enumerate().filter(|(_, text)| !seen.insert(*text));

@@ -1,4 +1,4 @@
-//! The section `backups`: backups that the gateway makes on a schedule.
+//! The `backups` section, which configures scheduled backups.
 
 use super::{Config, SecretText};
 use crate::input::Node;
@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// As for a backup by the Admin API.
+/// The minimum passphrase length, which matches the Admin API's backup endpoint.
 const MIN_PASSPHRASE: usize = 12;
 
 /// Scheduled backups.
@@ -22,30 +22,30 @@ pub struct BackupsConfig {
     /// Passphrase of at least 12 characters that encrypts the backups. Keep a copy elsewhere.
     pub passphrase: SecretText,
     /// Backup schedule, as a cron expression in UTC. If the gateway misses a scheduled backup, it catches up later.
-    #[serde(default = "every_night")]
+    #[serde(default = "default_schedule")]
     pub schedule: String,
     /// Number of backups to retain.
-    #[serde(default = "one_week")]
+    #[serde(default = "default_keep")]
     #[schemars(range(min = 1))]
     pub keep: u32,
 }
 
-fn every_night() -> String {
+fn default_schedule() -> String {
     "0 3 * * *".to_owned()
 }
 
-fn one_week() -> u32 {
+fn default_keep() -> u32 {
     7
 }
 
 impl BackupsConfig {
-    /// `node` is the tree of the whole file.
+    /// Validates the section. `node` is the syntax tree of the whole file.
     pub(super) fn check(&self, config: &Config, node: &Node, errors: &mut Vec<Diagnostic>) {
         let mut report = |pointer: &str, detail: &str| errors.push(node.diagnose(pointer, detail));
         if config.storage.is_none() {
             report(
                 "/backups",
-                "`backups` needs `storage`: without it, each start has a new, empty state",
+                "`backups` needs `storage`: without it, the state is lost on every restart",
             );
         }
         if self.path.as_os_str().is_empty() {
@@ -58,7 +58,7 @@ impl BackupsConfig {
             );
             report("/backups/passphrase", &detail);
         }
-        // `dgate apply` reads one line.
+        // `dgate apply` reads the passphrase as a single line.
         if passphrase.contains(['\r', '\n']) {
             report(
                 "/backups/passphrase",

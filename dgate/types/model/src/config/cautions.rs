@@ -6,7 +6,7 @@ use dgate_core::placeholder::{Escape, Template};
 
 /// A warning about a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Caution {
+pub struct ConfigWarning {
     /// JSON pointer into the configuration file.
     pub pointer: &'static str,
     /// The message, with a suggestion.
@@ -14,9 +14,10 @@ pub struct Caution {
 }
 
 impl Config {
-    /// All warnings about the file.
+    /// Returns all warnings about the configuration.
+    // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
-    pub fn cautions(&self) -> Vec<Caution> {
+    pub fn cautions(&self) -> Vec<ConfigWarning> {
         let mut found = match self.admin.listen.get() {
             Some(address) => self.admin.cautions(!address.is_loopback()),
             None => Vec::new(),
@@ -33,8 +34,9 @@ impl Config {
 
 impl ProxyConfig {
     /// Warnings about the proxy.
+    // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
-    pub fn cautions(&self) -> impl Iterator<Item = Caution> {
+    pub fn cautions(&self) -> impl Iterator<Item = ConfigWarning> {
         let mut templates = self
             .response_headers
             .values()
@@ -46,14 +48,14 @@ impl ProxyConfig {
         });
         let mut cautions = Vec::from_iter(self.limits.caution());
         if has_placeholder && !self.placeholders {
-            cautions.push(Caution {
+            cautions.push(ConfigWarning {
                 pointer: "/proxy/response_headers",
                 detail: "a placeholder in `proxy.response_headers` is sent as it is written: set `proxy.placeholders: true` for its value",
             });
         }
         let mut values = self.response_headers.values();
         if values.any(|text| foreign_variable(text, Escape::Header).is_some()) {
-            cautions.push(Caution {
+            cautions.push(ConfigWarning {
                 pointer: "/proxy/response_headers",
                 detail: "a variable such as `$host` in `proxy.response_headers` is sent as it is written: write a placeholder such as \
                          `{request.host}`, with `proxy.placeholders: true`",
@@ -62,14 +64,14 @@ impl ProxyConfig {
         let is_custom = self.client_ip_headers != Self::default().client_ip_headers
             && !self.client_ip_headers.is_empty();
         if is_custom && self.trusted_proxies.is_empty() {
-            cautions.push(Caution {
+            cautions.push(ConfigWarning {
                 pointer: "/proxy/client_ip_headers",
                 detail: "`proxy.client_ip_headers` has no effect without `proxy.trusted_proxies`: list the networks of the proxies in front",
             });
         }
         let needs_proxies = self.trace_context_from == super::TraceContextFrom::TrustedProxies;
         if needs_proxies && self.trusted_proxies.is_empty() {
-            cautions.push(Caution {
+            cautions.push(ConfigWarning {
                 pointer: "/proxy/trace_context_from",
                 detail: "`proxy.trace_context_from` accepts no trace context without `proxy.trusted_proxies`: list the networks of \
                          the proxies in front, or write `none`",
@@ -80,9 +82,9 @@ impl ProxyConfig {
 }
 
 impl LimitsConfig {
-    /// Warns of a `max_uri` above the longest target that the crate `http` can hold.
-    fn caution(&self) -> Option<Caution> {
-        (self.max_uri.bytes() > 65_534).then_some(Caution {
+    /// Warns if `max_uri` exceeds the longest URI that the `http` crate supports.
+    fn caution(&self) -> Option<ConfigWarning> {
+        (self.max_uri.bytes() > 65_534).then_some(ConfigWarning {
             pointer: "/proxy/limits/max_uri",
             detail: "request targets above 65,534 bytes are rejected, whatever `proxy.limits.max_uri` is: set it to \
                      65534 or less, and send longer data in the body",
@@ -91,22 +93,23 @@ impl LimitsConfig {
 }
 
 impl AdminConfig {
-    /// Warnings about the Admin API. `exposed`: it listens on other addresses than loopback.
+    /// Returns warnings about the Admin API. `exposed` is whether it listens on a non-loopback address.
+    // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
-    pub fn cautions(&self, exposed: bool) -> Vec<Caution> {
+    pub fn cautions(&self, exposed: bool) -> Vec<ConfigWarning> {
         let mut found = Vec::new();
         if let AdminAuth::Jwt(jwt) = &self.auth
             && jwt.jwks_url.is_some()
             && jwt.audience.is_none()
         {
-            found.push(Caution {
+            found.push(ConfigWarning {
                 pointer: "/admin/auth/audience",
                 detail: "`admin.auth` has no `audience`: tokens that the issuer made for other applications are \
                          accepted too; set the `aud` of tokens for this gateway",
             });
         }
         if exposed && self.tls.is_none() {
-            found.push(Caution {
+            found.push(ConfigWarning {
                 pointer: "/admin/tls",
                 detail: "the Admin API is open beyond loopback without `admin.tls`: anybody on the network can read keys, \
                          passwords and secrets, unless a proxy in front speaks HTTPS",

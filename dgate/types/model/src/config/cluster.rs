@@ -1,4 +1,4 @@
-//! The section `cluster`: how this node talks to the other nodes.
+//! The `cluster` section, which configures membership and communication between nodes.
 
 use super::{Config, ListenAddr};
 use crate::input::Node;
@@ -122,15 +122,17 @@ impl ClusterConfig {
     }
 
     /// A warning about a `node.id` that has no effect.
+    // Internal API, used by `dgate-program`.
     #[doc(hidden)]
-    pub fn caution(&self, id: u64) -> Option<super::cautions::Caution> {
-        (self.expect.is_some() && id != 1).then_some(super::cautions::Caution {
+    pub fn caution(&self, id: u64) -> Option<super::cautions::ConfigWarning> {
+        (self.expect.is_some() && id != 1).then_some(super::cautions::ConfigWarning {
             pointer: "/node/id",
             detail: "`node.id` has no effect with `cluster.expect`, because the id is in the storage: remove it",
         })
     }
 
-    /// Whether a text has the form `host:port`.
+    /// Returns whether a string has the form `host:port`.
+    // Internal API, used by `dgate-cluster`.
     #[doc(hidden)]
     pub fn is_address(text: &str) -> bool {
         text.parse::<http::uri::Authority>().is_ok_and(|at| {
@@ -141,34 +143,34 @@ impl ClusterConfig {
     }
 
     pub(super) fn check(&self, config: &Config, node: &Node, errors: &mut Vec<Diagnostic>) {
-        let mut wrong = |field: &str, detail: &str| {
+        let mut report = |field: &str, detail: &str| {
             errors.push(node.diagnose(&format!("/cluster{field}"), detail));
         };
         if config.storage.is_none() {
-            wrong(
+            report(
                 "",
                 "a cluster needs `storage`, because its nodes must keep what they have acknowledged",
             );
         }
         match (&self.tls, &self.secret) {
-            (Some(_), Some(_)) => wrong("/secret", "`secret` and `tls` exclude each other"),
+            (Some(_), Some(_)) => report("/secret", "`secret` and `tls` exclude each other"),
             (None, _) if !self.listen.is_loopback() => {
-                wrong(
+                report(
                     "/listen",
                     "a cluster that listens beyond loopback needs `cluster.tls`",
                 );
             }
-            (None, None) => wrong(
+            (None, None) => report(
                 "",
                 "expected `tls` or `secret`, so that no other process can join",
             ),
             (None, Some(secret)) if secret.chars().count() < MIN_SECRET => {
-                wrong("/secret", "the secret must have at least 16 characters");
+                report("/secret", "the secret must have at least 16 characters");
             }
             (None, Some(secret))
                 if secret.trim() != secret || !secret.bytes().all(|b| matches!(b, b' '..=b'~')) =>
             {
-                wrong(
+                report(
                     "/secret",
                     "the secret must be printable ASCII, without spaces at its ends",
                 );
@@ -177,7 +179,7 @@ impl ClusterConfig {
         }
         for (at, seed) in self.seeds.iter().enumerate() {
             if !Self::is_address(seed) {
-                wrong(&format!("/seeds/{at}"), "expected host:port");
+                report(&format!("/seeds/{at}"), "expected host:port");
             }
         }
         if !Self::is_address(&self.address()) {
@@ -186,36 +188,36 @@ impl ClusterConfig {
             } else {
                 "/listen"
             };
-            wrong(field, "expected host:port, with a port other than 0");
+            report(field, "expected host:port, with a port other than 0");
         }
         if self.heartbeat < Duration::from_millis(10) {
-            wrong("/heartbeat", "heartbeat must be at least 10ms");
+            report("/heartbeat", "heartbeat must be at least 10ms");
         }
         let [shortest, longest] = self.election_timeout;
         if shortest >= longest {
-            wrong(
+            report(
                 "/election_timeout",
                 "the minimum must be shorter than the maximum",
             );
         }
         if self.heartbeat.get().saturating_mul(2) > shortest.get() {
-            wrong(
+            report(
                 "/heartbeat",
                 "heartbeat must be at most half of the shorter election_timeout",
             );
         }
         if !self.voter && (self.bootstrap || self.expect.is_some() && self.seeds.is_empty()) {
-            wrong(
+            report(
                 "/voter",
                 "a node with `voter: false` cannot create a cluster: give it `seeds` and no `bootstrap`",
             );
         }
         match self.expect {
-            Some(_) if self.bootstrap => wrong(
+            Some(_) if self.bootstrap => report(
                 "/bootstrap",
                 "`bootstrap` and `expect` exclude each other: remove `bootstrap`, and the nodes create the cluster together",
             ),
-            Some(2..) if self.seeds.is_empty() => wrong(
+            Some(2..) if self.seeds.is_empty() => report(
                 "/expect",
                 "`expect` needs `seeds`: a DNS name with the addresses of all nodes, or a list of them",
             ),
@@ -225,7 +227,7 @@ impl ClusterConfig {
             && self.advertise.is_none()
             && self.listen.get().ip().is_unspecified()
         {
-            wrong(
+            report(
                 "/advertise",
                 "`advertise` is required, because `listen` names no specific address",
             );

@@ -1,4 +1,4 @@
-//! The section `counters`: the Redis or Valkey server through which gateways share their limits.
+//! The `counters` section, which configures the Redis or Valkey server that gateways use for shared limits.
 
 use super::{Duration, SecretText};
 use crate::input::diagnostic::Diagnostic;
@@ -46,16 +46,16 @@ fn default_timeout() -> Duration {
 }
 
 impl CountersConfig {
-    /// The parts of `redis`.
+    /// Parses the `redis` URL.
     ///
     /// # Errors
-    /// What is wrong with the URL. It quotes nothing, because any part of a broken URL may be the password.
+    /// Returns a message that never quotes the URL, because any part of a malformed URL could be the password.
     pub fn url(&self) -> Result<RedisUrl, &'static str> {
         // A secret from a file often ends with a line break.
         RedisUrl::parse(self.redis.reveal().trim())
     }
 
-    /// `node` is the tree of the whole file.
+    /// Validates the section. `node` is the syntax tree of the whole file.
     pub(super) fn check(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
         let mut report = |field: &str, detail: &str| {
             errors.push(node.diagnose(&join("/counters", field), detail));
@@ -82,25 +82,25 @@ impl CountersConfig {
     }
 }
 
-/// The parts of `counters.redis`.
+/// The parsed `counters.redis` URL.
 #[derive(Debug)]
 pub struct RedisUrl {
-    /// Whether the scheme asks for TLS.
+    /// Whether the scheme requires TLS.
     pub is_tls: bool,
-    /// Empty for the default user.
+    /// The username, which is empty for the default user.
     pub username: String,
-    /// Empty if there is none.
+    /// The password, which may be empty.
     pub password: SecretText,
-    /// An IPv6 address has its brackets.
+    /// The host, with brackets if it is an IPv6 address.
     pub host: String,
     /// The port.
     pub port: u16,
-    /// The number of the database.
+    /// The database number.
     pub database: u32,
 }
 
 impl RedisUrl {
-    /// Unlike a general parser, it accepts `/`, `#`, `?` and `@` in the password, which a variable inserts as they are.
+    /// Parses a Redis URL. The password may contain unescaped `/`, `#`, `?` and `@`, because variable substitution does not encode them.
     fn parse(text: &str) -> Result<Self, &'static str> {
         let (is_tls, rest) = match text.split_once("://") {
             Some(("redis" | "valkey", rest)) => (false, rest),
@@ -116,9 +116,9 @@ impl RedisUrl {
                 );
             }
         };
-        let (login, location) = rest.rsplit_once('@').unwrap_or((":", rest));
-        // As for redis-cli, a single word is the password.
-        let (username, password) = login.split_once(':').unwrap_or(("", login));
+        let (userinfo, location) = rest.rsplit_once('@').unwrap_or((":", rest));
+        // As in redis-cli, user info without a colon is the password.
+        let (username, password) = userinfo.split_once(':').unwrap_or(("", userinfo));
         if location.contains(['?', '#']) {
             return Err(
                 "the URL takes no options: remove them, and use the other fields of `counters`",
@@ -154,7 +154,7 @@ impl RedisUrl {
     }
 }
 
-/// A text that does not decode to UTF-8 was not encoded.
+/// Percent-decodes a string. If the result is not UTF-8, the input is assumed to be unencoded.
 fn decoded(text: &str) -> String {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.as_deref().unwrap_or(text).to_owned()

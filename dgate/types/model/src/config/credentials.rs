@@ -1,17 +1,16 @@
-//! Warnings about passwords and API keys with which nobody can log in. The compiler cannot give them, because it sees
-//! only hashes.
+//! Warns about passwords and API keys that are probably unusable, such as a hash in the `password` field. The compiler cannot detect these mistakes, because it only sees hashes.
 
 use crate::input::diagnostic::steps;
 
-/// How the hashes of `htpasswd`, `openssl passwd` and argon2 begin.
+/// The hash prefixes of `htpasswd`, `openssl passwd` and Argon2.
 const HASH_PREFIXES: [&str; 11] = [
     "$argon2", "$2a$", "$2b$", "$2x$", "$2y$", "$apr1$", "$1$", "$5$", "$6$", "$y$", "{SHA}",
 ];
 
-/// No hash with one of these prefixes is shorter.
+/// The minimum length of a hash with one of these prefixes.
 const SHORTEST_HASH: usize = 26;
 
-/// The warning about the text of a field of a credential, such as `basic.password`. It never quotes the text.
+/// Checks the value of a credential field, such as `basic.password`. The warning never includes the value.
 pub fn warning(field: &str, text: &str) -> Option<String> {
     if !["key", "basic.username", "basic.password"].contains(&field) {
         return None;
@@ -27,7 +26,7 @@ pub fn warning(field: &str, text: &str) -> Option<String> {
     })
 }
 
-/// Like [`warning`], for the text at a JSON pointer of a bundle or of a configuration file.
+/// Like [`warning`], but identifies the field by its JSON pointer in a bundle or configuration file.
 pub(super) fn warning_at(pointer: &str, text: &str) -> Option<String> {
     let in_bundle = pointer.strip_prefix("/resources").unwrap_or(pointer);
     let path: Vec<String> = steps(in_bundle.strip_prefix("/consumers")?).collect();
@@ -37,7 +36,7 @@ pub(super) fn warning_at(pointer: &str, text: &str) -> Option<String> {
     }
 }
 
-/// Whether a text is a hash, or a line `USER:HASH` of `htpasswd`.
+/// Returns whether a string looks like a password hash or an `htpasswd` line (`USER:HASH`).
 fn has_hash(text: &str) -> bool {
     let hash = text.split_once(':').map_or(text, |(_, hash)| hash);
     hash.len() >= SHORTEST_HASH && HASH_PREFIXES.iter().any(|prefix| hash.starts_with(prefix))

@@ -1,4 +1,4 @@
-//! The setting `proxy.tls.acme.dns_hook`: what sets the DNS record of a challenge.
+//! The `proxy.tls.acme.dns_hook` setting, which selects how DNS-01 challenge records are created.
 
 use super::{Duration, SecretText};
 use crate::input::address;

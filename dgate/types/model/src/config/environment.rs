@@ -1,4 +1,4 @@
-//! The environment of the process, read once: values for `${VAR}`, and values from the files in `DGATE_…_FILE`.
+//! Environment variable substitution in configuration files and bundles, including values read from `DGATE_…_FILE`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,10 +10,10 @@ use super::{credentials, openapi};
 use crate::input::diagnostic::{Diagnostic, join, steps};
 use crate::input::{Node, Value, text};
 
-/// The start of DGate's variables.
+/// The prefix of DGate's environment variables.
 pub(super) const PREFIX: &str = "DGATE_";
 
-/// The end of a variable that names the file with the value of another one.
+/// The suffix of a variable that points to a file containing another variable's value.
 pub(super) const FILE_SUFFIX: &str = "_FILE";
 
 /// Environment variables by name.
@@ -34,6 +34,7 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Environment {
 
 impl Environment {
     /// The environment of this process, without variables that are not valid UTF-8.
+    #[doc(alias = "from_env")]
     pub fn of_process() -> Self {
         std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -50,14 +51,14 @@ impl Environment {
         variables.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// The value of `DGATE_NAME`, or the text of the file in `DGATE_NAME_FILE` without line breaks at its end.
+    /// Returns the value of `DGATE_NAME`, or the contents of the file at `DGATE_NAME_FILE` without trailing newlines.
     ///
     /// # Errors
-    /// Both are set, or the file is unreadable or empty. The message has no value, because a secret may be in the place
-    /// of the path.
+    /// Fails if both are set, or the file is unreadable or empty. The message omits the path, in case a secret was set there by mistake.
+    // Internal API, used by `dgate-cli` and other DGate crates.
     #[doc(hidden)]
     pub fn value(&self, name: &str) -> Result<Option<String>, String> {
-        let Some(path) = self.file_of(name) else {
+        let Some(path) = self.value_file_path(name) else {
             return Ok(self.get(name).map(str::to_owned));
         };
         if self.get(name).is_some_and(|value| !value.is_empty()) {
@@ -68,7 +69,7 @@ impl Environment {
         let text = text::read(Path::new(path))
             .map_err(|error| format!("cannot read the file in `{name}{FILE_SUFFIX}`: {error}"))?;
         match text.trim_end_matches(['\r', '\n']) {
-            // A secret that is missing must not turn its setting off.
+            // An empty secret file must not silently disable its setting.
             text if text.trim().is_empty() => {
                 Err(format!("the file in `{name}{FILE_SUFFIX}` is empty"))
             }
@@ -78,10 +79,11 @@ impl Environment {
 
     /// Whether a variable has a value, directly or in a file.
     pub(super) fn is_set(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|value| !value.is_empty()) || self.file_of(name).is_some()
+        self.get(name).is_some_and(|value| !value.is_empty())
+            || self.value_file_path(name).is_some()
     }
 
-    fn file_of(&self, name: &str) -> Option<&str> {
+    fn value_file_path(&self, name: &str) -> Option<&str> {
         if !name.starts_with(PREFIX) {
             return None;
         }
@@ -89,17 +91,17 @@ impl Environment {
             .filter(|path| !path.is_empty())
     }
 
-    /// The variables without those that name a pipe, which can be read only once.
+    /// Returns a copy without the `_FILE` variables that point to a pipe, which can only be read once.
     pub(super) fn without_pipes(&self) -> Self {
         let is_pipe = |path| Path::new(path).metadata().is_ok_and(|file| !file.is_file());
         let is_kept = |&(name, value): &(&str, _)| !(name.ends_with(FILE_SUFFIX) && is_pipe(value));
         self.iter().filter(is_kept).collect()
     }
 
-    /// Whether a text has got the content of a file.
+    /// Returns whether a substitution used a value from a `_FILE` variable.
     pub(super) fn reads_file(&self, usage: &VariableUse) -> bool {
         let mut names = usage.values.iter().map(|(name, _)| name);
-        names.any(|name| self.file_of(name).is_some())
+        names.any(|name| self.value_file_path(name).is_some())
     }
 
     /// Replaces the variables in all strings of a tree, as docker compose does: `${VAR}`, `${VAR:-default}`,
@@ -112,13 +114,18 @@ impl Environment {
     /// # Errors
     /// Variables that are not set and have no default, with their positions.
     pub fn substitute(&self, node: &mut Node) -> Vec<Diagnostic> {
-        let mut found = Substituted::default();
+        let mut found = SubstitutionReport::default();
         self.substitute_at(node, "", &mut found);
         found.errors
     }
 
     /// Like [`Self::substitute`], for the part of a file at `pointer`.
-    pub(super) fn substitute_at(&self, node: &mut Node, pointer: &str, found: &mut Substituted) {
+    pub(super) fn substitute_at(
+        &self,
+        node: &mut Node,
+        pointer: &str,
+        found: &mut SubstitutionReport,
+    ) {
         match &mut node.value {
             Value::String(text) if text.contains("${") && !is_module_source(pointer) => {
                 let written = text.clone();
@@ -164,7 +171,7 @@ impl Environment {
         }
     }
 
-    /// A text with the values of its variables, if all are set.
+    /// Expands the variables in a string, or returns `None` if a required one is unavailable.
     pub(super) fn expanded(&self, text: &str) -> Option<String> {
         Expansion::default()
             .expand(text, &|name| self.value(name))
@@ -172,17 +179,17 @@ impl Environment {
     }
 }
 
-/// What a substitution has found.
+/// The diagnostics and variable uses collected during substitution.
 #[derive(Debug, Default)]
-pub(super) struct Substituted {
+pub(super) struct SubstitutionReport {
     pub(super) errors: Vec<Diagnostic>,
-    /// Unknown forms, and credentials that cannot be meant.
+    /// Warnings about unrecognized `${…}` syntax and suspicious credentials.
     pub(super) warnings: Vec<Diagnostic>,
     pub(super) uses: Vec<VariableUse>,
 }
 
-impl Substituted {
-    /// The pointers of the values that are only a variable.
+impl SubstitutionReport {
+    /// Returns the pointers of values that consist of a single variable.
     pub(super) fn whole_value_pointers(&self) -> Vec<String> {
         self.uses
             .iter()
@@ -192,17 +199,17 @@ impl Substituted {
     }
 }
 
-/// A text with variables.
+/// A string that contains variables.
 #[derive(Debug)]
 pub(super) struct VariableUse {
     pub(super) pointer: String,
-    /// The text in the file.
+    /// The string as written in the file.
     pub(super) written: String,
-    /// The text with the values, unless one is missing.
+    /// The string after substitution, or `None` if it failed or changed nothing.
     pub(super) expanded: Option<String>,
-    /// The names and values of its variables.
+    /// The name and value of each variable.
     pub(super) values: Vec<(String, String)>,
-    /// A variable without a default that is not set or empty.
+    /// The first unset or empty variable that has no default.
     pub(super) missing: Option<String>,
 }
 
@@ -268,8 +275,7 @@ fn escape_text(text: &mut String, pointer: &str) {
     }
 }
 
-/// Whether Kubernetes has set a variable for a Service. A Service `dgate-admin` gives `DGATE_ADMIN_PORT`,
-/// `DGATE_ADMIN_SERVICE_HOST`, `DGATE_ADMIN_PORT_80_TCP_ADDR` and others.
+/// Returns whether a variable is a Kubernetes service link. A Service named `dgate-admin` produces `DGATE_ADMIN_PORT`, `DGATE_ADMIN_SERVICE_HOST`, `DGATE_ADMIN_PORT_80_TCP_ADDR` and others.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&&*word.to_uppercase());
     let words: Vec<&str> = name.split('_').collect();
@@ -296,17 +302,17 @@ mod tests {
 
     #[test]
     fn escaped_variables_are_restored() {
-        let is = serde_json::json!({
+        let original = serde_json::json!({
             "documents": [{"data": ["${HOME}", "a $${B:-c} ${d} $", "${secret:x}", "$$${A}", {"${": "x"}]}],
             "modules": [{"source": "`${x}`"}],
         });
-        let mut escaped = is.clone();
+        let mut escaped = original.clone();
         escape_variables(&mut escaped);
         assert_eq!(escaped["documents"][0]["data"][0], "$${HOME}");
         assert_eq!(escaped["documents"][0]["data"][2], "${secret:x}");
         let mut node = Node::from_json(&escaped);
         assert!(Environment::default().substitute(&mut node).is_empty());
-        assert_eq!(node.to_json(), is);
+        assert_eq!(node.to_json(), original);
     }
 
     #[test]

@@ -1,22 +1,23 @@
-//! The field that marks a bundle as an export of the Admin API. `POST /apply` takes such a bundle as it is, so its
-//! texts are not escaped. The mark tells the command line to replace no variables in it.
+//! Marks a bundle as an Admin API export, so that the CLI does not substitute variables in it.
+//!
+//! Exports cannot escape `${…}` instead, because `POST /apply` accepts them verbatim.
 
 use super::environment::{escape_node, escape_variables};
 use crate::input::{Node, Span};
 use serde_json::Value as Json;
 
-/// An extension field, which is no part of the resources.
+/// The extension field that holds the marker.
 const FIELD: &str = "x-dgate-export";
 
-/// Only this value counts. An older `dgate export` escapes it together with the other texts, which ends its effect.
+/// The marker's exact value. An older `dgate export` escapes it along with all other strings, which correctly disables the marker.
 const VALUE: &str = "${NAME} is plain text here";
 
-/// Marks a bundle.
+/// Adds the export marker to a bundle.
 pub fn add(bundle: &mut Json) {
     bundle[FIELD] = VALUE.into();
 }
 
-/// Marks a bundle if it has a text that looks like a variable.
+/// Adds the export marker if a string in the bundle looks like a variable.
 pub fn add_if_needed(bundle: &mut Json) {
     let mut escaped = bundle.clone();
     escape_variables(&mut escaped);
@@ -25,19 +26,19 @@ pub fn add_if_needed(bundle: &mut Json) {
     }
 }
 
-/// Makes a bundle one whose variables are replaced.
+/// Removes the export marker, so that variables are substituted.
 pub fn remove(bundle: &mut Json) {
     if let Some(fields) = bundle.as_object_mut() {
         fields.retain(|name, _| name != FIELD);
     }
 }
 
-/// A quick test that spares most files a second parse.
-pub(super) fn may_be_in(file: &[u8]) -> bool {
+/// Cheaply checks whether a file may contain the marker, which avoids parsing most files twice.
+pub(super) fn may_contain_marker(file: &[u8]) -> bool {
     String::from_utf8_lossy(file).contains(FIELD)
 }
 
-/// The YAML documents of a file, and which of them have the mark.
+/// Records which YAML documents in a file carry the marker.
 #[derive(Default)]
 pub(super) struct MarkedBundles(Vec<BundleStart>);
 
@@ -55,12 +56,12 @@ impl MarkedBundles {
         Self(trees.iter().map(start).collect())
     }
 
-    /// Escapes the texts of a bundle, if it has the mark.
+    /// Escapes variables in a bundle if it is marked.
     pub(super) fn escape_bundle(&self, bundle: &mut Node) {
         self.escape(bundle, "");
     }
 
-    /// Escapes the texts of an item of `documents`, if its bundle has the mark.
+    /// Escapes variables in a `documents` item if its bundle is marked.
     pub(super) fn escape_document(&self, document: &mut Node) {
         self.escape(document, "/documents/0");
     }

@@ -1,27 +1,25 @@
-//! The syntax of variables in a text, which is that of docker compose: `${NAME}`, `${NAME:-default}`, `${NAME:?error}`
-//! and `${NAME:+text}`, the last three also without the colon and with further variables inside. `$${` stands for `${`.
+//! Parses and expands variable expressions with Docker Compose syntax: `${NAME}`, `${NAME:-default}`, `${NAME:?error}` and `${NAME:+text}`. The last three can omit the colon and contain nested variables. `$${` escapes `${`.
 
 use crate::input::DiagnosticKind::UnsetVariable;
 
-/// Maximum number of variables inside each other.
+/// The maximum nesting depth of variable expressions.
 const MAX_NESTING: usize = 16;
 
 /// Returns the value of a variable.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Result<Option<String>, String>;
 
-/// What the expansion of a text has met.
+/// Expands a string, recording the variables and problems that it encounters.
 #[derive(Debug, Default)]
 pub(super) struct Expansion {
     /// The names and values of the variables that were read.
     pub(super) values: Vec<(String, String)>,
-    /// The first variable that should have a value, and is not set or empty.
+    /// The first required variable that is unset or empty.
     pub(super) missing: Option<String>,
-    /// The warning about the first `${` that starts no known form and stays in the text, that ends too early, or that
-    /// is probably not a variable.
+    /// A warning about the first `${` that has unrecognized syntax, closes too early, or is probably not a variable.
     pub(super) warning: Option<String>,
 }
 
-/// One `${…}` in a known form.
+/// A parsed `${…}` expression.
 struct Expression<'a> {
     name: &'a str,
     /// `-`, `?` or `+`, with the text after it.
@@ -31,7 +29,7 @@ struct Expression<'a> {
 }
 
 impl<'a> Expression<'a> {
-    /// Parses the expression at the start of a text. Also returns the text after it.
+    /// Parses the expression at the start of `text`, and returns it with the remaining input.
     fn parse(text: &'a str) -> Option<(Self, &'a str)> {
         let (name, rest) = split_name(text.strip_prefix("${")?);
         if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
@@ -57,16 +55,15 @@ impl<'a> Expression<'a> {
         Some((expression, after))
     }
 
-    /// Whether its `}` was probably meant for a `{` inside, as in `${NAME:-{"a":1}}`.
+    /// Returns whether the closing `}` was probably meant to match an inner `{`, as in `${NAME:-{"a":1}}`.
     fn ends_early(&self, after: &str) -> bool {
         let is_open =
             |(_, word): (char, &str)| word.matches('{').count() > word.matches('}').count();
         self.operator.is_some_and(is_open) && after.contains('}')
     }
 
-    /// The sign of an expression that reads like a calculation or like a name with a hyphen, such as `${MAX-USED}`,
-    /// `${COUNT+1}` or `${X-Request-Id}`. `${PORT-8080}` and `${LEVEL-info}` read like defaults.
-    fn ambiguous_sign(&self) -> Option<char> {
+    /// Returns the operator if the expression looks like arithmetic or a hyphenated name, such as `${MAX-USED}`, `${COUNT+1}` or `${X-Request-Id}`. `${PORT-8080}` and `${LEVEL-info}` are accepted as defaults.
+    fn ambiguous_operator(&self) -> Option<char> {
         let (sign, word) = self.operator?;
         if self.has_colon || sign == '?' {
             return None;
@@ -77,13 +74,13 @@ impl<'a> Expression<'a> {
     }
 }
 
-/// Splits a text after the characters that a name can have.
+/// Splits a string into a leading variable name and the rest.
 pub(super) fn split_name(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     text.split_at(end.unwrap_or(text.len()))
 }
 
-/// Splits a text at the first `}` that belongs to no `${` in it.
+/// Splits a string at the first `}` that does not close a nested `${`.
 fn until_closed(text: &str) -> Option<(&str, &str)> {
     let mut depth = 0;
     for (at, brace) in text.match_indices(['{', '}']) {
@@ -98,16 +95,16 @@ fn until_closed(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Whether a text is one expression and nothing else.
+/// Returns whether a string consists of exactly one expression.
 pub(super) fn is_single_expression(text: &str) -> bool {
     Expression::parse(text).is_some_and(|(_, after)| after.is_empty())
 }
 
 impl Expansion {
-    /// Replaces the variables of a text. Their values are not expanded again, and an unused default is not evaluated.
+    /// Expands the variables in a string. Values are not expanded recursively, and unused defaults are not evaluated.
     ///
     /// # Errors
-    /// The message about a variable that is required or unreadable.
+    /// Returns an error message if a required variable is unset or its file is unreadable.
     pub(super) fn expand(&mut self, text: &str, lookup: Lookup<'_>) -> Result<String, String> {
         let mut expanded = String::with_capacity(text.len());
         let mut rest = text;
@@ -120,7 +117,7 @@ impl Expansion {
             } else if let Some((expression, after)) = Expression::parse(rest) {
                 if expression.ends_early(after) {
                     self.warning
-                        .get_or_insert_with(|| early_end(expression.name));
+                        .get_or_insert_with(|| early_end_warning(expression.name));
                 }
                 expanded += &self.evaluate(&expression, lookup)?;
                 rest = after;
@@ -129,7 +126,8 @@ impl Expansion {
                 if let Some(inner) = rest.strip_prefix("${")
                     && !inner.starts_with("secret:")
                 {
-                    self.warning.get_or_insert_with(|| unknown_form(inner));
+                    self.warning
+                        .get_or_insert_with(|| unknown_syntax_warning(inner));
                 }
                 expanded.push('$');
                 rest = &rest[1..];
@@ -146,10 +144,10 @@ impl Expansion {
         let name = expression.name;
         let found = lookup(expression.name)?;
         if found.is_none()
-            && let Some(sign) = expression.ambiguous_sign()
+            && let Some(sign) = expression.ambiguous_operator()
         {
             self.warning
-                .get_or_insert_with(|| probably_text(name, sign));
+                .get_or_insert_with(|| ambiguity_warning(name, sign));
         }
         let state = if found.is_some() {
             "is empty".to_owned()
@@ -184,8 +182,8 @@ impl Expansion {
     }
 }
 
-/// The warning about the text after a `${`. It quotes only the start, because the rest may be a password.
-fn unknown_form(inner: &str) -> String {
+/// Formats the warning for unrecognized syntax after `${`. Only the start is quoted, because the rest may be a password.
+fn unknown_syntax_warning(inner: &str) -> String {
     let (name, rest) = split_name(inner);
     let signs: String = rest
         .chars()
@@ -198,16 +196,16 @@ fn unknown_form(inner: &str) -> String {
     )
 }
 
-/// The warning about braces in the text after an operator.
-fn early_end(name: &str) -> String {
+/// Formats the warning for unbalanced braces after an operator.
+fn early_end_warning(name: &str) -> String {
     format!(
         "`${{{name:.64}…` ends at its first `}}`, and the rest is added to the value of the variable: put a string with \
          braces into a variable"
     )
 }
 
-/// The warning about a variable that may be meant as text. It does not quote the default, which may be a password.
-fn probably_text(name: &str, sign: char) -> String {
+/// Formats the warning for an expression that may be meant literally. It omits the default, which may be a password.
+fn ambiguity_warning(name: &str, sign: char) -> String {
     let result = match sign {
         '-' => "the text after `-`",
         _ => "nothing",

@@ -1,6 +1,4 @@
-//! Fields that refer to files: `source_file` replaces `source` of a module, and `cert_file` and `key_file` replace
-//! `cert` and `key` of a domain. When a configuration is loaded, the files are read and inserted as text, so the rest
-//! of the program does not know these fields.
+//! Inlines file references: a module's `source_file`, and a domain's `cert_file` and `key_file`. They are replaced with `source`, `cert` and `key` during loading, so no other code needs to handle them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -46,11 +44,9 @@ pub(super) const FIELDS: [Field; 3] = [
 /// Maps the JSON pointer of each string that a bundle loaded from a file to that file's path.
 pub type Files = BTreeMap<String, PathBuf>;
 
-/// Replaces file references with the content of the files. `dir` gets the position of a relative path, and returns its
-/// base.
+/// Replaces file references with the files' contents. `dir` returns the base directory for a relative path at a given position.
 ///
-/// The pointers of errors start at the root of the bundle. An unreadable file is replaced with an empty text, so that
-/// there are no further errors about it.
+/// Error pointers are relative to the bundle. An unreadable file is replaced with an empty string to avoid follow-up errors.
 pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files, Vec<Diagnostic>) {
     let mut files = Files::new();
     let mut errors = Vec::new();
@@ -133,7 +129,7 @@ impl Field {
         let Self { name, file, .. } = self;
         match node.as_str() {
             Some("") | None => Err(format!("`{file}` must be the path of a file")),
-            // The error about the path would show a private key.
+            // Detect inline content here, because an I/O error would print a private key as the path.
             Some(text) if text.contains("-----BEGIN") || text.contains('\n') => Err(format!(
                 "`{file}` must be the path of a file: write `{name}` for the text itself"
             )),
@@ -163,10 +159,10 @@ fn entry(name: &str, key: Span, span: Span, text: String) -> (Key, Node) {
     (key, Node { span, value })
 }
 
-/// Reads the source of a module or another text of a resource.
+/// Reads a module's source or another text file that a resource refers to.
 ///
 /// # Errors
-/// The file cannot be read, is larger than [`MAX_SOURCE`], or is not a text. The message has the position.
+/// Fails if the file is unreadable, larger than [`MAX_SOURCE`], or not valid text. Encoding errors include their position.
 pub fn read_source(path: &Path) -> io::Result<String> {
     let invalid = |detail: String| io::Error::new(io::ErrorKind::InvalidData, detail);
     let mut file = std::fs::File::open(path)?;
@@ -183,10 +179,9 @@ pub fn read_source(path: &Path) -> io::Result<String> {
     Ok(text::decode(&bytes)?.into_owned())
 }
 
-/// Converts a position inside a text value to a position in its file. `start` is the start of the value.
+/// Converts a position within a string value to a position in its file. `start` is where the value begins.
 ///
-/// This is possible for texts without escapes: block scalars in YAML, multi-line strings in TOML, and strings on one
-/// line.
+/// This only works for strings without escapes: YAML block scalars, TOML multi-line strings, and single-line strings.
 pub fn place_in(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
     let file_lines: Vec<&str> = file.lines().collect();
     let first = start.known()?.line - 1;
@@ -222,7 +217,7 @@ mod tests {
     use crate::input::{Format, parse};
 
     #[test]
-    fn converts_positions_in_texts_to_positions_in_files() {
+    fn converts_string_positions_to_file_positions() {
         for (file, format, at, found) in [
             (
                 "a:\n  source: |\n    one\n    two\n",

@@ -1,7 +1,7 @@
 //! The fuzz target for the configuration: encodings, the three file formats, variables and single values.
 
 use super::{Environment, Format, ListenAddr, MAX_DEPTH, Node, Value, parse, parse_network};
-use crate::input::text::{clean, decode, plain_lines};
+use crate::input::text::{clean, decode, normalize_newlines};
 use dgate_core::fuzz::FuzzTarget;
 use dgate_core::units::{Duration, Limit, Size, Statuses};
 use regex::Regex;
@@ -81,13 +81,13 @@ fn check_text(text: &str) {
         assert_eq!(decode(marked.as_bytes()).as_deref(), Ok(text));
     }
     for keeps_crlf in [false, true] {
-        let plain = plain_lines(text, keeps_crlf);
-        assert_eq!(plain_lines(&plain, keeps_crlf), plain);
+        let plain = normalize_newlines(text, keeps_crlf);
+        assert_eq!(normalize_newlines(&plain, keeps_crlf), plain);
         assert!(keeps_crlf || !plain.contains('\r'));
     }
 }
 
-/// Parses a value. It must stay the same when it is written as text or as JSON and read again.
+/// Parses a value and checks that it round-trips through its string and JSON forms.
 fn value<T>(text: &str) -> Option<T>
 where
     T: FromStr + Display + Serialize + DeserializeOwned + PartialEq + Debug,
@@ -96,7 +96,7 @@ where
     assert_eq!(serde_json::from_value::<T>(text.into()).ok(), parsed);
     let parsed = parsed?;
     assert_eq!(parsed.to_string().parse().ok().as_ref(), Some(&parsed));
-    let json = serde_json::to_value(&parsed).expect("a number or a text");
+    let json = serde_json::to_value(&parsed).expect("a number or a string");
     assert_eq!(serde_json::from_value(json).ok().as_ref(), Some(&parsed));
     Some(parsed)
 }
@@ -130,7 +130,7 @@ fn check_values(text: &str) {
     }
 }
 
-/// The model of units: the sum of all numbers times their factors, in floating point.
+/// Checks a parsed quantity against a reference implementation, which sums each number times its unit in floating point.
 fn assert_sum(text: &str, found: f64, factor: impl Fn(&str) -> f64) {
     let text = text.to_ascii_lowercase();
     let is_digit = |c: char| c.is_ascii_digit() || c == '.';
@@ -163,7 +163,7 @@ fn check_variables(text: &str) {
     assert_eq!(expand(&text.replace("${", "$${")).as_deref(), Some(text));
 }
 
-/// The model of variables. `None` if a required one is missing.
+/// A reference implementation of variable expansion. Returns `None` if a required variable is unset.
 fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
     static START: LazyLock<Regex> = LazyLock::new(|| {
         let forms = r"\$\$\{|\$\{([A-Za-z_][A-Za-z0-9_]*)(\}|:[-?+])|\$\{([A-Z_][A-Z0-9_]*)([-?+])";
@@ -206,20 +206,23 @@ fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
     Some(result + text)
 }
 
-/// A text with one document is the same for the parser of several. Only its `documents` go another way.
+/// Checks that the multi-document parser agrees on a single document, unless it streams `documents` separately.
 fn check_documents(text: &str, format: Format, one: Option<&Node>) {
     let mut streamed = 0;
     let all = crate::input::parse_all(text, format, &mut |_| streamed += 1);
-    // The JSON parser reads YAML that is JSON, and has its own limits.
-    let is_json = format == Format::Yaml && plain_lines(text, false).trim_start().starts_with('{');
+    // YAML input that is valid JSON goes to the JSON parser, which has different limits.
+    let is_json = format == Format::Yaml
+        && normalize_newlines(text, false)
+            .trim_start()
+            .starts_with('{');
     if let Some(one) = one.filter(|one| one.value != Value::Null && streamed == 0 && !is_json) {
         assert_eq!(all, Ok(vec![one.clone()]));
     }
 }
 
 fn check_tree(text: &str, format: Format) {
-    let plain = plain_lines(text, false);
-    // YAML reports the end of a text on a line of its own.
+    let plain = normalize_newlines(text, false);
+    // The YAML parser reports the end of input on an extra line.
     let lines = plain.split('\n').count() + 1;
     let parsed = parse(text, format);
     check_documents(text, format, parsed.as_ref().ok());
@@ -231,7 +234,7 @@ fn check_tree(text: &str, format: Format) {
             return assert!(spans.all(|span| span.line <= lines));
         }
     };
-    // Aliases may multiply a text, and writing the result would take most of the time.
+    // Skip trees inflated by aliases, because serializing them would dominate the run time.
     if check_node(&tree, 1, lines) > 10_000 {
         return;
     }
@@ -245,7 +248,7 @@ fn check_tree(text: &str, format: Format) {
     assert_eq!(read(&super::to_yaml(&json), Format::Yaml), Ok(json));
 }
 
-/// Checks what [`Value`] promises. Returns the number of nodes and of bytes in strings.
+/// Checks the invariants of [`Value`]. Returns the node count plus the total string length.
 fn check_node(node: &Node, depth: usize, lines: usize) -> usize {
     assert!(depth <= MAX_DEPTH && node.span.line <= lines);
     let below = |node| check_node(node, depth + 1, lines);

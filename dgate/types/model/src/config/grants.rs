@@ -1,10 +1,10 @@
-//! Roles in `admin.auth`: what a user, a key or a token may do.
+//! Role-based access control settings for the users, keys and tokens in `admin.auth`.
 
 use crate::input::NAME;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A host name or an IPv4 address, with `*.` in front for all names below it.
+/// Matches a hostname or IPv4 address, with an optional `*.` prefix for subdomains.
 pub(super) const HOST: &str = r"^(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$";
 pub(super) const HOST_EXPECTED: &str = "a host such as `shop.example.com` or `*.shop.example.com`";
 
@@ -24,11 +24,9 @@ pub enum AdminRole {
     Admin,
 }
 
-/// Declares a struct with the fields `role`, `namespaces` and `hosts` after its own, and a method that returns them as
-/// [`Rights`]. A flattened struct is no alternative: the fields are public API, and serde does not support `flatten`
-/// with `deny_unknown_fields`.
+/// Declares a struct with additional `role`, `namespaces` and `hosts` fields, and a method that returns them as [`Rights`]. A flattened struct would not work, because the fields are public API and serde does not support `flatten` with `deny_unknown_fields`.
 ///
-/// The names in the added fields must be in scope.
+/// The types and constants that these fields use must be in scope at the call site.
 macro_rules! with_rights {
     ($(#[$attribute:meta])* pub struct $name:ident { $($own_fields:tt)* }) => {
         $(#[$attribute])*
@@ -88,7 +86,7 @@ impl AdminGrant {
     }
 }
 
-/// The fields `role`, `namespaces` and `hosts` of a user, a key or a grant.
+/// The permissions of a user, key or grant.
 pub struct Rights<'a> {
     pub(crate) role: Option<AdminRole>,
     pub namespaces: Option<&'a [String]>,
@@ -96,7 +94,7 @@ pub struct Rights<'a> {
 }
 
 impl Rights<'_> {
-    /// The role, with its default.
+    /// Returns the configured role or its default.
     pub fn role(&self) -> AdminRole {
         self.role.unwrap_or(match self.namespaces {
             Some(_) => AdminRole::Editor,
@@ -104,7 +102,7 @@ impl Rights<'_> {
         })
     }
 
-    /// The field that contradicts another one, with the reason.
+    /// Returns the field name and an error message if the permissions are contradictory.
     pub(super) fn conflict(&self) -> Option<(&'static str, &'static str)> {
         let is_reserved = |name: &String| name == "plugins.dgate.internal";
         match self.namespaces {
@@ -114,7 +112,7 @@ impl Rights<'_> {
             )),
             Some(names) if names.iter().any(is_reserved) => Some((
                 "namespaces",
-                "`plugins.dgate.internal` has the records of all namespaces: remove it",
+                "`plugins.dgate.internal` contains the plugin records of all namespaces: remove it",
             )),
             None if !self.hosts.is_empty() => Some((
                 "hosts",

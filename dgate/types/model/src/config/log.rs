@@ -1,4 +1,4 @@
-//! The section `log` of the configuration file.
+//! The `log` section of the configuration file.
 
 use crate::resource::rollout::Percent;
 use dgate_core::layer::trace::policy::Addresses;
@@ -18,9 +18,11 @@ pub struct LogConfig {
     /// Enables the access log. Every request is logged unless the configuration file enables
     /// sampling.
     pub access: bool,
+    // Internal API, used by `dgate-telemetry`.
     #[doc(hidden)]
     pub client: LogClient,
-    /// The share of the successful requests that get an access record.
+    /// The percentage of successful requests to include in the access log.
+    // Internal API, used by `dgate-telemetry`.
     #[doc(hidden)]
     pub sample: Percent,
 }

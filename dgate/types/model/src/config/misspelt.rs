@@ -1,4 +1,4 @@
-//! Finds variables that were meant for DGate and have no effect, such as `DGATE_PROXY_LISTEN`.
+//! Detects misspelt `DGATE_` environment variables, such as `DGATE_PROXY_LISTEN`, and suggests corrections.
 
 use super::Config;
 use super::environment::{Environment, FILE_SUFFIX, PREFIX, is_service_link};
@@ -6,10 +6,10 @@ use super::expression::split_name;
 use super::overrides::{SECTIONS, overrides};
 use crate::input::validate::{field_paths, nearest, schema_of};
 
-/// The variables that set no field, without their prefix.
+/// Known variables that do not map to a configuration field, without their prefix.
 const PLAIN: [&str; 2] = ["CONFIG", "ADMIN_API"];
 
-/// Like [`PLAIN`], for those that also exist with `_FILE`.
+/// Like [`PLAIN`], but for variables that also have a `_FILE` variant.
 const SECRET: [&str; 6] = [
     "ADMIN_AUTH",
     "ADMIN_KEY",
@@ -19,8 +19,7 @@ const SECRET: [&str; 6] = [
     "SECRET_KEY",
 ];
 
-/// One warning for each such variable. `file` is the text of the configuration file. A name that resembles none of
-/// DGate's gets no warning, because it may belong to a script.
+/// Returns a warning for each misspelt variable. `file` is the contents of the configuration file. Names that resemble no known variable are ignored, because they may belong to a script.
 pub(super) fn warnings(env: &Environment, file: &str) -> Vec<String> {
     let overrides = overrides(env);
     let mut warnings = Vec::new();
@@ -61,7 +60,7 @@ fn is_used(name: &str, file: &str) -> bool {
     uses.any(|rest| split_name(rest).0 == name)
 }
 
-/// The most similar variable. Both names have no prefix.
+/// Returns the most similar known variable. The argument and the result omit the `DGATE_` prefix.
 fn suggestion(name: &str) -> Option<String> {
     let fields = field_paths(&schema_of::<Config>());
     let fields = fields

@@ -32,11 +32,11 @@ mod files;
 pub mod fuzz;
 mod grants;
 pub mod joined;
+mod legacy;
 mod load;
 mod log;
 mod misspelt;
 mod numbers;
-mod old;
 pub mod openapi;
 mod origins;
 mod overrides;
@@ -64,6 +64,7 @@ pub use acme::{AcmeConfig, ExternalAccount, OnDemandConfig};
 pub use admin::{
     AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, AdminUser, Jwt, JwtAlgorithm, SecretText,
 };
+// Internal API, used by `dgate-cli` and `dgate-program`.
 #[doc(hidden)]
 pub use assets::{asset_link_warnings, has_assets, inline_assets};
 pub use backups::BackupsConfig;
@@ -75,6 +76,7 @@ pub use environment::escape_variables;
 pub use files::Files;
 pub use files::{place_in, read_source};
 pub use grants::{AdminGrant, AdminRole};
+pub use legacy::{OLD_FILE, is_old, unread_old_file};
 pub use load::KeyFileError;
 pub use load::load_environment;
 pub use load::load_with_defaults;
@@ -84,7 +86,6 @@ pub use load::{
 };
 pub use log::{LogConfig, LogFormat, LogLevel};
 use numbers::Variables;
-pub use old::{OLD_FILE, is_old, unread_old_file};
 use origins::Origins;
 pub use preview::Preview;
 pub use proxy::{LimitsConfig, ProxyConfig, ProxyStreamsConfig, ProxyTlsConfig, TraceContextFrom};
@@ -110,6 +111,7 @@ pub struct Config {
     pub metrics: MetricsConfig,
     /// OpenTelemetry export of traces, metrics and logs. Without this section, `OTEL_*` variables have no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    // Internal API, used by `dgate-program` and `dgate-telemetry`.
     #[doc(hidden)]
     pub telemetry: Option<TelemetryConfig>,
     /// What triggers a hot reload of the configuration file.
@@ -120,6 +122,7 @@ pub struct Config {
     pub storage: Option<StorageConfig>,
     /// Backups that the gateway makes on a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
     pub backups: Option<BackupsConfig>,
     /// The cluster that this node belongs to.
@@ -127,6 +130,7 @@ pub struct Config {
     pub cluster: Option<ClusterConfig>,
     /// The Redis or Valkey server that stores the counters for limits with `scope: cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    // Internal API, used by `dgate-program`.
     #[doc(hidden)]
     pub counters: Option<CountersConfig>,
     /// The proxy that clients connect to.
@@ -141,9 +145,11 @@ pub struct Config {
     #[schemars(schema_with = "map_or_null")]
     pub resources: Option<serde_json::Value>,
     #[serde(skip)]
+    // Internal API, used by `dgate-program`.
     #[doc(hidden)]
     pub variables: Variables,
     #[serde(skip)]
+    // Internal API, used by `dgate-cli`.
     #[doc(hidden)]
     pub origins: Origins,
 }
@@ -202,7 +208,8 @@ impl Config {
         }
     }
 
-    /// Converts variables in configurations of plugins to numbers and booleans, here and in the bundle of the file.
+    /// Converts substituted variables to the numbers and booleans that plugin schemas expect, in both global plugins and `resources`.
+    // Internal API, used by `dgate-program`.
     #[doc(hidden)]
     pub fn type_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
         let variables = &self.variables;
@@ -236,7 +243,8 @@ impl Config {
         }
     }
 
-    /// Logs the warnings from reading the file `source`, such as unknown forms of variables.
+    /// Logs the warnings from loading the file `source`, such as unrecognized variable syntax.
+    // Internal API, used by `dgate-program`.
     #[doc(hidden)]
     pub fn warn_of_variables(&self, source: Option<&Path>) {
         let name = source.map(|path| path.display().to_string());
@@ -320,7 +328,7 @@ pub struct StorageConfig {
 }
 
 impl StorageConfig {
-    /// An empty storage uses a few segments, and the log of a cluster stays when its documents are deleted.
+    /// Checks that the quota leaves room for overhead: an empty store uses a few segments, and the cluster log remains after documents are deleted.
     fn check(&self, config: &Config, node: &Node, errors: &mut Vec<Diagnostic>) {
         let Some(quota) = self.quota else {
             return;

@@ -1,14 +1,14 @@
-//! Converts the text of a variable to a number or a boolean, where the field needs one: `limit: ${LIMIT}`. The schema
-//! decides, so a password `007` stays a text.
+//! Converts a substituted variable to a number or boolean if its field requires one, as in `limit: ${LIMIT}`. The conversion follows the schema, so the password `007` remains a string.
 
 use serde_json::Value as Json;
 
-use crate::input::validate::prefers;
+use crate::input::validate::needs_coercion;
 use crate::input::{Diagnostic, Node, Value, plain_scalar, steps};
 use crate::resource::Kind;
 
-/// Converts the values at `pointers` in a bundle, or in a configuration file with the schema `settings`. Returns the
-/// pointers of the possible numbers in configurations of plugins, for [`Variables::convert_plugin_values`].
+/// Converts the values at `pointers` in a bundle or configuration file. `settings` is the configuration file's schema.
+///
+/// Returns the pointers inside plugin configurations, which are deferred to [`Variables::convert_plugin_values`].
 pub(super) fn convert(tree: &mut Node, mut pointers: Vec<String>, settings: &Json) -> Vec<String> {
     pointers.retain(|pointer| {
         let Some(node) = tree
@@ -33,13 +33,12 @@ pub(super) fn convert(tree: &mut Node, mut pointers: Vec<String>, settings: &Jso
     pointers
 }
 
-/// What the variables of a file leave for whoever knows the plugins and can show warnings.
+/// Work deferred from variable substitution: conversions that need plugin schemas, and warnings to display.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Variables {
-    /// The pointers that [`convert`] has left.
+    /// The pointers that [`convert`] deferred.
     pub(super) in_plugins: Vec<String>,
-    /// Texts that stay as they are, although they look like variables. A configuration file adds the links that leave a
-    /// folder of assets.
+    /// Warnings about strings that look like variables but were not substituted. For a configuration file, this includes links that point outside an assets directory.
     pub warnings: Vec<Diagnostic>,
 }
 
@@ -53,7 +52,7 @@ impl Variables {
         names.map(str::to_owned).collect()
     }
 
-    /// Converts the values in configurations of plugins. `schema_of` gets the name of a plugin.
+    /// Converts the deferred values in plugin configurations. `schema_of` looks up a plugin's schema by name.
     pub fn convert_plugin_values<'s>(
         &self,
         tree: &mut Node,
@@ -77,12 +76,14 @@ fn plugin_name<'t>(tree: &'t Node, pointer: &str) -> Option<&'t str> {
 }
 
 fn convert_one(node: &mut Node, schema: &Json, path: &[String]) {
-    if let Some(value) = number_or_bool(node).filter(|value| prefers(schema, path, node, value)) {
+    if let Some(value) =
+        number_or_bool(node).filter(|value| needs_coercion(schema, path, node, value))
+    {
         node.value = value.value;
     }
 }
 
-/// The number or boolean that a text would be in YAML.
+/// Parses a string as a YAML number or boolean.
 fn number_or_bool(node: &Node) -> Option<Node> {
     let value = plain_scalar(node.as_str()?.trim()).ok()?;
     match value {
@@ -95,7 +96,7 @@ fn in_bundle(pointer: &str) -> &str {
     pointer.strip_prefix("/resources").unwrap_or(pointer)
 }
 
-/// Splits the pointer of a value in a plugin's configuration: that of the plugin, and that from its `config`.
+/// Splits a pointer into the plugin entry's pointer and the remainder within its `config`.
 fn split_plugin_pointer(pointer: &str) -> Option<(&str, &str)> {
     let at = pointer.find("/config/")?;
     let path: Vec<_> = in_bundle(&pointer[..at]).split('/').skip(1).collect();

@@ -122,7 +122,7 @@ impl FileVersion {
         }
     }
 
-    /// Whether the file was edited or deleted. Blocks.
+    /// Returns whether the file was edited or deleted. Performs blocking I/O.
     pub(super) fn is_outdated(&self) -> bool {
         if self.modified.is_none() {
             return false;

@@ -1,9 +1,8 @@
-//! Variables that set fields of the configuration: `DGATE_PROXY__LISTEN` sets `proxy.listen`, and
-//! `DGATE_ADMIN__AUTH__KEYS__0__KEY_FILE` reads the key of the first item from a file.
+//! Overrides configuration fields with environment variables. For example, `DGATE_PROXY__LISTEN` sets `proxy.listen`, and `DGATE_ADMIN__AUTH__KEYS__0__KEY_FILE` reads the first admin key from a file.
 
 use super::Config;
 use super::environment::{Environment, FILE_SUFFIX, PREFIX, is_service_link};
-use crate::input::validate::{fits, schema_at_with_items, schema_of};
+use crate::input::validate::{is_valid, schema_at_with_items, schema_of};
 use crate::input::{Diagnostic, Format, Node, Span, Value, join, parse};
 use serde_json::Value as Json;
 
@@ -28,7 +27,7 @@ pub(super) const SECTIONS: [&str; 12] = [
 pub(super) struct Override<'a> {
     pub(super) name: &'a str,
     pub(super) path: Vec<String>,
-    /// Whether the variable names a file that has the value.
+    /// Whether the variable is the path of a file that contains the value.
     pub(super) in_file: bool,
 }
 
@@ -38,7 +37,7 @@ impl Override<'_> {
         steps.fold(String::new(), |pointer, step| join(&pointer, step))
     }
 
-    /// Whether errors must not show the value. A text that looks like YAML is probably a broken map with its secrets.
+    /// Returns whether errors must redact the value. A string that looks like YAML is probably a malformed map, which may contain secrets.
     pub(super) fn is_secret(&self, tree: &Node) -> bool {
         let text = tree.at(&self.pointer()).and_then(Node::as_str);
         self.in_file || text.is_some_and(has_yaml_field)
@@ -54,8 +53,7 @@ impl Override<'_> {
     }
 }
 
-/// The variables that set fields. Parents come before their fields, and items in their order. Empty variables count as
-/// not set.
+/// Returns all overrides, with parents before their fields and list items in index order. Empty variables count as unset.
 pub(super) fn overrides(env: &Environment) -> Vec<Override<'_>> {
     let schema = schema_of::<Config>();
     let is_set = |(name, value): &(&str, &str)| !value.is_empty() && !is_service_link(name, value);
@@ -82,13 +80,13 @@ fn read_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
         known.then_some(path)
     };
     let full_path = path_of(name);
-    // A field such as `cert_file` keeps its meaning. The next line tells it from the key of a map.
+    // A real field such as `cert_file` takes precedence over the `_FILE` suffix. Probing an empty key distinguishes it from a free-form map key.
     let is_field = full_path.as_ref().is_some_and(|path| {
         let any_key = [&path[..path.len() - 1], &[String::new()]].concat();
         schema_at_with_items(schema, path).is_some()
             && schema_at_with_items(schema, &any_key).is_none()
     });
-    // Whoever sets `DGATE_LOG_FILE` wants a log in that file, and gets a warning.
+    // `DGATE_LOG_FILE` is surely meant as a log destination, so it gets a warning instead of setting `log`.
     if !is_field
         && name != "DGATE_LOG_FILE"
         && let Some(stem) = name.strip_suffix(FILE_SUFFIX)
@@ -113,7 +111,7 @@ fn read_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
     })
 }
 
-/// Whether this field of a resource also exists with `_file`. The schema of the file does not describe resources.
+/// Returns whether a resource field has a `_file` variant. The list is hard-coded, because the configuration schema does not describe resources.
 fn has_file_field(path: &[String]) -> bool {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     matches!(
@@ -122,7 +120,7 @@ fn has_file_field(path: &[String]) -> bool {
     )
 }
 
-/// Applies overrides to the tree of a file. Returns those that took effect or failed, and the errors of the latter.
+/// Applies overrides to a parsed file. Returns the attempted overrides and any errors.
 pub(super) fn apply<'a>(
     tree: &mut Node,
     mut all: Vec<Override<'a>>,
@@ -164,7 +162,7 @@ pub(super) fn set(tree: &mut Node, path: &[String], node: Node) -> Result<(), St
     let index = step.parse::<usize>().ok();
     match (&tree.value, index) {
         (Value::Null, Some(0)) => *tree = Node::new(Value::List(Vec::new())),
-        // One address stands for a list.
+        // A single address is shorthand for a list.
         (Value::String(_), Some(_)) => *tree = Node::new(Value::List(vec![tree.clone()])),
         _ => {}
     }
@@ -188,22 +186,21 @@ fn has_yaml_field(text: &str) -> bool {
     text.contains(": ") || text.contains(":\n")
 }
 
-/// Interprets the text of a variable for its field: as JSON, as a string, as YAML, or as a list of strings with commas.
-/// The first valid interpretation is used.
+/// Parses a variable as JSON, a string, YAML or a comma-separated list, using the first interpretation that is valid for its field.
 fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node, String> {
     let string = |text: &str| Node::new(Value::String(text.to_owned()));
-    // The quotes of a secret belong to it: clients read the same file.
+    // Quotes in a secret file are part of the secret, because clients read the same file verbatim.
     let json = serde_json::from_str::<Json>(text)
         .ok()
         .filter(|json| !(variable.in_file && json.is_string()))
         .map(|json| Node::from_json(&json));
-    // Its positions would be taken for positions in the configuration file.
+    // Discard the YAML positions, which would be mistaken for positions in the configuration file.
     let yaml = || {
         let node = parse(text, Format::Yaml).ok()?;
         matches!(node.value, Value::List(_) | Value::Map(_))
             .then(|| Node::from_json(&node.to_json()))
     };
-    // Broken JSON or YAML is not the name of a plugin, whose error would quote its secrets.
+    // Do not treat malformed JSON or YAML as a plugin name, because the resulting error would quote its secrets.
     let is_structured =
         text.contains(['[', '{', '"', '\n']) || has_yaml_field(text) || text.starts_with("- ");
     match &variable.path[..] {
@@ -222,7 +219,7 @@ fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node,
         if variable.path.len() <= 3 {
             return Ok(json.or_else(yaml).unwrap_or_else(|| string(text)));
         }
-        // A secret is a text, even if it has only digits.
+        // A secret is a string, even if it contains only digits.
         if variable.in_file {
             return Ok(string(text));
         }
@@ -236,14 +233,14 @@ fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node,
         .chain([list]);
     let field_schema = schema_at_with_items(schema, &variable.path);
     if let Some(field_schema) = field_schema
-        && let Some(valid) = candidates.find(|node| fits(node, field_schema, schema))
+        && let Some(valid) = candidates.find(|node| is_valid(node, field_schema, schema))
     {
         return Ok(valid);
     }
     if let Some(json) = json {
         return Ok(json);
     }
-    // The errors of a map name the field that is invalid.
+    // Prefer a map, so that validation can name the invalid field.
     if field_schema.is_some()
         && has_yaml_field(text)
         && let Some(map) = yaml()

@@ -1,5 +1,4 @@
-//! Reads a few settings without loading the configuration, which may be invalid or need secrets. `dgate healthcheck`
-//! gets its address here, and `dgate serve` the format of its last message.
+//! Reads individual settings on a best-effort basis, even if the configuration is invalid or its secrets are unavailable. `dgate healthcheck` uses this to find the Admin API's address, and `dgate serve` to choose the log format for a fatal error.
 
 use super::environment::Environment;
 use super::load::{ConfigError, bytes_of, find, tree_of};
@@ -7,18 +6,18 @@ use super::{LogFormat, misspelt, overrides};
 use crate::input::{Node, Value, text};
 use std::path::Path;
 
-/// The settings of a file and the variables, unvalidated.
+/// Unvalidated settings from the configuration file and the environment.
 pub struct Preview {
     tree: Node,
     /// The text of the file, if one was read.
     text: Option<String>,
     env: Environment,
-    /// Why the settings of the file are missing.
+    /// The error from reading or parsing the file, if any.
     pub error: Option<ConfigError>,
 }
 
 impl Preview {
-    /// Reads the file that `dgate serve` would use. Pipes are left alone, because they can be read only once.
+    /// Reads the file that `dgate serve` would use. Pipes are skipped, because they can only be read once.
     pub fn new(explicit: Option<&Path>, env: Environment) -> Self {
         let mut preview = Self {
             tree: Node::new(Value::Null),
@@ -30,7 +29,7 @@ impl Preview {
             preview.error = preview.read_file(&path).err();
         }
         let readable = preview.env.without_pipes();
-        // Errors concern only their own fields.
+        // Ignore errors, because each only affects its own field.
         readable.substitute(&mut preview.tree);
         overrides::apply(
             &mut preview.tree,
@@ -40,7 +39,7 @@ impl Preview {
         preview
     }
 
-    /// Keeps the text even if it has a syntax error.
+    /// Reads and parses the file, retaining its contents even after a syntax error.
     fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         let is_pipe = path.metadata().is_ok_and(|file| !file.is_file());
         if is_pipe {
@@ -66,7 +65,7 @@ impl Preview {
         node.filter(|node| node.value != Value::Null)
     }
 
-    /// `log.format`, also from a file with a syntax error.
+    /// Returns `log.format`, even if the file has a syntax error.
     pub fn log_format(&self) -> LogFormat {
         let name = self.get("/log/format").and_then(Node::as_str);
         let name = name.or_else(|| format_in(self.unparsed_text()?));
@@ -74,7 +73,7 @@ impl Preview {
         format.unwrap_or_default()
     }
 
-    /// The text of an address of `admin`, also from a file with a syntax error.
+    /// Returns an unparsed address from the `admin` section, even if the file has a syntax error.
     pub fn admin_address(&self, field: &str) -> Option<&str> {
         match self.get(&format!("/admin/{field}")) {
             Some(node) => Some(node.as_str().unwrap_or_default()),
@@ -88,7 +87,7 @@ impl Preview {
     }
 }
 
-/// The word after the first `format` that follows `log`. It is the same in YAML, JSON and TOML.
+/// Finds the word after the first `format` that follows `log`. This heuristic works for YAML, JSON and TOML.
 fn format_in(text: &str) -> Option<&str> {
     let code = text.lines().filter_map(|line| line.split('#').next());
     let words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));

@@ -1,4 +1,4 @@
-//! The section `proxy` of the configuration file: the listeners, and the settings for all requests.
+//! The `proxy` section of the configuration file: listeners, and settings that apply to all requests.
 
 use super::acme::AcmeConfig;
 use crate::input::PluginUse;
@@ -65,6 +65,7 @@ pub struct ProxyConfig {
     pub client_ip_headers: Vec<String>,
     /// The peers whose trace context is accepted. For other peers, the gateway removes the trace headers and starts a
     /// new trace. Default `all`.
+    // Internal API, used by `dgate-gateway`.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "crate::resource::is_default")]
     pub trace_context_from: TraceContextFrom,
@@ -144,10 +145,10 @@ fn headers_schema(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-program`.
 #[doc(hidden)]
 impl ProxyConfig {
-    /// The default of `shutdown_timeout`. Kubernetes sends SIGKILL after 30 s, and the storage and the log need time too.
+    /// The default `shutdown_timeout`. It leaves time to flush the storage and the log before Kubernetes sends SIGKILL after 30 s.
     pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
     pub fn acme(&self) -> Option<&AcmeConfig> {
@@ -264,10 +265,10 @@ pub struct LimitsConfig {
     pub max_http2_streams: u32,
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-gateway` and other DGate crates.
 #[doc(hidden)]
 impl LimitsConfig {
-    /// The default of `max_body`. It is above the size of images and backups, because streaming needs no memory.
+    /// The default `max_body`. It is large enough for images and backups, because streamed bodies are not held in memory.
     pub const MAX_BODY: Size = Size::mib(64 * 1024);
     /// The default of `max_buffered_body` where no `max_body` is set.
     pub const MAX_BUFFERED_BODY: Size = Size::mib(10);

@@ -1,17 +1,17 @@
-//! Keeps values from `DGATE_…_FILE`, and broken YAML in variables, out of the errors of a configuration.
+//! Redacts secrets from configuration errors: values read from `DGATE_…_FILE`, and variables that contain malformed YAML.
 
 use super::Config;
 use crate::input::validate::{schema_of, validate_hiding};
 use crate::input::{Diagnostic, Node, Value};
 use std::collections::BTreeSet;
 
-/// Removes the values at the pointers in `hidden`, and those below them, from the errors of a tree.
+/// Redacts the values at and below the `hidden` pointers from error messages.
 pub(super) fn redact(errors: &mut [Diagnostic], tree: &Node, hidden: &BTreeSet<String>) {
-    let mut texts = Vec::new();
+    let mut secrets = Vec::new();
     for node in hidden.iter().filter_map(|pointer| tree.at(pointer)) {
-        collect(node, &mut texts);
+        collect(node, &mut secrets);
     }
-    if texts.is_empty() {
+    if secrets.is_empty() {
         return;
     }
     let mut without_values = validate_hiding(tree, &schema_of::<Config>(), "", hidden);
@@ -24,27 +24,27 @@ pub(super) fn redact(errors: &mut [Diagnostic], tree: &Node, hidden: &BTreeSet<S
         let same = |other: &Diagnostic| other.pointer == error.pointer;
         error.detail = match without_values.iter().position(same) {
             Some(at) => without_values.remove(at).detail,
-            // The schema does not find this error.
-            None => without_quotes(&error.detail, &texts),
+            // This is not a schema error, so there is no value-free message to use instead.
+            None => redact_quoted(&error.detail, &secrets),
         };
     }
 }
 
-fn collect(node: &Node, texts: &mut Vec<String>) {
+fn collect(node: &Node, secrets: &mut Vec<String>) {
     match &node.value {
         Value::Null => {}
-        Value::String(text) => texts.push(text.clone()),
-        Value::List(items) => items.iter().for_each(|item| collect(item, texts)),
-        Value::Map(fields) => fields.iter().for_each(|(_, field)| collect(field, texts)),
-        _ => texts.push(node.to_json().to_string()),
+        Value::String(text) => secrets.push(text.clone()),
+        Value::List(items) => items.iter().for_each(|item| collect(item, secrets)),
+        Value::Map(fields) => fields.iter().for_each(|(_, field)| collect(field, secrets)),
+        _ => secrets.push(node.to_json().to_string()),
     }
 }
 
-/// Replaces each quotation that is a part of one of the texts. A quotation may be shortened or have escapes.
-fn without_quotes(detail: &str, texts: &[String]) -> String {
+/// Redacts each backtick-quoted fragment that occurs in one of the secrets, even if it is truncated or escaped.
+fn redact_quoted(detail: &str, secrets: &[String]) -> String {
     let is_secret = |quoted: &str| {
         let start = quoted.split(['…', '\\']).next().unwrap_or_default();
-        texts.iter().any(|text| text.contains(start))
+        secrets.iter().any(|text| text.contains(start))
     };
     let parts = detail.split('`').enumerate();
     let parts = parts.map(|(at, part)| {

@@ -1,4 +1,4 @@
-//! The section `telemetry`. A field that is absent takes its value from the `OTEL_*` variables, when the export starts.
+//! The `telemetry` section. Omitted fields are read from the `OTEL_*` environment variables when the exporter starts.
 
 use super::{Duration, SecretText};
 use crate::input::{Diagnostic, Node, join};
@@ -21,7 +21,7 @@ pub struct TelemetryConfig {
 }
 
 impl TelemetryConfig {
-    /// Whether the section exports traces. Variables can still turn them off.
+    /// Returns whether this section enables traces. Environment variables can still disable them.
     pub fn has_traces(&self) -> bool {
         let signals = self.otlp.signals.as_ref();
         signals.is_none_or(|all| all.contains(&Signal::Traces))
@@ -107,7 +107,7 @@ impl Signal {
 }
 
 impl OtlpConfig {
-    /// Splits the URL of a collector into its server and the whole. Errors do not quote it, because it may have a key.
+    /// Parses a collector URL into its origin and full URI. Errors do not quote the URL, because it may contain an API key.
     pub fn url(text: &str) -> Result<(Target, Uri), &'static str> {
         const FORM: &str = "expected a URL such as `http://collector:4318`";
         let uri: Uri = text.trim().parse().map_err(|_| FORM)?;
@@ -135,30 +135,30 @@ impl OtlpConfig {
     }
 
     pub(super) fn check(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
-        let mut wrong = |field: &str, detail: &str| {
+        let mut report = |field: &str, detail: &str| {
             errors.push(node.diagnose(&format!("/telemetry/otlp/{field}"), detail));
         };
         if let Some(Err(detail)) = self.endpoint.as_deref().map(Self::url) {
-            wrong("endpoint", detail);
+            report("endpoint", detail);
         }
         for (name, value) in &self.headers {
             match Self::header(name, value.reveal()) {
                 Ok(_) => {}
-                Err(detail) if Self::header(name, "").is_err() => wrong("headers", detail),
-                Err(detail) => wrong(&join("headers", name), detail),
+                Err(detail) if Self::header(name, "").is_err() => report("headers", detail),
+                Err(detail) => report(&join("headers", name), detail),
             }
         }
         if self.sample > Some(Percent::ALL) {
-            wrong("sample", "`sample` must be at most 100%");
+            report("sample", "`sample` must be at most 100%");
         }
         for (field, time) in [("interval", self.interval), ("timeout", self.timeout)] {
             if time.is_some_and(|time| time.is_zero()) {
-                wrong(field, &format!("`{field}` must be greater than 0"));
+                report(field, &format!("`{field}` must be greater than 0"));
             }
         }
         match (&self.cert_file, &self.key_file) {
-            (Some(_), None) => wrong("cert_file", "`cert_file` needs a `key_file`"),
-            (None, Some(_)) => wrong("key_file", "`key_file` needs a `cert_file`"),
+            (Some(_), None) => report("cert_file", "`cert_file` needs a `key_file`"),
+            (None, Some(_)) => report("key_file", "`key_file` needs a `cert_file`"),
             _ => {}
         }
     }

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
-/// Fields with names, which come first in a map. All others are in alphabetical order.
+/// Identifying fields, which are written first. All other fields follow in alphabetical order.
 const LEADING_FIELDS: [&str; 4] = ["namespace", "collection", "name", "id"];
 
 const INDENT: usize = 2;
@@ -13,7 +13,7 @@ const INDENT: usize = 2;
 /// YAML limits a key without `?` to 1,024 characters.
 const MAX_KEY_LENGTH: usize = 1024;
 
-/// The texts that a parser of YAML 1.1 or 1.2 may read as another type.
+/// Matches strings that a YAML 1.1 or 1.2 parser could interpret as another type.
 static NON_STRING_SCALAR: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r"(?xi-u) ^(
         ~ | null | true | false | y | n | yes | no | on | off | << | =
@@ -48,7 +48,7 @@ static NON_STRING_SCALAR: LazyLock<Regex> = LazyLock::new(|| {
 pub fn to_yaml(value: &Value) -> String {
     let mut out = String::new();
     match value {
-        // At the top, parsers disagree on the indentation of a block scalar.
+        // Parsers disagree on the indentation of a top-level block scalar.
         Value::String(text) if text.starts_with([' ', '\n']) => {
             write_quoted(&mut out, text);
             out.push('\n');
@@ -59,12 +59,12 @@ pub fn to_yaml(value: &Value) -> String {
     out
 }
 
-/// Writes a value with its last line break. It starts in the current line, and further lines have `indent` spaces.
+/// Writes a value and a trailing newline, starting on the current line. Later lines are indented by `indent` spaces.
 fn write_value(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Array(items) if !items.is_empty() => write_list(out, items, indent),
         Value::Object(map) if !map.is_empty() => write_map(out, map, indent),
-        Value::String(text) if fits_a_block(text) => write_block(out, text, indent),
+        Value::String(text) if can_use_block_scalar(text) => write_block(out, text, indent),
         Value::String(text) => {
             // A string without line breaks stays on one line, which is better for `grep` and `diff`.
             write_text(out, text, is_plain(text));
@@ -152,7 +152,7 @@ fn write_text(out: &mut String, text: &str, is_plain: bool) {
     }
 }
 
-/// Whether a text means itself without quotes.
+/// Returns whether a string can be written as a plain (unquoted) scalar.
 fn is_plain(text: &str) -> bool {
     const INDICATORS: &str = ",:[]{}#&*!|>'\"%@`";
     let first_word = text.split(' ').next().unwrap_or_default();
@@ -165,7 +165,7 @@ fn is_plain(text: &str) -> bool {
         && !NON_STRING_SCALAR.is_match(text)
 }
 
-/// Control characters, what YAML 1.1 takes for a line break, and what YAML does not allow.
+/// Returns whether a character is a control character, a YAML 1.1 line break, or forbidden in YAML.
 fn needs_escape(character: char) -> bool {
     character.is_control()
         || matches!(
@@ -192,15 +192,15 @@ fn write_quoted(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Whether a text has line breaks, and a block scalar can hold it. A block has no escapes.
-fn fits_a_block(text: &str) -> bool {
+/// Returns whether a string is multi-line and can be written as a block scalar, which does not support escapes.
+fn can_use_block_scalar(text: &str) -> bool {
     let is_allowed = |character| matches!(character, '\n' | '\t') || !needs_escape(character);
     text.contains('\n') && !text.trim().is_empty() && text.chars().all(is_allowed)
 }
 
 fn write_block(out: &mut String, text: &str, indent: usize) {
     out.push('|');
-    // A parser would take these spaces for the indentation.
+    // Use an indentation indicator, or a parser would treat the leading spaces as indentation.
     if text.trim_start_matches('\n').starts_with(' ') {
         _ = write!(out, "{INDENT}");
     }
@@ -226,7 +226,7 @@ mod tests {
     use serde_json::json;
 
     #[track_caller]
-    fn survives(value: &Value) {
+    fn assert_round_trips(value: &Value) {
         let text = to_yaml(value);
         match parse(&text, Format::Yaml) {
             Ok(node) => assert_eq!(&node.to_json(), value, "{text:?}"),
@@ -234,8 +234,8 @@ mod tests {
         }
     }
 
-    /// A value with the text at every possible position.
-    fn places(text: &str) -> Value {
+    /// Builds a value that contains `text` in every syntactic position.
+    fn in_all_positions(text: &str) -> Value {
         json!({
             "value": text, text: "key", "list": [text, [text, {"in": text}]],
             "map": {"a": {text: {text: text}}, "b": [{"c": text, "d": 1}]},
@@ -344,13 +344,13 @@ mod tests {
             "${VAR}",
             "{{ x }}",
         ] {
-            survives(&json!(text));
-            survives(&places(text));
+            assert_round_trips(&json!(text));
+            assert_round_trips(&in_all_positions(text));
         }
     }
 
     #[test]
-    fn multi_line_strings_survive() {
+    fn multi_line_strings_round_trip() {
         for text in [
             "\n",
             "\n\n",
@@ -396,16 +396,16 @@ mod tests {
             "export function f() {\n  return `a\n\n  ${b}`;\n}\n",
             "-----BEGIN X-----\nabc\n-----END X-----\n",
         ] {
-            survives(&json!(text));
-            survives(&places(text));
+            assert_round_trips(&json!(text));
+            assert_round_trips(&in_all_positions(text));
         }
-        survives(&json!("word ".repeat(100)));
-        survives(&json!(format!("{}\nb", "word ".repeat(100))));
+        assert_round_trips(&json!("word ".repeat(100)));
+        assert_round_trips(&json!(format!("{}\nb", "word ".repeat(100))));
     }
 
     #[test]
-    fn other_values_survive() {
-        survives(&json!([
+    fn other_values_round_trip() {
+        assert_round_trips(&json!([
             null,
             true,
             false,
@@ -419,35 +419,37 @@ mod tests {
             1e-300,
             123456.789e3
         ]));
-        survives(&json!({"a": {}, "b": [], "c": [[], {}, [[]], [{}]], "d": {"e": {"f": []}}}));
+        assert_round_trips(
+            &json!({"a": {}, "b": [], "c": [[], {}, [[]], [{}]], "d": {"e": {"f": []}}}),
+        );
         for scalar in [json!(null), json!(7), json!(true), json!({}), json!([])] {
-            survives(&scalar);
+            assert_round_trips(&scalar);
         }
     }
 
     #[test]
-    fn the_text_suits_git_and_older_parsers() {
+    fn output_is_diff_friendly_and_valid_yaml_1_1() {
         let value = json!({"a": "one\n\ntwo\n", "b": 1e300, "c": ["*", "10s", "127.0.0.1", "12:30"], "d,e": {}});
-        let wanted = "a: |\n  one\n\n  two\nb: 1.0e+300\nc:\n  - \"*\"\n  - 10s\n  - \"127.0.0.1\"\n  - \"12:30\"\n\"d,e\": {}\n";
-        assert_eq!(to_yaml(&value), wanted);
+        let expected = "a: |\n  one\n\n  two\nb: 1.0e+300\nc:\n  - \"*\"\n  - 10s\n  - \"127.0.0.1\"\n  - \"12:30\"\n\"d,e\": {}\n";
+        assert_eq!(to_yaml(&value), expected);
     }
 
     #[test]
-    fn long_keys_survive() {
+    fn long_keys_round_trip() {
         for length in [1023, 1024, 1025, 5000] {
-            survives(&places(&"k".repeat(length)));
+            assert_round_trips(&in_all_positions(&"k".repeat(length)));
         }
     }
 
     #[test]
     fn names_come_first() {
         let value = json!({"groups": [{"b": 1, "name": "c"}], "name": "x", "namespace": "z"});
-        let wanted = "namespace: z\nname: x\ngroups:\n  - name: c\n    b: 1\n";
-        assert_eq!(to_yaml(&value), wanted);
+        let expected = "namespace: z\nname: x\ngroups:\n  - name: c\n    b: 1\n";
+        assert_eq!(to_yaml(&value), expected);
     }
 
     #[test]
-    fn random_strings_survive() {
+    fn random_strings_round_trip() {
         let pieces = [
             "a", "b c", " ", "  ", "\n", "\n\n", "\t", "\r", ":", ": ", " #", "#", "-", "- ", "'",
             "\"", "\\", "|", ">", "{", "}", "[", "]", ",", "&", "*", "!", "%", "@", "`", "?", "~",
@@ -466,7 +468,9 @@ mod tests {
             let text: String = (0..1 + next(7))
                 .map(|_| pieces[next(pieces.len())])
                 .collect();
-            survives(&json!({"a": text, "b": [text, {"c": text}], text.clone(): {"d": [[text]]}}));
+            assert_round_trips(
+                &json!({"a": text, "b": [text, {"c": text}], text.clone(): {"d": [[text]]}}),
+            );
         }
     }
 }

@@ -1,8 +1,6 @@
-//! The results of single clients in a rollout, so that one busy client cannot decide it.
+//! Per-client rollout statistics, which prevent one busy client from deciding the outcome.
 //!
-//! A client's hash is a point on a circle, and the candidate gets an arc of it. The circle has 500 equal slots, and the
-//! clients of a slot count as one. That bounds the memory, stores no addresses, and keeps the slots of both versions
-//! comparable: if the versions behave alike, any slot could belong to either.
+//! Each client hashes to a point on a ring, and the candidate serves one arc of that ring. The ring is divided into 500 equal slots, and all clients in a slot are counted together. This bounds memory use, avoids storing IP addresses, and makes slots comparable between versions: if both behave alike, their slots are statistically interchangeable.
 
 use super::Fault;
 use crate::resource::rollout::Percent;
@@ -13,21 +11,22 @@ pub(super) const SLOTS: u16 = 500;
 /// The candidate has at least this many slots, however small its share is.
 const MIN_SLOTS: u16 = 5;
 
-/// The position of a client on the circle.
+/// A client's position on the hash ring.
 #[derive(Clone, Copy)]
 pub struct ClientPoint(pub u32);
 
 impl ClientPoint {
-    /// For a request that does not stand for a client, because no hash has chosen its version.
+    /// Returns a random point, for a request whose version was not chosen by hashing.
     pub fn any() -> Self {
         Self(fastrand::u32(..))
     }
 
-    /// Whether the candidate serves it.
+    /// Returns whether a candidate with this traffic share serves the client.
     pub fn is_within(self, share: Percent) -> bool {
         u64::from(self.0) * u64::from(Percent::ALL.0) < u64::from(share.0) << 32
     }
 
+    /// Returns the client's slot. A very small candidate share is spread over extra slots.
     pub fn slot(self, share: Percent) -> u16 {
         let is_narrow = share.0 * u32::from(SLOTS) < Percent::ALL.0 * u32::from(MIN_SLOTS);
         if is_narrow && self.is_within(share) {
@@ -38,16 +37,18 @@ impl ClientPoint {
     }
 }
 
-/// The requests of one slot on one route and version. Nodes exchange it as a list of numbers, which is much shorter.
+/// Statistics for one slot of a route and version. Serialized as an array to keep messages between nodes small.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "[u64; 7]", into = "[u64; 7]")]
 pub struct Client {
     pub requests: u64,
     /// The number of requests with each [`Fault`].
     pub(super) faults: [u64; 3],
-    /// The number of requests that have a latency, and the sum and the maximum of these in microseconds.
+    /// The number of latency samples.
     pub timed: u64,
+    /// The sum of the latencies in microseconds.
     pub micros: u64,
+    /// The highest latency in microseconds.
     pub longest: u64,
 }
 
@@ -58,7 +59,7 @@ impl Client {
 
     pub(super) fn latencies_since(&self, earlier: &Self) -> Self {
         let micros = self.micros.saturating_sub(earlier.micros);
-        // The time of a waiting request grows without a further request.
+        // An in-flight request's latency can grow without adding a sample.
         let timed = self
             .timed
             .saturating_sub(earlier.timed)

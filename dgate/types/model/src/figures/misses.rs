@@ -1,18 +1,18 @@
-//! The figures of routes with a cache. Nodes of older releases neither send nor read them.
+//! Cache miss statistics for rollouts, which account for the candidate's cold cache. Nodes on older releases neither send nor read them.
 
 use super::Latencies;
 use dgate_core::internal::exchange::Miss;
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
 
-/// The upstream may have had less load before the step, so a miss of that time counts as this much slower.
+/// The latency multiplier for misses from before the current step, when the upstream may have been under less load.
 const EARLIER_MISS_FACTOR: u32 = 2;
 
-/// How often a version has waited for a response that a warm cache would have had.
+/// Counts the requests that a warm cache would have served.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissCounts {
-    /// The requests with a latency on the nodes that count misses. Their share stands for all nodes.
+    /// The number of latency samples on nodes that count misses. Their miss ratio is extrapolated to all nodes.
     timed: u64,
     missed: u64,
 }
@@ -37,12 +37,12 @@ impl MissCounts {
     }
 }
 
-/// The last misses of a route on the live version. A warm cache may have none during a step, so they can be older.
+/// A route's most recent cache misses on the live version. They may predate the current step, because a warm cache may not miss at all.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissSample {
     pub latency: Latencies,
-    /// The number of those that came after a failed one.
+    /// The number of misses that followed a failed one.
     pub after_failure: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What the requests of both versions have shown during one round of a rollout: in total, by route and by client.
+//! Request statistics for one round of a rollout, comparing the live version with the candidate in total, per route and per client.
 
 mod clients;
 mod misses;
@@ -14,11 +14,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Above this number of slots in all routes, only a sample is kept: at least [`MIN_SAMPLE`] for each route and version.
+/// The total number of client slots above which only a sample is retained, with at least [`MIN_SAMPLE`] per route and version.
 const MAX_SLOTS: usize = 20_000;
 const MIN_SAMPLE: usize = 16;
 
-/// Maximum number of routes in the Admin API's form.
+/// The maximum number of routes listed in an Admin API response.
 const MAX_LISTED_ROUTES: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,57 +27,57 @@ pub enum Version {
     Candidate,
 }
 
-/// The requests that are compared with each other: those that the candidate gives to this route.
+/// Identifies a group of comparable requests by the route that they match in the candidate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct RouteKey {
     pub name: Arc<str>,
-    /// The live version has nothing to compare these requests with.
+    /// Whether the live version has no comparable route.
     pub new: bool,
 }
 
-/// The figures of both versions.
+/// The statistics of both versions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Figures {
-    /// The totals, without clients.
+    /// The live version's totals, without per-client data.
     pub live: Counts,
     pub candidate: Counts,
     /// The counts of each route, indexed by [`Version`].
     #[serde(default)]
     pub routes: BTreeMap<RouteKey, [Counts; 2]>,
-    /// For the routes that have a cache on the live version.
+    /// Recent cache misses for each route that uses a cache in the live version.
     #[serde(default)]
     pub live_misses: BTreeMap<RouteKey, MissSample>,
-    /// The size of the sample of slots, if there are too many.
+    /// The number of slots retained per route and version, once sampling is in effect.
     #[serde(default)]
     slots: Option<usize>,
 }
 
-/// The figures of one version.
+/// The statistics of one version.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
-    /// Requests that have a response head, or whose client has left.
+    /// The number of requests that received response headers or were abandoned.
     pub requests: u64,
-    /// Requests whose client has left before the response head.
+    /// The number of requests whose client disconnected before the response headers.
     abandoned: u64,
     errors: u64,
     client_errors: u64,
     /// The number of requests in which a module has exceeded a limit.
     module_limits: u64,
-    /// Of successful responses, and of waiting and abandoned requests with the time that they have taken.
+    /// The latencies of successful responses, plus the elapsed time of in-flight and abandoned requests.
     pub latency: Latencies,
     #[serde(skip_serializing_if = "MissCounts::is_empty")]
     pub misses: MissCounts,
-    /// By slot.
+    /// Per-client statistics, indexed by slot.
     pub clients: BTreeMap<u16, Client>,
     /// A recent request for each [`Fault`].
     examples: [Option<Example>; 3],
-    /// The slowest request, with its microseconds.
+    /// The slowest request, with its latency in microseconds.
     pub slowest: Option<(u64, Example)>,
 }
 
-/// A request that a person can look up in the log.
+/// An example request that an operator can look up in the log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Example {
     request: String,
@@ -92,23 +92,23 @@ pub enum Status {
     Grpc(u16),
 }
 
-/// What has become known about a request. A request can have several events.
+/// An observation about a request. One request can produce several events.
 #[derive(Clone, Copy)]
 pub struct Event<'a> {
     /// The request id.
     pub request: &'a str,
     pub status: Status,
-    /// Whether the request starts to count with this event.
+    /// Whether this event adds the request to the request count.
     pub counts: bool,
     pub abandoned: bool,
     pub latency: Option<Duration>,
     pub fault: Option<Fault>,
-    /// Whether a warm cache would have spared it the wait. `None` if the live route has no cache.
+    /// Whether a warm cache would have served the request, or `None` if the live route has no cache.
     pub is_miss: Option<bool>,
 }
 
 impl<'a> Event<'a> {
-    /// An event that changes no figure.
+    /// Creates an event that does not yet affect any statistic.
     pub fn new(request: &'a str, status: Status) -> Self {
         Self {
             request,
@@ -134,7 +134,7 @@ impl<'a> Event<'a> {
 }
 
 impl Counts {
-    /// The number of requests that have a response head.
+    /// Returns the number of requests that received response headers.
     pub fn answered(&self) -> u64 {
         self.requests.saturating_sub(self.abandoned)
     }
@@ -188,7 +188,7 @@ impl Counts {
         self.clients.entry(slot).or_default().add(&client);
     }
 
-    /// Adds later requests, or those of another node or route.
+    /// Merges in the counts from a later period, another node or another route.
     pub fn add(&mut self, other: &Self) {
         self.add_totals(other);
         self.add_clients(other);
@@ -225,7 +225,7 @@ impl Counts {
         }
     }
 
-    /// The latencies since an earlier state of these counts.
+    /// Returns the latencies recorded since an earlier snapshot of these counts.
     pub fn latencies_since(&self, earlier: &Self) -> Self {
         let clients = self.clients.iter().map(|(slot, client)| {
             let before = earlier.clients.get(slot).copied().unwrap_or_default();
@@ -239,7 +239,7 @@ impl Counts {
         }
     }
 
-    /// Keeps the first slots. Hashes choose them, so they are a fair sample, and the same one on all nodes.
+    /// Retains the lowest slots. Slots are assigned by hash, so the sample is unbiased and identical on all nodes.
     fn sample(&mut self, slots: usize) {
         while self.clients.len() > slots {
             self.clients.pop_last();
@@ -268,7 +268,7 @@ impl Figures {
         counts.record_client(slot, event);
     }
 
-    /// Adds later requests, or those of another node.
+    /// Merges in the statistics from a later period or another node.
     pub fn add(&mut self, other: &Self) {
         self.live.add(&other.live);
         self.candidate.add(&other.candidate);
@@ -312,7 +312,7 @@ impl Figures {
         }
     }
 
-    /// The figures as in the Admin API. The routes with the most errors on the candidate come first.
+    /// Serializes the statistics for the Admin API, listing the routes with the most candidate errors first.
     pub fn to_json(&self) -> Json {
         let mut routes: Vec<_> = self.routes.iter().collect();
         routes.sort_by_key(|(_, [live, candidate])| {

@@ -49,7 +49,7 @@ impl ListenAddr {
     /// Creates a Unix socket address for `proxy.listen`. Methods that return an IP address report
     /// it as `127.0.0.1:0`.
     pub fn unix(path: impl AsRef<Path>) -> Self {
-        // This type is `Copy`, so each path stays in memory, once.
+        // Intern the path so that this type can be `Copy`. Each distinct path is leaked once.
         static PATHS: Mutex<BTreeSet<&'static Path>> = Mutex::new(BTreeSet::new());
         let mut paths = PATHS.lock();
         let path = paths
@@ -66,6 +66,7 @@ impl ListenAddr {
     }
 
     /// Parses an address, or `unix:PATH`.
+    // Internal API, used by `dgate-program` and `dgate-server`.
     #[doc(hidden)]
     pub fn with_sockets(text: &str) -> Result<Self, AddressError> {
         match socket_path(text)? {
@@ -169,7 +170,7 @@ impl JsonSchema for ListenAddr {
     }
 }
 
-/// The path in `unix:PATH`. `None` for other texts.
+/// Extracts the path from `unix:PATH`, or returns `None` for other addresses.
 pub(crate) fn socket_path(text: &str) -> Result<Option<&str>, AddressError> {
     let Some(path) = text.strip_prefix("unix:") else {
         return Ok(None);
@@ -212,8 +213,8 @@ fn or_list(one: Schema) -> Schema {
 pub(crate) fn with_sockets<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<ListenAddr>, D::Error> {
-    let texts: Vec<String> = one_or_many(deserializer)?;
-    texts
+    let strings: Vec<String> = one_or_many(deserializer)?;
+    strings
         .iter()
         .map(|text| ListenAddr::with_sockets(text).map_err(de::Error::custom))
         .collect()
@@ -234,8 +235,8 @@ pub fn parse_network(text: &str) -> Result<IpNet, AddressError> {
 
 /// Deserializes a list of networks with [`parse_network`].
 pub(crate) fn networks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<IpNet>, D::Error> {
-    let texts = Vec::<Cow<'_, str>>::deserialize(deserializer)?;
-    texts
+    let strings = Vec::<Cow<'_, str>>::deserialize(deserializer)?;
+    strings
         .iter()
         .map(|text| parse_network(text).map_err(de::Error::custom))
         .collect()
@@ -263,8 +264,8 @@ pub(crate) fn parse_name_server(text: &str) -> Result<SocketAddr, AddressError> 
 pub(crate) fn name_servers<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<SocketAddr>, D::Error> {
-    let texts: Vec<String> = one_or_many(deserializer)?;
-    texts
+    let strings: Vec<String> = one_or_many(deserializer)?;
+    strings
         .iter()
         .map(|text| parse_name_server(text).map_err(de::Error::custom))
         .collect()

@@ -1,9 +1,9 @@
-//! Recognises certificates and keys in binary formats by their first bytes, to say how they are converted to PEM.
+//! Detects binary certificate and key formats from their first bytes, so that errors can explain how to convert them to PEM.
 
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 0x02;
 const OBJECT_ID: u8 = 0x06;
-/// The start of the object ids of PKCS #5 and #12, which name the encryption of a key.
+/// The OID prefix of the PKCS standards. PKCS #5 and #12 OIDs identify a key's encryption scheme.
 const PKCS: [u8; 7] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01];
 
 const PKCS12: &str = "the file is PKCS #12 (.pfx, .p12): convert it to PEM with \
@@ -18,7 +18,7 @@ const PRIVATE_KEY: &str = "the file is a private key in DER: convert it to PEM w
 const PUBLIC_KEY: &str = "the file is a public key in DER: convert it to PEM with \
     `openssl pkey -pubin -inform der -in FILE -out key.pem`";
 
-/// What the bytes are, and the command that converts them. `None` for other data.
+/// Returns a message with the detected format and its conversion command, or `None` for unrecognized data.
 pub(super) fn conversion_advice(bytes: &[u8]) -> Option<&'static str> {
     let content = sequence_content(bytes)?;
     match content {

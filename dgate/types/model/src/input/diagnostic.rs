@@ -1,5 +1,4 @@
-//! Errors with their positions. Configuration files, bundles, requests of the Admin API and plugin configurations all
-//! use this type.
+//! Diagnostics with source positions, for configuration files, bundles, Admin API requests and plugin configurations.
 
 use std::cell::Cell;
 use std::fmt;
@@ -36,12 +35,11 @@ impl fmt::Display for Span {
     }
 }
 
-/// The lines of a text, for converting byte offsets to [`Span`]s.
+/// A line index for converting byte offsets to [`Span`]s.
 pub(crate) struct Lines<'a> {
     text: &'a str,
     starts: Vec<usize>,
-    /// The last requested offset and its position. The next search starts there, because a text with one long line
-    /// would otherwise need quadratic time.
+    /// The last requested offset and its position. The next lookup resumes there, which avoids quadratic time on very long lines.
     last: Cell<(usize, Span)>,
 }
 
@@ -56,7 +54,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    /// The position of the byte at `offset`. After the end, the position of the end.
+    /// Returns the position of the byte at `offset`, clamped to the end of the input.
     pub(crate) fn span(&self, offset: usize) -> Span {
         let offset = self.text.floor_char_boundary(offset);
         let line = self.starts.partition_point(|start| *start <= offset);
@@ -114,7 +112,7 @@ impl Diagnostic {
         }
     }
 
-    /// The same error with truncated texts.
+    /// Returns a copy with long strings truncated.
     pub(crate) fn short(&self) -> Self {
         Self {
             pointer: shortened(&self.pointer),
@@ -138,10 +136,10 @@ impl Diagnostic {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-admin` and other DGate crates.
 #[doc(hidden)]
 impl Diagnostic {
-    /// The same error in a larger value, in which `prefix` is the pointer of the part.
+    /// Prepends `prefix` to the pointer, making it relative to an enclosing value.
     pub fn below(mut self, prefix: &str) -> Self {
         self.pointer.insert_str(0, prefix);
         self
@@ -161,10 +159,10 @@ impl fmt::Display for Diagnostic {
 /// Maximum number of errors that are reported together. The others appear after these are corrected.
 pub(crate) const MAX_REPORTED: usize = 100;
 
-/// Maximum number of characters per text, because it may contain a value of any length.
+/// The maximum number of characters in a message or pointer, either of which may quote arbitrarily long input.
 const MAX_TEXT: usize = 1000;
 
-/// The errors for a response or a log: the first hundred with truncated texts, and the number of the others.
+/// Limits diagnostics for a response or log: keeps the first hundred, truncates them, and appends a count of the rest.
 pub fn reportable(errors: &[Diagnostic]) -> Vec<Diagnostic> {
     let mut reported: Vec<_> = errors
         .iter()
@@ -177,7 +175,7 @@ pub fn reportable(errors: &[Diagnostic]) -> Vec<Diagnostic> {
     reported
 }
 
-/// The text for the errors that are not reported, if there are any.
+/// Returns a summary of the omitted errors, if there are any.
 pub(crate) fn omitted_errors_text(errors: usize) -> Option<String> {
     match errors.checked_sub(MAX_REPORTED)? {
         0 => None,
@@ -186,7 +184,7 @@ pub(crate) fn omitted_errors_text(errors: usize) -> Option<String> {
     }
 }
 
-/// Truncates a text to a readable length.
+/// Truncates a string to a readable length.
 pub fn shortened(text: impl AsRef<str>) -> String {
     let text = text.as_ref();
     match text.char_indices().nth(MAX_TEXT) {

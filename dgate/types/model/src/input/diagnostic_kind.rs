@@ -1,4 +1,4 @@
-//! The kinds of [`Diagnostic`] that callers need to tell apart.
+//! The kinds of [`Diagnostic`] that callers need to distinguish.
 //!
 //! `Diagnostic` cannot have a field for its kind: applications construct it with all of its public fields, and gateways of
 //! other releases send only its pointer and message. Each kind is therefore encoded as a fixed phrase in the message. The
@@ -44,7 +44,7 @@ impl DiagnosticKind {
     /// Whether an error message is of this kind.
     pub fn matches(self, message: &str) -> bool {
         match self {
-            // The compiler puts the name of the resource first. Quoted input must not count.
+            // Search the whole message, because the compiler prepends the resource's name, but ignore quoted input.
             Self::UnknownImport
             | Self::ImportNotFound
             | Self::MissingHandler
@@ -63,7 +63,7 @@ impl fmt::Display for DiagnosticKind {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-program`.
 #[doc(hidden)]
 impl Diagnostic {
     /// Whether this error is of the given kind.

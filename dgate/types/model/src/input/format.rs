@@ -30,10 +30,10 @@ impl Format {
 /// Parses a YAML, JSON or TOML string into a tree with source positions.
 ///
 /// # Errors
-/// The first syntax error, or all duplicate keys and all values that JSON does not support. An empty YAML text is null.
+/// Returns the first syntax error, or all duplicate keys and values that JSON cannot represent. Empty YAML input parses as null.
 pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
     // TOML keeps CRLF in multi-line strings, which may be secrets.
-    let text = &*super::text::plain_lines(text, matches!(format, Format::Toml));
+    let text = &*super::text::normalize_newlines(text, matches!(format, Format::Toml));
     let parsed = match format {
         Format::Yaml => super::yaml::parse(text),
         Format::Json => super::json::parse(text),
@@ -42,21 +42,21 @@ pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
     parsed.map_err(|errors| with_likely_cause(errors, text, format))
 }
 
-/// Like [`parse`] for JSON. The items of `documents` go to `sink` instead of the tree.
+/// Like [`parse`] for JSON, but streams the items of `documents` to `sink`.
 pub(crate) fn parse_json_into(
     text: &str,
     sink: super::tree::Sink<'_>,
 ) -> Result<Node, Vec<Diagnostic>> {
-    super::json::parse_into(&super::text::plain_lines(text, false), Some(sink))
+    super::json::parse_into(&super::text::normalize_newlines(text, false), Some(sink))
 }
 
-/// Like [`parse`], with all YAML documents of the text. Items of `documents` may go to `sink` instead of the tree.
+/// Like [`parse`], but accepts multiple YAML documents. Items of `documents` may be streamed to `sink` instead of added to the tree.
 pub(crate) fn parse_all(
     text: &str,
     format: Format,
     sink: super::tree::Sink<'_>,
 ) -> Result<Vec<Node>, Vec<Diagnostic>> {
-    let text = &*super::text::plain_lines(text, matches!(format, Format::Toml));
+    let text = &*super::text::normalize_newlines(text, matches!(format, Format::Toml));
     // JSON from a pipe has no extension, and the YAML parser would keep all its tokens in memory.
     let is_json = || text.trim_start().starts_with('{') && super::json::check(text).is_ok();
     let parsed = match format {
@@ -80,7 +80,7 @@ fn with_likely_cause(mut errors: Vec<Diagnostic>, text: &str, format: Format) ->
     errors
 }
 
-/// What a copy from a web page or a shell may have added at a syntax error. YAML notices it one line later.
+/// Looks for common copy-and-paste artifacts at a syntax error. The previous line is checked too, because the YAML parser can report errors one line late.
 fn likely_cause(text: &str, format: Format, line: usize) -> Option<String> {
     let numbered = (1_usize..).zip(text.lines());
     let mut nearby_lines = numbered.take(line).skip(line.saturating_sub(2));
@@ -89,7 +89,7 @@ fn likely_cause(text: &str, format: Format, line: usize) -> Option<String> {
         let cause = if text.contains('\0') {
             "has a NUL byte, perhaps from UTF-16: save the whole file as UTF-8"
         } else if text.starts_with("```") {
-            "is the frame of a Markdown block: remove it"
+            "is a Markdown code fence: remove it"
         } else if format == Format::Json && start.starts_with(['/', '#']) {
             "is a comment, and JSON has no comments: remove it"
         } else if text.contains('\u{a0}') && !start.starts_with('#') {

@@ -9,7 +9,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use super::diagnostic::{Diagnostic, Lines, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Sink, Value, duplicate, is_streamed, too_deep};
 
-/// Parses a JSON text, see [`super::parse`].
+/// Parses JSON. See [`super::parse`].
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     parse_into(text, None)
 }
@@ -42,7 +42,7 @@ pub(super) fn check(text: &str) -> serde_json::Result<()> {
     serde_json::from_str(text).map(|Discarded| ())
 }
 
-/// Any value, which is not kept. `IgnoredAny` would accept escapes and numbers that no value can represent.
+/// Validates and discards any value. `IgnoredAny` would accept invalid escapes and out-of-range numbers.
 struct Discarded;
 
 impl<'de> Deserialize<'de> for Discarded {
@@ -93,7 +93,7 @@ impl<'de> Visitor<'de> for Discarded {
     }
 }
 
-/// The first syntax error.
+/// Converts a serde_json error to a diagnostic.
 fn syntax_error(error: &serde_json::Error, lines: &Lines<'_>) -> Diagnostic {
     let span = lines.span(lines.offset(error.line(), error.column().max(1)));
     // Removes the "at line 1 column 2" that serde_json appends.

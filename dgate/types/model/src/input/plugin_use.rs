@@ -31,7 +31,7 @@ impl PluginUse {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-snapshot` and other DGate crates.
 #[doc(hidden)]
 impl PluginUse {
     /// The prefix of a plugin name that refers to a module.

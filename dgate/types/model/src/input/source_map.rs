@@ -1,15 +1,14 @@
-//! Reads and writes the source map that a bundler writes into the last line of its output (ECMA-426).
+//! Reads and writes inline source maps (ECMA-426), which bundlers append as the last line of their output.
 //!
-//! A map is part of a module's source, so it may be anything. An invalid map counts as no map, and time and memory are
-//! linear in its size.
+//! A source map is untrusted input, because it is part of a module's source. Invalid maps are ignored, and time and memory use are linear in the map's size.
 
 use data_encoding::BASE64_NOPAD;
 use serde::Deserialize;
 
-/// The start of the line with the map.
+/// The prefix of an inline source map comment.
 pub const COMMENT: &str = "//# sourceMappingURL=data:";
 
-/// Maximum length of a file name in bytes. A longer one loses its start.
+/// The maximum length of a file name in bytes. Longer names are truncated at the front.
 const MAX_NAME: usize = 300;
 
 /// Maximum number of files. A map with more is invalid.
@@ -25,18 +24,17 @@ const BASE64_DIGITS: &[u8; 64] =
 /// Maps positions in a bundle to the files that it was made from.
 #[derive(Debug)]
 pub struct InlineMap {
-    /// Empty for generated code.
+    /// The source file names. A name is empty for generated code.
     files: Vec<Box<str>>,
-    /// Indexes of `files`, in the order of the names.
+    /// Indices into `files`, sorted by name.
     sorted: Vec<usize>,
-    /// For each [`ENTRIES_PER_BLOCK`] entries, the position of the first one in the bundle, and its offset in `data`.
+    /// For each block of [`ENTRIES_PER_BLOCK`] entries, its first position in the bundle and its offset in `data`.
     blocks: Vec<((u32, u32), usize)>,
-    /// The entries in the order of the bundle, about six bytes each. A number is the difference from the previous entry
-    /// of its block.
+    /// The entries in bundle order, delta-encoded within each block at about six bytes per entry.
     data: Box<[u8]>,
 }
 
-/// Lines and columns start at 0.
+/// A mapping from a generated position to an original one. Lines and columns start at 0.
 #[derive(Debug)]
 struct Entry {
     generated: (u32, u32),
@@ -114,15 +112,15 @@ impl InlineMap {
         })
     }
 
-    /// The file and the position of the code at a position of the bundle. Lines and columns start at 1.
+    /// Maps a position in the bundle to its original file and position. Lines and columns start at 1.
     pub fn original(&self, line: u32, column: u32) -> Option<(&str, (u32, u32))> {
-        let wanted = (line.checked_sub(1)?, column.saturating_sub(1));
-        let after = self.blocks.partition_point(|(first, _)| *first <= wanted);
+        let target = (line.checked_sub(1)?, column.saturating_sub(1));
+        let after = self.blocks.partition_point(|(first, _)| *first <= target);
         let mut entries = self.entries_from(after.saturating_sub(1)).peekable();
-        let before = std::iter::from_fn(|| entries.next_if(|e| e.generated <= wanted)).last();
+        let before = std::iter::from_fn(|| entries.next_if(|e| e.generated <= target)).last();
         // A column before the first entry of its line is indentation.
         let mut near = before.into_iter().chain(entries.next());
-        self.original_location(&near.find(|entry| entry.generated.0 == wanted.0)?)
+        self.original_location(&near.find(|entry| entry.generated.0 == target.0)?)
     }
 
     fn original_location(&self, entry: &Entry) -> Option<(&str, (u32, u32))> {
@@ -150,8 +148,7 @@ impl InlineMap {
     }
 }
 
-/// The line with the map for code from one file. `lines` has the entries of each line of the code: the column, and the
-/// original line and column. All of them start at 0.
+/// Builds the source map comment for code generated from one file. `lines` contains each generated line's mappings as zero-based `[column, original line, original column]`.
 pub fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> String {
     let mut mappings = Vec::new();
     let mut last = [0; 4];
@@ -179,7 +176,7 @@ pub fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> St
     format!("{COMMENT}application/json;base64,{encoded}\n")
 }
 
-/// A name that fits into one frame of a stack trace, and cannot be confused with the engine's `./name`.
+/// Sanitizes a source URL so that it fits in a stack frame and cannot be confused with the engine's `./name`.
 fn file_name(url: &str) -> Box<str> {
     if url.starts_with("dataurl:") || url.starts_with("<data:") || url.starts_with("data:") {
         return Box::default();
@@ -219,7 +216,7 @@ fn decode_mappings(mappings: &str, files: usize) -> Option<Vec<Entry>> {
     Some(entries)
 }
 
-/// Appends the differences of these numbers from the last ones, in the form that [`read_vlq`] reads.
+/// Appends the deltas between `values` and `last`, encoded for [`read_vlq`].
 fn write_differences<const N: usize>(text: &mut Vec<u8>, last: &mut [u32; N], values: [u32; N]) {
     for (value, before) in values.into_iter().zip(std::mem::replace(last, values)) {
         let mut bits = (u64::from(value.abs_diff(before)) << 1) | u64::from(value < before);
@@ -231,7 +228,7 @@ fn write_differences<const N: usize>(text: &mut Vec<u8>, last: &mut [u32; N], va
     }
 }
 
-/// Takes a number in base 64 VLQ: five bits for each digit, and the sign in the lowest bit.
+/// Reads a Base64 VLQ number, which has five bits per digit and its sign in the lowest bit.
 fn read_vlq(text: &mut &[u8]) -> Option<i64> {
     let mut bits = 0_i64;
     for shift in (0..35).step_by(5) {

@@ -1,9 +1,8 @@
-//! Reads the text of files, of stdin, and of the bodies that the Admin API gets. All of them have the same rules:
+//! Decodes text from files, stdin and Admin API request bodies, using the same rules for all:
 //!
-//! - A byte order mark is not part of the text.
-//! - UTF-16, which Windows PowerShell writes, is converted. Other encodings than that and UTF-8 are errors.
-//! - Line ends stay as they are, because a secret or a module may depend on them. Only YAML, JSON and TOML get
-//!   `plain_lines`, and files with one rule per line are read with [`numbered_lines`].
+//! - A byte order mark (BOM) is removed.
+//! - UTF-16, which Windows PowerShell writes, is converted to UTF-8. Other encodings are rejected.
+//! - Line endings are preserved, because a secret or module may depend on them. Only YAML, JSON and TOML are normalized with `normalize_newlines`, and line-based files are read with [`numbered_lines`].
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,15 +14,15 @@ use super::diagnostic::{Lines, Span};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// Why bytes are not a text. The message contains none of them, because they may be a secret.
+/// The error returned when bytes cannot be decoded as text. The message never quotes them, because they may be a secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub struct NotText {
-    /// The first character that cannot be read.
+pub struct DecodeError {
+    /// The position of the first invalid character.
     pub(crate) span: Span,
     pub(crate) cause: &'static str,
 }
 
-impl fmt::Display for NotText {
+impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.span.known() {
             Some(span) => write!(f, "{} (at {span})", self.cause),
@@ -32,7 +31,7 @@ impl fmt::Display for NotText {
     }
 }
 
-impl NotText {
+impl DecodeError {
     /// The error for a certificate or key in a binary format, if the bytes are one.
     fn from_der(bytes: &[u8]) -> Option<Self> {
         Some(Self {
@@ -48,16 +47,16 @@ impl NotText {
     }
 }
 
-impl From<NotText> for io::Error {
-    fn from(error: NotText) -> Self {
+impl From<DecodeError> for io::Error {
+    fn from(error: DecodeError) -> Self {
         Self::new(io::ErrorKind::InvalidData, error)
     }
 }
 
-/// The text in some bytes. Plain UTF-8 is not copied.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+/// Decodes bytes as text. UTF-8 input is not copied.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
     match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText::after(
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(DecodeError::after(
             "",
             "the text is UTF-32: save the file as UTF-8",
         )),
@@ -70,19 +69,19 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     }
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, NotText> {
+fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
-        if let Some(binary) = NotText::from_der(bytes) {
+        if let Some(binary) = DecodeError::from_der(bytes) {
             return binary;
         }
         let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-        NotText::after(&valid, "the text is not UTF-8: save the file as UTF-8")
+        DecodeError::after(&valid, "the text is not UTF-8: save the file as UTF-8")
     })?;
-    // A tool that does not know the mark may have added a second one.
+    // Remove repeated BOMs, which a BOM-unaware tool may have added.
     Ok(text.trim_start_matches(BYTE_ORDER_MARK))
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
     const INVALID_UTF16: &str = "the text starts as UTF-16, but is damaged or continues in another encoding: save the file as UTF-8";
     let mut text = String::with_capacity(bytes.len() / 2);
     let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
@@ -90,16 +89,16 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
         match c {
             Ok(BYTE_ORDER_MARK) if text.is_empty() => {}
             Ok(c) => text.push(c),
-            Err(_) => return Err(NotText::after(&text, INVALID_UTF16)),
+            Err(_) => return Err(DecodeError::after(&text, INVALID_UTF16)),
         }
     }
     match bytes.len() % 2 {
         0 => Ok(text),
-        _ => Err(NotText::after(&text, INVALID_UTF16)),
+        _ => Err(DecodeError::after(&text, INVALID_UTF16)),
     }
 }
 
-/// UTF-16 without a mark, recognised by two ASCII characters at the start. With control characters, it is other data.
+/// Detects UTF-16 without a BOM by two leading ASCII characters. Input with control characters is assumed to be binary.
 fn unmarked_utf16(bytes: &[u8]) -> Option<String> {
     let text = match bytes {
         [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
@@ -110,7 +109,7 @@ fn unmarked_utf16(bytes: &[u8]) -> Option<String> {
     text.ok().filter(|text| !text.contains(is_binary))
 }
 
-/// Converts a text to plain UTF-8. Other bytes stay as they are, for a reader that has its own errors.
+/// Converts text to UTF-8 without a BOM. Undecodable input is returned unchanged, so that its parser can report the error.
 pub fn clean(mut bytes: Vec<u8>) -> Vec<u8> {
     let mark_bytes = match decode(&bytes) {
         Ok(Cow::Owned(text)) => return text.into_bytes(),
@@ -121,8 +120,8 @@ pub fn clean(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Converts CR and usually CRLF to LF, and removes the byte order marks that `cat` leaves at the start of lines.
-pub(crate) fn plain_lines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
+/// Converts CR to LF, and CRLF too unless `keeps_crlf` is set. Also removes the BOMs that concatenating files leaves at the start of lines.
+pub(crate) fn normalize_newlines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
     let text = text.trim_start_matches(BYTE_ORDER_MARK);
     if !text.contains('\r') && !text.contains("\n\u{feff}") {
         return Cow::Borrowed(text);
@@ -140,15 +139,14 @@ pub(crate) fn plain_lines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
     )
 }
 
-/// The lines of a text with their numbers, from 1. They end with LF, CRLF or CR. A byte order mark shows where `cat` has
-/// joined two files, so it splits a line too, and both parts have the same number.
+/// Iterates over lines, numbered from 1 and terminated by LF, CRLF or CR. A BOM marks where two files were concatenated, so it also splits a line, without changing its number.
 pub fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.split("\r\n").flat_map(|part| part.split(['\r', '\n']));
     let numbered = (1..).zip(lines);
     numbered.flat_map(|(number, line)| line.split(BYTE_ORDER_MARK).map(move |part| (number, part)))
 }
 
-/// Reads a text to its end. No other copy of plain UTF-8 is made, so the caller can erase a key.
+/// Reads all input as text. UTF-8 input is not copied again, so the caller can zeroize a key.
 pub fn read_from(mut input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
@@ -161,7 +159,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     read_from(std::fs::File::open(path)?)
 }
 
-/// Reads the file that an argument names. `-` is stdin.
+/// Reads the file named by a command-line argument, where `-` means stdin.
 pub fn read_argument(file: &str) -> io::Result<String> {
     match file {
         "-" => read_from(io::stdin()),
@@ -173,14 +171,14 @@ pub fn read_argument(file: &str) -> io::Result<String> {
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let bytes = std::fs::read(path)?;
     if std::str::from_utf8(&bytes).is_err()
-        && let Some(binary) = NotText::from_der(&bytes)
+        && let Some(binary) = DecodeError::from_der(&bytes)
     {
         return Err(binary.into());
     }
     Ok(clean(bytes))
 }
 
-/// A text of one line without its line break. `None` if it has no line break, or several lines.
+/// Strips the line ending from a single line. Returns `None` if there is no line ending or more than one line.
 pub fn only_line(text: &str) -> Option<&str> {
     let mut breaks = ["\r\n", "\n", "\r"].into_iter();
     let line = breaks.find_map(|end| text.strip_suffix(end))?;

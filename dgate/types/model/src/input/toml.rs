@@ -7,7 +7,7 @@ use toml_edit::{Document, Item, TableLike};
 use super::diagnostic::{Diagnostic, Lines, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Value, too_deep};
 
-/// Parses a TOML text, see [`super::parse`]. Dates become strings.
+/// Parses TOML, converting dates to strings. See [`super::parse`].
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     let lines = Lines::new(text);
     let document = Document::parse(text).map_err(|error| {
@@ -35,7 +35,7 @@ struct TreeBuilder<'a> {
 }
 
 impl TreeBuilder<'_> {
-    /// The position of a range. Tables without their own position, such as `a` in `a.b = 1`, get that of their parent.
+    /// Returns the position of a range. Implicit tables, such as `a` in `a.b = 1`, use their parent's position.
     fn span(&self, range: Option<Range<usize>>, parent: Span) -> Span {
         range.map_or(parent, |range| self.lines.span(range.start))
     }

@@ -1,5 +1,4 @@
-//! The value tree, to which YAML, JSON and TOML texts are parsed before validation. Every value and every key has its
-//! position in the text.
+//! The syntax tree that YAML, JSON and TOML are parsed into before validation. Every key and value records its source position.
 //!
 //! ```
 //! # use dgate_model as dgate;
@@ -102,7 +101,7 @@ impl Node {
         })
     }
 
-    /// Like [`Self::at`], for changes.
+    /// The mutable version of [`Self::at`].
     pub(crate) fn at_mut(&mut self, pointer: &str) -> Option<&mut Node> {
         steps(pointer).try_fold(self, |node, step| match &mut node.value {
             Value::List(items) => items.get_mut(step.parse::<usize>().ok()?),
@@ -144,6 +143,7 @@ impl Node {
     }
 
     /// Sets the value at `path`. Missing parents and parents of another type are replaced with maps.
+    // Internal API, used by `dgate-admin` and other DGate crates.
     #[doc(hidden)]
     pub fn set(&mut self, path: &[&str], node: Node) {
         let Some((step, rest)) = path.split_first() else {
@@ -199,10 +199,10 @@ impl Node {
 }
 
 impl Value {
-    /// Checks a number against its text. An integer that exceeds 64 bits would otherwise silently get another value.
+    /// Checks that a number written as an integer fits in 64 bits, because it would otherwise be rounded silently.
     ///
     /// # Errors
-    /// The error message.
+    /// Returns an error message if the integer is out of range.
     pub(crate) fn check_integer_range(self, text: &str) -> Result<Self, String> {
         match self {
             // `-0` is a floating-point number in JSON, although it looks like an integer.
@@ -231,7 +231,7 @@ pub(crate) fn is_extension(name: &str) -> bool {
     name == "$schema" || name.starts_with("x-")
 }
 
-/// Takes items of `documents` from a parser as soon as each one is complete, so that they are never in memory together.
+/// Receives each item of `documents` as soon as it is parsed, so that the whole list is never in memory.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Node);
 
 /// Whether the items of the list at `pointer` go to a [`Sink`].

@@ -1,7 +1,6 @@
-//! The static assets of a module: a list of paths with hashes, and the contents of these hashes.
+//! A module's static assets: a manifest that maps paths to hashes, and the file contents for each hash.
 //!
-//! Only the list is part of the JSON form, so responses, diffs and the hash of the state stay small. The contents are
-//! added where a module is copied as a whole: in the log of a cluster, in backups and in exports.
+//! Only the manifest is serialized by default, which keeps responses, diffs and the input to the state hash small. The contents are included wherever a complete copy of the module is needed: in the cluster log, backups and exports.
 
 use super::{Spec, is_default};
 use data_encoding::{BASE64, HEXLOWER};
@@ -148,13 +147,14 @@ impl AssetContents {
         self.0.get(hash)
     }
 
-    /// The number of bytes in all contents.
+    /// Returns the total size of the contents in bytes.
+    // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub fn size(&self) -> usize {
         self.0.values().map(|content| content.len()).sum()
     }
 
-    /// The contents in base64.
+    /// Returns a JSON object that maps each hash to its base64-encoded content.
     pub(crate) fn to_json(&self) -> Json {
         let entries = self.0.iter();
         entries
@@ -163,7 +163,7 @@ impl AssetContents {
     }
 }
 
-/// The hashes in [`Assets::files`] tell two versions apart, also if one was read without its contents.
+/// Always equal, because the hashes in [`Assets::files`] already distinguish two versions, even if one was read without its contents.
 impl PartialEq for AssetContents {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -184,7 +184,7 @@ impl<'de> Deserialize<'de> for AssetContents {
                 |why: &str| de::Error::custom(format!("`{hash}` in `assets.contents` {why}"));
             let content = BASE64.decode(text.as_bytes());
             let content = content.map_err(|_| invalid("has a value that is not base64"))?;
-            // All modules share the stored content of a hash, so no author may choose another one for it.
+            // Contents are stored by hash and shared between modules, so an unverified hash would let one author replace another's file.
             if contents.insert(content) != hash {
                 return Err(invalid(
                     "is not the SHA-256 of its content in lower-case hex",
@@ -195,10 +195,10 @@ impl<'de> Deserialize<'de> for AssetContents {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-control` and `dgate-ledger`.
 #[doc(hidden)]
 impl Assets {
-    /// The errors that the schema cannot express, each with its field.
+    /// Validates the constraints that the schema cannot express. Returns `(field, message)` pairs.
     pub(super) fn check(&self) -> Vec<(&'static str, String)> {
         let mut errors = Vec::new();
         if self.directory.is_some() {
@@ -232,7 +232,7 @@ impl Assets {
         errors
     }
 
-    /// Takes the contents that a change leaves out from the stored version.
+    /// Copies the contents that an update omitted from the stored version.
     pub(super) fn keep_contents(&mut self, stored: &Self) {
         for hash in self.files.values() {
             if let Some(content) = stored.contents.get(hash) {
@@ -241,20 +241,20 @@ impl Assets {
         }
     }
 
-    /// Drops the contents that a change can take from the stored version.
+    /// Removes the contents that the stored version already contains, so an update need not carry them.
     pub fn leave_out_contents(&mut self, stored: &Self) {
         self.contents
             .0
             .retain(|hash, _| stored.contents.get(hash).is_none());
     }
 
-    /// Drops the contents that no file has.
+    /// Removes the contents that no file refers to.
     pub(super) fn drop_unused_contents(&mut self) {
         let used: BTreeSet<_> = self.files.values().collect();
         self.contents.0.retain(|hash, _| used.contains(hash));
     }
 
-    /// Why these assets cannot be stored, once they have the contents of the stored version.
+    /// Returns an error message if a file's content is missing or the assets are too large. Call this after merging in the stored contents.
     pub fn problem(&self) -> Option<String> {
         let mut files = self.files.iter();
         if let Some((path, _)) = files.find(|(_, hash)| self.contents.get(hash).is_none()) {
@@ -299,10 +299,10 @@ impl RunWorkerFirst {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-admin` and other DGate crates.
 #[doc(hidden)]
 impl Spec {
-    /// The assets, if this is a module that has some.
+    /// Returns the static assets if this is a module with assets.
     pub fn assets(&self) -> Option<&Assets> {
         match self {
             Self::Module(module) => module.assets.as_deref(),
@@ -310,7 +310,7 @@ impl Spec {
         }
     }
 
-    /// Like [`Self::assets`], for changes.
+    /// The mutable version of [`Self::assets`].
     pub fn assets_mut(&mut self) -> Option<&mut Assets> {
         match self {
             Self::Module(module) => module.assets.as_deref_mut(),
@@ -318,7 +318,7 @@ impl Spec {
         }
     }
 
-    /// The declared fields and the contents of assets, as an export contains them.
+    /// Serializes the declared fields together with the asset contents, for exports.
     pub fn to_json_with_assets(&self) -> Json {
         let mut json = self.to_json();
         if let Some(assets) = self.assets() {

@@ -40,13 +40,12 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
     }
     // The bundle will not be compiled, so the errors that the compiler would find in valid items are collected here.
     for (kind, item, index) in valid {
-        errors.extend(check::texts(kind, item, &pointer(kind, index)));
+        errors.extend(check::syntax_errors(kind, item, &pointer(kind, index)));
     }
     Err(errors)
 }
 
-/// Like [`read_bundle`] for a JSON text, without the tree of its documents, which would double the memory. `None` if the
-/// text cannot be parsed.
+/// Like [`read_bundle`], but parses JSON and converts documents one at a time, because a syntax tree of all documents would double memory use. Returns `None` on a syntax error.
 pub fn read_json_bundle(text: &str) -> Option<Result<Bundle, Vec<Diagnostic>>> {
     let mut documents = ListReader::new(Kind::Document);
     let rest = crate::input::parse_json_into(text, &mut |item| {
@@ -65,7 +64,7 @@ pub fn read_json_bundle(text: &str) -> Option<Result<Bundle, Vec<Diagnostic>>> {
 struct ListReader {
     kind: Kind,
     count: usize,
-    /// The last place of each key.
+    /// The index at which each key last appeared, for detecting duplicates.
     seen: HashMap<String, usize>,
     resources: Bundle,
     errors: Vec<Diagnostic>,
@@ -82,7 +81,7 @@ impl ListReader {
         }
     }
 
-    /// Reads the next item. Returns its place if it matches its schema.
+    /// Reads the next item and returns its index if it matches the schema.
     fn add(&mut self, item: &Node) -> Option<usize> {
         let index = self.count;
         let item_pointer = pointer(self.kind, self.count);

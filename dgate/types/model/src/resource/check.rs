@@ -1,5 +1,6 @@
-//! Validates the texts in a resource that a schema cannot check: paths, hosts, conditions, methods and URLs. The
-//! validation uses the parsed tree, so these errors are reported together with all others.
+//! Validates the syntax of resource fields that a schema cannot check: paths, hosts, matchers, methods and URLs.
+//!
+//! Validation works on the syntax tree, so these errors can be reported together with schema errors.
 
 use super::rollout::Percent;
 use super::{Key, Kind, Route, default_namespace};
@@ -12,18 +13,17 @@ use dgate_pattern::route::Pattern;
 use http::Method;
 use std::fmt::Display;
 
-/// All errors in the texts of a resource of this kind. Values that are not texts are skipped, because the schema
-/// reports them.
-pub(super) fn texts(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
-    let mut check = TextCheck {
+/// Returns all syntax errors in a resource's string fields. Values of other types are skipped, because schema validation reports them.
+pub(super) fn syntax_errors(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
+    let mut check = SyntaxCheck {
         kind,
         node,
         prefix,
         errors: Vec::new(),
     };
     match kind {
-        Kind::Domain => check.each("/patterns", |text| DomainPattern::parse(text).err()),
-        Kind::Stream => check.each("/hosts", |text| DomainPattern::parse(text).err()),
+        Kind::Domain => check.each_string("/patterns", |text| DomainPattern::parse(text).err()),
+        Kind::Stream => check.each_string("/hosts", |text| DomainPattern::parse(text).err()),
         Kind::Route => {
             if node.get("paths").is_none()
                 && check.list_at("/hosts").is_empty()
@@ -33,25 +33,25 @@ pub(super) fn texts(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
                     .errors
                     .push(node.diagnose("/paths", Route::NEEDS_PATHS).below(prefix));
             }
-            check.each("/hosts", |text| DomainPattern::parse(text).err());
-            check.each("/paths", |text| Pattern::parse(text).err());
-            check.each("/methods", |text| method(text).err());
+            check.each_string("/hosts", |text| DomainPattern::parse(text).err());
+            check.each_string("/paths", |text| Pattern::parse(text).err());
+            check.each_string("/methods", |text| method(text).err());
             check.matchers();
             check.trace_sample();
         }
         Kind::Service => {
             check.urls();
-            check.each("/retry/methods", |text| method(text).err());
+            check.each_string("/retry/methods", |text| method(text).err());
         }
         _ => {}
     }
     check.errors
 }
 
-/// Parses a method of a resource.
+/// Parses an HTTP method, which must be upper case.
 ///
 /// # Errors
-/// The method is invalid. The text is a message.
+/// Returns an error message if the method is invalid.
 pub fn method(text: &str) -> Result<Method, String> {
     match text.parse::<Method>() {
         Ok(_) if text.chars().any(|c| c.is_ascii_lowercase()) => {
@@ -65,7 +65,7 @@ pub fn method(text: &str) -> Result<Method, String> {
     }
 }
 
-/// Why a protocol does not match the URLs.
+/// Returns an error message if a service's `protocol` conflicts with the scheme of one of its URLs.
 pub fn protocol<'a>(
     protocol: Protocol,
     mut urls: impl Iterator<Item = &'a str>,
@@ -84,15 +84,15 @@ pub fn protocol<'a>(
     })
 }
 
-/// Collects the errors in the texts of one resource.
-struct TextCheck<'a> {
+/// Collects the syntax errors of one resource.
+struct SyntaxCheck<'a> {
     kind: Kind,
     node: &'a Node,
     prefix: &'a str,
     errors: Vec<Diagnostic>,
 }
 
-impl<'a> TextCheck<'a> {
+impl<'a> SyntaxCheck<'a> {
     fn report(&mut self, pointer: &str, detail: impl Display) {
         let text = |field| self.node.get(field).and_then(Node::as_str);
         let detail = match text("name") {
@@ -108,8 +108,8 @@ impl<'a> TextCheck<'a> {
         });
     }
 
-    /// Checks each text of a list.
-    fn each<E: Display>(&mut self, list: &str, find_error: impl Fn(&str) -> Option<E>) {
+    /// Validates each string in the list at the JSON pointer `list`.
+    fn each_string<E: Display>(&mut self, list: &str, find_error: impl Fn(&str) -> Option<E>) {
         for (at, item) in self.list_at(list).iter().enumerate() {
             if let Some(error) = item.as_str().and_then(&find_error) {
                 self.report(&format!("{list}/{at}"), error);

@@ -1,7 +1,7 @@
 //! A collection: a named set of documents in a namespace, with their schema.
 
 use super::declared::Declared;
-use super::{default_namespace, is_default, wrong_field};
+use super::{default_namespace, field_error, is_default};
 use crate::input::{Diagnostic, NAME, Node};
 use dgate_core::units::Duration;
 use jsonschema::Validator;
@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-/// The times of documents have a precision of one millisecond.
+/// Document timestamps have millisecond precision.
 const MIN_TTL: std::time::Duration = std::time::Duration::from_millis(1);
 
 /// A set of documents, which modules use through `dgate/state`.
@@ -39,7 +39,7 @@ pub struct Collection {
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
@@ -72,11 +72,11 @@ impl Collection {
         let mut found = Vec::new();
         if let Err(error) = self.validator() {
             let detail = format!("is not a valid JSON Schema: {error}");
-            found.push(wrong_field(node, prefix, "schema", detail));
+            found.push(field_error(node, prefix, "schema", detail));
         }
         if self.ttl.is_some_and(|ttl| ttl.get() < MIN_TTL) {
             let detail = "must be at least 1ms: omit it if documents do not expire";
-            found.push(wrong_field(node, prefix, "ttl", detail));
+            found.push(field_error(node, prefix, "ttl", detail));
         }
         found
     }

@@ -1,17 +1,19 @@
-//! The cron expressions in the `schedule` of a module, and of backups. All times are seconds since 1970, in UTC.
+//! Cron expressions for module and backup schedules. Times are Unix timestamps in seconds, evaluated in UTC.
 
 use croner::parser::{CronParser, Seconds, Year};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-/// A valid expression.
+/// A parsed cron expression.
 #[derive(Clone, Debug)]
 pub struct Cron(croner::Cron);
 
 impl Cron {
+    /// Parses an expression with five fields, or six with seconds first.
+    ///
     /// # Errors
-    /// The expression is invalid, or names no time that exists. The text is a message.
+    /// Returns an error message if the expression is invalid or can never fire.
     pub fn parse(text: &str) -> Result<Self, String> {
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
@@ -31,7 +33,8 @@ impl Cron {
         }
     }
 
-    /// The first time after this second at which it fires.
+    /// Returns the first time after `second` at which the schedule fires.
+    // Internal API, used by `dgate-admin`.
     #[doc(hidden)]
     pub fn next_after(&self, second: i64) -> Option<i64> {
         let time = Offset::UTC.to_datetime(Timestamp::from_second(second).ok()?);
@@ -39,7 +42,7 @@ impl Cron {
         Some(Offset::UTC.to_timestamp(next).ok()?.as_second())
     }
 
-    /// Whether it fires in this second.
+    /// Returns whether the schedule fires at `second`.
     pub fn fires_at(&self, second: i64) -> bool {
         let time = Timestamp::from_second(second).map(|time| Offset::UTC.to_datetime(time));
         time.is_ok_and(|time| self.0.is_time_matching(&time).unwrap_or(false))
@@ -50,7 +53,7 @@ impl Cron {
 mod tests {
     use super::*;
 
-    /// The times of the first week of 2026, which starts on a Thursday.
+    /// Lists when a schedule fires during the first week of 2026, which starts on a Thursday.
     fn times(text: &str) -> Vec<String> {
         let cron = Cron::parse(text).unwrap();
         let start = 1_767_225_600;
@@ -65,8 +68,8 @@ mod tests {
     }
 
     #[test]
-    fn weekdays_and_days_are_those_of_cron() {
-        for (text, wanted) in [
+    fn days_and_weekdays_follow_standard_cron() {
+        for (text, expected) in [
             ("0 12 * * 0", &["Sun 12:00"][..]),
             ("0 12 * * 7", &["Sun 12:00"]),
             ("0 12 * * 1", &["Mon 12:00"]),
@@ -75,7 +78,7 @@ mod tests {
             ("1 1 1 1 tue", &["Thu 01:01", "Tue 01:01"]),
             ("10/25 9 2 * *", &["Fri 09:10", "Fri 09:35"]),
         ] {
-            assert_eq!(times(text), wanted, "{text}");
+            assert_eq!(times(text), expected, "{text}");
         }
     }
 

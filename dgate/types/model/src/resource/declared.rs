@@ -1,7 +1,6 @@
-//! Keeps the declared form of resources: `60s` stays `60s`, and `retry: {attempts: 1}` is stored without the defaults
-//! of this release, so that the defaults of later releases apply.
+//! Preserves resources as the user declared them: `60s` stays `60s`, and `retry: {attempts: 1}` is stored without this release's defaults, so that the defaults of later releases apply.
 //!
-//! A resource stores only the fields that serde would write differently.
+//! To save memory, a resource only remembers the fields that serde would serialize differently.
 
 use super::{Kind, Spec};
 use serde_json::{Map, Value as Json};
@@ -9,20 +8,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// The declared form of the top-level fields for which serde writes something else, sorted by name.
+/// The user's original form of each top-level field that serde serializes differently, sorted by name.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Declared(Option<Arc<[Field]>>);
 
 #[derive(PartialEq)]
 struct Field {
     name: Box<str>,
-    /// The output of serde, or `None` for a default. If a program changes the field, the output differs, and the
-    /// declared form is no longer valid.
-    written: Option<JsonText>,
+    /// Serde's output when the resource was read, or `None` if serde omitted a default. If an application later modifies the field, the output no longer matches and the declared form is ignored.
+    serialized: Option<JsonText>,
     declared: JsonText,
 }
 
-/// A JSON value as text. As a tree, each map in it would take over 600 bytes.
+/// A serialized JSON value. In parsed form, each object would take over 600 bytes.
 struct JsonText(Box<str>);
 
 impl JsonText {
@@ -30,7 +28,7 @@ impl JsonText {
         Self(value.to_string().as_str().into())
     }
 
-    /// `None` if it has more levels than any valid resource.
+    /// Parses the value. Returns `None` if it is nested more deeply than any valid resource.
     fn parse(&self) -> Option<Json> {
         serde_json::from_str(&self.0).ok()
     }
@@ -38,7 +36,7 @@ impl JsonText {
 
 impl PartialEq for JsonText {
     fn eq(&self, other: &Self) -> bool {
-        // The order of keys differs if a program has turned on the feature `preserve_order` of serde_json.
+        // Key order can differ if the application enables serde_json's `preserve_order` feature.
         self.0 == other.0 || self.parse() == other.parse()
     }
 }
@@ -51,14 +49,14 @@ impl fmt::Debug for Declared {
 }
 
 impl Declared {
-    fn new(mut json: Json, written: &Map<String, Json>, sensitive: Option<&str>) -> Self {
+    fn new(mut json: Json, serialized: &Map<String, Json>, sensitive: Option<&str>) -> Self {
         if let Some(pointer) = sensitive
             && let Some((parent, last)) = pointer.rsplit_once('/')
             && let Some(Json::Object(fields)) = json.pointer_mut(parent)
         {
             fields.remove(last);
         }
-        // Earlier releases and the command line know only the long form of a plugin, and the short form of a module.
+        // Earlier releases and the CLI only understand the long form of a plugin entry and the short form of a module entry.
         let plugins = json.get_mut("plugins").and_then(Json::as_array_mut);
         for name in plugins
             .into_iter()
@@ -68,7 +66,7 @@ impl Declared {
             *name = serde_json::json!({ "name": name.take() });
         }
         if let Some(declared) = json.get_mut("modules")
-            && let Some(short) = written.get("modules")
+            && let Some(short) = serialized.get("modules")
         {
             declared.clone_from(short);
         }
@@ -77,13 +75,13 @@ impl Declared {
         };
         let mut differing = Vec::new();
         for (name, declared) in fields {
-            let written = written.get(&name);
-            if declared.is_null() || written == Some(&declared) {
+            let serialized = serialized.get(&name);
+            if declared.is_null() || serialized == Some(&declared) {
                 continue;
             }
             differing.push(Field {
                 name: name.into(),
-                written: written.map(JsonText::new),
+                serialized: serialized.map(JsonText::new),
                 declared: JsonText::new(&declared),
             });
         }
@@ -98,11 +96,11 @@ impl Declared {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// Restores the declared form in the output of serde.
+    /// Replaces unmodified fields in serde's output with their declared form.
     fn restore(&self, json: &mut Json) {
         for field in self.fields() {
             let name = &*field.name;
-            if json.get(name).map(JsonText::new) == field.written
+            if json.get(name).map(JsonText::new) == field.serialized
                 && let Some(declared) = field.declared.parse()
             {
                 json[name] = declared;
@@ -112,34 +110,34 @@ impl Declared {
 }
 
 impl Spec {
-    /// Stores the declared form. `input` is what the resource was read from.
+    /// Records the declared form from `input`, the JSON that the resource was deserialized from.
     pub(super) fn remember_declared(&mut self, input: Json) {
-        if let Json::Object(written) = self.written() {
-            let declared = Declared::new(input, &written, sensitive_pointer(self.key().kind));
-            if let Some(place) = self.declared_mut() {
-                *place = declared;
+        if let Json::Object(serialized) = self.serialized() {
+            let declared = Declared::new(input, &serialized, sensitive_pointer(self.key().kind));
+            if let Some(slot) = self.declared_mut() {
+                *slot = declared;
             }
         }
     }
 
     /// Serializes the resource's declared fields, omitting defaults and sensitive fields.
     pub fn to_json(&self) -> Json {
-        let mut json = self.written();
+        let mut json = self.serialized();
         if let Some(declared) = self.declared() {
             declared.restore(&mut json);
         }
         json
     }
 
-    /// The top-level fields whose values differ in another version of this resource. Spelling and sensitive fields are
-    /// ignored.
+    /// Returns the top-level fields whose values differ in `other`, ignoring sensitive fields and differences in notation.
+    // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn differing_fields(&self, other: &Self) -> Vec<String> {
         if self == other {
             return Vec::new();
         }
-        let ours = self.written();
-        let theirs = other.written();
+        let ours = self.serialized();
+        let theirs = other.serialized();
         let maps = ours.as_object().into_iter().chain(theirs.as_object());
         let names: BTreeSet<&String> = maps.flat_map(Map::keys).collect();
         let differing = names
@@ -148,8 +146,8 @@ impl Spec {
         differing.cloned().collect()
     }
 
-    /// The fields as serde writes them.
-    fn written(&self) -> Json {
+    /// Serializes the resource with serde, without restoring the declared form.
+    fn serialized(&self) -> Json {
         let json = match self {
             Self::Namespace(n) => serde_json::to_value(n),
             Self::Secret(s) => serde_json::to_value(s),
@@ -158,7 +156,7 @@ impl Spec {
             Self::Domain(d) => serde_json::to_value(d),
             Self::Service(s) => serde_json::to_value(s),
             Self::Module(m) => serde_json::to_value(m),
-            Self::Route(r) => r.written(),
+            Self::Route(r) => r.serialized(),
             Self::Stream(s) => serde_json::to_value(s),
             Self::Document(d) => serde_json::to_value(d),
         };
@@ -196,7 +194,7 @@ impl Spec {
     }
 }
 
-/// The JSON pointer of the field that is never returned.
+/// Returns the JSON pointer of a kind's write-only field.
 fn sensitive_pointer(kind: Kind) -> Option<&'static str> {
     match kind {
         Kind::Secret => Some("/data"),

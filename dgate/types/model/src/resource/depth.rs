@@ -1,12 +1,12 @@
-//! Limits the nesting of free-form data: documents, metadata, schemas and plugin configurations. Data within the limit
-//! can be read again from every export and backup.
+//! Limits the nesting depth of free-form data: documents, metadata, schemas and plugin configurations. The limit guarantees that exports and backups can be parsed again.
 
 use super::{Document, Spec};
 use crate::input::{MAX_DATA_DEPTH, PluginUse};
 use serde_json::Value as Json;
 
 impl Document {
-    /// The error if `data` has too many levels.
+    /// Returns an error message if `data` is nested too deeply.
+    // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub fn too_deep(&self) -> Option<String> {
         exceeds_limit(&self.data).then(|| too_deep("data"))
@@ -14,8 +14,8 @@ impl Document {
 }
 
 impl Spec {
-    /// The pointer and the error of data with more than [`MAX_DATA_DEPTH`] levels. Documents have their own check,
-    /// which also covers writes by modules.
+    /// Returns a JSON pointer and an error message if a field is nested deeper than [`MAX_DATA_DEPTH`]. Documents are checked separately, so that writes by modules are covered too.
+    // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub fn too_deep(&self) -> Option<(String, String)> {
         let in_plugins = |plugins: &[PluginUse]| {
@@ -57,7 +57,7 @@ fn exceeds_limit(json: &Json) -> bool {
     nests_deeper(json, MAX_DATA_DEPTH)
 }
 
-/// Whether a value has more levels than this, including itself. Stops at that level.
+/// Returns whether a value is more than `levels` deep, counting the value itself. Recursion stops at that depth.
 fn nests_deeper(json: &Json, levels: usize) -> bool {
     let Some(below) = levels.checked_sub(1) else {
         return true;

@@ -1,6 +1,6 @@
 //! A document: a JSON value in a collection. Documents are in the store, not in a [`State`](super::State).
 
-use super::{default_namespace, wrong_field};
+use super::{default_namespace, field_error};
 use crate::input::{Diagnostic, NAME, Node};
 use crate::input::{TIME_FORMAT, parse_time};
 use schemars::JsonSchema;
@@ -58,7 +58,7 @@ impl Document {
 
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         id_problem(&self.id)
-            .map(|detail| wrong_field(node, prefix, "id", detail))
+            .map(|detail| field_error(node, prefix, "id", detail))
             .into_iter()
             .collect()
     }
@@ -70,7 +70,7 @@ fn utc<'de, D: Deserializer<'de>>(input: D) -> Result<Option<OffsetDateTime>, D:
         .transpose()
 }
 
-/// The error in an id.
+/// Returns an error message if `id` is not a valid document ID.
 pub fn id_problem(id: &str) -> Option<String> {
     if !(1..=MAX_ID).contains(&id.len()) {
         let length = id.len();

@@ -1,4 +1,4 @@
-//! A domain: assigns hosts to a namespace, and has their TLS settings.
+//! The `domain` resource, which assigns hosts to a namespace and configures TLS for them.
 
 use super::declared::Declared;
 use super::{default_namespace, is_default};
@@ -43,7 +43,7 @@ pub struct Domain {
     #[schemars(extend("writeOnly" = true, "x-multiline" = true))]
     pub key: Option<String>,
     /// Whether `proxy.tls.acme` orders certificates for the domain's hostnames when `cert` is not set.
-    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     #[schemars(extend("default" = true))]
     pub acme: bool,
     /// Mutual TLS (mTLS): requests a certificate from clients.
@@ -59,7 +59,7 @@ pub struct Domain {
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
@@ -74,7 +74,7 @@ pub struct Mtls {
     pub ca_cert: String,
     /// Rejects plain HTTP and clients without a certificate. When disabled, a certificate is optional but is still
     /// verified if presented.
-    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     #[schemars(extend("default" = true))]
     pub required: bool,
     /// Treats an invalid client certificate as if none had been presented. Requires `required: false`.
@@ -86,11 +86,11 @@ pub struct Mtls {
     pub max_depth: Option<u8>,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
-fn is_yes(value: &bool) -> bool {
+fn is_true(value: &bool) -> bool {
     *value
 }
 

@@ -1,4 +1,4 @@
-//! `env`: the values that a module gets from its resource, and from the routes that list it.
+//! The variables and bindings in a module's `env`, which are set by the module resource and by the routes that use it.
 
 use super::{Key, Kind};
 use crate::input::NAME;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Values by name.
+/// Bindings indexed by variable name.
 pub type Env = BTreeMap<String, EnvValue>;
 
 /// A binding in a module's `env`.
@@ -33,10 +33,10 @@ pub enum EnvValue {
     Text(String),
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger` and other DGate crates.
 #[doc(hidden)]
 impl EnvValue {
-    /// The name of the secret that the module gets to read.
+    /// Returns the name of the secret that this binding exposes to the module.
     pub fn secret(&self) -> Option<&str> {
         match self {
             Self::Secret(name) | Self::Hyperdrive(name) => Some(name),
@@ -44,7 +44,7 @@ impl EnvValue {
         }
     }
 
-    /// The resource that it names.
+    /// Returns the key of the resource that this binding refers to.
     pub fn needs(&self, namespace: &str) -> Option<Key> {
         match self {
             Self::Secret(name) | Self::Hyperdrive(name) => {

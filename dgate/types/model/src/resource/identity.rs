@@ -1,9 +1,6 @@
-//! What a backup has beside its bundle, so that a restored gateway is the same gateway.
+//! The metadata that a backup stores alongside its resources, so that a restored gateway keeps its keys, ownership and authorship.
 //!
-//! The plain text of a backup starts with a bundle in JSON, whose first member is `"documents": IDENTITY`. The list of
-//! documents follows as a second member with the same name. Earlier releases reject unknown names, and take the last of
-//! two equal ones, so they read the bundle alone. In a streamed backup, each document has its holder and its authorship in
-//! read-only fields, which they ignore too.
+//! A decrypted backup starts with a JSON bundle whose first member is `"documents": IDENTITY`. The actual documents follow in a second member with the same name. This keeps backups readable by earlier releases, which reject unknown keys but use the last of two duplicate keys. In a streamed backup, each document carries its ownership and authorship in read-only fields, which earlier releases also ignore.
 
 use super::rollout::Rollout;
 use super::{Authorship, FileDigest, Key, KeyRing, Kind, Ownership, Spec, State};
@@ -12,29 +9,28 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
-/// The start of the plain text of a backup with an identity. No bundle starts like this, because its `documents` are a
-/// list.
-const START: &str = r#"{"documents":{"#;
+/// The prefix of a decrypted backup that contains an identity. An ordinary bundle cannot match, because its `documents` member is an array.
+const BACKUP_PREFIX: &str = r#"{"documents":{"#;
 
-/// The keys, the owners and the declarations of a gateway. Names are keys as [`Key`] displays them.
+/// A gateway's secret keys and resource metadata. The maps are indexed by the `Display` form of [`Key`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identity {
     pub keys: KeyRing,
-    /// The holders of the resources that have one.
+    /// The ownership of each owned resource.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, Ownership>,
-    /// The holders of the documents that have one.
+    /// The ownership of each owned document.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub documents: BTreeMap<String, Ownership>,
-    /// What the configuration file declares and somebody has deleted, in the form that entries have for keys.
+    /// Keys that the configuration file declares but that were deleted manually, encoded as in ledger entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deleted: Vec<String>,
-    /// When the credentials of consumers were added, in their order. Earlier releases reject that in a bundle.
+    /// The creation times of each consumer's credentials, in credential order. Earlier releases would reject them inside the bundle.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub credentials: BTreeMap<String, Vec<CreationTime>>,
     #[serde(default, skip_serializing_if = "Past::is_empty")]
-    pub past: Past,
-    /// Set in the requests of a restore whose documents go between two changes of resources.
+    pub past: History,
+    /// The current stage, if this request is part of a multi-stage restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stage: Option<RestoreStage>,
     /// The server settings of the backed-up gateway, without secrets. Only the command line reads them. They are plain
@@ -46,43 +42,43 @@ pub struct Identity {
     pub site_hosts: Vec<String>,
 }
 
-/// What a gateway remembers of earlier changes, apart from its revisions. Earlier releases ignore it.
+/// Change history other than revisions. Earlier releases ignore it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Past {
-    /// For resources and documents.
+pub struct History {
+    /// The authorship of resources and documents.
     pub authors: BTreeMap<String, Authorship>,
-    /// Without candidates and webhooks. Their versions keep a rejected change of the configuration file away.
+    /// Rollouts without their candidates and webhooks. Their version digests prevent the configuration file from reapplying a rejected change.
     pub rollouts: Vec<Rollout>,
-    /// What the configuration file declares for the keys in [`Identity::deleted`].
+    /// The configuration file's digests for the keys in [`Identity::deleted`].
     pub deleted_declarations: BTreeMap<String, FileDigest>,
 }
 
-impl Past {
+impl History {
     fn is_empty(&self) -> bool {
         self.authors.is_empty() && self.rollouts.is_empty() && self.deleted_declarations.is_empty()
     }
 }
 
-/// One of the two changes of resources in a restore with many documents.
+/// A stage of a large restore. Documents are uploaded between the two stages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestoreStage {
-    /// The namespaces and collections for the documents. No route may change yet.
+    /// Creates the namespaces and collections that hold the documents. Routes must not change yet.
     Containers,
-    /// All resources.
+    /// Restores all resources.
     Resources,
 }
 
-/// When a credential was added. `None` if it is as old as its consumer.
+/// When a credential was added, or `None` if it was created with its consumer.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct CreationTime(#[serde(with = "time::serde::rfc3339::option")] Option<OffsetDateTime>);
 
 impl Identity {
-    /// The member of a bundle that has the identity, in a request with `restore=true`.
+    /// The bundle member that carries the identity in a request with `restore=true`.
     pub const FIELD: &str = "x-identity";
 
-    /// An identity without holders.
+    /// Creates an identity that contains only keys.
     pub fn new(keys: KeyRing) -> Self {
         Self {
             keys,
@@ -90,35 +86,35 @@ impl Identity {
             documents: BTreeMap::new(),
             deleted: Vec::new(),
             credentials: BTreeMap::new(),
-            past: Past::default(),
+            past: History::default(),
             stage: None,
             settings: None,
             site_hosts: Vec::new(),
         }
     }
 
-    /// Whether it has only what all releases with identities know.
+    /// Returns whether the history and restore stage are unset, so that every release that supports identities can apply this one.
     pub fn is_basic(&self) -> bool {
         self.past.is_empty() && self.stage.is_none()
     }
 
-    /// Removes what is not [basic](Self::is_basic).
+    /// Removes the history and restore stage. See [`Self::is_basic`].
     pub fn make_basic(&mut self) {
-        self.past = Past::default();
+        self.past = History::default();
         self.stage = None;
     }
 
-    /// Notes who has written a resource or a document.
+    /// Records the authorship of a resource or document.
     pub fn set_authorship(&mut self, key: &Key, authorship: Authorship) {
         self.past.authors.insert(key.to_string(), authorship);
     }
 
-    /// Who had written a resource or a document.
+    /// Returns the recorded authorship of a resource or document.
     pub fn authorship(&self, key: &Key) -> Option<&Authorship> {
         self.past.authors.get(&key.to_string())
     }
 
-    /// Adds the identity of a second backup. The current key stays.
+    /// Merges in the identity of another backup, keeping the current key.
     #[must_use]
     pub fn merge(mut self, other: Self) -> Self {
         self.keys = self.keys.with(&other.keys);
@@ -129,8 +125,8 @@ impl Identity {
         self
     }
 
-    /// Notes when the credentials of a consumer were added.
-    pub fn note_creation_times(&mut self, spec: &Spec) {
+    /// Records the creation times of a consumer's credentials.
+    pub fn record_creation_times(&mut self, spec: &Spec) {
         let Spec::Consumer(consumer) = spec else {
             return;
         };
@@ -141,7 +137,7 @@ impl Identity {
         }
     }
 
-    /// Gives the credentials of a restored consumer their creation times.
+    /// Applies the recorded creation times to a restored consumer's credentials.
     pub fn restore_creation_times(&self, spec: &mut Spec) {
         let Some(times) = self.credentials.get(&spec.key().to_string()) else {
             return;
@@ -158,41 +154,42 @@ impl Identity {
         }
     }
 
-    /// Notes who has a resource or a document.
+    /// Records the ownership of a resource or document.
     pub fn set_holder(&mut self, key: &Key, holder: Ownership) {
         if holder == Ownership::Nobody {
             return;
         }
-        let holders = match key.kind {
+        let owners = match key.kind {
             Kind::Document => &mut self.documents,
             _ => &mut self.resources,
         };
-        holders.insert(key.to_string(), holder);
+        owners.insert(key.to_string(), holder);
     }
 
-    /// Who had a resource or a document.
+    /// Returns the recorded ownership of a resource or document.
     pub fn holder(&self, key: &Key) -> Option<&Ownership> {
-        let holders = match key.kind {
+        let owners = match key.kind {
             Kind::Document => &self.documents,
             _ => &self.resources,
         };
-        holders.get(&key.to_string())
+        owners.get(&key.to_string())
     }
 
-    /// The holder that a restore gives to a resource or a document, unless the `present` one stays. The configuration
-    /// file of a gateway knows best what it declares, so another file gets only what belongs to nobody.
-    pub fn restored_holder(&self, key: &Key, present: &Ownership) -> Option<Ownership> {
+    /// Returns the ownership that a restore should assign, or `None` to keep the `present` one.
+    ///
+    /// The gateway's own configuration file is authoritative, so file ownership from a backup only applies to unowned resources.
+    pub fn restored_ownership(&self, key: &Key, present: &Ownership) -> Option<Ownership> {
         let holder = self.holder(key)?;
         let wins = matches!(holder, Ownership::Pipeline(_)) || *present == Ownership::Nobody;
         (wins && holder != present).then(|| holder.clone())
     }
 
-    /// The plain text of a backup up to its first document. The caller adds the documents and `]}`.
+    /// Serializes a backup up to its first document. The caller appends the documents and `]}`.
     pub fn backup_head(&self, state: &State) -> String {
-        let identity = serde_json::to_string(self).expect("its maps have texts as keys");
+        let identity = serde_json::to_string(self).expect("all maps have string keys");
         let mut head = format!(r#"{{"documents":{identity},"#);
         for kind in Kind::all() {
-            // One at a time, because a tree of all resources is many times larger than their text.
+            // Serialize one resource at a time, because a JSON tree of all resources is many times larger than the output.
             let mut resources = state.of_kind(kind).peekable();
             if resources.peek().is_some() {
                 head += &format!("{}:[", json!(kind.plural()));
@@ -209,15 +206,15 @@ impl Identity {
         head + r#""documents":["#
     }
 
-    /// Reads the identity at the start of the plain text of a backup. Those of earlier releases have none.
+    /// Reads the identity at the start of a decrypted backup. Returns `None` for backups from earlier releases.
     ///
     /// # Errors
     /// The identity is invalid.
     pub fn from_backup(plain: &[u8]) -> serde_json::Result<Option<Self>> {
-        if !plain.starts_with(START.as_bytes()) {
+        if !plain.starts_with(BACKUP_PREFIX.as_bytes()) {
             return Ok(None);
         }
-        let mut reader = serde_json::Deserializer::from_slice(&plain[START.len() - 1..]);
+        let mut reader = serde_json::Deserializer::from_slice(&plain[BACKUP_PREFIX.len() - 1..]);
         Self::deserialize(&mut reader).map(Some)
     }
 }

@@ -1,4 +1,4 @@
-//! An increment of a counter in a document. The ledger and the stores in memory compute its result here.
+//! Increments a counter in a document. The ledger and the in-memory stores share this logic.
 
 use crate::input::{Diagnostic, Node, Span, join, typed_at};
 use dgate_core::units::Duration;
@@ -34,24 +34,24 @@ impl Default for Increment {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger` and other DGate crates.
 #[doc(hidden)]
 impl Increment {
-    /// Reads the options of a module, or the body of a request.
+    /// Validates and deserializes an increment from a module's options or a request body.
     pub fn read(node: &Node) -> Result<Self, Vec<Diagnostic>> {
         let increment: Self = typed_at(node, "")?;
         let invalid = |pointer, detail| Err(vec![Diagnostic::new(pointer, Span::NONE, detail)]);
         if !(-MAX..=MAX).contains(&increment.by) {
             return invalid("/by", format!("must be between -{MAX} and {MAX}"));
         }
-        // The times of documents have a precision of one millisecond.
+        // Document timestamps have millisecond precision.
         if increment.ttl.is_some_and(|ttl| ttl.as_millis() == 0) {
             return invalid("/ttl", "must be at least 1ms".to_owned());
         }
         Ok(increment)
     }
 
-    /// The data after the increment, with the new value of the counter. `data` is JSON, and `None` without a document.
+    /// Returns the updated document data and the counter's new value. `data` is the current JSON, or `None` if the document does not exist.
     pub fn apply(&self, data: Option<&str>) -> Result<(Json, i64), Diagnostic> {
         let invalid = |pointer: &str, detail| Diagnostic::new(pointer, Span::NONE, detail);
         let data = data.map(|text| serde_json::from_str::<Json>(text).unwrap_or_default());
@@ -93,13 +93,13 @@ impl Increment {
     }
 }
 
-/// `3.0` is an integer too, as in JavaScript and JSON Schema.
+/// Converts a value to a safe integer. `3.0` counts as an integer, as in JavaScript and JSON Schema.
 fn integer(value: &Json) -> Option<i64> {
     let number = value.as_f64()?;
     (number.fract() == 0.0 && number.abs() <= MAX as f64).then_some(number as i64)
 }
 
-/// Names a value without its content, which may be large.
+/// Describes a value for an error message, omitting content that may be large.
 fn describe(value: &Json) -> String {
     match value {
         Json::String(_) => "a string".to_owned(),

@@ -1,7 +1,6 @@
 //! The error for a reference to a resource that does not exist.
 //!
-//! The Admin API sends only the message of a diagnostic, so this message is a wire format, like the phrases of
-//! [`DiagnosticKind`](crate::input::DiagnosticKind). Released commands parse it. Do not reword it.
+//! The Admin API only sends a diagnostic's message, and released CLI versions parse this one. Like the phrases of [`DiagnosticKind`](crate::input::DiagnosticKind), it is therefore a wire format and must not be reworded.
 
 use super::{Key, Kind};
 use std::fmt;

@@ -17,13 +17,13 @@ mod domain;
 mod env;
 mod identity;
 mod increment;
+mod legacy_fields;
 pub mod masks;
 mod missing;
 mod module;
 mod module_use;
 mod namespace;
 mod net;
-mod old_fields;
 pub mod plugin_files;
 mod plugin_record;
 pub mod rollout;
@@ -80,7 +80,7 @@ use std::sync::Arc;
 /// Read-only fields. They are ignored in input, so that a response can be sent back.
 pub const READ_ONLY: [&str; 4] = ["revision", "created_at", "updated_at", "warnings"];
 
-/// Further read-only fields. They are not in [`READ_ONLY`], because its length is part of its type.
+/// Additional read-only fields. The public [`READ_ONLY`] array cannot grow, because its length is part of its type.
 pub(crate) const ADDED_READ_ONLY: [&str; 2] = ["owner", "updated_by"];
 
 /// Whether a field is read-only in all kinds.
@@ -88,7 +88,7 @@ pub fn is_read_only(field: &str) -> bool {
     READ_ONLY.contains(&field) || ADDED_READ_ONLY.contains(&field)
 }
 
-/// A further read-only field of documents. In other kinds, `version` is an unknown field.
+/// A read-only field specific to documents. In other kinds, `version` is an unknown field.
 const READ_ONLY_DOCUMENT: &str = "version";
 
 /// The kind of a resource. Resources refer only to kinds earlier in bundle order, except that
@@ -119,7 +119,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All kinds, in the order of bundles. Documents come last, because they can be many.
+    /// All kinds in bundle order. Documents come last, because there can be many of them.
+    // Internal API, used by `dgate-admin` and other DGate crates.
     #[doc(hidden)]
     pub const EVERY: [Self; 10] = [
         Self::Namespace,
@@ -232,12 +233,14 @@ impl Key {
     pub fn namespace(name: &str) -> Self {
         Self::new(Kind::Namespace, name, name)
     }
-    /// Stands for `proxy.plugins` of the configuration file where an error names a resource. It is not a resource.
+    /// Returns a pseudo-key that attributes an error to `proxy.plugins` in the configuration file.
+    // Internal API, used by `dgate-admin` and other DGate crates.
     #[doc(hidden)]
     pub fn globals() -> Self {
         Self::new(Kind::Namespace, "", "proxy.plugins")
     }
     /// Whether this is [`Self::globals`].
+    // Internal API, used by `dgate-admin` and other DGate crates.
     #[doc(hidden)]
     pub fn is_globals(&self) -> bool {
         self.namespace.is_empty()
@@ -248,6 +251,7 @@ impl Key {
     }
     /// Splits a document's key into its collection and ID. For other kinds, both values are the
     /// resource's name.
+    #[doc(alias = "collection_and_id")]
     pub fn place(&self) -> (&str, &str) {
         self.name
             .split_once('/')
@@ -310,22 +314,22 @@ impl Spec {
             Ok((spec, found)) if found.is_empty() => return Ok(spec),
             Ok((_, found)) | Err(found) => found,
         };
-        old_fields::explain(kind, prefix, &mut errors);
-        errors.extend(check::texts(kind, node, prefix));
+        legacy_fields::explain(kind, prefix, &mut errors);
+        errors.extend(check::syntax_errors(kind, node, prefix));
         Err(errors)
     }
 
-    /// Reads a stored resource, which another release may have written. Errors in its texts are found when it is
-    /// compiled.
+    /// Deserializes a stored resource, which another release may have written. Syntax errors in its string fields are reported when it is compiled.
     ///
     /// # Errors
     /// The resource does not match its schema.
+    // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub fn stored(kind: Kind, node: &Node) -> Result<Self, Vec<Diagnostic>> {
         Self::typed(kind, node, "").map(|(spec, _)| spec)
     }
 
-    /// Reads a resource with its schema. Also returns the errors that a schema cannot express.
+    /// Validates a resource against its schema and deserializes it. Also returns violations of constraints that the schema cannot express.
     fn typed(
         kind: Kind,
         node: &Node,
@@ -333,14 +337,14 @@ impl Spec {
     ) -> Result<(Self, Vec<Diagnostic>), Vec<Diagnostic>> {
         let mut node = node.clone();
         if let Value::Map(entries) = &mut node.value {
-            let of_document = kind == Kind::Document;
-            let was_read = entries
+            let is_document = kind == Kind::Document;
+            let is_from_response = entries
                 .iter()
                 .any(|(key, _)| key.text == READ_ONLY_DOCUMENT);
             entries.retain(|(key, _)| match &*key.text {
-                READ_ONLY_DOCUMENT => !of_document,
-                // The response of an increment is a document with this field.
-                "value" => !(of_document && was_read),
+                READ_ONLY_DOCUMENT => !is_document,
+                // An increment responds with the document plus this field.
+                "value" => !(is_document && is_from_response),
                 name => !is_read_only(name),
             });
         }
@@ -408,29 +412,30 @@ impl Spec {
             _ => vec![("name", &*key.name), ("namespace", &*key.namespace)],
         };
         let mut errors = Vec::new();
-        for (field, wanted) in named {
+        for (field, expected) in named {
             match node.get(field).filter(|given| given.value != Value::Null) {
-                Some(given) if given.as_str() != Some(wanted) => {
+                Some(given) if given.as_str() != Some(expected) => {
                     let detail = format!(
-                        "{field} differs from `{wanted}` in the URL: correct it or leave it out"
+                        "{field} differs from `{expected}` in the URL: correct it or leave it out"
                     );
                     errors.push(node.diagnose(&join("", field), detail));
                 }
                 None if matches!(node.value, Value::Map(_)) => {
-                    node.set(&[field], Node::new(Value::String(wanted.to_owned())));
+                    node.set(&[field], Node::new(Value::String(expected.to_owned())));
                 }
                 _ => {}
             }
         }
         match Self::read(key.kind, &node, "") {
             Ok(spec) if errors.is_empty() => return Ok(spec),
-            Ok(_) => errors.extend(check::texts(key.kind, &node, "")),
+            Ok(_) => errors.extend(check::syntax_errors(key.kind, &node, "")),
             Err(found) => errors.extend(found),
         }
         Err(errors)
     }
 
     /// The plugins that the resource lists.
+    // Internal API, used by `dgate-ledger` and other DGate crates.
     #[doc(hidden)]
     pub fn plugins(&self) -> &[crate::input::PluginUse] {
         match self {
@@ -484,8 +489,8 @@ pub(crate) fn default_namespace() -> String {
     "default".to_owned()
 }
 
-/// An error in a field. `node` is the input of the resource, and `prefix` the pointer to it.
-fn wrong_field(node: &Node, prefix: &str, field: &str, detail: impl Into<String>) -> Diagnostic {
+/// Creates a diagnostic for a top-level field. `node` is the resource's syntax tree, and `prefix` is its JSON pointer.
+fn field_error(node: &Node, prefix: &str, field: &str, detail: impl Into<String>) -> Diagnostic {
     let detail = format!("{field} {}", detail.into());
     node.diagnose(&join("", field), detail).below(prefix)
 }

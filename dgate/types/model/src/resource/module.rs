@@ -71,7 +71,7 @@ pub struct Module {
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
@@ -241,16 +241,16 @@ impl Module {
         }
     }
 
-    /// The errors that its schema cannot express. `node` is the input of the module, and `prefix` the pointer to it.
+    /// Validates the constraints that the schema cannot express. `node` is the module's syntax tree, and `prefix` is its JSON pointer.
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
-        let mut wrong = |path: &[&str], detail: String| {
+        let mut report = |path: &[&str], detail: String| {
             let pointer = path.iter().fold(String::new(), |p, step| join(&p, step));
             errors.push(node.diagnose(&pointer, detail).below(prefix));
         };
         let size = self.source.len() as u64;
         if size > MAX_SOURCE.bytes() {
-            wrong(&["source"], SourceTooLarge(size).to_string());
+            report(&["source"], SourceTooLarge(size).to_string());
         }
         for (name, limit, longest) in [
             ("cpu", self.limits.cpu, Duration::from_secs(60)),
@@ -260,7 +260,7 @@ impl Module {
                 && !(Duration::from_millis(1)..=longest).contains(&limit)
             {
                 let detail = format!("{name} must be between 1ms and {longest}, found {limit}");
-                wrong(&["limits", name], detail);
+                report(&["limits", name], detail);
             }
         }
         let min_memory = Size::mib(4);
@@ -270,21 +270,21 @@ impl Module {
         {
             let detail =
                 format!("memory must be between {min_memory} and {max_memory}, found {memory}");
-            wrong(&["limits", "memory"], detail);
+            report(&["limits", "memory"], detail);
         }
         for (at, entry) in self.permissions.net.iter().flatten().enumerate() {
             if let Err(error) = entry.parse::<NetPermission>() {
-                wrong(&["permissions", "net", &at.to_string()], error.to_string());
+                report(&["permissions", "net", &at.to_string()], error.to_string());
             }
         }
         if let Some(assets) = &self.assets {
             for (field, detail) in assets.check() {
-                wrong(&["assets", field], detail);
+                report(&["assets", field], detail);
             }
             if let Some(name) = &assets.binding
                 && self.env.contains_key(name)
             {
-                wrong(
+                report(
                     &["assets", "binding"],
                     format!("`env` has `{name}` too: rename one of them"),
                 );
@@ -292,7 +292,7 @@ impl Module {
         }
         for (at, text) in self.schedule.iter().enumerate() {
             if let Err(error) = Cron::parse(text) {
-                wrong(&["schedule", &at.to_string()], error);
+                report(&["schedule", &at.to_string()], error);
             }
         }
         errors

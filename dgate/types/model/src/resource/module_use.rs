@@ -1,5 +1,6 @@
-//! The long form of an entry in `modules` of a route: `{name, env}`. [`Route::modules`] has only the names, so serde
-//! knows only the short form, and this file reads and writes the other one.
+//! Reads and writes the long form, `{name, env}`, of an entry in a route's `modules`.
+//!
+//! [`Route::modules`] only stores names, so the derived serde implementations only handle the short form.
 
 use super::Route;
 use super::env::Env;
@@ -7,7 +8,7 @@ use crate::input::{Diagnostic, Node, schema_of, typed_at, validate_at};
 use serde_json::{Value as Json, json};
 
 impl Route {
-    /// Reads a route with both forms.
+    /// Deserializes a route whose module entries may use either form.
     pub(super) fn read(node: &Node, prefix: &str) -> Result<Self, Vec<Diagnostic>> {
         let listed = node.get("modules").map(Node::to_json).unwrap_or_default();
         let entries = listed.as_array().map(Vec::as_slice).unwrap_or_default();
@@ -45,8 +46,8 @@ impl Route {
         Ok(route)
     }
 
-    /// Writes a route with both forms.
-    pub(super) fn written(&self) -> serde_json::Result<Json> {
+    /// Serializes the route, using the long form for modules with an `env`.
+    pub(super) fn serialized(&self) -> serde_json::Result<Json> {
         let mut json = serde_json::to_value(self)?;
         for (at, name) in self.modules.iter().enumerate() {
             if let Some(env) = self.module_env.get(name) {

@@ -20,7 +20,7 @@ pub struct Namespace {
     /// Plugins that run on every route in the namespace, before service and route plugins.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }

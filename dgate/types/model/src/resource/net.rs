@@ -24,7 +24,7 @@ pub struct NetPermission {
 enum Host {
     /// A name in lower case, without a trailing dot.
     Name(String),
-    /// All names below a domain. The text starts with a dot.
+    /// All subdomains of a domain, stored as a suffix with a leading dot.
     Below(String),
     Address(IpAddr),
     /// All hosts with a public address.
@@ -47,6 +47,7 @@ impl NetPermission {
     }
 
     /// Whether the entry is `*`, which never matches private addresses either.
+    // Internal API, used by `dgate-cli` and `dgate-js`.
     #[doc(hidden)]
     pub fn is_only_public(&self) -> bool {
         self.host == Host::Public
@@ -61,6 +62,7 @@ impl NetPermission {
     }
 
     /// Whether the entry allows any port of this host.
+    // Internal API, used by `dgate-js`.
     #[doc(hidden)]
     pub fn allows_host(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
@@ -89,14 +91,14 @@ impl FromStr for NetPermission {
     type Err = NetPermissionError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let wrong = || NetPermissionError(text.to_owned());
+        let invalid = || NetPermissionError(text.to_owned());
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
-                let (address, after) = rest.split_once(']').ok_or_else(wrong)?;
-                let address: Ipv6Addr = address.parse().map_err(|_| wrong())?;
+                let (address, after) = rest.split_once(']').ok_or_else(invalid)?;
+                let address: Ipv6Addr = address.parse().map_err(|_| invalid())?;
                 let port = match after {
                     "" => None,
-                    _ => Some(after.strip_prefix(':').ok_or_else(wrong)?),
+                    _ => Some(after.strip_prefix(':').ok_or_else(invalid)?),
                 };
                 (Host::Address(address.into()), port)
             }
@@ -105,15 +107,15 @@ impl FromStr for NetPermission {
                     Some((host, port)) => (host, Some(port)),
                     None => (text, None),
                 };
-                (host_of(host).ok_or_else(wrong)?, port)
+                (parse_host(host).ok_or_else(invalid)?, port)
             }
         };
         let port = match port {
             Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => {
                 let port = digits.parse::<u16>().ok().filter(|port| *port > 0);
-                Some(port.ok_or_else(wrong)?)
+                Some(port.ok_or_else(invalid)?)
             }
-            Some(_) => return Err(wrong()),
+            Some(_) => return Err(invalid()),
             None => None,
         };
         Ok(Self { host, port })
@@ -121,7 +123,7 @@ impl FromStr for NetPermission {
 }
 
 /// Parses a name, a wildcard or an IPv4 address.
-fn host_of(text: &str) -> Option<Host> {
+fn parse_host(text: &str) -> Option<Host> {
     if text == "*" {
         return Some(Host::Public);
     }

@@ -1,18 +1,17 @@
-//! The file paths in built-in plugins, for the two places that cannot ask a plugin for its declarations.
+//! Lists the configuration fields of built-in plugins that contain file paths.
 //!
-//! The general check uses `Setup::path`, so a new plugin needs no entry here. The ledger keeps this list because a cluster's
-//! log contains changes that every release must reject alike. The controller uses it because it contains no plugins.
+//! Plugins normally declare their paths with `Setup::path`, so a new plugin needs no entry here. Two callers cannot use that mechanism: the ledger, because all releases must reject the same entries in a cluster log, and the controller, because it does not link any plugins.
 
 use serde_json::Value as Json;
 
-/// A file or folder in the configuration of a plugin.
+/// A file or directory that a plugin's configuration refers to.
 pub struct PluginFile<'c> {
-    /// The field and its plugin, for messages.
+    /// A description of the field and its plugin, for error messages.
     pub field: &'static str,
     pub path: &'c str,
 }
 
-/// The files in the configuration of the plugin with this name.
+/// Returns the paths in the configuration of the named plugin.
 pub fn named_by<'c>(plugin: &str, config: &'c Json) -> Vec<PluginFile<'c>> {
     let (field, values): (_, Vec<&Json>) = match plugin {
         "files" => ("`root` of plugin `files`", vec![&config["root"]]),

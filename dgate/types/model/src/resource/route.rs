@@ -103,13 +103,14 @@ pub struct Route {
     pub max_body: Option<Size>,
     /// Trace sampling rate for this route, regardless of a request's `traceparent`. `0%` disables tracing. Default: as
     /// in `telemetry`.
+    // Internal API, used by `dgate-control` and other DGate crates.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_sample: Option<Percent>,
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
@@ -143,14 +144,16 @@ pub enum TrailingSlash {
 }
 
 impl Route {
-    /// The error for a route that names no request.
+    /// The error message for a route with neither paths nor hosts.
+    // Internal API, used by `dgate-snapshot`.
     #[doc(hidden)]
     pub const NEEDS_PATHS: &str = "missing field `paths`: a route needs `paths`, `hosts` or both";
 
     /// The [`max_body`](Self::max_body) value that represents `none` (unlimited).
     pub const UNLIMITED_BODY: Size = Size::new(u64::MAX);
 
-    /// Its paths, or `/**` for a route with only hosts.
+    /// Returns the route's paths, or `/**` if it only specifies hosts.
+    // Internal API, used by `dgate-snapshot` and `dgate-telemetry`.
     #[doc(hidden)]
     pub fn effective_paths(&self) -> Cow<'_, [String]> {
         if self.paths.is_empty() && !self.hosts.is_empty() {

@@ -1,7 +1,7 @@
-//! A secret: a text that plugins, services and modules can use, but nobody can read back.
+//! The `secret` resource: a write-only string for use by plugins, services and modules.
 
 use super::declared::Declared;
-use super::{default_namespace, is_default, wrong_field};
+use super::{default_namespace, field_error, is_default};
 use crate::input::{Diagnostic, NAME, Node};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub struct Secret {
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
@@ -45,7 +45,7 @@ impl Secret {
             }
             _ => return Vec::new(),
         };
-        vec![wrong_field(node, prefix, "data", detail)]
+        vec![field_error(node, prefix, "data", detail)]
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sensitive fields of resources, which are never returned.
+//! Access to write-only resource fields, such as secret data and private keys, which the Admin API never returns.
 
 use super::{Domain, Secret, Service, Spec};
 use serde_json::Value as Json;
@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 /// The JSON pointer and the value of a sensitive field.
 pub(crate) type Sensitive = (&'static str, Json);
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger` and other DGate crates.
 #[doc(hidden)]
 impl Spec {
     /// The sensitive field, if it is set.
@@ -23,7 +23,7 @@ impl Spec {
         }
     }
 
-    /// The declared fields and the sensitive one, as a backup contains them.
+    /// Serializes the declared fields and the sensitive field, for backups.
     pub fn to_json_with_sensitive(&self) -> Json {
         self.to_json_with(match self {
             Self::Consumer(consumer) => {
@@ -34,8 +34,8 @@ impl Spec {
         })
     }
 
-    /// Everything that is stored of a resource, for the other nodes of a cluster.
-    pub fn to_whole_json(&self) -> Json {
+    /// Serializes all stored fields, for replication to other cluster nodes.
+    pub fn to_replicated_json(&self) -> Json {
         self.to_json_with(self.sensitive())
     }
 
@@ -50,8 +50,7 @@ impl Spec {
         json
     }
 
-    /// Keeps the stored sensitive field if the new version omits it, because clients cannot read and return it. The
-    /// same goes for the contents of assets.
+    /// Copies the stored sensitive field or asset contents if the new version omits them, because clients cannot read these values to send them back.
     pub fn keep_sensitive(&mut self, stored: &Self) {
         match (self, stored) {
             (Self::Secret(new), Self::Secret(old)) if new.data.is_none() => {
@@ -75,7 +74,7 @@ impl Spec {
         }
     }
 
-    /// Removes `credentials` of a consumer and `data` of a secret, so that the stored value is kept.
+    /// Removes a consumer's `credentials` or a secret's `data`, so that the stored value is kept.
     pub fn leave_out_credentials(&mut self) {
         match self {
             Self::Consumer(consumer) => consumer.credentials = None,
@@ -84,7 +83,7 @@ impl Spec {
         }
     }
 
-    /// Copies `credentials` of a consumer or `data` of a secret.
+    /// Copies a consumer's `credentials` or a secret's `data` from another version.
     pub fn take_credentials(&mut self, from: &Self) {
         match (self, from) {
             (Self::Consumer(to), Self::Consumer(from)) => {
@@ -96,7 +95,7 @@ impl Spec {
     }
 
     /// The pointer and error message for a required sensitive field that is neither set nor stored.
-    pub fn lacks_sensitive(&self) -> Option<(&'static str, &'static str)> {
+    pub fn missing_sensitive_field(&self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Secret(secret) if secret.data.is_none() => Some((
                 "/data",

@@ -107,7 +107,7 @@ pub struct Service {
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
@@ -130,7 +130,7 @@ impl Default for RequireAuth {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-snapshot`.
 #[doc(hidden)]
 impl RequireAuth {
     pub fn is_enabled(&self) -> bool {
@@ -146,7 +146,7 @@ impl RequireAuth {
         }
     }
 
-    /// The layer that enforces the setting, unless it is off.
+    /// Returns the layer that enforces the setting, or `None` if it is disabled.
     ///
     /// # Errors
     /// The list is empty, or a prefix is invalid.

@@ -1,5 +1,6 @@
-//! A sorted map whose clones share their unchanged parts. The state and the compiler keep their resources in it, so a
-//! change copies about a hundred entries, and [`SharedMap::differences`] finds it again without reading the others.
+//! A sorted copy-on-write map, in which the state and the compiler store their resources.
+//!
+//! Clones share unchanged chunks, so a modification copies only about a hundred entries, and [`SharedMap::differences`] can skip the shared chunks.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -9,8 +10,9 @@ use std::sync::Arc;
 /// Maximum number of entries in a chunk.
 const CHUNK: usize = 96;
 
+/// A sorted map that is cheap to clone and to compare with its clones.
 pub struct SharedMap<K, V> {
-    /// In the order of the keys. No chunk is empty.
+    /// Non-empty chunks in key order.
     chunks: Vec<Arc<Vec<(K, V)>>>,
 }
 
@@ -58,7 +60,7 @@ impl<K, V> SharedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
-    /// The chunk for a key, and the place in it that the key has or would have.
+    /// Returns the index of the chunk for `key`, and the result of a binary search in that chunk.
     fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
     where
         K: Borrow<Q>,
@@ -96,7 +98,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(&mut Arc::make_mut(&mut self.chunks[chunk])[at].1)
     }
 
-    /// Changes the value of a key, which starts as the default.
+    /// Modifies the value of a key, inserting the default value if the key is absent.
     pub fn update(&mut self, key: &K, change: impl FnOnce(&mut V))
     where
         V: Default,
@@ -109,7 +111,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.insert(key.clone(), value);
     }
 
-    /// The entries from this key on.
+    /// Iterates over the entries whose keys are greater than or equal to `key`.
     pub fn iter_from<'a>(
         &'a self,
         key: &K,
@@ -126,7 +128,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         };
         match at {
             Ok(at) => entries[at].1 = value,
-            // Keys that come in order fill their chunks.
+            // Start a new chunk instead of splitting, so that sequential inserts produce full chunks.
             Err(CHUNK) if is_last => self.chunks.push(Arc::new(vec![(key, value)])),
             Err(at) => {
                 if entries.len() == entries.capacity() {
@@ -156,8 +158,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(value)
     }
 
-    /// Removes the keys that `keep` rejects. It must decide alike for all keys of a group, which must be neighbours, so
-    /// that most keys need not be read.
+    /// Retains the keys for which `keep` returns `true`.
+    ///
+    /// The keys of a group must be contiguous, and `keep` must return the same result for all of them. A chunk that lies within one group then needs only one call.
     pub(crate) fn retain_groups(
         &mut self,
         is_same_group: impl Fn(&K, &K) -> bool,
@@ -177,7 +180,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         });
     }
 
-    /// The keys, in order, whose values differ in a `newer` map: each with its value here and there.
+    /// Returns `(key, old value, new value)` for each entry that differs in `newer`, in key order.
     pub fn differences<'a>(
         &'a self,
         newer: &'a Self,
@@ -228,7 +231,7 @@ impl<'a, T> Cursor<'a, T> {
         Self { chunks, index: 0 }
     }
 
-    /// The first chunk, if none of its entries is taken.
+    /// Returns the current chunk if the cursor is at its start.
     fn whole_chunk(&self) -> Option<&'a Arc<Vec<T>>> {
         if self.index > 0 {
             return None;

@@ -1,5 +1,6 @@
-//! Reads the resources in a store. A start may read hundreds of thousands of routes and consumers. Their schema was checked
-//! when they were written, and checking it again would take three times as long as serde alone.
+//! A fast path for deserializing stored resources.
+//!
+//! Startup may read hundreds of thousands of routes and consumers. They were validated when they were written, and validating them against the schema again would take three times as long as serde alone.
 
 use super::{Kind, Spec};
 use crate::input::{Diagnostic, Node};
@@ -7,10 +8,11 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 impl Spec {
-    /// Like [`Self::stored`], for what a gateway has written itself.
+    /// Like [`Self::stored`], but skips schema validation where possible. Only use this for JSON that a gateway has written.
     ///
     /// # Errors
     /// The resource has a field or a value that this release cannot read.
+    // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub fn from_stored_json(kind: Kind, json: Json) -> Result<Self, Vec<Diagnostic>> {
         let Some(mut spec) = without_schema(kind, &json) else {
@@ -21,10 +23,10 @@ impl Spec {
     }
 }
 
-/// `None` if serde is not enough, as for the `env` of a route's module, or for the position of an error.
+/// Deserializes with serde alone. Returns `None` if the slow path is needed, for example for a route's module `env` or to locate an error.
 fn without_schema(kind: Kind, json: &Json) -> Option<Spec> {
     match kind {
-        // Only the schema says where null stands for a field that is left out.
+        // The schema determines where `null` is equivalent to an omitted field.
         _ if has_null(json) => None,
         Kind::Route => Box::deserialize(json).ok().map(Spec::Route),
         Kind::Consumer => Box::deserialize(json).ok().map(Spec::Consumer),

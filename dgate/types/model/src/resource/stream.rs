@@ -1,7 +1,7 @@
-//! A stream: forwards the TCP connections of some ports or server names to a service.
+//! The `stream` resource, which forwards TCP connections to a service by port or TLS server name.
 
 use super::declared::Declared;
-use super::{Spec, default_namespace, is_default, wrong_field};
+use super::{Spec, default_namespace, field_error, is_default};
 use crate::input::{Diagnostic, NAME, Node};
 use dgate_core::units::{Duration, Limit};
 use schemars::JsonSchema;
@@ -54,7 +54,7 @@ pub struct Stream {
     /// Labels for filtering lists.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
@@ -74,7 +74,8 @@ pub enum StreamTls {
 }
 
 impl Spec {
-    /// Whether it is a service with a `tcp://` URL, which only streams can use.
+    /// Returns whether this is a service with a `tcp://` URL, which only streams can use.
+    // Internal API, used by `dgate-control` and other DGate crates.
     #[doc(hidden)]
     pub fn is_tcp_service(&self) -> bool {
         let Self::Service(service) = self else {
@@ -94,10 +95,10 @@ impl Stream {
         limit.get().map(Into::into)
     }
 
-    /// The errors that a schema cannot express.
+    /// Validates the constraints that the schema cannot express.
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
-        let mut report = |field, detail| errors.push(wrong_field(node, prefix, field, detail));
+        let mut report = |field, detail| errors.push(field_error(node, prefix, field, detail));
         if self.ports.is_empty() && self.hosts.is_empty() {
             report(
                 "ports",

@@ -1,12 +1,12 @@
-//! Certificates as listeners use them. The snapshot and ACME provide them, and the server does the handshakes.
+//! TLS certificate types for listeners. The snapshot and ACME crates provide the certificates, and the server uses them for handshakes.
 
 #[cfg(feature = "tls")]
-mod facts;
+mod metadata;
 #[cfg(feature = "tls")]
 mod served;
 
 #[cfg(feature = "tls")]
-pub use facts::CertificateFacts;
+pub use metadata::CertificateFacts;
 #[cfg(feature = "tls")]
 pub use served::{FixedCertificate, Handshake, PROVIDER, Served, TlsError, server_config};
 

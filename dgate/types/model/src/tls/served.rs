@@ -1,7 +1,7 @@
-//! Converts PEM texts for rustls. Every configuration for a handshake is made here, so all have the same settings.
+//! Loads server certificates and builds their rustls configurations. Every handshake configuration is created here, so all use the same settings.
 
 use super::ClientAuth;
-use super::facts::CertificateFacts;
+use super::metadata::CertificateFacts;
 use dgate_core::pem;
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
@@ -13,7 +13,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::sync::{Arc, LazyLock};
 
-/// Shared by all domains.
+/// The cryptography provider that all domains share.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(default_provider()));
 
 /// The error returned when a certificate cannot be used. Messages never contain key material.
@@ -32,12 +32,16 @@ pub enum TlsError {
 }
 
 /// A server certificate, with a TLS configuration that does not request client certificates.
+#[doc(alias = "ServerCertificate")]
 #[derive(Clone, Debug)]
 pub struct Served {
+    // Internal API, used by `dgate-snapshot` and other DGate crates.
     #[doc(hidden)]
     pub cert: Arc<CertifiedKey>,
+    // Internal API, used by `dgate-snapshot` and other DGate crates.
     #[doc(hidden)]
     pub config: Arc<ServerConfig>,
+    // Internal API, used by `dgate-acme` and other DGate crates.
     #[doc(hidden)]
     pub facts: Option<Arc<CertificateFacts>>,
 }
@@ -46,7 +50,7 @@ impl Served {
     /// Reads a certificate chain and its private key in PEM format.
     ///
     /// # Errors
-    /// An error in the certificate or in the key.
+    /// Fails if the certificate or key is invalid, or they do not match.
     pub fn from_pem(cert: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let chain = pem::certificates(cert).map_err(|e| TlsError::Certificate(e.to_string()))?;
         let key = pem::private_key(key).map_err(|e| TlsError::Key(e.to_string()))?;
@@ -54,7 +58,7 @@ impl Served {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-acme` and other DGate crates.
 #[doc(hidden)]
 impl Served {
     pub fn from_der(
@@ -84,14 +88,14 @@ impl Served {
         })
     }
 
-    /// Whether clients accept the dates of the certificate.
+    /// Returns whether the certificate is within its validity period.
     pub fn is_current(&self) -> bool {
         self.facts
             .as_deref()
             .is_none_or(CertificateFacts::is_current)
     }
 
-    /// Whether clients accept the certificate for this name. `*` matches one label (RFC 9525 §6.3).
+    /// Returns whether the certificate is valid for a hostname. `*` matches one label (RFC 9525 §6.3).
     pub fn is_for(&self, name: &str) -> bool {
         let leaf = self.cert.cert.first().map(ParsedCertificate::try_from);
         let Some(Ok(leaf)) = leaf else {
@@ -113,7 +117,7 @@ pub struct Handshake {
     pub client_auth: Option<Arc<ClientAuth>>,
 }
 
-/// A configuration with its own tickets. `verifier` makes it request a client certificate.
+/// Builds a server configuration with its own session ticket keys. With a `verifier`, it requests a client certificate.
 pub fn server_config(
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     cert: Option<Arc<CertifiedKey>>,
@@ -133,7 +137,7 @@ pub fn server_config(
     config.max_early_data_size = 0;
     // Older TLS 1.2 clients have no extended master secret, and nginx accepts them.
     config.require_ems = false;
-    // A client uses a ticket once, and often opens two connections. OpenSSL sends as many.
+    // Send two tickets, as OpenSSL does, because each is single-use and clients often open two connections.
     config.send_tls13_tickets = 2;
     // Only TLS 1.2 clients without tickets need rustls's cache of 256 sessions, so it stays that small.
     // Stateless tickets need only one pair of keys per domain, regardless of the number of clients.
@@ -141,7 +145,7 @@ pub fn server_config(
     Ok(Arc::new(config))
 }
 
-/// Returns one certificate for every name, because the name was checked before.
+/// Resolves every server name to the same certificate, which was already selected by SNI.
 #[derive(Debug)]
 pub struct FixedCertificate(pub Option<Arc<CertifiedKey>>);
 

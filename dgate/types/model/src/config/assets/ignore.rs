@@ -1,10 +1,10 @@
-//! `.assetsignore`, which has the syntax of `.gitignore`. As in wrangler, case does not count.
+//! Parses and matches `.assetsignore`, which uses `.gitignore` syntax. As in Wrangler, matching is case-insensitive.
 
 use crate::input::text::numbered_lines;
 use dgate_core::content::is_hidden_name;
 use regex::{Regex, RegexBuilder};
 
-/// The patterns of a file, in their order.
+/// The patterns of an ignore file, in file order.
 pub(super) struct IgnoreList(Vec<Pattern>);
 
 struct Pattern {
@@ -14,7 +14,7 @@ struct Pattern {
 }
 
 impl IgnoreList {
-    /// An invalid pattern is an error, because ignoring it would publish files.
+    /// Parses an ignore file. An invalid pattern is an error, because skipping it could publish private files.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut patterns = Vec::new();
         for (_, line) in numbered_lines(text) {
@@ -35,7 +35,7 @@ impl IgnoreList {
         };
         let last = self.0.iter().rfind(matches);
         match last {
-            // A hidden file that a pattern asks for is listed, so that its module gets the warning about it.
+            // A negated pattern can include a hidden file, which then causes a warning on its module.
             Some(pattern) => !pattern.is_negated,
             None => path.rsplit('/').next().is_some_and(is_hidden_name),
         }
@@ -68,7 +68,7 @@ impl Pattern {
     }
 }
 
-/// Adds the regular expression for the name of one file or folder.
+/// Appends the regular expression for one path component.
 fn push_name(source: &mut String, name: &str) {
     source.push('/');
     let mut chars = name.chars();

@@ -1,5 +1,4 @@
-//! Reads `assets.directory` of the modules in a bundle, and replaces it with the files of that folder. The rest of the
-//! program knows only `files` and `contents`.
+//! Loads static assets from disk. Each module's `assets.directory` in a bundle is replaced with `files` and `contents`, so no other code needs to handle directories.
 
 mod ignore;
 
@@ -13,27 +12,26 @@ use std::path::{Path, PathBuf};
 
 const IGNORE_FILE: &str = ".assetsignore";
 
-/// The files beside hidden ones that are never served by mistake, also if the folder is a whole project. `!NAME` in the
-/// ignore file serves one.
-const USUALLY_IGNORED: &str =
+/// Files that are ignored by default, in addition to hidden files, in case the assets directory is the project root. `!NAME` in the ignore file overrides an entry.
+const DEFAULT_IGNORES: &str =
     "/_headers\n/_redirects\n/dgate.yaml\n/wrangler.json\n/wrangler.jsonc\n/wrangler.toml";
 
-/// Maximum number of entries in the folders that links show once more. Two links to the next folder double them at each
-/// level, and empty folders never reach the limit of files.
+/// The maximum number of directory entries revisited through symbolic links. Links can multiply the entries exponentially, and empty directories never trigger the file limit.
 const MAX_REPEATED_ENTRIES: usize = 2 * MAX_ASSET_FILES;
 
-/// The start of the keys of assets among the files of a bundle.
+/// The key prefix for asset paths in a bundle's map of input files.
 const KEY_PREFIX: &str = "asset ";
 
-/// Whether a folder of assets is among the files of a bundle.
+/// Returns whether a bundle's input files include an assets directory.
 pub fn has_assets(files: &BTreeMap<String, PathBuf>) -> bool {
     files.keys().any(|key| key.starts_with(KEY_PREFIX))
 }
 
-/// The start of the keys of warnings about links. Their paths are those of the ignore files that could list them.
+/// The key prefix for symbolic link warnings in the same map. The value is the ignore file that could exclude the link.
 const LINK_PREFIX: &str = "link ";
 
-/// A warning for each symbolic link that brings files from elsewhere into a folder of assets.
+/// Returns a warning for each symbolic link that points outside its assets directory.
+// Internal API, used by `dgate-cli` and `dgate-program`.
 #[doc(hidden)]
 pub fn asset_link_warnings(files: &BTreeMap<String, PathBuf>) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -48,8 +46,9 @@ pub fn asset_link_warnings(files: &BTreeMap<String, PathBuf>) -> Vec<String> {
     warnings
 }
 
-/// Replaces each `assets.directory`. `dir` gets the position of a relative path, and returns its base. `files` gets the
-/// paths that were read, under keys that are not JSON pointers, and a path in each folder, so that it can be watched.
+/// Replaces each `assets.directory` with its contents. `dir` returns the base directory for a relative path at a given position.
+///
+/// Every file that was read, and one path in each directory, is added to `files` so that it can be watched. These keys are not JSON pointers.
 ///
 /// Returns the errors, with pointers from the root of the bundle.
 pub fn inline_assets(
@@ -85,13 +84,13 @@ pub fn inline_assets(
     errors
 }
 
-/// Sets the fields that a folder stands for. Adds the paths to watch, and the links that leave the folder, to `files`.
+/// Populates `assets` from the directory `root`. Adds the paths to watch and any external links to `files`.
 fn fill(
     assets: &mut Node,
     root: &Path,
     files: &mut BTreeMap<String, PathBuf>,
 ) -> Result<(), String> {
-    // Drops each `.` after the start, for messages.
+    // Normalize away `.` components for cleaner error messages.
     let root: PathBuf = root.components().collect();
     if !root.is_dir() {
         let root = root.display();
@@ -109,15 +108,15 @@ fn fill(
         ));
     }
     let patterns = patterns.unwrap_or_default();
-    let ignored = IgnoreList::parse(&format!("{USUALLY_IGNORED}\n{patterns}"));
+    let ignored = IgnoreList::parse(&format!("{DEFAULT_IGNORES}\n{patterns}"));
     let mut listing = Listing {
-        ignored: ignored.map_err(|error| failed(&ignore_file, error))?,
+        ignored: ignored.map_err(|error| path_error(&ignore_file, error))?,
         files: Vec::new(),
         inputs: Vec::new(),
         ancestors: Vec::new(),
         listed_folders: HashSet::new(),
         repeated_entries: 0,
-        outward_links: Vec::new(),
+        external_links: Vec::new(),
     };
     for field in ["headers", "redirects"] {
         let file = root.join(format!("_{field}"));
@@ -133,18 +132,18 @@ fn fill(
     for input in listing.inputs {
         files.insert(format!("{KEY_PREFIX}{}", input.display()), input);
     }
-    for link in listing.outward_links {
+    for link in listing.external_links {
         files.insert(format!("{LINK_PREFIX}{link}"), ignore_file.clone());
     }
     Ok(())
 }
 
-/// Does not read a file that validation would refuse in any encoding. UTF-16 has up to twice the bytes, and its mark.
+/// Reads `_headers` or `_redirects`, unless it is too large to be valid in any encoding. UTF-16 takes up to twice the bytes, plus a byte order mark.
 fn optional_rules(path: &Path) -> Result<Option<String>, String> {
     let size = path.metadata().map_or(0, |metadata| metadata.len());
     if size > 2 * MAX_RULES.bytes() + 2 {
         let detail = format!("the file is larger than {MAX_RULES}: remove rules");
-        return Err(failed(path, detail));
+        return Err(path_error(path, detail));
     }
     optional_text(path)
 }
@@ -154,10 +153,10 @@ fn optional_text(path: &Path) -> Result<Option<String>, String> {
         return Ok(None);
     }
     let read = || -> io::Result<String> { Ok(text::decode(&std::fs::read(path)?)?.into_owned()) };
-    read().map(Some).map_err(|error| failed(path, error))
+    read().map(Some).map_err(|error| path_error(path, error))
 }
 
-fn failed(path: &Path, error: impl std::fmt::Display) -> String {
+fn path_error(path: &Path, error: impl std::fmt::Display) -> String {
     format!("{}: {error}", path.display())
 }
 
@@ -166,17 +165,17 @@ struct Listing {
     ignored: IgnoreList,
     files: Vec<ListedFile>,
     inputs: Vec<PathBuf>,
-    /// The real paths of the folders that are being listed. The first one is the root.
+    /// The canonical paths of the directories being traversed, starting with the root.
     ancestors: Vec<PathBuf>,
-    /// The real paths of all folders so far.
+    /// The canonical paths of all visited directories.
     listed_folders: HashSet<PathBuf>,
     repeated_entries: usize,
     /// A description of each link whose target is outside the root.
-    outward_links: Vec<String>,
+    external_links: Vec<String>,
 }
 
 struct ListedFile {
-    /// The path in URLs, not encoded.
+    /// The URL path, without percent-encoding.
     path: String,
     file: PathBuf,
     size: u64,
@@ -185,30 +184,31 @@ struct ListedFile {
 impl Listing {
     /// Adds a folder whose files are served below `prefix`. Links are followed, as wrangler does.
     ///
-    /// `folder` is the path that people know. `direct` leads there without the links before it, which are slow to follow
-    /// again for each entry.
-    fn add_folder(&mut self, folder: &Path, direct: &Path, prefix: &str) -> Result<(), String> {
-        let real = direct
+    /// `folder` is the user-facing path. `resolved` is the same location with its parents' links resolved, which avoids following them again for every entry.
+    fn add_folder(&mut self, folder: &Path, resolved: &Path, prefix: &str) -> Result<(), String> {
+        let canonical = resolved
             .canonicalize()
-            .map_err(|error| failed(folder, error))?;
-        if self.ancestors.contains(&real) {
-            return Err(failed(
+            .map_err(|error| path_error(folder, error))?;
+        if self.ancestors.contains(&canonical) {
+            return Err(path_error(
                 folder,
                 "links form a loop here: remove one, or list it in `.assetsignore`",
             ));
         }
-        let is_repeated = !self.listed_folders.insert(real.clone());
-        let entries = real.read_dir().map_err(|error| failed(folder, error))?;
-        self.ancestors.push(real);
+        let is_repeated = !self.listed_folders.insert(canonical.clone());
+        let entries = canonical
+            .read_dir()
+            .map_err(|error| path_error(folder, error))?;
+        self.ancestors.push(canonical);
         self.inputs.push(folder.join(IGNORE_FILE));
         for entry in entries {
-            let entry = entry.map_err(|error| failed(folder, error))?;
+            let entry = entry.map_err(|error| path_error(folder, error))?;
             self.repeated_entries += usize::from(is_repeated);
             if self.repeated_entries > MAX_REPEATED_ENTRIES {
                 let detail = format!(
                     "links repeat more than {MAX_REPEATED_ENTRIES} files and folders: remove some, or list them in `.assetsignore`"
                 );
-                return Err(failed(folder, detail));
+                return Err(path_error(folder, detail));
             }
             let path = format!("{prefix}/{}", entry.file_name().to_string_lossy());
             self.add_entry(folder.join(entry.file_name()), &entry.path(), path)?;
@@ -217,21 +217,21 @@ impl Listing {
         Ok(())
     }
 
-    fn add_entry(&mut self, file: PathBuf, direct: &Path, path: String) -> Result<(), String> {
-        if self.ignored.ignores(&path, direct.is_dir()) {
+    fn add_entry(&mut self, file: PathBuf, resolved: &Path, path: String) -> Result<(), String> {
+        if self.ignored.ignores(&path, resolved.is_dir()) {
             return Ok(());
         }
-        let metadata = match direct.metadata() {
+        let metadata = match resolved.metadata() {
             Ok(metadata) => metadata,
-            // A link without a target, such as the lock of an editor.
+            // Skip dangling links, such as an editor's lock file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(failed(&file, error)),
+            Err(error) => return Err(path_error(&file, error)),
         };
-        if direct.is_symlink() {
-            self.note_link(&file, direct, &path)?;
+        if resolved.is_symlink() {
+            self.record_external_link(&file, resolved, &path)?;
         }
         if metadata.is_dir() {
-            return self.add_folder(&file, direct, &path);
+            return self.add_folder(&file, resolved, &path);
         }
         if !metadata.is_file() {
             return Ok(());
@@ -248,8 +248,15 @@ impl Listing {
         Ok(())
     }
 
-    fn note_link(&mut self, link: &Path, direct: &Path, path: &str) -> Result<(), String> {
-        let target = direct.canonicalize().map_err(|error| failed(link, error))?;
+    fn record_external_link(
+        &mut self,
+        link: &Path,
+        resolved: &Path,
+        path: &str,
+    ) -> Result<(), String> {
+        let target = resolved
+            .canonicalize()
+            .map_err(|error| path_error(link, error))?;
         if self
             .ancestors
             .first()
@@ -257,7 +264,7 @@ impl Listing {
         {
             return Ok(());
         }
-        self.outward_links.push(format!(
+        self.external_links.push(format!(
             "the link {} leaves the folder of the assets, and publishes {} at {path}",
             link.display(),
             target.display()
@@ -283,7 +290,7 @@ impl Listing {
         let mut assets = Assets::default();
         for listed in &self.files {
             let content =
-                std::fs::read(&listed.file).map_err(|error| failed(&listed.file, error))?;
+                std::fs::read(&listed.file).map_err(|error| path_error(&listed.file, error))?;
             let hash = assets.contents.insert(content);
             assets.files.insert(listed.path.clone(), hash);
         }

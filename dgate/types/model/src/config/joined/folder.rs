@@ -1,4 +1,4 @@
-//! Finds the YAML files in a folder and below it.
+//! Recursively finds the YAML files in a directory.
 
 use std::collections::{HashSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -7,14 +7,13 @@ use std::{fs, io};
 use super::super::load::ConfigError;
 use crate::input::Format;
 
-/// Maximum number of files and folders that are looked at. A folder with more is probably the wrong one.
+/// The maximum number of directory entries to scan. A larger directory was probably given by mistake.
 const MAX_ENTRIES: usize = 200_000;
 
-/// Replaces each folder with its YAML files, sorted by path. A folder leaves out the files that are named in `paths` or
-/// `except`, and those that it or another one has by a second name.
+/// Replaces each directory in `paths` with its YAML files, sorted by path. Skips files that are listed explicitly in `paths` or `except`, or were already found through another path.
 ///
 /// # Errors
-/// A folder cannot be read, has a broken link, or has no YAML file.
+/// Fails if a directory is unreadable, contains a broken link, or contains no YAML files.
 pub fn with_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathBuf>, ConfigError> {
     let is_folder = |path: &Path| path != Path::new("-") && path.is_dir();
     let named = paths.iter().chain(except).filter(|path| !is_folder(path));
@@ -41,7 +40,7 @@ pub fn with_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathBuf
     Ok(all)
 }
 
-/// The YAML files with their real paths. Those behind symbolic links come last, so a file is known by its own name.
+/// Returns each YAML file with its canonical path. Symbolic links come last, so that deduplication prefers a file's direct path.
 fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
     let mut files = Vec::new();
     let mut visited = HashSet::new();
@@ -50,7 +49,7 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
     let real_root = root.canonicalize().map_err(read_error(root))?;
     while let Some(path) = pending.pop_front() {
         let is_yaml = Format::from_path(&path) == Some(Format::Yaml);
-        // A broken link may stand for a folder, whose resources `--owner` would delete.
+        // A broken link is an error, because skipping a linked directory would make `--owner` delete its resources.
         let real = path.canonicalize().map_err(|error| {
             if path.is_symlink() {
                 io::Error::other(format!(
@@ -64,7 +63,7 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
         if !real.is_dir() {
             if is_yaml && !real.is_file() {
                 return Err(read_error(&path)(io::Error::other(
-                    "not a regular file: give it by name",
+                    "not a regular file: pass its path explicitly",
                 )));
             }
             if is_yaml {
@@ -72,7 +71,7 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
             }
             continue;
         }
-        // A link to a parent would bring everything beside the folder.
+        // Following a link to an ancestor would include all of the root's siblings.
         let is_parent = real != real_root && real_root.starts_with(&real);
         if is_parent || !visited.insert(real) {
             continue;
@@ -82,13 +81,13 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
         count += entries.len();
         if count > MAX_ENTRIES {
             let cause = format!(
-                "the folder has more than {MAX_ENTRIES} files: name the one with the bundles"
+                "the folder has more than {MAX_ENTRIES} files: specify the folder that contains the bundles"
             );
             return Err(read_error(root)(io::Error::other(cause)));
         }
         entries.sort_by_cached_key(fs::DirEntry::file_name);
         for entry in entries {
-            // This also leaves out `..data` of a ConfigMap, whose files have links beside it.
+            // This also skips a Kubernetes ConfigMap's `..data` directory, whose files are linked from its parent.
             let name = entry.file_name();
             if name.as_encoded_bytes().starts_with(b".") || name == "node_modules" {
                 continue;

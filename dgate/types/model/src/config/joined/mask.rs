@@ -1,30 +1,29 @@
-//! Hides the values of variables in the output of `dgate diff --hide-variables`.
+//! Hides the values of environment variables in the output of `dgate diff --hide-variables`.
 //!
-//! A value is found by its field, not by its text: the old value of a variable is unknown, and a short one occurs
-//! everywhere.
+//! Values are located by field instead of by string search, because a variable's previous value is unknown and a short value would match too often.
 
 use std::collections::{HashMap, HashSet};
 
 use serde_json::Value as Json;
 
-use super::super::environment::{Environment, Substituted, VariableUse};
+use super::super::environment::{Environment, SubstitutionReport, VariableUse};
 use super::super::load::ConfigError;
-use super::{JoinedBundle, key_of, kind_of, split_item};
+use super::{JoinedBundle, key_of, kind_from_plural, split_item};
 use crate::input::{Node, join, steps};
 use crate::resource::Kind;
 
-/// Minimum length of a value that is also hidden inside other texts.
-const MIN_SEARCHED: usize = 6;
+/// The minimum length at which a value is also hidden where it occurs as a substring.
+const MIN_SUBSTRING_LEN: usize = 6;
 
-/// The fields with variables.
+/// Replaces the values of variables with their `${NAME}` expressions.
 #[derive(Default)]
 pub struct Mask {
-    /// For the kind and path of a resource, the pointers of its fields and their texts in the file.
+    /// Maps a resource's kind and path to the pointer and unexpanded value of each field with variables.
     fields: HashMap<(Kind, String), Vec<(String, String)>>,
-    /// Values with their `${NAME}`, the longest first.
+    /// Each variable's value and its `${NAME}` expression, longest value first.
     values: Vec<(String, String)>,
-    /// Whole fields that contain a value, with their texts in the file.
-    texts: HashMap<String, String>,
+    /// Maps expanded field values to their unexpanded form.
+    unexpanded: HashMap<String, String>,
 }
 
 impl Mask {
@@ -33,8 +32,8 @@ impl Mask {
         mask.add_values(&joined.uses);
         for usage in &joined.uses {
             let (item, field) = split_item(&usage.pointer);
-            let (tree, pointer) = joined.tree_of(item);
-            let kind = item.split('/').nth(1).and_then(kind_of);
+            let (tree, pointer) = joined.containing_tree(item);
+            let kind = item.split('/').nth(1).and_then(kind_from_plural);
             if let Some(key) = kind.and_then(|kind| key_of(kind, tree.at(pointer)?, None)) {
                 let fields = mask.fields.entry((key.kind, key.path())).or_default();
                 fields.push((field.to_owned(), usage.written.clone()));
@@ -44,8 +43,8 @@ impl Mask {
     }
 
     /// Adds the values of the variables in trees that are not part of the bundle.
-    pub fn learn_from(&mut self, trees: impl IntoIterator<Item = Node>, env: &Environment) {
-        let mut found = Substituted::default();
+    pub fn add_variables_from(&mut self, trees: impl IntoIterator<Item = Node>, env: &Environment) {
+        let mut found = SubstitutionReport::default();
         for mut tree in trees {
             env.substitute_at(&mut tree, "", &mut found);
         }
@@ -58,7 +57,7 @@ impl Mask {
             for (name, value) in usage.values.iter().filter(|(_, value)| !value.is_empty()) {
                 values.insert(value, name);
                 if let Some(text) = usage.expanded.as_ref().filter(|text| !text.is_empty()) {
-                    self.texts.insert(text.clone(), usage.written.clone());
+                    self.unexpanded.insert(text.clone(), usage.written.clone());
                 }
             }
         }
@@ -71,7 +70,7 @@ impl Mask {
             .sort_by(|a, b| b.0.len().cmp(&a.0.len()).then_with(|| a.cmp(b)));
     }
 
-    /// Hides values in the errors of files.
+    /// Hides variable values in a configuration error.
     pub fn error(&self, mut error: ConfigError) -> ConfigError {
         if let ConfigError::Invalid { problems, .. } = &mut error {
             for problem in problems {
@@ -81,16 +80,16 @@ impl Mask {
         error
     }
 
-    /// Hides values in a message. A quotation there may be shortened, have escapes, or be only a part of a value.
+    /// Hides variable values in a message, which may quote them in truncated, escaped or partial form.
     pub fn text(&self, text: &str) -> String {
         let hidden = self.hide_long_values(text);
         let quoted_variable = |quoted: &'_ str| {
             let start = quoted.split(['…', '\\']).next().unwrap_or_default();
             let is_cut = start.len() < quoted.len();
             let is_part = |value: &str| {
-                let head = &value[..value.floor_char_boundary(MIN_SEARCHED)];
+                let head = &value[..value.floor_char_boundary(MIN_SUBSTRING_LEN)];
                 value == quoted
-                    || start.len() >= MIN_SEARCHED && value.contains(start)
+                    || start.len() >= MIN_SUBSTRING_LEN && value.contains(start)
                     || is_cut && start.contains(head)
             };
             let found = self.values.iter().find(|(value, _)| is_part(value));
@@ -107,10 +106,10 @@ impl Mask {
         parts.collect::<Vec<_>>().join("`")
     }
 
-    /// The text in the file for a whole field, or for the names in a key. This also hides a short value inside them.
+    /// Returns the unexpanded form of a field value, or of each component of a resource key. This also hides short values.
     fn as_written<'a>(&'a self, text: &'a str) -> String {
-        let step = |step: &'a str| self.texts.get(step).map_or(step, String::as_str);
-        self.texts
+        let step = |step: &'a str| self.unexpanded.get(step).map_or(step, String::as_str);
+        self.unexpanded
             .get(text)
             .cloned()
             .unwrap_or_else(|| text.split('/').map(step).collect::<Vec<_>>().join("/"))
@@ -120,7 +119,7 @@ impl Mask {
         let long = self
             .values
             .iter()
-            .filter(|(value, _)| value.len() >= MIN_SEARCHED);
+            .filter(|(value, _)| value.len() >= MIN_SUBSTRING_LEN);
         long.fold(text.to_owned(), |text, (value, name)| {
             text.replace(value, name)
         })
@@ -137,7 +136,7 @@ impl Mask {
         let fields = self.fields.get(&(kind, key.to_owned()));
         let fields = fields.map(Vec::as_slice).unwrap_or_default();
         if change["op"] == "delete" {
-            // No file tells which of its values came from variables.
+            // Hide the whole resource, because no file shows which of its values came from variables.
             change["key"] = self.hide_long_values(key).into();
             change["before"] = Json::Null;
             return;
@@ -157,7 +156,7 @@ impl Mask {
                 new_value: new,
             });
         }
-        // The gateway may write a value in another place than the file.
+        // The gateway may normalize a value to a different path than the file uses.
         let has_moved = old.fields.iter().any(|field| field.new_value.is_none());
         each_scalar(&mut after, "", &mut |_, value| {
             if has_moved && let Json::String(text) = value {
@@ -191,18 +190,18 @@ impl Mask {
 
 /// A field with variables in the new version of a resource.
 struct MaskedField<'a> {
-    /// Its pointer without the indexes of lists.
+    /// The field's path without list indices.
     shape: Vec<String>,
-    /// Its text in the file.
+    /// The unexpanded value from the file.
     written: &'a str,
     new_value: Option<Json>,
 }
 
-/// What the new version of a resource tells about the values of the old one.
+/// Masks the old version of a resource based on which fields use variables in the new version.
 struct OldValueMask<'a> {
     mask: &'a Mask,
     fields: Vec<MaskedField<'a>>,
-    /// The values that the files show, as JSON.
+    /// The JSON-encoded values that appear literally in the files.
     public: HashSet<String>,
 }
 
@@ -220,7 +219,7 @@ impl OldValueMask<'_> {
         } else if self.public.contains(&value.to_string())
             && (value.is_string() || related().next().is_none())
         {
-            // The files show it anyway.
+            // The value appears literally in the files, so it is not secret.
         } else if let Some(MaskedField { written, .. }) = related().next() {
             *value = format!("{written} (old value)").into();
         } else if let Json::String(text) = value {
@@ -229,7 +228,7 @@ impl OldValueMask<'_> {
     }
 }
 
-/// The steps of a pointer, without the places in lists.
+/// Returns the segments of a pointer without list indices.
 fn shape(pointer: &str) -> Vec<String> {
     steps(pointer)
         .filter(|step| step.parse::<usize>().is_err())

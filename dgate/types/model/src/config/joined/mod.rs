@@ -1,17 +1,15 @@
 //! Joins the files of `apply`, `diff` and `check` into one bundle.
 //!
-//! A [`BundleReader`] gets the overlays, and then the files. It joins their lists, applies the overlays, and only then replaces
-//! variables and file references, so a value that an overlay replaces needs neither. Every value keeps a position that
-//! tells its file (`places.rs`).
+//! A [`BundleReader`] reads the overlays first and then the files. It concatenates the resource lists and applies the overlays before resolving variables and file references, so overridden values need not be resolvable. Every value keeps a position that identifies its file (`source_files.rs`).
 
 mod folder;
 mod mask;
 mod overlay;
 mod packed;
-mod places;
 mod reader;
 mod sensitive;
 mod single_resource;
+mod source_files;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -23,7 +21,7 @@ use super::load::Problem;
 use super::numbers::Variables;
 use crate::input::{Diagnostic, DiagnosticKind, Node, Span, Value, steps};
 use crate::resource::{Key, Kind};
-use places::SourceFiles;
+use source_files::SourceFiles;
 
 pub use folder::with_folders;
 pub use mask::Mask;
@@ -31,7 +29,7 @@ pub use packed::PackedDocument;
 pub use reader::{BundleReader, OnUnsetVariable, has_bundle, has_resources, has_settings};
 pub use single_resource::is_printed;
 
-/// The error for a `version` beside lists of resources.
+/// The error message for a `version` field in a bundle.
 const MISPLACED_VERSION: &str = "unknown field `version`: it belongs to a configuration file, where resources are \
     under `resources`: move them there, or remove `version`";
 
@@ -39,16 +37,16 @@ const MISPLACED_VERSION: &str = "unknown field `version`: it belongs to a config
 pub struct JoinedBundle {
     /// All kinds except documents.
     pub bundle: Node,
-    /// The files of the texts in [`Self::bundle`].
+    /// The files that were inlined into [`Self::bundle`].
     pub files: Files,
     pub documents: Vec<PackedDocument>,
-    /// Its warnings include those about omitted fields.
+    /// Pending type conversions and warnings, including warnings about omitted fields.
     pub variables: Variables,
     /// Whether one of the files is the output of `dgate get`.
     pub has_printed_resource: bool,
     /// The server settings in configuration files, such as `proxy.plugins`. They are not part of the bundle.
     pub skipped_settings: BTreeSet<String>,
-    places: SourceFiles,
+    source_files: SourceFiles,
     uses: Vec<VariableUse>,
     /// The pointers of the resources whose sensitive field is omitted.
     omitted: BTreeSet<String>,
@@ -63,7 +61,7 @@ impl Default for JoinedBundle {
             variables: Variables::default(),
             has_printed_resource: false,
             skipped_settings: BTreeSet::new(),
-            places: SourceFiles::default(),
+            source_files: SourceFiles::default(),
             uses: Vec::new(),
             omitted: BTreeSet::new(),
         }
@@ -71,7 +69,7 @@ impl Default for JoinedBundle {
 }
 
 impl JoinedBundle {
-    /// The number of resources, with documents.
+    /// Returns the number of resources, including documents.
     pub fn count(&self) -> usize {
         let lists = Kind::EVERY
             .iter()
@@ -81,11 +79,11 @@ impl JoinedBundle {
 
     /// The name of a file that is completely empty, without even a comment.
     pub fn empty_file(&self) -> Option<&Path> {
-        self.places.empty_file()
+        self.source_files.empty_file()
     }
 
-    /// The tree that has the value at `pointer`, and the pointer from there.
-    fn tree_of<'p>(&self, pointer: &'p str) -> (Cow<'_, Node>, &'p str) {
+    /// Returns the tree that contains the value at `pointer`, and the pointer relative to that tree.
+    fn containing_tree<'p>(&self, pointer: &'p str) -> (Cow<'_, Node>, &'p str) {
         let (item, rest) = split_item(pointer);
         let at = item
             .strip_prefix("/documents/")
@@ -96,12 +94,12 @@ impl JoinedBundle {
         }
     }
 
-    /// Gives an error its file and its position there. The pointer is one into the bundle with its documents.
+    /// Resolves a diagnostic's pointer to a file and position. The pointer may also refer to a document.
     pub fn problem(&self, error: &Diagnostic) -> Problem {
-        let (tree, pointer) = self.tree_of(&error.pointer);
+        let (tree, pointer) = self.containing_tree(&error.pointer);
         let detail = match &*error.pointer {
             "/version" => MISPLACED_VERSION.to_owned(),
-            _ => self.with_places(&error.detail),
+            _ => self.pointers_to_positions(&error.detail),
         };
         let problem = |file: Option<&Path>, span, detail: &str| Problem {
             diagnostic: Diagnostic::new(&error.pointer, span, detail),
@@ -117,14 +115,14 @@ impl JoinedBundle {
                 return problem(Some(file), at, message);
             }
             if let Some(node) = tree.at(pointer)
-                && let Some((file, start)) = self.places.find(node.span)
+                && let Some((file, start)) = self.source_files.find(node.span)
                 && let Some(value) = node.as_str()
                 && let Some(span) = place_in(&file.text, start, value, at)
             {
                 return problem(Some(&file.path), span, message);
             }
         }
-        // For an unknown field, the position of its name.
+        // Report an unknown field at its key instead of its value.
         let key = if DiagnosticKind::UnknownField.matches(&detail) {
             key_span(&tree, pointer)
         } else {
@@ -134,7 +132,7 @@ impl JoinedBundle {
             .span
             .or(key)
             .or_else(|| tree.diagnose(pointer, "").span);
-        match span.and_then(|span| self.places.find(span)) {
+        match span.and_then(|span| self.source_files.find(span)) {
             Some((file, span)) => problem(Some(&file.path), span, &detail),
             None => problem(None, Span::NONE, &detail),
         }
@@ -151,7 +149,7 @@ impl JoinedBundle {
         }
     }
 
-    /// One line for each warning.
+    /// Formats each warning as one line.
     pub fn warning_lines(&self) -> Vec<String> {
         let line = |mut warning: Diagnostic| {
             warning.detail.insert_str(0, "warning: ");
@@ -164,14 +162,14 @@ impl JoinedBundle {
     }
 
     /// Replaces pointers in a message (`first at /services/0`) with positions.
-    fn with_places(&self, detail: &str) -> String {
+    fn pointers_to_positions(&self, detail: &str) -> String {
         let place = |word: &str| {
             let is_item = word.starts_with('/') && word.matches('/').count() == 2;
             if !is_item {
                 return None;
             }
-            let (tree, pointer) = self.tree_of(word);
-            let (file, span) = self.places.find(tree.at(pointer)?.span)?;
+            let (tree, pointer) = self.containing_tree(word);
+            let (file, span) = self.source_files.find(tree.at(pointer)?.span)?;
             Some(format!("{}:{}", file.path.display(), span.known()?))
         };
         let words = detail.split(' ');
@@ -180,7 +178,7 @@ impl JoinedBundle {
     }
 }
 
-/// The position at the start of a message, after the name of the module that contains it: `module `a/b`: 2:9: what`.
+/// Splits a leading `LINE:COL` position from a message, skipping an optional module name prefix.
 pub fn split_position(detail: &str) -> Option<(Span, &str)> {
     let rest = match detail.strip_prefix("module `") {
         Some(named) => named.split_once("`: ")?.1,
@@ -199,7 +197,7 @@ fn key_span(tree: &Node, pointer: &str) -> Option<Span> {
     key.span.known()
 }
 
-/// Splits a pointer into that of a resource, and that of a value from there.
+/// Splits a pointer into the resource's pointer and the remainder within that resource.
 fn split_item(pointer: &str) -> (&str, &str) {
     let third = pointer.match_indices('/').nth(2);
     pointer.split_at(third.map_or(pointer.len(), |(at, _)| at))
@@ -213,12 +211,12 @@ fn resources_of_kind(bundle: &Node, kind: Kind) -> &[Node] {
     }
 }
 
-/// The kind whose list has this name.
-fn kind_of(list: &str) -> Option<Kind> {
+/// Looks up a kind by its plural name.
+fn kind_from_plural(list: &str) -> Option<Kind> {
     Kind::EVERY.into_iter().find(|kind| kind.plural() == list)
 }
 
-/// The key of a resource that is not validated yet. With `env`, its names may still have variables.
+/// Returns the key of an unvalidated resource. If `env` is given, variables in its names are expanded.
 pub fn key_of(kind: Kind, item: &Node, env: Option<&Environment>) -> Option<Key> {
     let text = |field: &str| {
         let text = item.get(field)?.as_str()?;
@@ -257,10 +255,10 @@ mod tests {
         let a = "services:\n  - name: a\n    urls: []\n";
         let b = "version: 1\nresources:\n  services:\n    - name: b\n      urls: [x]\n      nmae: 1\n  routes: []\n";
         let joined = joined(&[("a.yaml", a), ("b.yaml", b)]).unwrap();
-        let wanted = json!({
+        let expected = json!({
             "services": [{"name": "a", "urls": []}, {"name": "b", "urls": ["x"], "nmae": 1}], "routes": [],
         });
-        assert_eq!(joined.bundle.to_json(), wanted);
+        assert_eq!(joined.bundle.to_json(), expected);
         assert_eq!(joined.count(), 2);
         for (pointer, detail, line) in [
             ("/services/0/urls", "too few", "a.yaml:3:11: too few"),

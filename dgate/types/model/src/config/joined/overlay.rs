@@ -9,10 +9,10 @@ use crate::input::validate::nearest;
 use crate::input::{Diagnostic, Node, Value};
 use crate::resource::{Key, Kind};
 
-/// Maximum number of errors that suggest another name, because each one compares all names.
+/// The maximum number of errors with a spelling suggestion, because each suggestion compares all names.
 const MAX_SUGGESTIONS: usize = 10;
 
-/// The patches that have not found their resource yet, in the order of their files.
+/// The unapplied patches for each resource, in file order.
 #[derive(Default)]
 pub(super) struct Patches(BTreeMap<Key, Vec<Node>>);
 
@@ -20,7 +20,7 @@ impl Patches {
     /// Adds a patch.
     ///
     /// # Errors
-    /// It does not name its resource.
+    /// Fails if the patch does not identify its target resource.
     pub(super) fn add(
         &mut self,
         kind: Kind,
@@ -67,12 +67,12 @@ impl Patches {
         warnings
     }
 
-    /// The patches without a resource.
+    /// Returns the patches that matched no resource.
     pub(super) fn into_unused(self) -> impl Iterator<Item = Node> {
         self.0.into_values().flatten()
     }
 
-    /// The errors for patches without a resource. `declared` returns the keys of one kind.
+    /// Reports the patches that matched no resource. `declared` returns the declared keys of a kind.
     pub(super) fn unused(&self, declared: impl Fn(Kind) -> Vec<Key>) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         for (at, (key, patches)) in self.0.iter().enumerate() {
@@ -95,7 +95,7 @@ impl Patches {
     }
 }
 
-/// The warning for a patch whose `plugins` lack some of those that the resource has.
+/// Warns if a patch replaces `plugins` with a list that omits existing plugins.
 fn dropped_plugins(kind: Kind, item: &Node, patch: &Node) -> Option<Diagnostic> {
     let (field, new) = patch.entry("plugins")?;
     let mut dropped = plugin_names(item.get("plugins")?);
@@ -109,7 +109,7 @@ fn dropped_plugins(kind: Kind, item: &Node, patch: &Node) -> Option<Diagnostic> 
         1 => "plugin",
         _ => "plugins",
     };
-    // The names are those in the file, so they show no values of variables.
+    // These names are unexpanded, so the warning cannot leak variable values.
     let name = item.get("name")?.as_str()?;
     let path = match item.get("namespace").and_then(Node::as_str) {
         Some(namespace) => format!("{namespace}/{name}"),

@@ -1,9 +1,9 @@
-//! A document as JSON text. Its tree would need five times the memory, and a file may have very many documents.
+//! A compact representation of parsed documents. A file may contain very many documents, and a syntax tree takes five times the memory of its JSON.
 
-use super::places::each_span;
+use super::source_files::each_span;
 use crate::input::{Format, Node, Span, Value, parse};
 
-/// A document, with the positions of its values.
+/// A document stored as a JSON string, with the source positions of its keys and values.
 pub struct PackedDocument {
     json: Box<str>,
     spans: Box<[[u32; 2]]>,
@@ -28,7 +28,7 @@ impl PackedDocument {
         &self.json
     }
 
-    /// The tree again.
+    /// Rebuilds the syntax tree with its original positions.
     pub fn unpack(&self) -> Node {
         let mut node = parse(&self.json, Format::Json).unwrap_or(Node::new(Value::Null));
         let mut spans = self.spans.iter();
@@ -40,7 +40,7 @@ impl PackedDocument {
     }
 }
 
-/// Writes the fields in their order, which is that of the positions.
+/// Serializes a tree, preserving field order so that it matches the stored positions.
 fn write(node: &Node, json: &mut String) {
     match &node.value {
         Value::List(items) => {

@@ -1,36 +1,36 @@
-//! Reads files and overlays, and joins their lists.
+//! Reads bundle files and overlays, and merges them into one bundle.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
 
-use super::super::environment::{Environment, Substituted, escape_variables};
+use super::super::environment::{Environment, SubstitutionReport, escape_variables};
 use super::super::export_mark::{self, MarkedBundles};
 use super::super::load::{ConfigError, add_new_errors, base_dir, looks_like_bundle, parse_with};
 use super::super::{files, numbers};
 use super::overlay::Patches;
 use super::packed::PackedDocument;
-use super::places::shift;
 use super::single_resource::{into_bundle, is_printed};
-use super::{JoinedBundle, Mask, key_of, kind_of, resources_of_kind};
+use super::source_files::shift;
+use super::{JoinedBundle, Mask, key_of, kind_from_plural, resources_of_kind};
 use crate::input::{Diagnostic, Key, Node, Span, Value, is_extension, parse_all};
 use crate::resource::{self, Kind, read_bundle};
 
 /// What happens to a sensitive field whose variable is not set.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OnUnsetVariable {
-    /// It is an error.
+    /// Reports an error.
     Refuse,
-    /// The field is left out, with a warning.
+    /// Omits the field with a warning.
     Omit,
 }
 
 /// A namespace that a bundle has declared. Other bundles may repeat its name.
 struct KnownNamespace {
-    /// Its index in the joined list.
+    /// The namespace's index in the merged list.
     index: usize,
-    /// The number of the last bundle that has it.
+    /// The number of the last bundle that declared the namespace.
     last_bundle: usize,
 }
 
@@ -42,8 +42,8 @@ pub struct BundleReader<'e> {
     namespaces: HashMap<resource::Key, KnownNamespace>,
     bundle_count: usize,
     patches: Patches,
-    variables: Substituted,
-    /// Errors in the outline of a file.
+    variables: SubstitutionReport,
+    /// Errors in the top-level structure of a file.
     outline_errors: Vec<Diagnostic>,
     /// The files that could not be read or parsed.
     file_errors: Vec<ConfigError>,
@@ -59,7 +59,7 @@ impl<'e> BundleReader<'e> {
             namespaces: HashMap::new(),
             bundle_count: 0,
             patches: Patches::default(),
-            variables: Substituted::default(),
+            variables: SubstitutionReport::default(),
             outline_errors: Vec::new(),
             file_errors: Vec::new(),
             hides_variables: false,
@@ -77,9 +77,9 @@ impl<'e> BundleReader<'e> {
         self.file_errors.push(error);
     }
 
-    /// Adds an overlay. All overlays come before the first file.
+    /// Adds an overlay. All overlays must be added before the first file.
     pub fn overlay(&mut self, path: &Path, bytes: &[u8]) {
-        // Otherwise a program that has failed to write it would bring the values of staging to production.
+        // Reject empty overlays, or a failed generator script could deploy staging values to production.
         if bytes.trim_ascii().is_empty() {
             let detail = "the overlay is empty: write `{}` if it changes nothing";
             let error = Diagnostic::new("", Span::NONE, detail);
@@ -91,10 +91,10 @@ impl<'e> BundleReader<'e> {
         };
         let trees = self.parse(path, bytes, |this, item| patch(this, Kind::Document, item));
         for tree in trees {
-            for (key, span, items) in self.lists_of(tree) {
-                match kind_of(&key.text) {
+            for (key, span, items) in self.resource_lists(tree) {
+                match kind_from_plural(&key.text) {
                     Some(kind) => items.into_iter().for_each(|item| patch(self, kind, item)),
-                    None => self.refuse(key, list(span, items)),
+                    None => self.reject_field(key, list(span, items)),
                 }
             }
         }
@@ -111,17 +111,17 @@ impl<'e> BundleReader<'e> {
         }
     }
 
-    /// Adds the bundle of a backup, in which nothing is a variable.
+    /// Adds a backup's bundle, without variable substitution.
     pub fn backup(&mut self, path: &Path, mut bundle: Json) {
         escape_variables(&mut bundle);
         let mut tree = Node::from_json(&bundle);
         drop(bundle);
-        shift(&mut tree, self.joined.places.add(path, None));
+        shift(&mut tree, self.joined.source_files.add(path, None));
         self.bundle(tree);
     }
 
     fn parse(&mut self, path: &Path, bytes: &[u8], sink: impl Fn(&mut Self, Node)) -> Vec<Node> {
-        let offset = self.joined.places.add(path, Some(bytes));
+        let offset = self.joined.source_files.add(path, Some(bytes));
         let exports = exports_in(path, bytes);
         let mut sink = |mut item| {
             exports.escape_document(&mut item);
@@ -143,12 +143,12 @@ impl<'e> BundleReader<'e> {
     }
 
     /// The lists in one YAML document, each with its name and position.
-    fn lists_of(&mut self, tree: Node) -> Vec<(Key, Span, Vec<Node>)> {
+    fn resource_lists(&mut self, tree: Node) -> Vec<(Key, Span, Vec<Node>)> {
         let span = tree.span;
         if is_configuration(&tree) {
             self.joined.skipped_settings.extend(setting_names(&tree));
         }
-        let entries = entries_of(tree).unwrap_or_else(|detail| {
+        let entries = bundle_entries(tree).unwrap_or_else(|detail| {
             self.outline_errors.push(Diagnostic::new("", span, detail));
             Vec::new()
         });
@@ -160,22 +160,22 @@ impl<'e> BundleReader<'e> {
             match node.value {
                 Value::List(items) => lists.push((key, node.span, items)),
                 Value::Null => lists.push((key, node.span, Vec::new())),
-                _ => self.refuse(key, node),
+                _ => self.reject_field(key, node),
             }
         }
         lists
     }
 
     /// Reports a field that is not a list of resources.
-    fn refuse(&mut self, key: Key, node: Node) {
+    fn reject_field(&mut self, key: Key, node: Node) {
         let errors = read_bundle(&Node::new(Value::Map(vec![(key, node)]))).err();
         self.outline_errors.extend(errors.into_iter().flatten());
     }
 
     fn bundle(&mut self, tree: Node) {
         self.bundle_count += 1;
-        for (key, span, items) in self.lists_of(tree) {
-            let kind = kind_of(&key.text);
+        for (key, span, items) in self.resource_lists(tree) {
+            let kind = kind_from_plural(&key.text);
             if kind == Some(Kind::Document) {
                 items.into_iter().for_each(|item| self.document(item));
                 continue;
@@ -230,10 +230,10 @@ impl<'e> BundleReader<'e> {
     /// Applies the overlays, and replaces variables and file references.
     ///
     /// # Errors
-    /// The errors of all files, except those in resources that the gateway would report.
+    /// Returns the errors from all files. Validating individual resources is normally left to the gateway.
     pub fn finish(mut self, unset: OnUnsetVariable) -> Result<JoinedBundle, Vec<ConfigError>> {
         for (key, list) in &mut self.lists {
-            if let Some(kind) = kind_of(&key.text)
+            if let Some(kind) = kind_from_plural(&key.text)
                 && let Value::List(items) = &mut list.value
             {
                 for item in items {
@@ -257,7 +257,7 @@ impl<'e> BundleReader<'e> {
         if unset == OnUnsetVariable::Omit {
             joined.omit_unset(&mut errors);
         }
-        let folder = |span| match joined.places.find(span) {
+        let folder = |span| match joined.source_files.find(span) {
             Some((file, _)) => base_dir(&file.path),
             None => PathBuf::from("."),
         };
@@ -283,7 +283,7 @@ impl<'e> BundleReader<'e> {
             let mut error = ConfigError::from_problems(None, problems.collect());
             if self.hides_variables {
                 let mut mask = Mask::new(&joined);
-                mask.learn_from(self.patches.into_unused(), self.env);
+                mask.add_variables_from(self.patches.into_unused(), self.env);
                 error = mask.error(error);
             }
             self.file_errors.push(error);
@@ -307,9 +307,10 @@ fn is_only_name(item: &Node) -> bool {
 }
 
 fn is_configuration(tree: &Node) -> bool {
-    let has = |names: &[&str]| names.iter().any(|name| tree.get(name).is_some());
-    let has_settings = has(&["version", "proxy", "admin"]) && !has(&Kind::EVERY.map(Kind::plural));
-    !looks_like_bundle(tree) && (has(&["resources"]) || has_settings)
+    let has_any = |names: &[&str]| names.iter().any(|name| tree.get(name).is_some());
+    let has_settings =
+        has_any(&["version", "proxy", "admin"]) && !has_any(&Kind::EVERY.map(Kind::plural));
+    !looks_like_bundle(tree) && (has_any(&["resources"]) || has_settings)
 }
 
 /// The names of the server settings in a configuration file, up to two levels deep.
@@ -338,8 +339,8 @@ fn setting_names(tree: &Node) -> Vec<String> {
     names
 }
 
-/// The fields of a bundle. In a configuration file, only `resources` is one.
-fn entries_of(tree: Node) -> Result<Vec<(Key, Node)>, &'static str> {
+/// Returns the top-level fields of a bundle, or of a configuration file's `resources`.
+fn bundle_entries(tree: Node) -> Result<Vec<(Key, Node)>, &'static str> {
     const NO_MAP: &str = "a bundle is a map of lists, with keys such as `routes` and `services`";
     let is_config = is_configuration(&tree);
     match tree.value {
@@ -368,16 +369,16 @@ fn outlines(path: &Path, bytes: &[u8]) -> Option<Vec<Node>> {
     .ok()
 }
 
-/// Finds the exports in a file before it is read, because documents are read before the rest of their bundle.
+/// Finds export markers in a separate pass, because documents are streamed before the rest of their bundle is parsed.
 fn exports_in(path: &Path, bytes: &[u8]) -> MarkedBundles {
-    if !export_mark::may_be_in(bytes) {
+    if !export_mark::may_contain_marker(bytes) {
         return MarkedBundles::default();
     }
     MarkedBundles::new(&outlines(path, bytes).unwrap_or_default())
 }
 
-/// Whether a file is valid syntax, and one of its YAML documents passes a test.
-fn has(path: &Path, bytes: &[u8], test: fn(&Node) -> bool) -> bool {
+/// Returns whether a file parses and one of its YAML documents satisfies `test`.
+fn any_document(path: &Path, bytes: &[u8], test: fn(&Node) -> bool) -> bool {
     outlines(path, bytes).is_some_and(|trees| trees.iter().any(test))
 }
 
@@ -385,8 +386,7 @@ fn is_settings(tree: &Node) -> bool {
     tree.get("version").is_some() && !is_printed(tree)
 }
 
-/// Whether a file is a bundle, and not a configuration file. A syntax error counts too, because only a [`BundleReader`]
-/// finds one in a later YAML document.
+/// Returns whether a file is a bundle as opposed to a configuration file. Files with syntax errors count as bundles, because only a [`BundleReader`] can report an error in a later YAML document.
 pub fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
     outlines(path, bytes).is_none_or(|trees| {
         trees
@@ -398,12 +398,12 @@ pub fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
 
 /// Whether a file is a configuration file.
 pub fn has_settings(path: &Path, bytes: &[u8]) -> bool {
-    has(path, bytes, is_settings)
+    any_document(path, bytes, is_settings)
 }
 
 /// Whether a configuration file declares resources.
 pub fn has_resources(path: &Path, bytes: &[u8]) -> bool {
-    has(path, bytes, |tree| {
+    any_document(path, bytes, |tree| {
         tree.get("resources")
             .is_some_and(|node| node.value != Value::Null)
     })

@@ -1,5 +1,4 @@
-//! Lets `dgate check` and `dgate diff` read files whose sensitive fields are missing. Exports have none, and a pull
-//! request from a fork gets no secrets.
+//! Substitutes placeholders for missing sensitive fields, so that `dgate check` and `dgate diff` can validate the rest. Exports omit these fields, and CI runs for pull requests from forks have no access to secrets.
 
 use std::collections::BTreeSet;
 
@@ -12,72 +11,73 @@ use crate::input::{Diagnostic, Node, Value};
 use crate::resource::masks::{self, MASK};
 use crate::resource::{Key, Kind};
 
-/// A field that cannot be read back.
-struct Field {
+/// Describes a write-only resource field.
+struct SensitiveField {
     kind: Kind,
-    /// The pointer of its map in the resource.
-    within: &'static str,
-    /// Its name, and that of its form with a file.
+    /// The pointer of the enclosing map within the resource.
+    parent: &'static str,
+    /// The field's name, followed by its `_file` variant if it has one.
     names: &'static [&'static str],
-    /// The field that is invalid without it.
+    /// The public field, such as a certificate, that requires this one.
     public: Option<&'static str>,
-    /// The warning if it is absent. `None` if a resource is complete without it.
-    absent: Option<&'static str>,
+    /// The warning for a missing value, or `None` if the field is optional.
+    missing_warning: Option<&'static str>,
 }
 
-const FIELDS: [Field; 4] = [
-    Field {
+const FIELDS: [SensitiveField; 4] = [
+    SensitiveField {
         kind: Kind::Secret,
-        within: "",
+        parent: "",
         names: &["data"],
         public: None,
-        absent: Some("no `data`: it must already be stored"),
+        missing_warning: Some("no `data`: it must already be stored"),
     },
-    Field {
+    SensitiveField {
         kind: Kind::Domain,
-        within: "",
+        parent: "",
         names: &["key", "key_file"],
         public: Some("cert"),
-        absent: Some("`cert` without `key` is not checked: the key must already be stored"),
+        missing_warning: Some(
+            "`cert` without `key` is not checked: the key must already be stored",
+        ),
     },
-    Field {
+    SensitiveField {
         kind: Kind::Service,
-        within: "/tls",
+        parent: "/tls",
         names: &["client_key"],
         public: Some("client_cert"),
-        absent: Some(
+        missing_warning: Some(
             "`client_cert` without `client_key` is not checked: the key must already be stored",
         ),
     },
-    Field {
+    SensitiveField {
         kind: Kind::Consumer,
-        within: "",
+        parent: "",
         names: &["credentials"],
         public: None,
-        absent: None,
+        missing_warning: None,
     },
 ];
 
-/// The sensitive field that has the value at `pointer`, with its name.
-fn field_at(pointer: &str) -> Option<(&'static Field, &'static str)> {
+/// Returns the sensitive field that contains `pointer`, and the name that matched.
+fn field_at(pointer: &str) -> Option<(&'static SensitiveField, &'static str)> {
     let (item, rest) = split_item(pointer);
     let list = item.split('/').nth(1)?;
     let field = FIELDS.iter().find(|field| field.kind.plural() == list)?;
     let mut names = field.names.iter();
-    let name = names.find(|name| is_below(rest, &format!("{}/{name}", field.within)))?;
+    let name = names.find(|name| is_below(rest, &format!("{}/{name}", field.parent)))?;
     Some((field, name))
 }
 
 impl JoinedBundle {
-    /// Removes the sensitive fields with a variable that is not set, and their errors. CI systems pass a secret that
-    /// they withhold as an empty text, so that counts too.
+    /// Removes sensitive fields that use an unset variable, along with their errors. Empty variables count as unset, because CI systems pass withheld secrets as empty strings.
     pub(super) fn omit_unset(&mut self, errors: &mut Vec<Diagnostic>) {
         let mut maps = BTreeSet::new();
-        for one in &self.uses {
-            let Some(variable) = &one.missing else {
+        for usage in &self.uses {
+            let Some(variable) = &usage.missing else {
                 continue;
             };
-            let Some((field, name)) = field_at(&one.pointer) else {
+            let Some((field, name)) = field_at(&usage.pointer) else {
                 continue;
             };
             let detail = format!(
@@ -85,9 +85,9 @@ impl JoinedBundle {
             );
             self.variables
                 .warnings
-                .push(self.bundle.diagnose(&one.pointer, detail));
-            let item = split_item(&one.pointer).0;
-            maps.insert((format!("{item}{}", field.within), name));
+                .push(self.bundle.diagnose(&usage.pointer, detail));
+            let item = split_item(&usage.pointer).0;
+            maps.insert((format!("{item}{}", field.parent), name));
             self.omitted.insert(item.to_owned());
         }
         for (map, omitted) in maps {
@@ -101,26 +101,26 @@ impl JoinedBundle {
         errors.retain(|error| !is_omitted(&error.pointer));
     }
 
-    /// Makes the resources without their sensitive field valid for an empty gateway, with a warning for each.
+    /// Makes resources with a missing sensitive field valid for an empty gateway, and warns about each.
     pub fn stand_in_for_absent(&mut self) {
         for (field, item, _) in self.incomplete() {
             if !self.omitted.contains(&item) {
                 let warning = field
-                    .absent
+                    .missing_warning
                     .map(|detail| self.bundle.diagnose(&item, detail));
                 self.variables.warnings.extend(warning);
             }
-            self.stand_in(field, &item, None);
+            self.insert_placeholder(field, &item, None);
         }
     }
 
-    /// Like [`Self::stand_in_for_absent`], for the masked fields of plugins.
+    /// Like [`Self::stand_in_for_absent`], but for masked plugin fields.
     pub fn stand_in_for_masks(&mut self, registry: &Registry) {
         let mut masked = Vec::new();
         for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
             for (at, item) in resources_of_kind(&self.bundle, kind).iter().enumerate() {
                 let resource = item.to_json();
-                for mut field in masks::fields_of(&resource, registry) {
+                for mut field in masks::sensitive_plugin_fields(&resource, registry) {
                     if resource.pointer(&field.pointer).is_some_and(masks::is_mask) {
                         field.pointer = format!("/{}/{at}{}", kind.plural(), field.pointer);
                         masked.push(field);
@@ -132,16 +132,16 @@ impl JoinedBundle {
             let detail = format!("`{MASK}` is not checked: the value must already be stored");
             let warning = self.bundle.diagnose(&field.pointer, detail);
             self.variables.warnings.push(warning);
-            // A write leaves the others out.
+            // Optional fields need no placeholder, because a write removes them.
             if field.is_required
                 && let Some(node) = self.bundle.at_mut(&field.pointer)
             {
-                node.value = stand_in_text();
+                node.value = placeholder_value();
             }
         }
     }
 
-    /// Makes the resources with an omitted field valid for a dry run. `stored` returns a resource of the gateway.
+    /// Makes resources with an omitted field valid for a dry run. `stored` fetches a resource from the gateway.
     pub fn stand_in_for_omitted<E>(
         &mut self,
         mut stored: impl FnMut(&Key) -> Result<Option<Json>, E>,
@@ -150,21 +150,24 @@ impl JoinedBundle {
             if let Some(key) = key
                 && self.omitted.contains(&item)
             {
-                self.stand_in(field, &item, stored(&key)?.as_ref());
+                self.insert_placeholder(field, &item, stored(&key)?.as_ref());
             }
         }
         Ok(())
     }
 
-    /// The resources that need their sensitive field and do not have it, each with its pointer.
-    fn incomplete(&self) -> Vec<(&'static Field, String, Option<Key>)> {
+    /// Returns the field, pointer and key of each resource that lacks a required sensitive field.
+    fn incomplete(&self) -> Vec<(&'static SensitiveField, String, Option<Key>)> {
         let mut found = Vec::new();
-        for field in FIELDS.iter().filter(|field| field.absent.is_some()) {
+        for field in FIELDS
+            .iter()
+            .filter(|field| field.missing_warning.is_some())
+        {
             for (at, item) in resources_of_kind(&self.bundle, field.kind)
                 .iter()
                 .enumerate()
             {
-                let map = item.at(field.within);
+                let map = item.at(field.parent);
                 let Some(map) = map.filter(|map| matches!(map.value, Value::Map(_))) else {
                     continue;
                 };
@@ -178,25 +181,25 @@ impl JoinedBundle {
         found
     }
 
-    fn stand_in(&mut self, field: &Field, item: &str, stored: Option<&Json>) {
-        let Some(map) = self.bundle.at_mut(&format!("{item}{}", field.within)) else {
+    fn insert_placeholder(&mut self, field: &SensitiveField, item: &str, stored: Option<&Json>) {
+        let Some(map) = self.bundle.at_mut(&format!("{item}{}", field.parent)) else {
             return;
         };
         match (field.public, stored) {
-            // Only the stored certificate fits the stored key.
+            // Only the stored certificate matches the stored private key.
             (Some(public), _) => {
-                match stored.and_then(|old| old.pointer(field.within)?.get(public)) {
+                match stored.and_then(|old| old.pointer(field.parent)?.get(public)) {
                     Some(old) => map.set(&[public], Node::from_json(old)),
                     None => map.retain(|name, _| name != public),
                 }
             }
             (None, Some(_)) => {}
-            (None, None) => map.set(&field.names[..1], Node::new(stand_in_text())),
+            (None, None) => map.set(&field.names[..1], Node::new(placeholder_value())),
         }
     }
 }
 
-/// A long value, because its use is unknown and may have a minimum length.
-fn stand_in_text() -> Value {
+/// Returns a placeholder that is long enough for fields with a minimum length.
+fn placeholder_value() -> Value {
     Value::String("0".repeat(64))
 }

@@ -1,23 +1,23 @@
 //! Turns the output of `dgate get` into a bundle, so that `dgate apply` accepts it.
 //!
-//! That output does not name its kind, so the fields decide: only a service has `urls`.
+//! That output does not include the resource's kind, so it is inferred from the fields. For example, only a service has `urls`.
 
 use super::super::environment::escape_node;
 use crate::input::{Diagnostic, Node, Value};
 use crate::resource::Kind;
 
-const NOT_PRINTED: &str = "this is one resource, not a bundle: use `dgate put KIND NAME -f FILE`, or list it below its \
+const NOT_A_BUNDLE: &str = "this is one resource, not a bundle: use `dgate put KIND NAME -f FILE`, or list it below its \
      kind, such as `routes:`";
 
-const AMBIGUOUS: &str = "this output of `dgate get` fits several kinds of resources: name its kind with \
+const AMBIGUOUS: &str = "this output of `dgate get` matches several kinds of resources: specify its kind with \
      `dgate put KIND -f FILE`";
 
-/// Whether a resource has the fields that the gateway adds to each, and that `dgate get` prints.
+/// Returns whether a resource is the output of `dgate get`, judging by its read-only timestamps.
 pub fn is_printed(resource: &Node) -> bool {
     resource.get("created_at").is_some() && resource.get("updated_at").is_some()
 }
 
-/// Wraps a printed resource in a bundle, in which `${NAME}` is plain text. Other YAML documents stay as they are.
+/// Wraps the output of `dgate get` in a bundle, escaping any `${NAME}`. Other YAML documents are returned unchanged.
 pub(super) fn into_bundle(tree: Node, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let span = tree.span;
     if !is_printed(&tree) {
@@ -25,7 +25,7 @@ pub(super) fn into_bundle(tree: Node, warnings: &mut Vec<Diagnostic>) -> Result<
             && tree.get("version").is_none()
             && !has_lists_of_resources(&tree)
         {
-            return Err(Diagnostic::new("", span, NOT_PRINTED));
+            return Err(Diagnostic::new("", span, NOT_A_BUNDLE));
         }
         return Ok(tree);
     }
@@ -41,14 +41,14 @@ pub(super) fn into_bundle(tree: Node, warnings: &mut Vec<Diagnostic>) -> Result<
     Ok(bundle)
 }
 
-/// The `modules` of a route do not count, because they are only names.
+/// Returns whether a document contains resource lists. A route's list of module names does not count.
 fn has_lists_of_resources(tree: &Node) -> bool {
     Kind::EVERY
         .iter()
         .any(|kind| tree.at(&format!("/{}/0/name", kind.plural())).is_some())
 }
 
-/// The kind that has more of the resource's fields than any other. A misspelt field then gets its own error.
+/// Infers the kind whose schema matches the most fields. This tolerates a misspelt field, which validation reports later.
 fn kind_by_fields(resource: &Node) -> Option<Kind> {
     let counts = Kind::EVERY.map(|kind| (kind, count_known_fields(kind, resource)));
     let highest = counts.iter().map(|(_, count)| *count).max()?;

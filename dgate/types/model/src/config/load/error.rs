@@ -59,10 +59,10 @@ impl ConfigError {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-program` and other DGate crates.
 #[doc(hidden)]
 impl ConfigError {
-    /// Errors that were found after loading. Their positions are looked up in the file by their pointers.
+    /// Creates an error from diagnostics found after loading. Re-reads the file to resolve their pointers to positions.
     pub fn placed(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
         // A pipe has already been read, and reading it again would block forever.
         let again = file.filter(|file| file.is_file());
@@ -116,7 +116,7 @@ impl fmt::Display for Report<'_> {
             let diagnostic = problem.diagnostic.short();
             let file = problem.file.as_deref().or(self.file);
             match (&problem.variable, file) {
-                // A bundle is too large to search it for the error.
+                // Include the pointer, because the variable may contain a large bundle.
                 (Some(name), _) if diagnostic.pointer.starts_with("/resources/") => {
                     write!(f, "environment {name}: {diagnostic}")?;
                 }

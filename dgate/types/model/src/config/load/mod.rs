@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
 
-use super::environment::{Environment, Substituted};
+use super::environment::{Environment, SubstitutionReport};
 use super::files::{self, Files};
-use super::old::{OLD_FILE, is_old};
+use super::legacy::{OLD_FILE, is_old};
 use super::origins::{self, FileVersion, Origins};
 use super::redact::redact;
 use super::{Config, Variables, numbers, overrides};
@@ -33,13 +33,13 @@ mod error;
 
 pub use error::{ConfigError, KeyFileError, Problem};
 
-/// The file names in the working directory, in the order of the search.
+/// The file names to look for in the working directory, in order.
 const NAMES: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
 
-/// The path that packages use.
+/// The system-wide path that OS packages use.
 const SYSTEM: &str = "/etc/dgate/dgate.yaml";
 
-/// The error for a bundle in the place of the configuration file.
+/// The error message for a bundle that was passed as a configuration file.
 pub const BUNDLE_FILE: &str = "this file is a bundle, not a configuration file: to serve it, indent its text below the two lines \
     `version: 1` and `resources:`; or give it another name, start the gateway, and run `dgate apply -f FILE`";
 
@@ -100,7 +100,7 @@ pub fn load(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Result<Lo
     load_with_defaults(explicit, env, cwd, &[])
 }
 
-/// Like [`load`], with other defaults for the fields at some JSON pointers.
+/// Like [`load`], but overrides the defaults of the fields at the given JSON pointers.
 pub fn load_with_defaults(
     explicit: Option<&Path>,
     env: &Environment,
@@ -111,7 +111,7 @@ pub fn load_with_defaults(
     let (tree, file) = path.as_deref().map(read_with_version).transpose()?.unzip();
     let mut tree = tree
         .unwrap_or_else(|| Node::from_json(&serde_json::json!({ "version": 1, "storage": {} })));
-    // With the defaults, a bundle would look like a configuration.
+    // Check this first, because adding defaults would make a bundle look like a configuration file.
     reject_bundle(&tree, path.as_deref())?;
     let defaults = defaults
         .iter()
@@ -155,7 +155,7 @@ pub fn find(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Option<Pa
     candidates.find(|path| path.try_exists().unwrap_or(true))
 }
 
-/// Whether [`load`] reads a file with this name without being told.
+/// Returns whether [`load`] discovers a file with this name automatically.
 pub fn has_default_name(path: &Path) -> bool {
     NAMES.iter().any(|name| path.ends_with(name))
 }
@@ -171,7 +171,7 @@ pub fn load_file(path: &Path, env: &Environment) -> Result<Loaded, ConfigError> 
     Ok(loaded)
 }
 
-/// The defaults, with overrides from the environment. Relative paths start at `base`.
+/// Loads the defaults with overrides from the environment. Relative paths are resolved against `base`.
 pub fn load_environment(base: &Path, env: &Environment) -> Result<Loaded, ConfigError> {
     let tree = Node::from_json(&serde_json::json!({ "version": 1 }));
     load_tree(tree, None, or_current_dir(base), env, true)
@@ -199,18 +199,18 @@ pub fn bundle(
     Ok((tree, files))
 }
 
-/// Like [`bundle`]. File references are replaced only with `names_files`.
+/// Like [`bundle`]. File references are replaced only with `inline_files`.
 pub fn resolve(
     path: &Path,
     tree: &mut Node,
     env: &Environment,
-    names_files: bool,
+    inline_files: bool,
 ) -> Result<(Files, Variables), ConfigError> {
     let (found, in_plugins) = substitute(tree, env);
     let mut errors = found.errors;
     let warnings = found.warnings;
     let mut files = Files::new();
-    if names_files {
+    if inline_files {
         let (inlined, read_errors) = files::inline(tree, &|_| base_dir(path));
         files = inlined;
         add_new_errors(&mut errors, read_errors);
@@ -225,25 +225,25 @@ pub fn resolve(
     Ok((files, variables))
 }
 
-/// Removes the ignored fields of a file, and replaces its variables. Also returns what [`numbers::convert`] has left.
-fn substitute(tree: &mut Node, env: &Environment) -> (Substituted, Vec<String>) {
+/// Removes extension fields and substitutes variables. Also returns the plugin values that [`numbers::convert`] deferred.
+fn substitute(tree: &mut Node, env: &Environment) -> (SubstitutionReport, Vec<String>) {
     tree.retain(|name, _| !is_extension(name));
     if let Some(resources) = tree.at_mut("/resources") {
         resources.retain(|name, _| !is_extension(name));
     }
-    let mut found = Substituted::default();
+    let mut found = SubstitutionReport::default();
     env.substitute_at(tree, "", &mut found);
     let in_plugins = numbers::convert(tree, found.whole_value_pointers(), &schema_of::<Config>());
     (found, in_plugins)
 }
 
-/// Adds errors at positions that have none yet.
+/// Appends errors, skipping pointers that already have one.
 pub(super) fn add_new_errors(errors: &mut Vec<Diagnostic>, found: Vec<Diagnostic>) {
-    let mut known: BTreeSet<_> = errors.iter().map(|one| one.pointer.clone()).collect();
+    let mut known: BTreeSet<_> = errors.iter().map(|item| item.pointer.clone()).collect();
     errors.extend(
         found
             .into_iter()
-            .filter(|one| known.insert(one.pointer.clone())),
+            .filter(|item| known.insert(item.pointer.clone())),
     );
 }
 
@@ -255,7 +255,7 @@ pub fn read(path: &Path) -> Result<Node, ConfigError> {
     tree_of(path, &bytes_of(path)?)
 }
 
-/// The content of a file. A pipe can be read only once.
+/// Reads a file's contents. A pipe can only be read once.
 pub fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
     text::read_bytes(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
@@ -353,8 +353,8 @@ fn load_tree(
         let set = names.filter(|name| env.is_set(name));
         substitutions.extend(set.map(|name| (usage.pointer.clone(), name.clone())));
     }
-    let from_files = found.uses.into_iter().filter(|one| env.reads_file(one));
-    let mut hidden: BTreeSet<_> = from_files.map(|one| one.pointer).collect();
+    let from_files = found.uses.into_iter().filter(|item| env.reads_file(item));
+    let mut hidden: BTreeSet<_> = from_files.map(|item| item.pointer).collect();
     let mut input_errors = found.errors;
     let mut warnings = found.warnings;
     drop_empty_sections(&mut tree);
@@ -363,18 +363,18 @@ fn load_tree(
         all = overrides::overrides(env);
     }
     let (applied, override_errors) = overrides::apply(&mut tree, all, env);
-    let secret = applied.iter().filter(|one| one.is_secret(&tree));
-    // The URL with its password may be in the place of the section.
+    let secret = applied.iter().filter(|item| item.is_secret(&tree));
+    // A string here is probably the Redis URL, which contains a password.
     if tree
         .at("/counters")
         .is_some_and(|node| node.as_str().is_some())
     {
         hidden.insert("/counters".to_owned());
     }
-    hidden.extend(secret.map(|one| one.pointer()));
+    hidden.extend(secret.map(|item| item.pointer()));
     let named = applied
         .iter()
-        .map(|one| (one.pointer(), one.name.to_owned()));
+        .map(|item| (item.pointer(), item.name.to_owned()));
     let overrides: Vec<_> = named.collect();
 
     let mut files = Files::new();
@@ -439,7 +439,7 @@ fn load_tree(
             errors.extend(input_errors);
             errors.sort_by_key(|error| error.span);
             let problem = |diagnostic| Problem {
-                variable: variable_of(&diagnostic, &overrides).map(str::to_owned),
+                variable: responsible_variable(&diagnostic, &overrides).map(str::to_owned),
                 diagnostic,
                 file: None,
             };
@@ -478,9 +478,11 @@ pub(super) fn is_below(pointer: &str, above: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The variable that caused a problem: it has set the value or one of its parents, or it has created the map in which a
-/// field is missing.
-fn variable_of<'a>(problem: &Diagnostic, overrides: &'a [(String, String)]) -> Option<&'a str> {
+/// Returns the variable that caused a problem, by setting the value or one of its parents, or by creating a map that lacks a required field.
+fn responsible_variable<'a>(
+    problem: &Diagnostic,
+    overrides: &'a [(String, String)],
+) -> Option<&'a str> {
     for (pointer, name) in overrides.iter().rev() {
         if is_below(&problem.pointer, pointer) {
             return Some(name);

@@ -1,6 +1,6 @@
-//! The `openapi` plugin's document in a configuration.
+//! Loads the `openapi` plugin's OpenAPI document from a configuration or bundle.
 //!
-//! Like a module's source, the document can come from a file, and `${…}` means nothing in it. A
+//! Like a module's source, the document can come from a file, and `${…}` is not expanded in it. A
 //! file is stored as JSON text, which keeps the order of its fields and takes a fraction of the
 //! memory of a tree.
 
@@ -26,7 +26,7 @@ const TOO_LARGE: &str = "the document is larger than 16MiB: split it, or remove 
 /// The resources that list plugins.
 const PLUGIN_OWNERS: [&str; 3] = ["namespaces", "services", "routes"];
 
-/// Eight hexadecimal digits that identify a string in every release.
+/// Returns a hash of eight hexadecimal digits that is stable across releases.
 pub fn digest(text: &str) -> String {
     data_encoding::HEXLOWER.encode(&Sha256::digest(text)[..4])
 }
@@ -55,7 +55,7 @@ pub fn normalize(document: &Json) -> Result<Json, String> {
     })
 }
 
-/// Whether the map at `pointer` in a file, which has this `name`, is an entry for the plugin.
+/// Returns whether the map with this `name` at `pointer` is an `openapi` plugin entry.
 pub(super) fn is_entry(name: Option<&str>, pointer: &str) -> bool {
     if name != Some(PluginUse::OPENAPI) {
         return false;
@@ -68,16 +68,16 @@ pub(super) fn is_entry(name: Option<&str>, pointer: &str) -> bool {
     }
 }
 
-/// Calls `visit` with a part of a file. If that is the plugin's entry, `visit` sees no document.
+/// Calls `visit` on a node, temporarily removing the OpenAPI document if the node is an `openapi` plugin entry.
 pub(super) fn without_document(node: &mut Node, pointer: &str, visit: impl FnOnce(&mut Node)) {
-    let mut held = None;
+    let mut detached = None;
     if is_entry(node.get("name").and_then(Node::as_str), pointer) {
-        held = node
+        detached = node
             .at_mut("/config/document")
             .map(|document| std::mem::replace(&mut document.value, Value::Null));
     }
     visit(node);
-    if let Some(value) = held
+    if let Some(value) = detached
         && let Some(document) = node.at_mut("/config/document")
     {
         document.value = value;

@@ -1,7 +1,6 @@
-//! Embeds the parts of local files that a document references.
+//! Makes an OpenAPI document self-contained by embedding the targets of its `$ref`s to local files.
 //!
-//! Paths and operations replace their references. Other targets move to `x-bundled`, because they
-//! may be shared or recursive. The rest of a file stays out, because the document may be published.
+//! Paths and operations are inlined. Other targets move to `x-bundled`, because they may be shared or recursive. Unreferenced parts of a file are omitted, because the document may be published.
 
 use super::{MAX_BYTES, TOO_LARGE, digest, syntax};
 use crate::input::{Node, Span, Value};

@@ -1,4 +1,4 @@
-//! Summarizes a document for diffs, as one digest per operation.
+//! Summarizes an OpenAPI document for diffs, as one digest per operation.
 
 use super::{digest, normalize};
 use crate::input::PluginUse;

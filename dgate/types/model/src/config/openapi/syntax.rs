@@ -1,4 +1,4 @@
-//! Reads documents in YAML or JSON, and writes them as JSON.
+//! Reads OpenAPI documents in YAML or JSON, and writes them as JSON.
 
 use super::{MAX_BYTES, TOO_LARGE};
 use crate::input::{self, Format, Node, Value, text};
@@ -47,7 +47,7 @@ pub fn parse(text: &str) -> Result<Node, String> {
     })
 }
 
-/// Generators in JavaScript write bounds such as `-9223372036854776000`.
+/// Rewrites out-of-range integers as floats, because JavaScript generators emit bounds such as `-9223372036854776000`.
 fn round_integers(text: &str) -> String {
     let mut out = String::new();
     for part in text.split_inclusive([',', '}', '\n']) {

@@ -1,4 +1,4 @@
-//! Joins the `$defs` of several schemas, which have been generated separately, to one map.
+//! Merges the `$defs` of separately generated JSON Schemas into one map, renaming conflicting definitions.
 
 use super::walk::walk;
 use super::{name_of, type_name};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// Schemas by name.
 pub struct Definitions {
-    /// The start of a reference, such as `#/$defs/`.
+    /// The `$ref` prefix, such as `#/$defs/`.
     location: &'static str,
     schemas: Map<String, Json>,
 }
@@ -30,8 +30,7 @@ impl Definitions {
         json!({"$ref": format!("{}{name}", self.location)})
     }
 
-    /// Takes the `$defs` of the schema `root`, and returns the rest. A definition whose name is in use for something
-    /// else gets `root` as a prefix.
+    /// Moves a schema's `$defs` into this map and returns the remaining schema. Conflicting names are prefixed with `root`, the schema's name.
     pub fn hoist(&mut self, root: &str, schema: &Json) -> Json {
         self.hoist_with_prefix(root, None, schema)
     }
@@ -49,7 +48,7 @@ impl Definitions {
         added
     }
 
-    /// With `prefix`, all new definitions get it, so that their names do not depend on the other plugins.
+    /// Like `hoist`, but adds `prefix` to all new definitions, so that their names do not depend on which other plugins exist.
     fn hoist_with_prefix(&mut self, root: &str, prefix: Option<&str>, schema: &Json) -> Json {
         let mut schema = schema.clone();
         let defs = schema.as_object_mut().and_then(|rules| {
@@ -63,7 +62,7 @@ impl Definitions {
         };
         let kinds = Kind::EVERY.map(name_of);
         let mut renamed = BTreeMap::new();
-        // A definition also differs from a known one if it refers to one that has been renamed.
+        // Repeat until stable, because renaming a definition can cause conflicts in the definitions that refer to it.
         while let Some(name) = defs.iter().find_map(|(name, def)| {
             let needs_prefix = match self.schemas.get(name) {
                 Some(known) => *known != self.with_updated_references(def.clone(), root, &renamed),
@@ -83,7 +82,7 @@ impl Definitions {
         self.with_updated_references(schema, root, &renamed)
     }
 
-    /// The name, with a number if it is in use.
+    /// Makes a name unique by appending a number if necessary.
     fn unused_name(&self, name: &str) -> String {
         let mut candidate = name.to_owned();
         let mut number = 1;
@@ -94,7 +93,7 @@ impl Definitions {
         candidate
     }
 
-    /// Changes the references in a part of the schema `root` to their new places.
+    /// Rewrites the `$ref`s in a subschema of `root` to point to the merged definitions.
     fn with_updated_references(
         &self,
         mut part: Json,

@@ -1,9 +1,9 @@
-//! Makes a schema accept what DGate replaces or ignores before it validates: variables, and `null` in optional fields.
+//! Relaxes a schema for editors, so that it accepts input that DGate preprocesses before validation: variables, and `null` in optional fields.
 
 use super::walk::{types, walk, walk_values};
 use serde_json::{Map, Value as Json, json};
 
-/// Keywords that accept every value. Editors show them, so they stay outside of a choice.
+/// Annotation keywords, which do not constrain values. They stay outside `anyOf` so that editors display them.
 const ANNOTATIONS: [&str; 7] = [
     "title",
     "description",
@@ -46,11 +46,11 @@ fn allow_null(rules: &mut Map<String, Json>) {
     }
 }
 
-/// Allows a text with `${…}` in the place of each text, number and boolean.
+/// Allows a string with `${…}` wherever a string, number or boolean is expected.
 pub(super) fn allow_variables(root: &mut Json) {
     let variable = json!({"$ref": "#/$defs/Variable"});
     walk_values(root, &mut |rules| {
-        // A variable, like `null`, may fit several choices.
+        // Relax `oneOf` to `anyOf`, because a variable or `null` may match several alternatives.
         if !rules.contains_key("anyOf")
             && let Some(choices) = rules.remove("oneOf")
         {
@@ -79,8 +79,7 @@ pub(super) fn allow_variables(root: &mut Json) {
     });
 }
 
-/// Whether a schema accepts texts, numbers or booleans, but not every text. A reference does not count, because its
-/// target allows variables itself.
+/// Returns whether a schema accepts scalars but rejects some strings. References are ignored, because their targets are relaxed separately.
 fn restricts_scalars(rules: &Map<String, Json>) -> bool {
     let type_names = types(rules);
     let has = |keywords: &[&str]| keywords.iter().any(|keyword| rules.contains_key(*keyword));
@@ -119,7 +118,7 @@ fn add_choice(rules: &mut Map<String, Json>, choice: Json) {
     rules.insert("anyOf".to_owned(), choices.into());
 }
 
-/// Removes what only DGate's validator knows. Strict validators refuse a schema with an unknown format or keyword.
+/// Removes formats and DGate's extension keywords, because strict validators reject unknown ones.
 pub(super) fn keep_standard_keywords(root: &mut Json) {
     walk(root, &mut |rules| {
         rules.retain(|keyword, _| keyword != "format" && !keyword.starts_with("x-"));

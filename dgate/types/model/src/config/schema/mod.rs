@@ -1,8 +1,6 @@
-//! The JSON Schemas that DGate publishes: of a bundle, of the configuration file and of one resource.
+//! The JSON Schemas that DGate publishes for bundles, the configuration file and individual resources.
 //!
-//! The validator sees a file after its variables and file references have been replaced, and without the fields that
-//! are ignored. An editor sees the file as it is written. So these schemas start with those of the validator, and add
-//! what is handled before it.
+//! DGate validates a file after resolving variables and file references and removing ignored fields, but an editor sees the file as written. The published schemas therefore extend the internal ones to allow those features.
 
 mod definitions;
 mod lenient;
@@ -40,7 +38,7 @@ pub fn config(plugins: &Registry) -> Json {
     file_schema("DGate configuration", root, defs, plugins)
 }
 
-/// The schema of one resource as the Admin API takes it, which includes what it returns.
+/// Returns the schema of a resource in Admin API requests. It includes read-only fields, so that responses are valid input.
 pub fn resource(kind: Kind) -> Json {
     let mut schema = with_read_only(kind);
     lenient::allow_nulls(&mut schema);
@@ -49,8 +47,8 @@ pub fn resource(kind: Kind) -> Json {
 
 /// The schema of a kind with the fields that the gateway adds to a resource.
 pub fn with_read_only(kind: Kind) -> Json {
-    let field = |kind: &str, words: &str| json!({"type": kind, "description": words});
-    let time = |words: &str| json!({"type": "string", "format": "date-time", "description": words});
+    let field = |kind: &str, description: &str| json!({"type": kind, "description": description});
+    let time = |description: &str| json!({"type": "string", "format": "date-time", "description": description});
     let text = json!({"type": "string"});
     let warnings = json!({
         "type": "array",
@@ -98,26 +96,25 @@ pub fn type_name(words: &str) -> String {
         .collect()
 }
 
-/// Adds the kinds to the definitions, and returns the schema of a map with a list of each.
+/// Adds each kind to the definitions, and returns the schema of a map with one list per kind.
 fn resource_lists(defs: &mut Definitions) -> Json {
     let mut lists = Map::new();
     for kind in Kind::EVERY {
         let name = name_of(kind);
         let mut schema = defs.hoist(&name, &with_read_only(kind));
         add_file_fields(kind, &mut schema);
-        let words = schema["description"].clone();
-        let list =
-            json!({"type": "array", "description": words, "items": defs.insert(&name, schema)});
+        let description = schema["description"].clone();
+        let list = json!({"type": "array", "description": description, "items": defs.insert(&name, schema)});
         lists.insert(kind.plural().to_owned(), list);
     }
     json!({"type": "object", "properties": lists, "additionalProperties": false})
 }
 
-/// Adds `source_file` and the other fields that stand for a text in another file.
+/// Adds `source_file` and the other fields that load a value from a file.
 fn add_file_fields(kind: Kind, schema: &mut Json) {
     for field in FIELDS.iter().filter(|field| field.list == kind.plural()) {
-        let words = format!("The file with `{}`, relative to this file.", field.name);
-        schema["properties"][field.file] = json!({"type": "string", "description": words});
+        let description = format!("The file with `{}`, relative to this file.", field.name);
+        schema["properties"][field.file] = json!({"type": "string", "description": description});
         if field.required {
             if let Some(required) = schema["required"].as_array_mut() {
                 required.retain(|name| name != field.name);

@@ -1,9 +1,8 @@
-//! Visits the parts of a JSON Schema. It knows the keywords, so it does not take a default value or a field with the
-//! name of a keyword for a schema.
+//! Traverses the subschemas of a JSON Schema. Only known keywords are followed, so default values and properties named like keywords are not mistaken for schemas.
 
 use serde_json::{Map, Value as Json};
 
-/// Keywords with a schema or a list of schemas that a value must fit.
+/// Keywords that contain a subschema or a list of subschemas.
 const SCHEMA_KEYWORDS: [&str; 9] = [
     "items",
     "prefixItems",
@@ -16,18 +15,18 @@ const SCHEMA_KEYWORDS: [&str; 9] = [
     "else",
 ];
 
-/// Keywords with schemas by name.
+/// Keywords that map names to subschemas.
 const MAP_KEYWORDS: [&str; 4] = ["properties", "patternProperties", "$defs", "definitions"];
 
-/// Keywords whose schemas do not describe values. If such a schema accepts more, the whole may accept less.
+/// Keywords whose subschemas are conditions. Relaxing one can make the overall schema stricter.
 const CONDITION_KEYWORDS: [&str; 3] = ["if", "not", "propertyNames"];
 
-/// Calls `visit` for a schema and all its parts, the parts first.
+/// Calls `visit` on a schema and all its subschemas, in post-order.
 pub fn walk(schema: &mut Json, visit: &mut impl FnMut(&mut Map<String, Json>)) {
     walk_with(schema, &CONDITION_KEYWORDS, visit);
 }
 
-/// Like [`walk`], without conditions.
+/// Like [`walk`], but skips conditions.
 pub(super) fn walk_values(schema: &mut Json, visit: &mut impl FnMut(&mut Map<String, Json>)) {
     walk_with(schema, &[], visit);
 }
@@ -56,7 +55,7 @@ fn walk_with(
     visit(rules);
 }
 
-/// The names in `type`.
+/// Returns the type names in a schema's `type` keyword.
 pub fn types(rules: &Map<String, Json>) -> Vec<&str> {
     match rules.get("type") {
         Some(Json::Array(names)) => names.iter().filter_map(Json::as_str).collect(),

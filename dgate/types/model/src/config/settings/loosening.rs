@@ -1,5 +1,4 @@
-//! Decides whether a changed setting weakens access control. The access audit judges `proxy.plugins`, because their effect
-//! depends on the routes.
+//! Detects setting changes that weaken access control. The access audit handles `proxy.plugins` instead, because their effect depends on the routes.
 
 use super::ServerSettings;
 use dgate_core::networks::Networks;
@@ -14,7 +13,7 @@ impl ServerSettings {
         let has_admin_api = after.revealed("admin.listen") != "none";
         match name {
             "proxy.trusted_proxies" | "proxy.proxy_protocol" => adds_addresses(old, new),
-            // The first header that is present counts, and a proxy passes on a client's value in any header but its own.
+            // The first header present wins, and a client can spoof any header that the proxy does not set itself.
             "proxy.client_ip_headers" => {
                 !items(after.revealed("proxy.trusted_proxies")).is_empty()
                     && !items(old).starts_with(&items(new))

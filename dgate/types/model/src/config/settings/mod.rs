@@ -172,7 +172,7 @@ impl ServerSettings {
         self.get("storage.path").is_some()
     }
 
-    /// Whether the configuration file was edited or deleted after it was loaded. Blocks.
+    /// Returns whether the configuration file was edited or deleted after it was loaded. Performs blocking I/O.
     pub fn has_file_changed(&self) -> bool {
         self.origins
             .file

@@ -1,15 +1,14 @@
-//! `anyOf` and `oneOf`: finds the branch that was probably meant and reports its errors, instead of "matches none of
-//! them".
+//! Validates `anyOf` and `oneOf`. If no branch matches, reports the errors of the most likely intended branch instead of a generic message.
 
 use serde_json::{Map, Value as Json};
 
 use super::super::diagnostic::{Diagnostic, join};
 use super::super::tree::{Key, Node, Value};
 use super::keywords::{equals, has_type};
-use super::words::{literals, mismatch, nearest, quoted, unknown_value};
+use super::messages::{literals, mismatch, nearest, quoted, unknown_value};
 use super::{MAX_REFS, Position, Validator, field_names, rules_within_limit, unknown_field};
 
-/// A branch and the errors of the value in it.
+/// A branch with the errors from validating the value against it.
 struct Branch<'s> {
     /// The branch, after following a `$ref`.
     schema: &'s Json,
@@ -21,12 +20,12 @@ impl<'s> Branch<'s> {
         self.schema.get(keyword)?.as_object()
     }
 
-    /// The names of its fields.
+    /// Returns the branch's field names.
     fn names(&self) -> impl Iterator<Item = &'s str> + use<'s> {
         self.schema.as_object().into_iter().flat_map(field_names)
     }
 
-    /// The possible values of the field `name`, if they are fixed. The field is then a tag.
+    /// Returns the allowed values of the field `name` if it is a tag, meaning a `const` or `enum`.
     fn tag(&self, name: &str) -> Option<Vec<&'s Json>> {
         literals(self.object("properties")?.get(name)?.as_object()?)
     }
@@ -37,7 +36,7 @@ impl<'s> Branch<'s> {
         required.map_or(&[], Vec::as_slice)
     }
 
-    /// The only field, if the branch has the form `{ field: … }`, apart from `shared_fields` fields.
+    /// Returns the branch's only field apart from the `shared` ones, provided that it is required.
     fn sole_field(&self, shared: &[&str]) -> Option<&'s str> {
         let mut own = self.names().filter(|name| !shared.contains(name));
         let name = own.next()?;
@@ -87,7 +86,7 @@ impl<'s> Validator<'s> {
         }
         let (candidates, others): (Vec<_>, Vec<_>) = all
             .into_iter()
-            .partition(|branch| self.fits_type(node, branch.schema, 0));
+            .partition(|branch| self.accepts_type(node, branch.schema, 0));
         if candidates.is_empty() {
             let any = serde_json::json!({ "anyOf": branches });
             let detail = mismatch(self, node, &any, at.secret);
@@ -99,7 +98,7 @@ impl<'s> Validator<'s> {
                 self.map_choice(node, entries, candidates, at, errors);
             }
             Value::String(text) => {
-                self.text_choice(node, text, candidates, &others, at, errors);
+                self.string_choice(node, text, candidates, &others, at, errors);
             }
             _ => errors.extend(fewest_errors(candidates)),
         }
@@ -159,7 +158,7 @@ impl<'s> Validator<'s> {
             }
             return;
         }
-        // Otherwise, the branch with the most existing fields.
+        // Otherwise, choose the branch that declares the most of the given fields.
         let present = |branch: &Branch<'s>| {
             let known = branch.object("properties");
             entries
@@ -200,7 +199,7 @@ impl<'s> Validator<'s> {
         errors.extend(fewest_errors(candidates));
     }
 
-    fn text_choice(
+    fn string_choice(
         &self,
         node: &Node,
         text: &str,
@@ -239,7 +238,7 @@ impl<'s> Validator<'s> {
     }
 
     /// Whether a branch accepts the type of the node.
-    fn fits_type(&self, node: &Node, schema: &'s Json, depth: usize) -> bool {
+    fn accepts_type(&self, node: &Node, schema: &'s Json, depth: usize) -> bool {
         let rules = match schema {
             Json::Object(rules) if depth < MAX_REFS => rules,
             other => return *other != Json::Bool(false),
@@ -251,7 +250,7 @@ impl<'s> Validator<'s> {
             return literals.iter().any(|literal| same_type(node, literal));
         }
         if let Some(target) = self.referenced(rules.get("$ref")) {
-            return self.fits_type(node, target, depth + 1);
+            return self.accepts_type(node, target, depth + 1);
         }
         let branches = rules
             .get("anyOf")
@@ -259,11 +258,11 @@ impl<'s> Validator<'s> {
             .and_then(Json::as_array);
         branches.is_none_or(|all| {
             all.iter()
-                .any(|branch| self.fits_type(node, branch, depth + 1))
+                .any(|branch| self.accepts_type(node, branch, depth + 1))
         })
     }
 
-    /// Adds the words that a branch accepts. Returns false if it also accepts other texts.
+    /// Collects the literals that a branch accepts. Returns `false` if it also accepts other strings.
     fn collect_literals(&self, schema: &'s Json, depth: usize, words: &mut Vec<&'s Json>) -> bool {
         let Some(rules) = rules_within_limit(schema, depth) else {
             return false;

@@ -1,4 +1,4 @@
-//! Checks the keywords of a JSON Schema that concern a single value: type, number, text and length.
+//! Checks the JSON Schema keywords that apply to a single value: type, range, format, pattern and length.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 use super::super::diagnostic::Diagnostic;
 use super::super::tree::{Node, Value};
 use super::Position;
-use super::words::{TIME_FORMAT, describe, format_error};
+use super::messages::{TIME_FORMAT, describe, format_error};
 
 pub(super) fn has_type(node: &Node, types: &Json) -> bool {
     let is_type = |name: &Json| {
@@ -105,7 +105,7 @@ pub(super) fn string(
     let found = || describe(node, at.secret);
     let format = rules.get("format").and_then(Json::as_str);
     if let Some(error) = format.and_then(|format| format_error(format, text)) {
-        // The error of a time never contains the value.
+        // Timestamp errors are safe to show, because they never contain the value.
         report(if at.secret && format != Some(TIME_FORMAT) {
             "the value has an invalid format".into()
         } else {
@@ -193,7 +193,7 @@ pub fn is_name(text: &str) -> bool {
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
     /// There are usually few schemas. If clients send many, the cache is cleared at this size.
     const MAX_PATTERNS: usize = 512;
-    // A clone of a `Regex` would build its automaton again.
+    // Use `Arc`, because a cloned `Regex` would rebuild its automaton.
     static PATTERNS: OnceLock<Mutex<HashMap<String, Option<Arc<Regex>>>>> = OnceLock::new();
     if pattern == NAME {
         return is_name(text);
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn name_check_equals_the_pattern() {
-        let pattern = Regex::new(NAME).expect("it is one");
+        let pattern = Regex::new(NAME).expect("a valid pattern");
         let long = "a".repeat(63);
         let around = [
             "", "a", "0", ".", "_", "-", "A", " ", "\n", "é", "a-b", &long,

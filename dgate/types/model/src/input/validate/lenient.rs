@@ -1,14 +1,12 @@
-//! What input may write in another way than its schema says: `null` for a field that is left out, and the text of a
-//! variable for a number or a boolean.
+//! Supports two relaxations of a schema: `null` in place of an omitted field, and a substituted string in place of a number or boolean.
 
 use serde_json::{Map, Value as Json};
 
 use super::super::tree::{Node, Value};
 use super::keywords::has_type;
-use super::{MAX_REFS, Validator, fits, listed};
+use super::{MAX_REFS, Validator, is_valid, listed};
 
-/// Removes the optional fields whose value is null, unless their schema gives null a meaning. Free data has no declared
-/// fields, so it stays as it is.
+/// Removes optional fields that are null, unless their schema allows null. Free-form data is unchanged, because it has no declared fields.
 pub fn drop_nulls(node: &mut Node, schema: &Json) {
     if has_null(node) {
         Validator::new(schema).drop_nulls(node, &[schema]);
@@ -25,8 +23,8 @@ pub(super) fn has_null(node: &Node) -> bool {
     }
 }
 
-/// Whether the field at `path` rejects `text`, and has the type of `value`.
-pub(crate) fn prefers(root: &Json, path: &[String], text: &Node, value: &Node) -> bool {
+/// Returns whether the field at `path` rejects the string `text` but accepts the type of `value`.
+pub(crate) fn needs_coercion(root: &Json, path: &[String], text: &Node, value: &Node) -> bool {
     let validator = Validator::new(root);
     let schemas = path.iter().fold(vec![root], |schemas, step| {
         let subschemas = validator.subschemas(&schemas);
@@ -42,13 +40,14 @@ pub(crate) fn prefers(root: &Json, path: &[String], text: &Node, value: &Node) -
         .subschemas(&schemas)
         .into_iter()
         .filter_map(|subschema| subschema.get("type"));
-    types.any(|types| has_type(value, types)) && !schemas.iter().any(|one| fits(text, one, root))
+    types.any(|types| has_type(value, types))
+        && !schemas.iter().any(|one| is_valid(text, one, root))
 }
 
 type Subschema<'s> = &'s Map<String, Json>;
 
 impl<'s> Validator<'s> {
-    /// These schemas, with all their references and branches.
+    /// Expands schemas with all their references and branches.
     fn subschemas(&self, schemas: &[&'s Json]) -> Vec<Subschema<'s>> {
         let mut subschemas: Vec<Subschema<'s>> = Vec::new();
         let mut pending: Vec<_> = schemas.iter().map(|schema| (*schema, 0)).collect();
@@ -69,7 +68,7 @@ impl<'s> Validator<'s> {
     fn drop_nulls(&self, node: &mut Node, schemas: &[&'s Json]) {
         let subschemas = self.subschemas(schemas);
         node.retain(|name, value| {
-            value.value != Value::Null || !self.is_left_out(&subschemas, name)
+            value.value != Value::Null || !self.null_means_omitted(&subschemas, name)
         });
         match &mut node.value {
             Value::List(all) => {
@@ -90,8 +89,8 @@ impl<'s> Validator<'s> {
         }
     }
 
-    /// Whether null in this field stands for no field. In a required one, the error about its type says more.
-    fn is_left_out(&self, subschemas: &[Subschema<'s>], name: &str) -> bool {
+    /// Returns whether null in this field means that it is omitted. Required fields are excluded, because a type error is more informative there.
+    fn null_means_omitted(&self, subschemas: &[Subschema<'s>], name: &str) -> bool {
         let is_required =
             |subschema: &Subschema<'s>| listed(subschema, "required").iter().any(|one| one == name);
         let mut maps = subschemas
@@ -103,7 +102,7 @@ impl<'s> Validator<'s> {
             .peekable();
         declared.peek().is_some()
             && !maps.all(is_required)
-            && !declared.any(|field| fits(&Node::new(Value::Null), field, self.root))
+            && !declared.any(|field| is_valid(&Node::new(Value::Null), field, self.root))
     }
 }
 
@@ -111,7 +110,7 @@ fn property<'s>(subschema: Subschema<'s>, name: &str) -> Option<&'s Json> {
     subschema.get("properties")?.get(name)
 }
 
-/// The schemas of an entry in any of these subschemas of a map.
+/// Returns the schemas for the field `name` from each of a map's subschemas.
 fn field_schemas<'s>(subschemas: &[Subschema<'s>], name: &str) -> Vec<&'s Json> {
     let schema_in = |subschema: &Subschema<'s>| {
         let other = subschema.get("additionalProperties");
@@ -120,7 +119,7 @@ fn field_schemas<'s>(subschemas: &[Subschema<'s>], name: &str) -> Vec<&'s Json> 
     subschemas.iter().filter_map(schema_in).collect()
 }
 
-/// The schemas of an item in any of these subschemas of a list.
+/// Returns the schemas for the item at `index` from each of a list's subschemas.
 fn item_schemas<'s>(subschemas: &[Subschema<'s>], index: usize) -> Vec<&'s Json> {
     let schema_in = |subschema: &Subschema<'s>| {
         listed(subschema, "prefixItems")

@@ -15,7 +15,7 @@ fn check(text: &str, schema: &Json) -> Vec<String> {
         format!(
             "{} {} {}",
             e.pointer,
-            e.span.expect("from a text"),
+            e.span.expect("parsed values have a position"),
             e.detail
         )
     };
@@ -303,12 +303,12 @@ fn errors_do_not_contain_hidden_values() {
             .filter(|at| at != "/p/a" || value["a"].is_string());
         let node = Node::from_json(&value);
         let errors = validate_hiding(&node, &schema, "/p", &hidden.collect());
-        let told = format!("{errors:?}");
+        let messages = format!("{errors:?}");
         assert!(
-            !errors.is_empty() && !told.contains("hush"),
-            "{schema}: {told}"
+            !errors.is_empty() && !messages.contains("hush"),
+            "{schema}: {messages}"
         );
-        assert!(!told.contains("has 4"), "{told}");
+        assert!(!messages.contains("has 4"), "{messages}");
     }
 }
 
@@ -347,7 +347,7 @@ enum Credential {
     Basic { username: String },
 }
 
-/// A choice with a field that stands beside each of its branches.
+/// An untagged enum with an optional field that all variants share.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(untagged, deny_unknown_fields)]
 #[expect(dead_code, reason = "only the shape matters")]
@@ -531,7 +531,7 @@ fn typed_returns_the_value_or_all_errors() {
 }
 
 #[test]
-fn errors_in_values_without_text_have_only_pointers() {
+fn errors_without_source_text_have_only_pointers() {
     let node = Node::from_json(&json!({"max": "many"}));
     let errors = validate_at(&node, &schema_of::<Shape>(), "/plugins/0/config");
     assert_eq!(errors[0].pointer, "/plugins/0/config/max");
@@ -544,10 +544,10 @@ fn finds_nested_schemas() {
     assert!(schema_at(&schema, &["auth", "users"]).is_some());
     assert!(schema_at(&schema, &["nope"]).is_none());
     let level = schema_at(&schema, &["level"]).expect("known");
-    assert!(fits(
+    assert!(is_valid(
         &Node::new(Value::String("info".into())),
         level,
         &schema
     ));
-    assert!(!fits(&Node::new(Value::Bool(true)), level, &schema));
+    assert!(!is_valid(&Node::new(Value::Bool(true)), level, &schema));
 }

@@ -1,9 +1,9 @@
-//! Adds the usual remedy to an error message of the YAML parser.
+//! Adds hints for common mistakes to the YAML parser's error messages.
 
 const QUOTE: &str = "put the value in quotes";
 const INDENT: &str = "check the indentation and the quotes of this line and the lines above";
 
-/// Parts of the parser's messages, with their remedies.
+/// Maps substrings of parser errors to hints.
 const HINTS: [(&str, &str); 11] = [
     (
         "unknown anchor",

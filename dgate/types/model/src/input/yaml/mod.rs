@@ -11,24 +11,22 @@ use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Tag};
 use super::diagnostic::{Diagnostic, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Sink, Value, duplicate, is_streamed, too_deep};
 
-/// Maximum amount of data that the aliases of a document may copy: the bytes of all strings, plus [`NODE_WEIGHT`] per
-/// node. More than any real bundle needs, but harmless for the machine.
+/// The maximum amount of data that a document's aliases may copy, counted as string bytes plus [`NODE_WEIGHT`] per node. It exceeds what real bundles need, while still bounding memory use.
 const MAX_ALIASED: usize = 16 * 1024 * 1024;
 
-/// The aliases of a short text may copy only this many bytes for each of its own, so that many short texts, such as
-/// labels, cost no more than their size suggests.
+/// The maximum ratio of aliased data to input size. It keeps the cost of many small inputs, such as labels, proportional to their size.
 const MAX_GROWTH: usize = 1024;
 
-/// Parsing ends after this many errors. Each has a copy of the keys above it.
+/// Parsing stops after this many errors, because each stores its full path.
 const MAX_ERRORS: usize = 100;
 
 /// The size of a node for [`MAX_ALIASED`], without its text.
 const NODE_WEIGHT: usize = 64;
 
-/// A file of the command line may also copy this many bytes for each of its own: thousands of routes can share a list.
+/// The extra alias allowance per input byte for CLI files, in which thousands of routes may share a list.
 const ALIASED_PER_BYTE: usize = 32;
 
-/// Parses a YAML text, see [`super::parse`].
+/// Parses a single YAML document. See [`super::parse`].
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     let root = TreeBuilder::default().build(text)?.pop();
     Ok(root.unwrap_or(Node {
@@ -37,7 +35,7 @@ pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     }))
 }
 
-/// Parses all documents of a YAML text, see [`super::parse_all`].
+/// Parses all documents in a YAML stream. See [`super::parse_all`].
 pub(super) fn parse_all(text: &str, sink: Sink<'_>) -> Result<Vec<Node>, Vec<Diagnostic>> {
     let build = TreeBuilder {
         sink: Some(sink),
@@ -46,11 +44,11 @@ pub(super) fn parse_all(text: &str, sink: Sink<'_>) -> Result<Vec<Node>, Vec<Dia
     build.build(text)
 }
 
-/// The unfinished trees. Errors are collected if parsing can continue after them.
+/// Builds trees from parser events, collecting recoverable errors.
 #[derive(Default)]
 struct TreeBuilder<'s> {
     roots: Vec<Node>,
-    /// Without it, the text can have only one document.
+    /// Receives streamed `documents` items. Without a sink, only one YAML document is allowed.
     sink: Option<Sink<'s>>,
     open: Vec<OpenCollection>,
     anchors: HashMap<usize, Anchored>,
@@ -66,11 +64,11 @@ struct TreeBuilder<'s> {
 struct OpenCollection {
     node: Node,
     anchor: usize,
-    /// Whether its items go to the sink.
+    /// Whether the list's items are streamed to the sink.
     is_streamed: bool,
     /// Number of levels below this one.
     depth: usize,
-    /// The key of a map that waits for its value.
+    /// The map key whose value is expected next.
     key: Option<Key>,
     /// Whether that key is a merge key.
     merge: bool,
@@ -102,7 +100,7 @@ impl TreeBuilder<'_> {
         }
     }
 
-    /// Reads a text to its end, or to an error after which parsing cannot continue.
+    /// Parses the input to its end or to the first fatal error.
     fn read(&mut self, text: &str) -> Result<(), Diagnostic> {
         let span_of = |at: &Marker| Span::new(at.line().max(1), at.col() + 1);
         let mut has_document = false;
@@ -140,7 +138,7 @@ impl TreeBuilder<'_> {
             return Err(too_deep(span));
         }
         self.reject_as_key(span)?;
-        // An alias needs the whole value of its anchor.
+        // Anchored values cannot be streamed, because an alias needs the whole value.
         let is_streamed = self.sink.is_some()
             && self.open.len() <= 2
             && anchor == 0

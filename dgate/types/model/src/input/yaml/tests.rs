@@ -107,7 +107,7 @@ fn expands_aliases_and_merge_keys() {
 #[test]
 fn errors_have_positions() {
     let deep = format!("{}{}", "[".repeat(65), "]".repeat(65));
-    for (text, place, part) in [
+    for (text, position, part) in [
         (
             "a: 1\nb: 2\na: 3\n",
             (3, 1),
@@ -135,7 +135,7 @@ fn errors_have_positions() {
         if !text.starts_with("a: !") && part != "invalid YAML" {
             assert_eq!(
                 errors[0].span,
-                Some(Span::new(place.0, place.1)),
+                Some(Span::new(position.0, position.1)),
                 "{text} {errors:?}"
             );
         }
@@ -146,8 +146,8 @@ fn errors_have_positions() {
 }
 
 #[test]
-fn usual_mistakes_get_a_remedy() {
-    for (text, remedy) in [
+fn common_mistakes_get_a_hint() {
+    for (text, hint) in [
         ("a: [*.example.com]\n", "in quotes"),
         ("a: [*]\n", "in quotes"),
         ("a: @file\n", "in quotes"),
@@ -162,22 +162,23 @@ fn usual_mistakes_get_a_remedy() {
         ("a:\n  - 1\n  b: 2\n", "check the indentation"),
     ] {
         let errors = parse(text).expect_err(text);
-        assert!(errors[0].detail.contains(remedy), "{text} {errors:?}");
+        assert!(errors[0].detail.contains(hint), "{text} {errors:?}");
     }
 }
 
 #[test]
-fn hostile_texts_end_quickly() {
-    let mut lol = "a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned();
+fn malicious_input_is_rejected_quickly() {
+    let mut billion_laughs = "a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned();
     for i in 1..12 {
         let alias = format!("*a{}", i - 1);
-        lol += &format!("a{i}: &a{i} [{}]\n", vec![alias; 10].join(","));
+        billion_laughs += &format!("a{i}: &a{i} [{}]\n", vec![alias; 10].join(","));
     }
-    let errors = parse(&lol).unwrap_err();
+    let errors = parse(&billion_laughs).unwrap_err();
     assert!(
-        errors[0]
-            .detail
-            .contains(&format!("aliases expand to more than {} KiB", lol.len())),
+        errors[0].detail.contains(&format!(
+            "aliases expand to more than {} KiB",
+            billion_laughs.len()
+        )),
         "{errors:?}"
     );
 

@@ -1,4 +1,4 @@
-//! The format of an entry of `credentials`: a credential with its times of expiry and creation.
+//! Serialization of an entry in a consumer's `credentials`: a credential with its expiry and creation timestamps.
 
 use crate::input::{TIME_FORMAT, parse_time};
 use dgate_core::consumer::Credential;
@@ -12,12 +12,12 @@ use time::format_description::well_known::Rfc3339;
 const EXPIRES_AT: &str = "expires_at";
 const CREATED_AT: &str = "created_at";
 
-/// The times of a credential.
+/// A credential's timestamps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CredentialTimes {
-    /// The time at which it expires.
+    /// When the credential expires.
     pub expires_at: Option<OffsetDateTime>,
-    /// The time at which it was added. `None` if it is as old as its consumer.
+    /// When the credential was added, or `None` if it was created with its consumer.
     pub created_at: Option<OffsetDateTime>,
 }
 
@@ -29,15 +29,16 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The stored form.
+    /// Serializes the entry for storage.
     pub(super) fn to_json(&self) -> Json {
-        let mut json = serde_json::to_value(&self.credential).expect("credentials are texts");
+        let mut json =
+            serde_json::to_value(&self.credential).expect("credentials serialize to JSON");
         let times = [
             (EXPIRES_AT, self.times.expires_at),
             (CREATED_AT, self.times.created_at),
         ];
         for (name, time) in times {
-            // Cannot fail, because the years of all times that were read have four digits.
+            // Formatting cannot fail, because parsing only accepts four-digit years.
             if let Some(text) = time.and_then(|time| time.format(&Rfc3339).ok()) {
                 json[name] = text.into();
             }
@@ -56,7 +57,7 @@ impl<'de> Deserialize<'de> for Entry {
 }
 
 impl CredentialTimes {
-    /// Removes the times from the fields of an entry and returns them.
+    /// Removes the timestamps from an entry's fields and returns them.
     pub(super) fn take(fields: &mut Map<String, Json>) -> Result<Self, &'static str> {
         let mut time = |name| match fields.remove(name) {
             None | Some(Json::Null) => Ok(None),
@@ -100,7 +101,7 @@ impl JsonSchema for Entry {
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut schema = Credential::json_schema(generator);
         with_expiry(&mut schema);
-        // Only stored entries have it.
+        // Only stored entries have a creation time.
         let created = json!({
             "type": "string",
             "format": TIME_FORMAT,

@@ -55,14 +55,14 @@ pub struct Consumer {
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Fields whose declared form differs from the one written here.
+    /// The user's original form of the fields that serde would serialize differently.
     #[serde(skip)]
     pub(super) declared: Declared,
 }
 
 impl<'de> Deserialize<'de> for Consumer {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        /// Its fields in JSON, where `credentials` include their times.
+        /// The JSON representation of a consumer, in which each credential includes its timestamps.
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Written {
@@ -103,7 +103,8 @@ impl<'de> Deserialize<'de> for Consumer {
 }
 
 impl Consumer {
-    /// Its credentials with their times.
+    /// Iterates over the consumer's credentials and their timestamps.
+    // Internal API, used by `dgate-control` and other DGate crates.
     #[doc(hidden)]
     pub fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
         let all = self.credentials.iter().flatten();
@@ -124,8 +125,7 @@ impl Consumer {
         }
     }
 
-    /// The value of `credentials` in JSON. A backup has the creation times in its identity instead, because older releases
-    /// do not know them.
+    /// Serializes `credentials`. Backups store creation times in their `Identity` instead, because older releases reject that field in a bundle.
     pub(super) fn credentials_json(&self, for_backup: bool) -> Option<Json> {
         self.credentials.as_ref()?;
         let entries = self.entries().map(|mut entry| {
@@ -138,6 +138,7 @@ impl Consumer {
     }
 
     /// The expiry times of the credentials that have one.
+    // Internal API, used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn expiries(&self) -> impl Iterator<Item = (CredentialId, SystemTime)> + '_ {
         let all = self.times.iter();
@@ -145,6 +146,7 @@ impl Consumer {
     }
 
     /// Replaces all credentials.
+    // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn set_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let mut times_by_id = BTreeMap::new();
@@ -185,7 +187,7 @@ fn credential_error(credential: &Credential) -> Option<(String, String)> {
         Credential::Basic(basic) => {
             let detail = match (&basic.password, &basic.password_hash) {
                 (Some(_), None) | (None, Some(_)) => return None,
-                (Some(_), Some(_)) => "`password` and `password_hash` exclude each other",
+                (Some(_), Some(_)) => "`password` and `password_hash` are mutually exclusive",
                 (None, None) => "expected `password` or `password_hash`",
             };
             Some(("/basic".to_owned(), detail.to_owned()))

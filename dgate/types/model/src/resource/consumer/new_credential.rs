@@ -13,26 +13,26 @@ use time::OffsetDateTime;
 
 const GENERATE: &str = "generate";
 
-/// A new credential.
+/// A request to add a credential to a consumer.
 pub struct NewCredential {
-    /// `None` if the gateway has to generate an API key.
+    /// The credential, or `None` if the gateway should generate an API key.
     pub credential: Option<Credential>,
-    /// The time at which it expires.
+    /// When the credential expires.
     pub expires_at: Option<OffsetDateTime>,
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-admin` and other DGate crates.
 #[doc(hidden)]
 impl Consumer {
-    /// Reads a new credential.
+    /// Validates and deserializes a request to add a credential.
     ///
     /// # Errors
-    /// All invalid fields.
+    /// Returns a diagnostic for each invalid field.
     pub fn read_new_credential(node: &Node) -> Result<NewCredential, Vec<Diagnostic>> {
-        let wanted: NewCredential = typed(node)?;
-        match wanted.credential.as_ref().and_then(credential_error) {
+        let request: NewCredential = typed(node)?;
+        match request.credential.as_ref().and_then(credential_error) {
             Some((pointer, detail)) => Err(vec![node.diagnose(&pointer, detail)]),
-            None => Ok(wanted),
+            None => Ok(request),
         }
     }
 

@@ -1,13 +1,13 @@
-//! Keeps removed credentials out of rollbacks, because they may have been removed after a leak.
+//! Prevents a rollback from restoring revoked credentials, which may have been removed because they leaked.
 
 use super::Consumer;
 use dgate_core::consumer::Credential;
 use std::collections::BTreeSet;
 
-/// A keyed digest.
+/// A keyed hash function.
 type Digest<'a> = &'a dyn Fn(&str) -> String;
 
-// For inner crates only.
+// Internal API, used by `dgate-control`.
 #[doc(hidden)]
 impl Consumer {
     /// Identifies a removed credential without revealing it. API keys are identified by the key. Other credentials are
@@ -27,7 +27,7 @@ impl Consumer {
         ))
     }
 
-    /// Removes the credentials with these [revocations](Self::revocation).
+    /// Removes every credential whose [revocation digest](Self::revocation) is in `revoked`.
     pub fn without_revoked(&mut self, revoked: &BTreeSet<String>, digest: Digest<'_>) {
         if self.credentials.is_none() || revoked.is_empty() {
             return;
@@ -68,8 +68,8 @@ mod tests {
         let mut restored = consumer("ann", then.clone());
         restored.without_revoked(&revoked, &keyed);
         assert!(restored == consumer("ann", json!([then[1], then[3]])));
-        let mut of_another = consumer("bob", then.clone());
-        of_another.without_revoked(&revoked, &keyed);
-        assert!(of_another == consumer("bob", then));
+        let mut other_consumer = consumer("bob", then.clone());
+        other_consumer.without_revoked(&revoked, &keyed);
+        assert!(other_consumer == consumer("bob", then));
     }
 }

@@ -1,19 +1,19 @@
-//! Replaces the masks in a resource that is written with the values of its stored version.
+//! Restores masked plugin fields when a client submits a resource, by replacing each `<hidden>` placeholder with the stored value.
 
-use super::pairing::{Ambiguous, counterpart};
-use super::{MASK, Schemas, fields_of, hidden, is_mask, masked, scalars};
+use super::pairing::{Ambiguous, find_stored_index};
+use super::{MASK, Schemas, hidden, is_mask, masked, scalars, sensitive_plugin_fields};
 use crate::input::{Diagnostic, Node, Span};
 use crate::resource::Spec;
 use serde_json::Value as Json;
 
-/// A resource without masks.
+/// A resource whose masked fields have been restored.
 pub struct Filled {
     pub spec: Spec,
-    /// A message for each mask without a stored value.
+    /// A diagnostic for each masked field that has no stored value.
     pub missing: Vec<Diagnostic>,
 }
 
-/// Whether a resource may need [`fill`]. This is cheap.
+/// Cheaply checks whether a resource may need [`fill`].
 pub fn has_masks(spec: &Spec) -> bool {
     let plugins = match spec {
         Spec::Namespace(namespace) => &namespace.plugins,
@@ -25,44 +25,44 @@ pub fn has_masks(spec: &Spec) -> bool {
     values.any(is_mask)
 }
 
-/// Gives each masked field its stored value. A field without one is left out.
+/// Replaces each masked field with its stored value. A field without a stored value is removed, or set to its schema's `x-if-missing` value.
 ///
 /// # Errors
-/// It is not clear which stored value a mask stands for. Pointers start at the resource.
+/// Fails if a mask cannot be matched to exactly one stored value. Pointers are relative to the resource.
 pub fn fill(
     spec: &Spec,
     stored: Option<&Spec>,
     schemas: &dyn Schemas,
 ) -> Result<Filled, Vec<Diagnostic>> {
-    let new = spec.to_whole_json();
+    let new = spec.to_replicated_json();
     let stored = stored.map(Spec::to_json).unwrap_or_default();
-    let shown = hidden(stored.clone(), schemas);
+    let masked_stored = hidden(stored.clone(), schemas);
     let mut filled = new.clone();
     let mut missing = Vec::new();
-    // From the end, because a removal moves the later items of a list.
-    for field in fields_of(&new, schemas).into_iter().rev() {
+    // Iterate in reverse, because removing a list item shifts the later indices.
+    for field in sensitive_plugin_fields(&new, schemas).into_iter().rev() {
         let pointer = field.pointer.as_str();
         let Some(mask) = new.pointer(pointer).filter(|value| is_mask(value)) else {
             continue;
         };
-        let report = |what: &str| {
-            let detail = format!("{} {what}", describe(&new, pointer));
+        let report = |reason: &str| {
+            let detail = format!("{} {reason}", describe(&new, pointer));
             Diagnostic::new(pointer, Span::NONE, detail)
         };
-        let place = stored_pointer(&new, &shown, pointer).map_err(|Ambiguous| {
+        let target = stored_pointer(&new, &masked_stored, pointer).map_err(|Ambiguous| {
             vec![report(
-                "is hidden, and several stored values fit: write its value, or change one item of the list at a time",
+                "is hidden and matches several stored values: write its value, or change one list item at a time",
             )]
         })?;
-        let value = place.and_then(|place| stored.pointer(&place));
+        let value = target.and_then(|target| stored.pointer(&target));
         let value = value.filter(|value| !value.is_null() && *value != "" && !is_mask(value));
         match value {
             Some(value) if mask == MASK || *mask == masked(value) => {
                 replace(&mut filled, pointer, Some(value));
             }
             Some(_) => {
-                let what = format!("has other text beside `{MASK}`: write its whole value");
-                return Err(vec![report(&what)]);
+                let reason = format!("combines `{MASK}` with other text: write its whole value");
+                return Err(vec![report(&reason)]);
             }
             None => {
                 replace(&mut filled, pointer, field.if_missing.as_ref());
@@ -73,12 +73,12 @@ pub fn fill(
         }
     }
     missing.reverse();
-    // Reading it again also renews the declared form, so an unchanged resource equals the stored one.
+    // Deserializing again also refreshes the declared form, so an unchanged resource equals the stored one.
     let spec = Spec::stored(spec.key().kind, &Node::from_json(&filled))?;
     Ok(Filled { spec, missing })
 }
 
-/// The plugin and the field at `/plugins/INDEX/config/FIELD`, for messages.
+/// Describes the field at `/plugins/INDEX/config/FIELD` for an error message.
 fn describe(resource: &Json, pointer: &str) -> String {
     let (plugin, field) = pointer.split_once("/config/").unwrap_or_default();
     let name = resource.pointer(&format!("{plugin}/name"));
@@ -86,21 +86,21 @@ fn describe(resource: &Json, pointer: &str) -> String {
     format!("plugin `{name}`: `{field}`")
 }
 
-/// Where the stored resource, as readers see it, has the value at `pointer` of the new one.
+/// Maps a pointer into the new resource to the corresponding pointer into the masked stored resource.
 fn stored_pointer(
     mut new: &Json,
-    mut shown: &Json,
+    mut masked_stored: &Json,
     pointer: &str,
 ) -> Result<Option<String>, Ambiguous> {
     let mut found = String::new();
     for segment in pointer.split('/').skip(1) {
         let new_step = format!("/{segment}");
-        let stored_step = match (new, shown, segment.parse()) {
-            (Json::Array(new), Json::Array(shown), Ok(at)) => {
+        let stored_step = match (new, masked_stored, segment.parse()) {
+            (Json::Array(new), Json::Array(masked_stored), Ok(at)) => {
                 let index = if found == "/plugins" {
-                    stored_plugin(new, shown, at)?
+                    stored_plugin(new, masked_stored, at)?
                 } else {
-                    counterpart(&Vec::from_iter(new), &Vec::from_iter(shown), at)?
+                    find_stored_index(&Vec::from_iter(new), &Vec::from_iter(masked_stored), at)?
                 };
                 let Some(index) = index else {
                     return Ok(None);
@@ -109,32 +109,43 @@ fn stored_pointer(
             }
             _ => new_step.clone(),
         };
-        let Some(next) = new.pointer(&new_step).zip(shown.pointer(&stored_step)) else {
+        let Some(next) = new
+            .pointer(&new_step)
+            .zip(masked_stored.pointer(&stored_step))
+        else {
             return Ok(None);
         };
-        (new, shown) = next;
+        (new, masked_stored) = next;
         found += &stored_step;
     }
     Ok(Some(found))
 }
 
-/// Like [`counterpart`], among the plugins with the same name.
-fn stored_plugin(new: &[Json], shown: &[Json], at: usize) -> Result<Option<usize>, Ambiguous> {
-    let is_namesake = |plugin: &Json| plugin["name"] == new[at]["name"];
-    let rank = new[..at].iter().filter(|one| is_namesake(one)).count();
-    let new_ones: Vec<_> = new.iter().filter(|one| is_namesake(one)).collect();
-    let all_stored = shown.iter().enumerate();
-    let (indices, stored_ones): (Vec<usize>, Vec<&Json>) =
-        all_stored.filter(|(_, one)| is_namesake(one)).unzip();
-    let found = counterpart(&new_ones, &stored_ones, rank)?;
+/// Like [`find_stored_index`], but only considers plugins with the same name.
+fn stored_plugin(
+    new: &[Json],
+    masked_stored: &[Json],
+    at: usize,
+) -> Result<Option<usize>, Ambiguous> {
+    let has_same_name = |plugin: &Json| plugin["name"] == new[at]["name"];
+    let rank = new[..at]
+        .iter()
+        .filter(|plugin| has_same_name(plugin))
+        .count();
+    let new_plugins: Vec<_> = new.iter().filter(|plugin| has_same_name(plugin)).collect();
+    let all_stored = masked_stored.iter().enumerate();
+    let (indices, stored_plugins): (Vec<usize>, Vec<&Json>) = all_stored
+        .filter(|(_, plugin)| has_same_name(plugin))
+        .unzip();
+    let found = find_stored_index(&new_plugins, &stored_plugins, rank)?;
     Ok(found.map(|rank| indices[rank]))
 }
 
 /// Sets or removes the value at a pointer.
 fn replace(resource: &mut Json, pointer: &str, value: Option<&Json>) {
     if let Some(value) = value {
-        if let Some(place) = resource.pointer_mut(pointer) {
-            place.clone_from(value);
+        if let Some(target) = resource.pointer_mut(pointer) {
+            target.clone_from(value);
         }
         return;
     }

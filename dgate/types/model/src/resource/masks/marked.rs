@@ -1,35 +1,34 @@
-//! Finds the values in the configuration of a plugin that its schema marks as sensitive.
+//! Finds the values in a plugin's configuration that its JSON Schema marks as sensitive with `writeOnly`.
 
 use crate::input::join;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 use serde_json::Value as Json;
 
-/// Keywords with further schemas for the same value. A mark in any branch counts, so that a change of another field
-/// cannot reveal the value.
+/// Keywords whose subschemas apply to the same value. `writeOnly` counts in any branch, so that changing another field cannot reveal the value.
 const BRANCHES: [&str; 5] = ["allOf", "anyOf", "oneOf", "then", "else"];
 
-/// A sensitive value that is set. Each item of a sensitive list is one.
+/// A sensitive value in a configuration. Each item of a sensitive list is reported separately.
 pub struct MarkedField {
-    /// Its JSON pointer.
+    /// The value's JSON pointer.
     pub pointer: String,
-    /// Whether the map around it needs it.
+    /// Whether the enclosing object requires this field.
     pub is_required: bool,
-    /// The value of `x-if-missing` in its schema.
+    /// The schema's `x-if-missing` value, which replaces a mask that has no stored value.
     pub(super) if_missing: Option<Json>,
 }
 
-/// The sensitive values in a configuration, in its order.
+/// Returns the sensitive values in a configuration, in document order.
 pub fn marked_fields(schema: &Json, config: &Json) -> Vec<MarkedField> {
-    let mut search = Search {
+    let mut collector = FieldCollector {
         root: schema,
         found: Vec::new(),
     };
-    search.visit(vec![schema], config, String::new(), false);
-    search.found
+    collector.visit(vec![schema], config, String::new(), false);
+    collector.found
 }
 
-/// Marks every scalar in the value at `pointer`, for a configuration whose schema is unknown.
+/// Treats every scalar below `pointer` as sensitive, for a configuration whose schema is unknown.
 pub fn all_fields(value: &Json, pointer: &str) -> Vec<MarkedField> {
     let below = |name: &str, inner: &Json| all_fields(inner, &join(pointer, name));
     match value {
@@ -51,31 +50,36 @@ pub fn all_fields(value: &Json, pointer: &str) -> Vec<MarkedField> {
     }
 }
 
-struct Search<'s> {
+struct FieldCollector<'s> {
     root: &'s Json,
     found: Vec<MarkedField>,
 }
 
-impl<'s> Search<'s> {
+impl<'s> FieldCollector<'s> {
     fn visit(&mut self, schemas: Vec<&'s Json>, value: &Json, pointer: String, is_required: bool) {
         let schemas = self.with_branches(schemas);
         if schemas.is_empty() || value.is_null() {
             return;
         }
-        let mark = schemas.iter().copied().find(|one| one["writeOnly"] == true);
+        let mark = schemas
+            .iter()
+            .copied()
+            .find(|schema| schema["writeOnly"] == true);
         match value {
             Json::Array(items) => {
                 for (at, item) in items.iter().enumerate() {
-                    let inner = schemas.iter().filter_map(|one| item_schema(one, at));
+                    let inner = schemas.iter().filter_map(|schema| item_schema(schema, at));
                     let pointer = join(&pointer, &at.to_string());
                     self.visit(inner.chain(mark).collect(), item, pointer, false);
                 }
             }
-            // The configuration itself has to stay a map.
+            // The root must remain an object, so its fields are masked individually.
             Json::Object(fields) if mark.is_none() || pointer.is_empty() => {
                 for (name, field) in fields {
-                    let inner = schemas.iter().flat_map(|one| field_schemas(one, name));
-                    let is_required = schemas.iter().any(|one| requires(one, name));
+                    let inner = schemas
+                        .iter()
+                        .flat_map(|schema| field_schemas(schema, name));
+                    let is_required = schemas.iter().any(|schema| requires(schema, name));
                     let pointer = join(&pointer, name);
                     self.visit(inner.chain(mark).collect(), field, pointer, is_required);
                 }
@@ -85,14 +89,14 @@ impl<'s> Search<'s> {
                 is_required,
                 if_missing: schemas
                     .iter()
-                    .find_map(|one| one.get("x-if-missing"))
+                    .find_map(|schema| schema.get("x-if-missing"))
                     .cloned(),
             }),
             _ => {}
         }
     }
 
-    /// These schemas, and all that they refer to for the same value.
+    /// Expands schemas with all references and branches that apply to the same value.
     fn with_branches(&self, mut pending: Vec<&'s Json>) -> Vec<&'s Json> {
         let mut all: Vec<&'s Json> = Vec::new();
         while let Some(schema) = pending.pop() {
@@ -100,7 +104,7 @@ impl<'s> Search<'s> {
                 continue;
             }
             all.push(schema);
-            pending.extend(self.referred_by(schema));
+            pending.extend(self.resolve_ref(schema));
             for branch in BRANCHES.iter().filter_map(|keyword| schema.get(keyword)) {
                 match branch {
                     Json::Array(parts) => pending.extend(parts),
@@ -111,7 +115,7 @@ impl<'s> Search<'s> {
         all
     }
 
-    fn referred_by(&self, schema: &Json) -> Option<&'s Json> {
+    fn resolve_ref(&self, schema: &Json) -> Option<&'s Json> {
         let pointer = schema["$ref"].as_str()?.strip_prefix('#')?;
         let pointer = percent_decode_str(pointer).decode_utf8().ok()?;
         self.root.pointer(&pointer)

@@ -1,8 +1,8 @@
-//! The sensitive fields of plugins, which have `writeOnly` in their schemas. They are stored like all other fields, so
-//! that older nodes can read them. Readers get a [`MASK`] in their place, and `fill` replaces it in what they send back.
+//! Masks sensitive plugin fields, which are marked `writeOnly` in the plugin's schema.
 //!
-//! Unlike the sensitive fields of resources, they are not left out. Most of them are optional, so a missing field could
-//! mean either "keep it" or "remove it".
+//! The values are stored like any other field, so that older nodes can read them. API responses contain [`MASK`] instead, and `fill` restores the stored value when a client sends the mask back.
+//!
+//! Unlike sensitive resource fields, plugin fields are masked instead of omitted. Most are optional, so an omitted field could mean either "keep it" or "remove it".
 
 mod fill;
 mod marked;
@@ -15,18 +15,18 @@ use crate::input::PluginUse;
 use dgate_core::Registry;
 use serde_json::Value as Json;
 
-/// What readers get in the place of a sensitive value.
+/// The placeholder that replaces a sensitive value in responses.
 pub const MASK: &str = "<hidden>";
 
 const REFERENCE_START: &str = "${secret:";
 
-/// The source of the plugins' schemas.
+/// Provides access to plugin schemas.
 pub trait Schemas: Send + Sync {
-    /// The sensitive values in the configuration of a plugin in this namespace.
+    /// Returns the sensitive values in the configuration of a plugin used in `namespace`.
     fn sensitive_fields(&self, namespace: &str, plugin: &str, config: &Json) -> Vec<MarkedField>;
 }
 
-/// A registry lacks the schemas of modules, so all their values count as sensitive.
+/// The registry does not contain module schemas, so all values of a module plugin are treated as sensitive.
 impl Schemas for Registry {
     fn sensitive_fields(&self, _: &str, plugin: &str, config: &Json) -> Vec<MarkedField> {
         match self.get(plugin) {
@@ -37,26 +37,26 @@ impl Schemas for Registry {
     }
 }
 
-/// Masks the sensitive fields of the plugins in the JSON of a resource.
+/// Masks the sensitive plugin fields of a serialized resource in place.
 pub fn hide(resource: &mut Json, schemas: &dyn Schemas) {
-    let fields = fields_of(resource, schemas);
+    let fields = sensitive_plugin_fields(resource, schemas);
     hide_fields(resource, fields);
 }
 
-/// The JSON of a resource as readers get it.
+/// Returns a serialized resource with its sensitive plugin fields masked.
 pub fn hidden(mut resource: Json, schemas: &dyn Schemas) -> Json {
     hide(&mut resource, schemas);
     resource
 }
 
-/// Masks the sensitive fields in the configuration of a plugin with this schema.
+/// Masks the fields of a plugin's configuration that `schema` marks as sensitive.
 pub fn hide_in_config(config: &mut Json, schema: &Json) {
     let fields = marked_fields(schema, config);
     hide_fields(config, fields);
 }
 
-/// The sensitive fields of the plugins in the JSON of a resource. Their pointers start at the resource.
-pub fn fields_of(resource: &Json, schemas: &dyn Schemas) -> Vec<MarkedField> {
+/// Returns the sensitive plugin fields of a serialized resource, with pointers relative to the resource.
+pub fn sensitive_plugin_fields(resource: &Json, schemas: &dyn Schemas) -> Vec<MarkedField> {
     // Only a namespace has no `namespace` field.
     let namespace = resource.get("namespace").unwrap_or(&resource["name"]);
     let namespace = namespace.as_str().unwrap_or_default();
@@ -72,22 +72,22 @@ pub fn fields_of(resource: &Json, schemas: &dyn Schemas) -> Vec<MarkedField> {
     all
 }
 
-/// The pointer of the first value in the plugins of a resource that readers would not get.
+/// Returns the pointer of the first plugin value that masking would change.
 pub fn first_hidden(resource: &Json, schemas: &dyn Schemas) -> Option<String> {
     let is_hidden = |pointer: &String| {
         let value = resource.pointer(pointer);
         value.is_some_and(|value| masked(value) != *value)
     };
-    let fields = fields_of(resource, schemas).into_iter();
+    let fields = sensitive_plugin_fields(resource, schemas).into_iter();
     fields.map(|field| field.pointer).find(is_hidden)
 }
 
-/// Whether a value is a text with the mask.
+/// Returns whether a value is a string that contains the mask.
 pub fn is_mask(value: &Json) -> bool {
     value.as_str().is_some_and(|text| text.contains(MASK))
 }
 
-/// The values at any depth that are neither lists nor maps.
+/// Collects all scalar values recursively.
 pub fn scalars(value: &Json) -> Vec<&Json> {
     match value {
         Json::Array(items) => items.iter().flat_map(scalars).collect(),
@@ -104,7 +104,7 @@ fn hide_fields(root: &mut Json, fields: Vec<MarkedField>) {
     }
 }
 
-/// What readers get of a sensitive value. A map is hidden as a whole, because its keys may be the secrets.
+/// Masks a sensitive value. A map is masked as a whole, because its keys may be secret too.
 fn masked(value: &Json) -> Json {
     if let Json::String(text) = value {
         return masked_text(text).into();
@@ -119,7 +119,7 @@ fn masked(value: &Json) -> Json {
     MASK.into()
 }
 
-/// Keeps the references to secrets in a text, and masks what is typed around them.
+/// Masks the literal parts of a string, keeping `${secret:NAME}` references.
 fn masked_text(text: &str) -> String {
     let mut shown = String::new();
     let mut rest = text;

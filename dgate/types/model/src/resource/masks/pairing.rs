@@ -1,39 +1,39 @@
-//! Finds the stored version of an item in a list that may have been reordered and edited. Only what readers see decides.
+//! Matches an item of a submitted list to its stored version, so that its masked values can be restored even after the list was reordered or edited. Matching only compares unmasked values.
 
 use super::is_mask;
 use serde_json::Value as Json;
 
-/// Several stored items fit equally well. A guess could send a secret to the wrong server, or keep a revoked one.
+/// Several stored items match equally well. Guessing could send a secret to the wrong server, or keep a revoked one.
 pub(super) struct Ambiguous;
 
 /// The index in `stored` of the item `new[at]`, or `None` if the item is new.
-pub(super) fn counterpart(
+pub(super) fn find_stored_index(
     new: &[&Json],
     stored: &[&Json],
     at: usize,
 ) -> Result<Option<usize>, Ambiguous> {
     let item = new[at];
-    let stored_twins = indices(stored, |other| other == item);
-    if !stored_twins.is_empty() {
-        let new_twins = indices(new, |other| other == item);
-        if new_twins.len() < stored_twins.len() {
+    let equal_stored = indices(stored, |other| other == item);
+    if !equal_stored.is_empty() {
+        let equal_new = indices(new, |other| other == item);
+        if equal_new.len() < equal_stored.len() {
             return Err(Ambiguous);
         }
-        let rank = new_twins.partition_point(|index| *index < at);
-        return Ok(stored_twins.get(rank).copied());
+        let rank = equal_new.partition_point(|index| *index < at);
+        return Ok(equal_stored.get(rank).copied());
     }
     let replaced = indices(stored, |other| !new.contains(&other));
     let edited = indices(new, |other| !stored.contains(&other));
     let Some(best) = most_similar(item, stored, &replaced)? else {
         return Ok(None);
     };
-    let claimant = most_similar(stored[best], new, &edited)?;
-    Ok((claimant == Some(at)).then_some(best))
+    let reverse_match = most_similar(stored[best], new, &edited)?;
+    Ok((reverse_match == Some(at)).then_some(best))
 }
 
-fn indices(items: &[&Json], is_wanted: impl Fn(&Json) -> bool) -> Vec<usize> {
+fn indices(items: &[&Json], predicate: impl Fn(&Json) -> bool) -> Vec<usize> {
     (0..items.len())
-        .filter(|at| is_wanted(items[*at]))
+        .filter(|at| predicate(items[*at]))
         .collect()
 }
 

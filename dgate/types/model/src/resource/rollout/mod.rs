@@ -1,5 +1,6 @@
-//! A rollout: a change that serves a share of the traffic before it is committed. It is part of the
-//! [`State`](super::State), but not of its hash or its revisions.
+//! Rollouts (canary releases), in which a change serves a share of the traffic before it is committed.
+//!
+//! Rollouts are part of the [`State`](super::State), but do not affect its hash or revisions.
 
 mod notify;
 mod outbox;
@@ -28,9 +29,9 @@ pub struct Rollout {
     pub id: u64,
     pub settings: Settings,
     pub status: Status,
-    /// The index in `settings.steps`.
+    /// The index of the current step in `settings.steps`.
     pub step: usize,
-    /// Increases with each step and each `resume`. Figures belong to one round.
+    /// Identifies the current measurement period for statistics. Incremented by each step and each `resume`.
     pub round: u64,
     #[serde(with = "time::serde::rfc3339")]
     pub round_at: OffsetDateTime,
@@ -40,7 +41,7 @@ pub struct Rollout {
     pub updated_at: OffsetDateTime,
     pub author: String,
     pub base_revision: u64,
-    /// The revision that completed it.
+    /// The revision that committed the change.
     pub revision: Option<u64>,
     pub reason: Option<String>,
     /// The round in which a failure paused the rollout, so that the guard reports that failure only once.
@@ -48,20 +49,20 @@ pub struct Rollout {
     pub failed_round: Option<u64>,
     /// The list of changes, as in the response of `apply`.
     pub changes: Json,
-    /// The resources that differ from the live ones. Empty after the end.
+    /// The resources that differ from the live version. Cleared when the rollout ends.
     pub candidate: Specs,
-    /// The [versions](super::State::version) of the candidate's resources. Empty before the end.
+    /// The [versions](super::State::version) of the candidate's resources. Set when the rollout ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<String>,
-    /// The figures at the end.
+    /// The final statistics. Set when the rollout ends.
     pub figures: Option<Json>,
-    /// What the guard knows about the live version from earlier steps. Empty after the end.
+    /// The guard's statistics for the live version from earlier steps. Cleared when the rollout ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Arc<str>>,
-    /// The routes whose 4xx responses have paused the rollout. Each does that once.
+    /// The routes whose 4xx responses have paused the rollout. Each route can pause it only once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub questioned: Vec<String>,
-    /// The notifications, if it was started with `notify`.
+    /// The webhook notification queue, if the rollout was started with `notify`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outbox: Option<Outbox>,
 }
@@ -76,11 +77,11 @@ pub enum Status {
     Aborted,
 }
 
-/// Resources that are written with their sensitive fields.
+/// A list of resources whose serialized form includes sensitive fields.
 #[derive(Clone, Debug, Default)]
 pub struct Specs(pub Arc<[Spec]>);
 
-/// Whether a rollout can change resources of this kind. Both versions share the others.
+/// Returns whether a rollout can change resources of this kind. The candidate and the live version share all other kinds.
 pub fn has_versions(kind: Kind) -> bool {
     matches!(kind, Kind::Route | Kind::Service | Kind::Module)
 }
@@ -113,25 +114,25 @@ impl Rollout {
         self.serving_step().share().unwrap_or_default()
     }
 
-    /// The time at which it is aborted, if it has a deadline.
+    /// Returns when the rollout will be aborted, if it has a deadline.
     pub fn deadline_at(&self) -> Option<OffsetDateTime> {
         let deadline = self.settings.deadline?.get().try_into().ok()?;
         self.created_at.checked_add(deadline)
     }
 
-    /// The earliest time for the next step, while it is running.
+    /// Returns the earliest time for the next step, or `None` if the rollout is on hold or not running.
     pub fn next_at(&self) -> Option<OffsetDateTime> {
         let interval = self.settings.interval.get().try_into().ok()?;
         let at = self.round_at.checked_add(interval)?;
         (self.status == Status::Running && !self.is_held()).then_some(at)
     }
 
-    /// The resources that it creates, updates or deletes.
+    /// Returns the resources that the rollout creates, updates or deletes.
     pub fn keys(&self) -> impl Iterator<Item = Key> {
         self.changed().map(|(_, key)| key)
     }
 
-    /// The resources that it deletes.
+    /// Returns the resources that the rollout deletes.
     pub fn deletes(&self) -> impl Iterator<Item = Key> {
         self.changed()
             .filter_map(|(op, key)| (op == "delete").then_some(key))
@@ -146,16 +147,15 @@ impl Rollout {
         })
     }
 
-    /// Its first resource that files with these resources decide about. With `prune`, they decide about whole
-    /// namespaces.
+    /// Returns the first resource of this rollout that an `apply` of the `named` resources would affect. With `prune`, an `apply` affects whole namespaces.
     pub fn first_among(&self, named: &BTreeSet<Key>, prune: bool) -> Option<Key> {
         let namespace = &self.settings.namespace;
         let is_pruned = prune && named.iter().any(|key| key.namespace == *namespace);
         self.keys().find(|key| is_pruned || named.contains(key))
     }
 
-    /// The rollout as in the Admin API. `figures` are used unless it has ended with its own.
-    pub fn to_json(&self, figures: Json) -> Json {
+    /// Serializes the rollout for the Admin API. Stored final statistics take precedence over the ones passed in.
+    pub fn to_json(&self, current_stats: Json) -> Json {
         let mut json = json!({
             "id": self.id,
             "status": self.status,
@@ -172,7 +172,7 @@ impl Rollout {
             "reason": self.reason,
             "changes": self.changes,
             "notifications": self.outbox.as_ref().map(Outbox::to_json),
-            "figures": self.figures.clone().unwrap_or(figures),
+            "figures": self.figures.clone().unwrap_or(current_stats),
         });
         if let Json::Object(fields) = &mut json
             && let Json::Object(settings) = json!(self.settings)
@@ -188,7 +188,7 @@ impl Serialize for Specs {
         serializer.collect_seq(
             self.0
                 .iter()
-                .map(|spec| (spec.key().kind.singular(), spec.to_whole_json())),
+                .map(|spec| (spec.key().kind.singular(), spec.to_replicated_json())),
         )
     }
 }

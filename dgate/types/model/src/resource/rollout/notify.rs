@@ -1,4 +1,4 @@
-//! The setting `notify`: the webhook that is notified of a rollout. Its URL and its key are secrets.
+//! A rollout's `notify` setting: the webhook that receives its state changes. The URL and the signing key are both sensitive.
 
 use crate::input::{Diagnostic, Span};
 use data_encoding::BASE64;
@@ -30,7 +30,7 @@ pub struct Notify {
 }
 
 impl Notify {
-    /// The errors in the fields that name no secret. No message contains a value.
+    /// Validates the fields that are not secret references. Error messages never include the values.
     pub(in crate::resource) fn check(&self) -> Vec<Diagnostic> {
         let fields: [(&str, Option<&String>, Check); 2] = [
             ("/notify/url", Some(&self.url), |url| address(url).map(drop)),
@@ -49,12 +49,12 @@ impl Notify {
         fields.into_iter().filter_map(error).collect()
     }
 
-    /// The host of the URL, and its path with the query.
+    /// Splits the URL into its origin and its path and query.
     pub fn address(&self) -> Option<(Target, Uri)> {
         address(&self.url).ok()
     }
 
-    /// The value of `webhook-signature`, if there is a key.
+    /// Computes the `webhook-signature` header, if a signing key is configured.
     pub fn signature(&self, id: &str, timestamp: i64, body: &str) -> Option<String> {
         let key = key(self.secret.as_deref()?).ok()?;
         let mut mac = Hmac::<Sha256>::new_from_slice(&key).ok()?;

@@ -1,5 +1,4 @@
-//! The notifications of a rollout that wait for their delivery. They are part of its record, so they are sealed, and
-//! survive a restart and a change of the leader.
+//! The queue of a rollout's undelivered webhook notifications. It is part of the rollout's record, so it is encrypted at rest and survives restarts and leader changes.
 
 use super::{Notify, Rollout, Status, Step};
 use crate::resource::rfc3339;
@@ -8,29 +7,29 @@ use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// Maximum number of waiting events of a rollout. Above it, the oldest is given up.
+/// The maximum number of pending events per rollout. When the queue is full, the oldest event is dropped and counted as failed.
 const MAX_PENDING: usize = 32;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Outbox {
-    /// `None` once the rollout has ended and no event waits.
+    /// The destination. Cleared once the rollout has ended and the queue is empty.
     pub webhook: Option<Notify>,
-    /// The oldest first.
+    /// The undelivered events, oldest first.
     pub pending: Vec<Event>,
     delivered: u64,
     failed: u64,
 }
 
-/// One change of state.
+/// A notification about one state change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Event {
-    /// Counts the events of a rollout from 1.
+    /// The event's number within its rollout, starting at 1.
     pub sequence: u64,
     /// The `type` in the body.
     pub kind: String,
     #[serde(with = "time::serde::rfc3339")]
     pub at: OffsetDateTime,
-    /// It has the state at the time of the event, and is the same in each attempt.
+    /// The request body. It captures the state at the time of the event, so every delivery attempt is identical.
     pub body: Arc<str>,
 }
 
@@ -42,7 +41,7 @@ impl Outbox {
         }
     }
 
-    /// Adds the event for a rollout whose state has changed. `before` is `None` at its start.
+    /// Queues an event for a state change. `before` is `None` when the rollout starts.
     pub fn add(&mut self, before: Option<&Rollout>, rollout: &Rollout) {
         if self.pending.len() >= MAX_PENDING {
             self.pending.remove(0);
@@ -70,7 +69,7 @@ impl Outbox {
         });
     }
 
-    /// Removes an event. Returns false if it does not wait any longer.
+    /// Removes an event and counts it as delivered or failed. Returns `false` if it is no longer pending.
     pub fn settle(&mut self, sequence: u64, delivered: bool) -> bool {
         let Some(at) = self.pending.iter().position(|e| e.sequence == sequence) else {
             return false;
@@ -84,13 +83,13 @@ impl Outbox {
         true
     }
 
-    /// The field `notifications` of the Admin API.
+    /// Returns the `notifications` field for the Admin API.
     pub(crate) fn to_json(&self) -> Json {
         json!({"delivered": self.delivered, "pending": self.pending.len(), "failed": self.failed})
     }
 }
 
-/// The fields of a rollout that an event has. Others are left out, because the preview header is a kind of password.
+/// The rollout fields included in an event. This is an allowlist, because the preview header works like a password.
 const FIELDS: [&str; 10] = [
     "id",
     "namespace",
@@ -119,7 +118,7 @@ fn change(before: Option<&Rollout>, rollout: &Rollout) -> &'static str {
     }
 }
 
-/// The sentence for people: `Rollout 7 in namespace shop (discounts) advanced to 10% (step 2 of 3)`.
+/// Formats a human-readable summary, such as `Rollout 7 in namespace shop (discounts) advanced to 10% (step 2 of 3)`.
 fn text(change: &str, rollout: &Rollout) -> String {
     let id = rollout.id;
     let settings = &rollout.settings;
@@ -150,7 +149,7 @@ fn text(change: &str, rollout: &Rollout) -> String {
     text
 }
 
-/// Slack reads these characters as markup, such as `<!channel>`.
+/// Escapes the characters that Slack interprets as markup, as in `<!channel>`.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")

@@ -1,4 +1,4 @@
-//! The shares and thresholds of a rollout, such as `12.5%`.
+//! Percentages, such as `12.5%`, for a rollout's traffic shares and thresholds.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ pub struct Percent(pub u32);
 impl Percent {
     pub const ALL: Self = Self(10_000);
 
-    /// 1 for `100%`.
+    /// Converts the percentage to a fraction, so that `100%` is 1.
     pub fn ratio(self) -> f64 {
         f64::from(self.0) / f64::from(Self::ALL.0)
     }

@@ -1,4 +1,4 @@
-//! The settings of a rollout: its steps, the choice of clients, and its guard.
+//! A rollout's settings: its steps, how clients are assigned to versions, and its failure thresholds.
 
 use super::{Notify, Percent, Step};
 use crate::input::{Diagnostic, NAME, Span};
@@ -81,7 +81,7 @@ pub enum OnFailure {
     Pause,
 }
 
-/// The part of a request that chooses its version. `None`: each request is assigned at random.
+/// The request attribute that assigns a client to a version. With `None`, requests are assigned at random.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Sticky(pub Limit<HashKey>);
@@ -115,14 +115,14 @@ impl Default for Guard {
 }
 
 impl Settings {
-    /// Whether the first release with rollouts can read these settings. It rejects fields that it does not know.
-    pub fn fits_first_release(&self) -> bool {
+    /// Returns whether the first release with rollouts, which rejects unknown fields, can read these settings.
+    pub fn is_supported_by_first_release(&self) -> bool {
         self.deadline.is_none()
             && self.notify.is_none()
             && self.steps.iter().all(|step| step.share().is_some())
     }
 
-    /// The errors that the schema cannot express.
+    /// Validates the constraints that the schema cannot express.
     pub fn check(&self) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         let mut error = |at: &str, text: &str| errors.push(Diagnostic::new(at, Span::NONE, text));

@@ -11,9 +11,9 @@ use std::fmt;
 pub enum Step {
     /// The candidate serves this share of the clients.
     Share(Percent),
-    /// The candidate gets copies of requests, and serves only previews.
+    /// The candidate receives mirrored requests, and only responds to preview requests.
     Shadow,
-    /// The previous step goes on until somebody ends it.
+    /// The previous step continues until an operator advances the rollout.
     Hold,
 }
 

@@ -1,4 +1,4 @@
-//! Who has written a resource or a document, and when. A backup has this, so that a restore is not taken for the author.
+//! Records who last wrote a resource or document, and when. Backups include this metadata, so that a restore preserves the original author.
 
 use super::{ManualChange, State, Stored};
 use crate::resource::Key;
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// The fields have the names of the read-only fields in the Admin API.
+/// The author and timestamps of a resource or document. Field names match the Admin API's read-only fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Authorship {
     #[serde(with = "time::serde::rfc3339")]
@@ -15,7 +15,7 @@ pub struct Authorship {
     pub updated_at: OffsetDateTime,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updated_by: Option<Arc<str>>,
-    /// A document has none.
+    /// Always empty for documents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub manual_changes: Vec<ManualChange>,
 }
@@ -30,7 +30,7 @@ impl Authorship {
         }
     }
 
-    /// Gives it to a resource, if the state has that.
+    /// Applies this metadata to the resource at `key`, if it exists.
     pub fn assign(self, state: &mut State, key: &Key) {
         let Some(stored) = state.resources.get_mut(key).map(Arc::make_mut) else {
             return;

@@ -1,18 +1,17 @@
-//! The hash of a state. Revisions store it and nodes of different releases compare it, so its definition is fixed: one
-//! SHA-256 over all resources. A state remembers how far that hash was after each block of resources, and after a change
-//! continues from the last block before the changed key. Blocks also keep their text, because collecting it from
-//! thousands of places in memory takes as long as hashing it.
+//! Computes the state hash incrementally.
+//!
+//! Revisions store the hash and nodes of different releases compare it, so its definition is fixed: a single SHA-256 over all resources. The state caches the hasher after each block of resources, and after a change resumes from the last block before the changed key. Blocks also cache their JSON, because gathering it from thousands of allocations takes as long as hashing it.
 
 use super::{Key, State};
 use data_encoding::HEXLOWER;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The usual size of a block in bytes.
+/// The target size of a block in bytes.
 const BLOCK_BYTES: usize = 16 << 10;
 
-/// A larger block, as with the source of a module, does not keep a second copy of its text.
-const MAX_KEPT_BYTES: usize = 4 * BLOCK_BYTES;
+/// The largest block whose JSON is cached. This avoids a second copy of large module sources.
+const MAX_CACHED_BYTES: usize = 4 * BLOCK_BYTES;
 
 /// On processors without SHA instructions, aws-lc is twice as fast as sha2. Builds without it use sha2.
 #[derive(Clone)]
@@ -51,18 +50,18 @@ impl Sha256 {
     }
 }
 
-/// The resources from a key up to that of the next block. The first block also has all lower keys.
+/// The resources from `first` up to the start of the next block. The first block also covers all lower keys.
 #[derive(Clone)]
 struct Block {
     first: Arc<Key>,
-    /// Their canonical JSON, each after a comma.
+    /// The canonical JSON of the resources, each preceded by a comma.
     text: Option<Arc<[u8]>>,
-    /// The hash of all resources up to its end. `None` after a change here or in an earlier block.
+    /// The hasher state at the end of this block, or `None` if this or an earlier block has changed.
     hash: Option<Arc<Sha256>>,
 }
 
 impl Block {
-    /// Adds a block with this text after those that are hashed already.
+    /// Hashes `text` and appends it to `hashed` as a new block.
     fn append(hashed: &mut Vec<Self>, first: Arc<Key>, text: Arc<[u8]>) {
         let previous = hashed.last().and_then(|block| block.hash.as_deref());
         let mut hash = previous.map_or_else(Sha256::new, Sha256::clone);
@@ -70,12 +69,12 @@ impl Block {
         hash.update(&text[1..]);
         hashed.push(Self {
             first,
-            text: (text.len() <= MAX_KEPT_BYTES).then_some(text),
+            text: (text.len() <= MAX_CACHED_BYTES).then_some(text),
             hash: Some(Arc::new(hash)),
         });
     }
 
-    /// Appends the blocks for some resources. Only the last one can be small, if they are few.
+    /// Splits resources into blocks and appends them. A block is only below the target size if the whole input is.
     fn append_resources(hashed: &mut Vec<Self>, resources: &[(&Key, &str)]) {
         let mut remaining: usize = resources.iter().map(|(_, json)| json.len()).sum();
         let mut text = Vec::new();
@@ -94,7 +93,7 @@ impl Block {
     }
 }
 
-/// The blocks of a state, in key order. There are none before its first hash.
+/// The cached blocks in key order. Empty until the state is first hashed.
 #[derive(Default)]
 pub(super) struct Checkpoints(Mutex<Vec<Block>>);
 
@@ -103,15 +102,15 @@ impl Checkpoints {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drops the text and the hashes that a change of this resource outdates.
-    pub(super) fn forget_from(&mut self, changed: &Key) {
+    /// Invalidates the JSON of the block that contains `changed`, and all hashes from that block on.
+    pub(super) fn invalidate_from(&mut self, changed: &Key) {
         let mut blocks = self.lock();
         let after = blocks.partition_point(|block| *block.first <= *changed);
         let outdated = &mut blocks[after.saturating_sub(1)..];
         if let Some(block) = outdated.first_mut() {
             block.text = None;
         }
-        // After a block without a hash, no block has one.
+        // Stop at the first invalidated block, because all later ones are already invalid.
         for block in outdated.iter_mut().take_while(|block| block.hash.is_some()) {
             block.hash = None;
         }
@@ -137,19 +136,19 @@ impl State {
     /// key order. Sensitive fields are replaced by an HMAC-SHA-256 under the digest key. Hashes are
     /// therefore comparable between gateways that share a digest key or have no sensitive fields.
     pub fn hash(&self) -> String {
-        let known = self.checkpoints.lock().clone();
-        let mut hashed = Vec::with_capacity(known.len());
-        if known.is_empty() {
+        let cached = self.checkpoints.lock().clone();
+        let mut hashed = Vec::with_capacity(cached.len());
+        if cached.is_empty() {
             Block::append_resources(&mut hashed, &self.canonical_between(None, None));
         }
-        for (at, block) in known.iter().enumerate() {
+        for (at, block) in cached.iter().enumerate() {
             if block.hash.is_some() {
                 hashed.push(block.clone());
             } else if let Some(text) = &block.text {
                 Block::append(&mut hashed, block.first.clone(), text.clone());
             } else {
                 let from = (at > 0).then_some(&*block.first);
-                let until = known.get(at + 1).map(|next| &*next.first);
+                let until = cached.get(at + 1).map(|next| &*next.first);
                 Block::append_resources(&mut hashed, &self.canonical_between(from, until));
             }
         }
@@ -160,7 +159,7 @@ impl State {
         HEXLOWER.encode(hash.finish().as_ref())
     }
 
-    /// The canonical JSON of the resources from one key to just before another. `None` is no limit.
+    /// Returns the canonical JSON of the resources in `from..until`. `None` means unbounded.
     fn canonical_between(&self, from: Option<&Key>, until: Option<&Key>) -> Vec<(&Key, &str)> {
         let lowest = self.resources.iter().next().map(|(key, _)| key);
         let Some(from) = from.or(lowest) else {
@@ -180,9 +179,9 @@ mod tests {
     use crate::resource::{Kind, Language, Module, Spec};
     use sha2::Digest;
 
-    fn by_definition(state: &State) -> String {
-        let texts: Vec<&str> = state.all().map(|(_, stored)| &*stored.canonical).collect();
-        HEXLOWER.encode(&sha2::Sha256::digest(format!("[{}]", texts.join(","))))
+    fn reference_hash(state: &State) -> String {
+        let resources: Vec<&str> = state.all().map(|(_, stored)| &*stored.canonical).collect();
+        HEXLOWER.encode(&sha2::Sha256::digest(format!("[{}]", resources.join(","))))
     }
 
     fn put(state: &mut State, name: &str, size: usize) {
@@ -199,7 +198,7 @@ mod tests {
         let mut state = State::default();
         for _ in 0..200 {
             let older = state.clone();
-            let expected = by_definition(&state);
+            let expected = reference_hash(&state);
             for _ in 0..random.usize(1..3) {
                 let name = format!("m{}", random.u8(..8));
                 match random.u8(..3) {
@@ -211,7 +210,7 @@ mod tests {
                     ),
                 }
             }
-            assert_eq!(state.hash(), by_definition(&state));
+            assert_eq!(state.hash(), reference_hash(&state));
             assert_eq!(older.hash(), expected);
         }
     }
@@ -225,11 +224,12 @@ mod tests {
         state.hash();
         let mut next = state.clone();
         put(&mut next, "c", 1);
-        let kept = |block: &Block| (block.hash.is_some(), block.text.is_some());
-        let kept = |state: &State| Vec::from_iter(state.checkpoints.lock().iter().map(kept));
-        assert_eq!(kept(&state), [(true, true); 4]);
+        let cache_status = |block: &Block| (block.hash.is_some(), block.text.is_some());
+        let cache_status =
+            |state: &State| Vec::from_iter(state.checkpoints.lock().iter().map(cache_status));
+        assert_eq!(cache_status(&state), [(true, true); 4]);
         assert_eq!(
-            kept(&next),
+            cache_status(&next),
             [(true, true), (true, true), (false, false), (false, true)]
         );
     }

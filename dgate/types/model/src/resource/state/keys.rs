@@ -1,4 +1,4 @@
-//! The secret keys that a gateway stores with its resources. A new gateway makes one, and a restore can bring others.
+//! The secret keys that a gateway stores with its resources. A new gateway generates one key, and restoring a backup can add more.
 
 use super::{DigestKey, State};
 use crate::resource::Spec;
@@ -10,10 +10,10 @@ use std::fmt;
 use std::iter::once;
 use std::sync::Arc;
 
-/// Maximum number of keys beside the current one. Above it, the oldest is forgotten.
+/// The maximum number of keys in addition to the current one. The oldest key is dropped first.
 const MAX_OTHER_KEYS: usize = 32;
 
-/// A key that digests are made with, and that other keys are derived from.
+/// A master key for computing digests and deriving other keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct StateKey([u8; 32]);
 
@@ -22,15 +22,16 @@ impl StateKey {
         <Hmac<Sha256>>::new_from_slice(&self.0).expect("HMAC takes keys of any length")
     }
 
-    /// The HMAC-SHA-256 of a text, in hex.
+    /// Returns the hex-encoded HMAC-SHA-256 of a string.
     pub fn digest(&self, text: &str) -> String {
         let mut mac = self.mac();
         mac.update(text.as_bytes());
         HEXLOWER.encode(&mac.finalize().into_bytes())
     }
 
-    /// A secret key for a purpose. Only its last part may contain NUL. No [digest](Self::digest) reveals the key, because
-    /// no text starts with the byte 0xff.
+    /// Derives a secret key for a purpose. Only the last part of `purpose` may contain NUL.
+    ///
+    /// A [digest](Self::digest) can never reveal a derived key, because the input starts with 0xff, which is invalid in UTF-8.
     pub fn derive(&self, purpose: &[&[u8]]) -> [u8; 32] {
         let mut mac = self.mac();
         mac.update(&[0xff]);
@@ -42,15 +43,14 @@ impl StateKey {
     }
 }
 
-/// The current key of a state, and the other keys that its stored digests and records may have been made with. Only the
-/// current key signs and accepts cookies and tokens.
+/// The current key, and any other keys that stored digests and records may depend on. Only the current key signs and verifies cookies and tokens.
 ///
-/// Its text has the keys in hex, with spaces between them.
+/// The ring is serialized as space-separated hex strings.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct KeyRing {
     current: StateKey,
-    /// The newest is first.
+    /// The other keys, newest first.
     others: Arc<[StateKey]>,
 }
 
@@ -70,12 +70,12 @@ impl KeyRing {
             .map(|key| State::new(DigestKey(key.0)).version(spec))
     }
 
-    /// Whether it has more than the current key.
+    /// Returns whether the ring contains keys other than the current one.
     pub fn has_others(&self) -> bool {
         !self.others.is_empty()
     }
 
-    /// A ring with the same current key, and also the keys of `added`.
+    /// Returns a ring that also contains the keys of `added`. The current key is unchanged.
     #[must_use]
     pub fn with(&self, added: &Self) -> Self {
         let is_new = |key: &&StateKey| self.all().all(|known| known != *key);
@@ -125,7 +125,7 @@ impl fmt::Debug for KeyRing {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger`.
 #[doc(hidden)]
 impl State {
     /// An empty state with these keys.
@@ -140,8 +140,7 @@ impl State {
         &self.keys
     }
 
-    /// Replaces the keys. With another current key, the state shares no resource with its clones, so the compiler
-    /// derives all keys again.
+    /// Replaces the keys. If the current key changes, every resource is reallocated, so the compiler treats it as changed and derives its keys again.
     pub fn set_keys(&mut self, keys: KeyRing) {
         let is_same = keys.current == self.keys.current;
         self.keys = keys;
@@ -151,7 +150,7 @@ impl State {
         for (key, stored) in self.resources.clone().iter() {
             let mut stored = super::Stored::clone(stored);
             stored.canonical = self.canonical(&stored.spec).into();
-            self.checkpoints.forget_from(key);
+            self.checkpoints.invalidate_from(key);
             self.resources.insert(key.clone(), Arc::new(stored));
         }
     }

@@ -1,8 +1,8 @@
-//! The configuration resources of one revision. Only `control` changes it.
+//! The in-memory state: all configuration resources at one revision. Only the control plane modifies it.
 
 mod authorship;
+mod canonical_json;
 mod hash;
-mod hashed_json;
 mod keys;
 mod owner;
 mod rollouts;
@@ -38,17 +38,16 @@ pub struct State {
     resources: SharedMap<Key, Arc<Stored>>,
     rollouts: Arc<BTreeMap<u64, Arc<Rollout>>>,
     keys: KeyRing,
-    /// Whatever adds, replaces or removes a resource must update them.
+    /// The hash cache, which must be invalidated whenever a resource is added, replaced or removed.
     checkpoints: hash::Checkpoints,
 }
 
-/// Digests of a resource as last declared in a configuration file, under the key of the state. They show whether the
-/// file has changed since.
+/// Keyed digests of a resource as the configuration file last declared it, used to detect changes to the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileDigest {
-    /// The digest of all other fields.
+    /// The digest of all fields except the ones that `sensitive` covers.
     pub fields: Arc<str>,
-    /// The digest of the `credentials` of a consumer or the `data` of a secret, if the file contains them.
+    /// The digest of a consumer's `credentials` or a secret's `data`, if the file declares them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sensitive: Option<Arc<str>>,
 }
@@ -65,15 +64,19 @@ pub struct Stored {
     /// When the resource was last modified.
     pub updated_at: OffsetDateTime,
     /// The digests from the configuration file, if it declares the resource.
+    // Internal API, used by `dgate-ledger` and `dgate-control`.
     #[doc(hidden)]
     pub file: Option<FileDigest>,
-    /// The pipeline that owns the resource. The configuration file then leaves it alone.
+    /// The deployment pipeline that owns the resource. If set, the configuration file does not modify the resource.
+    // Internal API, used by `dgate-ledger` and `dgate-control`.
     #[doc(hidden)]
     pub owner: Option<Owner>,
-    /// The author of the revision that wrote it last.
+    /// The author of the revision that last modified the resource.
+    // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub updated_by: Option<Arc<str>>,
-    /// What others than its owner have changed since the last run, oldest first.
+    /// Changes made by anyone but the owner since the owner's last `apply`, oldest first.
+    // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub manual_changes: Box<[ManualChange]>,
     /// The canonical JSON for the state hash.
@@ -91,6 +94,7 @@ impl PartialEq for Stored {
 
 impl Stored {
     /// An empty namespace that was never written.
+    // Internal API, used by `dgate-ledger` and `dgate-snapshot`.
     #[doc(hidden)]
     pub fn placeholder(name: &str) -> Self {
         let namespace = super::Namespace {
@@ -159,11 +163,11 @@ impl State {
             fields["sensitive"] = json!({pointer: digest});
         }
         let kind = Json::from(spec.key().kind.singular());
-        hashed_json::to_string(&Json::from_iter([("fields", fields), ("kind", kind)]))
+        canonical_json::to_string(&Json::from_iter([("fields", fields), ("kind", kind)]))
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger` and other DGate crates.
 #[doc(hidden)]
 impl State {
     /// An empty state.
@@ -177,7 +181,7 @@ impl State {
         self.insert(Stored::placeholder("default").spec, 0, now, now);
     }
 
-    /// The state's own copy of a key, if it has the resource.
+    /// Returns a reference to the stored key if the resource exists.
     pub fn key(&self, key: &Key) -> Option<&Key> {
         self.resources.get_key_value(key).map(|(key, _)| key)
     }
@@ -201,7 +205,7 @@ impl State {
         found.into_iter().map(|(key, old, _)| (key, old))
     }
 
-    /// Writes a resource, which keeps its owner. Returns `false` if it is unchanged.
+    /// Creates or updates a resource, preserving its owner. Returns `false` if the resource is unchanged.
     pub fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
         let known = self.resources.get(&key).filter(|s| s.revision > 0);
@@ -228,7 +232,7 @@ impl State {
         self.insert_stored(Arc::new(stored));
     }
 
-    /// A resource for [`Self::insert_stored`], without an owner and an author.
+    /// Prepares a resource for [`Self::insert_stored`], without an owner or author.
     pub fn new_stored(
         &self,
         spec: Spec,
@@ -237,7 +241,7 @@ impl State {
         updated_at: OffsetDateTime,
     ) -> Stored {
         Stored {
-            // A copy, because an allocator may keep the spare half of a text that shrinks.
+            // Copy the string, because shrinking it in place may not release its spare capacity.
             canonical: self.canonical(&spec).as_str().into(),
             spec,
             revision,
@@ -250,10 +254,10 @@ impl State {
         }
     }
 
-    /// Inserts a resource that a state with the same current key has made.
+    /// Inserts a resource, which must come from a state with the same current key.
     pub fn insert_stored(&mut self, stored: Arc<Stored>) {
         let key = stored.spec.key();
-        self.checkpoints.forget_from(&key);
+        self.checkpoints.invalidate_from(&key);
         self.resources.insert(key, stored);
     }
 
@@ -270,7 +274,7 @@ impl State {
     }
 
     pub fn delete(&mut self, key: &Key) -> bool {
-        self.checkpoints.forget_from(key);
+        self.checkpoints.invalidate_from(key);
         self.resources.remove(key).is_some()
     }
 
@@ -297,7 +301,7 @@ impl State {
         self.revision = revision;
     }
 
-    /// The HMAC-SHA-256 of a text under the digest key, in hex.
+    /// Returns the hex-encoded HMAC-SHA-256 of a string under the digest key.
     pub fn digest(&self, text: &str) -> String {
         self.keys.current().digest(text)
     }

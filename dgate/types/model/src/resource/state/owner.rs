@@ -1,4 +1,4 @@
-//! Who a resource belongs to: nobody, the configuration file, or a pipeline that has applied it with `--owner`.
+//! Resource ownership. A resource is unowned, owned by the configuration file, or owned by a deployment pipeline that applied it with `--owner`.
 
 use super::{FileDigest, State, Stored};
 use crate::resource::{Key, Kind, Spec};
@@ -10,21 +10,21 @@ use time::OffsetDateTime;
 /// Number of hex digits in [`Owner::declared`].
 const DIGITS: usize = 32;
 
-/// A pipeline that owns a resource or document.
+/// A deployment pipeline that owns a resource or document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     pub name: Arc<str>,
-    /// The [digest](State::declaration) of the value that the files had last. The stored value stays until it changes.
+    /// The [digest](State::declaration) of the value that the pipeline last declared. The stored value is only overwritten when this digest changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<Box<str>>,
 }
 
-/// A change of a resource that its owner has not made, and has neither reverted nor adopted yet.
+/// A change by someone other than the resource's owner, which the owner has not yet reverted or adopted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManualChange {
     pub revision: u64,
     pub author: String,
-    /// The changed fields at the top of the resource. A deletion has none.
+    /// The changed top-level fields. Empty for a deletion.
     pub fields: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl Ownership {
     /// The name of the configuration file as an owner, and as the author of revisions.
     pub const FILE: &str = "config file";
 
-    /// Reads the two stored fields. Earlier releases know only the second one.
+    /// Combines the stored `owner` and `file` fields. Earlier releases only store `file`.
     pub fn from_stored(owner: Option<&Owner>, file: Option<&FileDigest>) -> Self {
         match (owner, file) {
             (Some(owner), _) => Self::Pipeline(owner.clone()),
@@ -51,7 +51,7 @@ impl Ownership {
         }
     }
 
-    /// The value of the field `owner`.
+    /// Returns the owner's name, as shown in the `owner` field.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Nobody => None,
@@ -60,7 +60,7 @@ impl Ownership {
         }
     }
 
-    /// The [digest](State::declaration) of the value that its files had last.
+    /// Returns the [digest](State::declaration) of the value that the owner last declared.
     pub fn declared(&self, kind: Kind) -> Option<&str> {
         match self {
             Self::Nobody => None,
@@ -71,22 +71,22 @@ impl Ownership {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger` and other DGate crates.
 #[doc(hidden)]
 impl Stored {
-    /// The name of its owner, which may be the configuration file.
+    /// Returns the name of the resource's owner, which may be the configuration file.
     pub fn owner(&self) -> Option<&str> {
         let pipeline = self.owner.as_ref().map(|owner| &*owner.name);
         pipeline.or(self.file.as_ref().map(|_| Ownership::FILE))
     }
 
-    /// Who it belongs to.
+    /// Returns the resource's ownership.
     pub fn holder(&self) -> Ownership {
         Ownership::from_stored(self.owner.as_ref(), self.file.as_ref())
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger` and other DGate crates.
 #[doc(hidden)]
 impl State {
     /// Whether a resource was applied with `--owner`, as deployment pipelines do.
@@ -94,32 +94,32 @@ impl State {
         self.get(key).is_some_and(|stored| stored.owner.is_some())
     }
 
-    /// Gives a resource to a holder. Another name is a change of the resource, and this returns `true`.
-    pub fn hand_over(&mut self, key: &Key, holder: Ownership, now: OffsetDateTime) -> bool {
+    /// Sets a resource's ownership. Returns `true` if the owner's name changed, which counts as a modification of the resource.
+    pub fn set_ownership(&mut self, key: &Key, holder: Ownership, now: OffsetDateTime) -> bool {
         let Some(stored) = self.resources.get_mut(key).map(Arc::make_mut) else {
             return false;
         };
-        let is_other = stored.owner() != holder.name();
+        let owner_changed = stored.owner() != holder.name();
         (stored.owner, stored.file) = match holder {
             Ownership::Nobody => (None, None),
             Ownership::File(digest) => (None, Some(digest)),
             Ownership::Pipeline(owner) => (Some(owner), None),
         };
-        if is_other {
+        if owner_changed {
             stored.revision = self.revision + 1;
             stored.updated_at = now;
         }
-        is_other
+        owner_changed
     }
 
-    /// Sets the stored owner of a resource that was loaded.
+    /// Sets the owner of a resource that was loaded from the store.
     pub fn set_owner(&mut self, key: &Key, owner: Option<Owner>) {
         if let Some(stored) = self.resources.get_mut(key) {
             Arc::make_mut(stored).owner = owner;
         }
     }
 
-    /// Notes the changes that others than its owner have made to a resource. Returns whether these are new.
+    /// Records the manual changes to a resource. Returns whether they differ from the recorded ones.
     pub fn set_manual_changes(&mut self, key: &Key, changes: Vec<ManualChange>) -> bool {
         let differs = |stored: &Arc<Stored>| *stored.manual_changes != *changes;
         if !self.get(key).is_some_and(differs) {
@@ -131,17 +131,16 @@ impl State {
         true
     }
 
-    /// Notes who has written a resource last.
+    /// Records who last modified a resource.
     pub fn set_author(&mut self, key: &Key, author: Option<Arc<str>>) {
         if let Some(stored) = self.resources.get_mut(key) {
             Arc::make_mut(stored).updated_by = author;
         }
     }
 
-    /// The digest of a value that files declare and others may replace: a document, `data` of a secret or `credentials`.
-    /// It is the start of the digest that the configuration file has for the same JSON.
+    /// Computes the digest of a declared value that can be replaced at runtime: a document, a secret's `data` or a consumer's `credentials`. It is a prefix of the configuration file's digest for the same JSON.
     ///
-    /// The result is `last` if that is a digest of the same value, under any key of the state.
+    /// Returns `last` if it is a digest of the same value under any key in the key ring.
     pub fn declaration(&self, value: &Json, last: Option<&str>) -> Box<str> {
         let text = value.to_string();
         let mut digests = self.keys.all().map(|key| key.digest(&text));
@@ -151,10 +150,10 @@ impl State {
         }
     }
 
-    /// The [digest](Self::declaration) of `data` of a secret or `credentials` of a consumer, if they are given.
+    /// Returns the [digest](Self::declaration) of a secret's `data` or a consumer's `credentials`, if set.
     pub fn declared_credentials(&self, spec: &Spec) -> Option<Box<str>> {
-        let has_them = matches!(spec, Spec::Secret(_) | Spec::Consumer(_));
-        let (_, value) = has_them.then(|| spec.sensitive())??;
+        let has_credentials = matches!(spec, Spec::Secret(_) | Spec::Consumer(_));
+        let (_, value) = has_credentials.then(|| spec.sensitive())??;
         let key = spec.key();
         let holder = self.get(&key).map(|stored| stored.holder());
         let holder = holder.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The rollouts of a state, and what they read from its resources.
+//! Stores rollouts in the state, builds the state of a rollout's candidate, and resolves webhook secrets.
 
 use super::State;
 use crate::input::{Diagnostic, Span};
@@ -8,10 +8,10 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Number of ended rollouts that are kept.
-const ENDED_ROLLOUTS: usize = 200;
+/// The number of finished rollouts to retain.
+const MAX_FINISHED_ROLLOUTS: usize = 200;
 
-// For inner crates only.
+// Internal API, used by `dgate-ledger` and other DGate crates.
 #[doc(hidden)]
 impl State {
     /// All rollouts by id.
@@ -24,20 +24,20 @@ impl State {
         self.rollouts.values().filter(|rollout| rollout.is_active())
     }
 
-    /// Writes a rollout. Above the limit, the oldest other one that has ended is removed.
+    /// Inserts or replaces a rollout. Evicts the oldest other finished rollout if the retention limit is exceeded.
     pub fn put_rollout(&mut self, rollout: Rollout) {
         let all = Arc::make_mut(&mut self.rollouts);
         let id = rollout.id;
         all.insert(id, Arc::new(rollout));
         let mut ended = all.values().filter(|r| !r.is_active()).map(|r| r.id);
-        if ended.clone().count() > ENDED_ROLLOUTS
+        if ended.clone().count() > MAX_FINISHED_ROLLOUTS
             && let Some(oldest) = ended.find(|other| *other != id)
         {
             all.remove(&oldest);
         }
     }
 
-    /// Whether a key is that of a service for streams. Only requests are split, so a rollout cannot change it.
+    /// Returns whether `key` identifies a service for TCP streams. A rollout cannot change such a service, because it only splits HTTP requests.
     pub fn serves_streams(&self, key: &Key) -> bool {
         if key.kind != Kind::Service {
             return false;
@@ -45,15 +45,16 @@ impl State {
         let is_tcp = self
             .get(key)
             .is_some_and(|stored| stored.spec.is_tcp_service());
-        // A service without URLs has no scheme.
-        let uses_it =
+        // Also check for referring streams, because a service without URLs has no scheme.
+        let uses_service =
             |spec: &Spec| matches!(spec, Spec::Stream(stream) if stream.service == key.name);
         let mut streams = self.of_kind_in(Kind::Stream, &key.namespace);
-        is_tcp || streams.any(|(_, stored)| uses_it(&stored.spec))
+        is_tcp || streams.any(|(_, stored)| uses_service(&stored.spec))
     }
 
-    /// The resources that the routes of a candidate need: its namespace with the changes, and the secrets of global
-    /// plugins. It shares the rollout's own resources with an `older` result, so the compiler sees them as unchanged.
+    /// Builds the state for a rollout's candidate: its namespace with the changes applied, plus the secrets that global plugins use.
+    ///
+    /// Unchanged rollout resources are shared with an `older` result, so that the compiler does not rebuild them.
     pub fn candidate(&self, rollout: &Rollout, older: Option<&Self>) -> Self {
         let mut state = self.clone();
         state.checkpoints = Default::default();
@@ -82,29 +83,29 @@ impl State {
 }
 
 impl Rollout {
-    /// The [versions](State::version) of the candidate's resources, also after the end.
+    /// Returns the [versions](State::version) of the candidate's resources, even after the rollout has ended.
     pub fn digests(&self, state: &State) -> Vec<String> {
         let current = self.candidate.0.iter().map(|spec| state.version(spec));
         current.chain(self.versions.iter().cloned()).collect()
     }
 
-    /// Drops what only a rollout in progress needs.
-    pub fn close(&mut self, state: &State, figures: Option<Json>) {
+    /// Stores the final statistics and discards the data that only an active rollout needs.
+    pub fn close(&mut self, state: &State, final_stats: Option<Json>) {
         self.versions = self.digests(state);
         self.candidate = Specs::default();
         self.baseline = None;
-        self.figures = figures;
+        self.figures = final_stats;
     }
 }
 
 impl Notify {
-    /// The webhook with the values of the secrets that it names.
+    /// Returns a copy of the webhook with its secret references resolved.
     ///
     /// # Errors
-    /// A missing secret or an invalid value.
+    /// Fails if a secret is missing or a value is invalid.
     pub fn resolved(&self, state: &State, namespace: &str) -> Result<Self, Vec<Diagnostic>> {
         let value = |pointer: &str, text: &str| {
-            let value = reveal(state, namespace, text);
+            let value = resolve_secret(state, namespace, text);
             value.map_err(|detail| vec![Diagnostic::new(pointer, Span::NONE, detail)])
         };
         let secret = self.secret.as_deref();
@@ -122,8 +123,8 @@ impl Notify {
     }
 }
 
-/// The text, or the secret that it names. A secret from a file may end with a line break, which is removed.
-fn reveal(state: &State, namespace: &str, text: &str) -> Result<String, String> {
+/// Resolves a secret reference, or returns a literal value. The result is trimmed, because a secret from a file may end with a newline.
+fn resolve_secret(state: &State, namespace: &str, text: &str) -> Result<String, String> {
     let Some(name) = secret_name(text) else {
         return Ok(text.trim().to_owned());
     };

@@ -1,4 +1,4 @@
-//! The texts in the validator's messages: values, types and suggestions.
+//! Builds the validator's error messages, including descriptions of values and types, and spelling suggestions.
 
 use std::collections::HashSet;
 use std::str::FromStr;
@@ -23,7 +23,7 @@ const MAX_NAMES: usize = 12;
 /// Maximum number of characters shown of a value.
 const MAX_SHOWN: usize = 60;
 
-/// The error of a text for one of DGate's own `format`s. Other formats are ignored.
+/// Validates a string against one of DGate's own `format`s, and returns the error message. Other formats are ignored.
 pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
     Some(match format {
         DURATION_FORMAT => Duration::from_str(text).err()?.to_string(),
@@ -41,7 +41,7 @@ pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
     })
 }
 
-/// The schema format of times.
+/// The JSON Schema format for timestamps.
 pub(crate) const TIME_FORMAT: &str = "date-time";
 
 /// Parses a time in the format of RFC 3339 and converts it to UTC.
@@ -82,7 +82,7 @@ pub fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
         .into_iter()
         .map(|known| (strsim::osa_distance(&lower, &known.to_lowercase()), known))
         .filter(|(distance, known)| {
-            // Two errors are too many in a short name, so it must also have a similar shape.
+            // Two edits can turn a short name into an unrelated one, so also require Jaro-Winkler similarity.
             let length = known.chars().count();
             (*distance <= 1 && length > 2)
                 || (*distance <= (length / 3).max(2)
@@ -106,7 +106,7 @@ pub(super) fn synonym(name: &str, known: &[&str]) -> Option<&'static str> {
         .find(|field| known.contains(field))
 }
 
-/// `a`, `b` and so on, at most a dozen.
+/// Formats up to a dozen names as a quoted list, followed by a count of the rest.
 pub(super) fn name_list<S: AsRef<str>>(names: &[S]) -> String {
     let mut list = quoted(names.iter().take(MAX_NAMES).map(S::as_ref));
     if names.len() > MAX_NAMES {
@@ -115,7 +115,7 @@ pub(super) fn name_list<S: AsRef<str>>(names: &[S]) -> String {
     list
 }
 
-/// `a`, `b` and so on.
+/// Formats names as a comma-separated list in backticks.
 pub(super) fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
     names.join(", ")
@@ -174,7 +174,7 @@ pub(super) fn mismatch(
     if expected.len() > 1 {
         expected.retain(|description| description != "null");
     }
-    let secret = secret || holds_secrets(validator, schema, &mut HashSet::new());
+    let secret = secret || may_contain_secrets(validator, schema, &mut HashSet::new());
     let mut found = describe(node, secret);
     // Incomplete JSON, for example from a badly copied variable. The error is at its end.
     if let Value::String(text) = &node.value
@@ -186,9 +186,8 @@ pub(super) fn mismatch(
     format!("expected {}, found {found}", or(&expected))
 }
 
-/// Whether a value with this schema may contain secrets at any depth. A text in its place is probably the whole value
-/// in a wrong format. Free maps, such as plugin configurations, may contain secrets too.
-fn holds_secrets<'s>(
+/// Returns whether a value with this schema may contain secrets at any depth, as free-form maps such as plugin configurations can. A string found instead is probably the whole value in the wrong format, so it must not be quoted.
+fn may_contain_secrets<'s>(
     validator: &Validator<'s>,
     schema: &'s Json,
     seen: &mut HashSet<*const Json>,
@@ -214,10 +213,10 @@ fn holds_secrets<'s>(
         || fields
             .chain(rest.into_iter().flatten())
             .chain(validator.parts(rules))
-            .any(|part| holds_secrets(validator, part, seen))
+            .any(|part| may_contain_secrets(validator, part, seen))
 }
 
-/// `a`, `a or b`, `a, b or c`.
+/// Joins alternatives as `a`, `a or b`, or `a, b or c`.
 pub(super) fn or(parts: &[String]) -> String {
     match parts {
         [] => "something else".into(),
@@ -226,7 +225,7 @@ pub(super) fn or(parts: &[String]) -> String {
     }
 }
 
-/// The expected values of a schema in words. Also returns whether one of them is a duration.
+/// Collects descriptions of the values that a schema accepts, and records whether one is a duration.
 fn collect_expectations(
     validator: &Validator<'_>,
     schema: &Json,

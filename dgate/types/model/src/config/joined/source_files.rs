@@ -1,11 +1,12 @@
-//! Positions in several files. The lines of all files are numbered as if they were one text, so the position of a value
-//! tells its file, wherever an overlay puts it.
+//! Tracks source positions across multiple files.
+//!
+//! Lines are numbered as if all files were concatenated, so a position identifies its file even after an overlay has been merged.
 
 use std::path::{Path, PathBuf};
 
 use crate::input::{Node, Span, Value};
 
-/// The files, in the order of their lines.
+/// The input files, ordered by line offset.
 #[derive(Default)]
 pub(super) struct SourceFiles {
     files: Vec<File>,
@@ -14,19 +15,19 @@ pub(super) struct SourceFiles {
 
 pub(super) struct File {
     pub(super) path: PathBuf,
-    /// The text, if it may have the source of a module.
+    /// The file's contents, which are only retained if they may include inline module source.
     pub(super) text: String,
     is_blank: bool,
-    /// The number of lines before it.
+    /// The number of lines in all preceding files.
     offset: usize,
 }
 
 impl SourceFiles {
-    /// Adds a file, or a backup without `bytes`. Returns the offset for [`shift`].
+    /// Adds a file and returns its offset for [`shift`]. `bytes` is `None` for a backup.
     pub(super) fn add(&mut self, path: &Path, bytes: Option<&[u8]>) -> usize {
         let text = String::from_utf8_lossy(bytes.unwrap_or_default());
         let offset = self.lines;
-        // YAML reports the end of a text on a line of its own.
+        // The YAML parser reports the end of input on an extra line.
         self.lines += text.matches(['\n', '\r']).count() + 2;
         self.files.push(File {
             path: path.to_owned(),
@@ -41,7 +42,7 @@ impl SourceFiles {
         offset
     }
 
-    /// The file of a position, and the position in it.
+    /// Converts a global position to a file and a position within that file.
     pub(super) fn find(&self, span: Span) -> Option<(&File, Span)> {
         let after = self.files.partition_point(|file| file.offset < span.line);
         let file = &self.files[after.checked_sub(1)?];
@@ -57,12 +58,12 @@ impl SourceFiles {
     }
 }
 
-/// Converts the positions of a tree from those in its file. A value without one gets the column 0.
+/// Converts a tree's file-relative positions to global ones. Unknown positions keep column 0.
 pub(super) fn shift(node: &mut Node, offset: usize) {
     each_span(node, &mut |span| span.line = span.line.max(1) + offset);
 }
 
-/// Visits the positions of all values and keys, in the order of the text.
+/// Visits the positions of all keys and values in document order.
 pub(super) fn each_span(node: &mut Node, visit: &mut dyn FnMut(&mut Span)) {
     visit(&mut node.span);
     match &mut node.value {

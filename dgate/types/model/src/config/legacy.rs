@@ -2,10 +2,10 @@
 
 use crate::input::Node;
 
-/// The error for such a file.
+/// The error message for a legacy configuration file.
 pub const OLD_FILE: &str = "this file is for DGate 1 or 2: `dgate import FILE > NEW_FILE` translates it; files for this version have `version: 1`";
 
-/// Whether a tree is such a file. Version 2 did not require `version`.
+/// Returns whether a parsed file is for DGate 1 or 2. Version 2 did not require a `version` field.
 pub fn is_old(tree: &Node) -> bool {
     let fields = ["/log_level", "/proxy/init_resources", "/proxy/port"];
     match tree.get("version") {
@@ -14,7 +14,7 @@ pub fn is_old(tree: &Node) -> bool {
     }
 }
 
-/// The message about a file in the working directory that the old versions would read.
+/// Returns a warning if the working directory contains a file that DGate 1 or 2 would load.
 pub fn unread_old_file() -> Option<String> {
     let names =
         ["yaml", "yml", "json", "toml"].map(|extension| format!("config.dgate.{extension}"));

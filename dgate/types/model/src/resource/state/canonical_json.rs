@@ -1,12 +1,12 @@
-//! Writes the canonical JSON (RFC 8785) of which the hash of a state is made.
+//! Serializes values as canonical JSON (RFC 8785), the input to the state hash.
 
 use serde_json::Value as Json;
 
-/// Larger integers are rounded, because the standard knows only floating-point numbers.
+/// Larger integers are rounded, because RFC 8785 only supports floating-point numbers.
 const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
 pub(super) fn to_string(value: &Json) -> String {
-    // A start writes every resource, and serde_json is several times as fast.
+    // Prefer serde_json, which is several times faster, because every resource is serialized at startup.
     let text = if is_canonical_in_serde(value) {
         serde_json::to_string(value)
     } else {
@@ -15,14 +15,14 @@ pub(super) fn to_string(value: &Json) -> String {
     text.expect("a JSON value has only finite numbers, and maps with string keys")
 }
 
-/// The two forms differ only in numbers and in the order of keys.
+/// Returns whether serde_json's output is already canonical. It can only differ in number formatting and key order.
 fn is_canonical_in_serde(value: &Json) -> bool {
     match value {
         Json::Null | Json::Bool(_) | Json::String(_) => true,
         Json::Number(number) => number.as_u64().is_some_and(|n| n <= MAX_EXACT_INTEGER),
         Json::Array(items) => items.iter().all(is_canonical_in_serde),
         Json::Object(fields) => {
-            // A program may have turned on the feature `preserve_order` of serde_json.
+            // The application may have enabled serde_json's `preserve_order` feature.
             fields.keys().is_sorted()
                 && fields.keys().all(|name| name.is_ascii())
                 && fields.values().all(is_canonical_in_serde)

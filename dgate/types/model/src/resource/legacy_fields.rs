@@ -1,9 +1,9 @@
-//! The fields of DGate 1 and 2 that have another name today. They stay invalid, and their errors name the new field.
+//! Migration hints for fields that were renamed after DGate 1 and 2. The old names are rejected with an error that names the replacement.
 
 use super::Kind;
 use crate::input::{Diagnostic, DiagnosticKind, join, steps};
 
-/// The old name in lower case, without underscores and without the unit `ms` of version 2, and what replaces it.
+/// Each legacy field and its replacement. Legacy names are normalized to lower case, without underscores or version 2's `ms` suffix.
 const FIELDS: [(Kind, &str, &str); 10] = [
     (Kind::Service, "retries", "`retry.attempts`"),
     (Kind::Service, "retrytimeout", "`retry.backoff.base`"),
@@ -19,7 +19,7 @@ const FIELDS: [(Kind, &str, &str); 10] = [
 
 const SOURCE: &str = "`source` with plain text, and `api: v1` for a module of those versions";
 
-/// Rewrites the errors about old fields of the resource at `prefix`.
+/// Adds migration hints to errors about legacy fields of the resource at `prefix`.
 pub(super) fn explain(kind: Kind, prefix: &str, errors: &mut [Diagnostic]) {
     for error in errors {
         let name = steps(&error.pointer).last().unwrap_or_default();
