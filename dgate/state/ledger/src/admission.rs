@@ -1,10 +1,9 @@
-//! Decides whether the storage has room for an entry, before the entry is committed or reaches the log of a cluster.
+//! Admission control: checks disk space and the storage quota before an entry is committed or proposed to the cluster.
 //!
-//! The node that receives a change decides by its own disk and quota. A node must store every entry of the log in its
-//! order, so an entry without room would block the deletions behind it.
+//! The node that receives a change decides based on its own disk and quota. The check must come first because a node stores log entries in order, so an entry that does not fit would block the deletions that follow it.
 
 use super::command::{Action, Command, RolloutCommand};
-use super::commit::WithoutEffect;
+use super::commit::NoOpPolicy;
 use super::record::millis;
 use super::{ChangeSet, Entry, Ledger, Op, Options, Rejection, layout};
 use dgate_model::resource::{Document, Key, Spec, is_plugin_record};
@@ -12,14 +11,14 @@ use dgate_store::{Priority, StoreError};
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 
-/// How long one change without room looks for room. The next one continues.
+/// How long one change may spend freeing space. The next change continues the work.
 const MAX_SWEEP_TIME: Duration = Duration::from_secs(1);
 
-/// The deletion of expired documents in one commit needs no more room than a write of this size.
+/// An upper bound on the space that one commit needs to delete expired documents.
 const SWEEP_BYTES: u64 = 4 << 20;
 
 impl Entry {
-    /// Whether it only deletes, or stops a rollout. It may then use the reserve of a full disk.
+    /// Returns whether the entry only deletes data or stops a rollout. Such entries may use the reserved space of a full disk.
     pub fn is_urgent(&self) -> bool {
         match &self.command {
             Command::Change { .. } => self.change.ops.iter().all(|op| matches!(op, Op::Delete(_))),
@@ -39,8 +38,7 @@ impl Entry {
         }
     }
 
-    /// The documents that it writes, with the size of their data. The gateway needs those of plugins and of its
-    /// configuration file to work, so they count as configuration.
+    /// Returns the key and data size of each document that the entry writes. Plugin records and documents from the configuration file count as configuration instead, because the gateway needs them to operate.
     fn written_documents(&self) -> Vec<(Key, u64)> {
         let mut written = match &self.command {
             Command::Change { file: Some(_), .. } => Vec::new(),
@@ -58,10 +56,11 @@ impl Entry {
 }
 
 impl Ledger {
-    /// Checks that the storage has room for an entry. If it has none, expired documents are deleted first. Blocks.
+    /// Checks that there is enough space for an entry, deleting expired documents if necessary. This call blocks.
     ///
     /// # Errors
-    /// [`Rejection::Storage`] for a full disk or a reached quota.
+    /// Returns [`Rejection::Storage`] if the disk is full or the quota is exceeded.
+    // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn admit(&self, entry: &Entry) -> Result<(), Rejection> {
         if self.is_in_memory || entry.options.dry_run || entry.is_urgent() {
@@ -70,24 +69,27 @@ impl Ledger {
         let documents = entry.written_documents();
         let deadline = Instant::now() + MAX_SWEEP_TIME;
         self.delete_expired_separately(entry.at, deadline);
-        while let Some(refusal) = self.refusal(&documents) {
-            // The same data takes more or less room in another storage, and its backup must fit the same quota.
-            if entry.options.identity.is_some() && matches!(refusal, StoreError::Quota { .. }) {
-                return self.refusal(&[]).map_or(Ok(()), |full| Err(full.into()));
+        while let Some(space_error) = self.space_error(&documents) {
+            // Exempt restores from the quota: the same data may take more space in another store, but a backup must be restorable under the same quota.
+            if entry.options.identity.is_some() && matches!(space_error, StoreError::Quota { .. }) {
+                return self
+                    .space_error(&[])
+                    .map_or(Ok(()), |full| Err(full.into()));
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let made_room = !remaining.is_zero()
+            let freed_space = !remaining.is_zero()
                 && (self.delete_expired(entry.at, remaining) || self.store.reclaim());
-            if !made_room {
-                self.store.report_refusal(&refusal);
-                return Err(refusal.into());
+            if !freed_space {
+                self.store.report_refusal(&space_error);
+                return Err(space_error.into());
             }
         }
         Ok(())
     }
 
-    /// Each commit also deletes expired documents, and may lack the room for that part alone. On a disk that is nearly
-    /// full, they therefore go first, in commits that may use the reserve. In a cluster, every commit may use it.
+    /// Deletes expired documents in separate commits, which may use the reserved space, if the disk is nearly full.
+    ///
+    /// Every commit also deletes expired documents, and could otherwise fail for that reason alone. Clusters do not need this, because all their commits may use the reserve.
     fn delete_expired_separately(&self, now: OffsetDateTime, deadline: Instant) {
         if self.log().is_some() {
             return;
@@ -102,10 +104,10 @@ impl Ledger {
         }
     }
 
-    /// The error if an entry with these documents does not fit. The write itself reports other errors of the store.
-    fn refusal(&self, documents: &[(Key, u64)]) -> Option<StoreError> {
+    /// Returns the disk space or quota error that writing these documents would cause. Other storage errors are left for the write to report.
+    fn space_error(&self, documents: &[(Key, u64)]) -> Option<StoreError> {
         let is_in_cluster = self.log().is_some();
-        // Without a cluster, the write itself is checked, and a change without an effect needs no room.
+        // On a single node the write itself is checked, and a no-op change needs no space.
         if documents.is_empty() && !is_in_cluster {
             return None;
         }
@@ -115,10 +117,10 @@ impl Ledger {
             Priority::Low
         };
         let data: u64 = documents.iter().map(|(_, size)| size).sum();
-        // The log of a cluster has a second copy.
+        // The cluster log stores a second copy.
         let bytes = if is_in_cluster { 2 * data } else { data };
         let mut checked = self.store.check_room(bytes, priority);
-        // In a cluster, even a replacement adds to the log, so only the quota lets it pass.
+        // In a cluster even a replacement grows the log, so it is exempt from the quota but not from the disk space check.
         let allows_replacements =
             !is_in_cluster || matches!(checked, Err(StoreError::Quota { .. }));
         if checked.is_err() && allows_replacements && self.only_replaces(documents) {
@@ -139,7 +141,7 @@ impl Ledger {
         })
     }
 
-    /// Commits an empty change, which deletes a portion of the expired documents. Returns whether it has deleted any.
+    /// Commits an empty change to delete one batch of expired documents. Returns whether any were deleted.
     fn delete_expired(&self, now: OffsetDateTime, time_limit: Duration) -> bool {
         let Some(first) = self.first_expired(now) else {
             return false;
@@ -149,16 +151,16 @@ impl Ledger {
             Some(log) => log.propose(entry).map(drop),
             None => self
                 .plan(entry)
-                .and_then(|planned| self.commit_with(planned, WithoutEffect::Write))
+                .and_then(|planned| self.commit_with(planned, NoOpPolicy::Write))
                 .and_then(|_| self.sync()),
         };
         self.remove_deleted(time_limit);
         swept.is_ok() && self.first_expired(now) != Some(first)
     }
 
-    /// The key of the earliest expiry that a sweep at this time would delete.
+    /// Returns the first expiry index key that a sweep at `now` would delete.
     fn first_expired(&self, now: OffsetDateTime) -> Option<Vec<u8>> {
-        // After a start, a single gateway sweeps with a delay.
+        // A single node delays its sweeps after startup.
         let limit = match self.log() {
             Some(_) => millis(now),
             None => self.sweep_delay.limit(now),

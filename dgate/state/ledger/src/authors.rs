@@ -1,5 +1,4 @@
-//! Fills in `updated_by` for the resources of earlier releases, which did not store it. The history still knows the
-//! authors of their last revisions.
+//! Backfills `updated_by` from the revision history, for resources written by releases that did not store that field.
 
 use super::{Ledger, layout};
 use dgate_model::resource::{Key, State};
@@ -9,23 +8,23 @@ use std::sync::Arc;
 
 /// The part of a stored revision that is needed here.
 #[derive(Deserialize)]
-struct Signed {
+struct RevisionAuthor {
     author: Arc<str>,
 }
 
 impl Ledger {
-    /// Gives each resource without an author that of its revision, if the revision can still be read.
-    pub(super) fn find_authors(&self, state: &mut State) {
-        let mut unsigned = BTreeMap::<u64, Vec<Key>>::new();
+    /// Sets each missing author to the author of the resource's revision, if that revision is still stored.
+    pub(super) fn backfill_authors(&self, state: &mut State) {
+        let mut keys_by_revision = BTreeMap::<u64, Vec<Key>>::new();
         for (key, stored) in state.all().filter(|(_, s)| s.updated_by.is_none()) {
-            unsigned
+            keys_by_revision
                 .entry(stored.revision)
                 .or_default()
                 .push(key.clone());
         }
-        for (revision, keys) in unsigned {
+        for (revision, keys) in keys_by_revision {
             if let Ok(Some(bytes)) = self.store.get(&layout::revision(revision))
-                && let Ok(Signed { author }) = serde_json::from_slice(&bytes)
+                && let Ok(RevisionAuthor { author }) = serde_json::from_slice(&bytes)
                 && !author.is_empty()
             {
                 for key in keys {

@@ -1,4 +1,6 @@
 //! Changesets: the requested operations and their result.
+//!
+//! The `#[doc(hidden)]` fields and methods are internal API for `dgate-control` and `dgate-admin`.
 
 use super::Scope;
 use super::documents::StoredDocument;
@@ -13,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of resources that a message lists, and of documents that block a deletion.
-pub(super) const MAX_NAMED: usize = 10;
+pub(super) const MAX_LISTED: usize = 10;
 
 /// An ordered list of operations that are committed atomically.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +43,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The resource or document that it names.
+    /// Returns the key of the affected resource or document.
     #[doc(hidden)]
     pub fn key(&self) -> Key {
         match self {
@@ -77,7 +79,7 @@ impl ChangeSet {
         }
     }
 
-    /// The value of `updated_by` for what it writes.
+    /// Returns the `updated_by` value for the written resources.
     pub(super) fn updated_by(&self) -> Option<Arc<str>> {
         (!self.author.is_empty()).then(|| self.author.as_str().into())
     }
@@ -141,48 +143,48 @@ pub struct Options {
     /// Accepts documents that do not match the schema of their collection. A restore needs this, because the schema may
     /// have changed after the documents were written.
     pub bypass_document_validation: bool,
-    /// Names of credentials that are removed permanently. A rollback does not restore them.
+    /// Digests of permanently revoked credentials, which a rollback does not restore.
     #[doc(hidden)]
     pub revoked: Vec<String>,
-    /// Rejects what only gets a warning in files and stored data. New writes of the Admin API set it.
+    /// Rejects problems that only cause warnings in files and stored data. Set for new Admin API writes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub strict: bool,
-    /// The pipeline whose files the changeset has. It gets what they declare, and loses what they no longer do.
+    /// The deployment pipeline that applies the changeset. It takes ownership of the declared resources, and its undeclared resources are pruned.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub owner: Option<String>,
-    /// With `owner`: takes resources of other owners, and accepts files without any of its own.
+    /// With `owner`, allows taking over resources from other owners, and allows a changeset that contains none of the owner's current resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub take: bool,
-    /// With `owner`: the changeset has only this part of the files.
+    /// With `owner`, indicates that the changeset contains only part of the owner's declarations.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub part: Option<Part>,
-    /// No resource that the changeset changes may have changed after this revision.
+    /// Rejects the changeset if an affected resource was modified after this revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub unchanged_since: Option<u64>,
-    /// What the author may change, unless that is everything.
+    /// The author's permissions, or `None` if they are unrestricted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub scope: Option<Scope>,
-    /// The changeset restores a backup with this identity.
+    /// The metadata of the backup, if the changeset is a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub identity: Option<Arc<Identity>>,
-    /// What the proposing node has found out for the options above.
+    /// Inputs that the proposing node computed for the options above.
     #[serde(skip_serializing_if = "Findings::is_empty")]
     #[doc(hidden)]
     pub findings: Findings,
 }
 
-/// A part of what an owner declares.
+/// Which part of an owner's declarations a changeset contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Part {
-    /// All resources. Further documents follow.
+    /// All resources. More documents follow in later changesets.
     Resources,
     /// Some of the documents.
     Documents,
@@ -190,27 +192,25 @@ pub enum Part {
     Changes,
 }
 
-/// Facts that only the proposing node has: passwords before they are hashed, and a history of its own length. The keys
-/// are those of resources, as [`Key`] displays them.
+/// Planning inputs that the proposing node must compute, because only it sees passwords before they are hashed and because history retention varies between nodes. Resources are identified by the `Display` form of [`Key`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Findings {
-    /// With `owner`: the digests of `credentials` and `data` in the files.
+    /// With `owner`, the digests of the declared `credentials` and `data`.
     pub declared: BTreeMap<String, Box<str>>,
-    /// With `unchanged_since`: the resources that have been missing since then.
+    /// With `unchanged_since`, the resources that have not existed since that revision.
     pub missing: BTreeSet<String>,
-    /// The owners that restored resources get back.
+    /// The ownership to assign to restored resources.
     pub holders: BTreeMap<String, Ownership>,
-    /// Whether the configuration of a plugin has `null` for a field that is left out. Earlier releases cannot compile that.
+    /// Whether a plugin configuration uses `null` for an omitted field, which earlier releases cannot compile.
     pub has_nulls: bool,
-    /// With `identity`: whether somebody other than the configuration file has written a document, or the first
-    /// revision.
+    /// With `identity`, whether any document or the first revision has an author other than the configuration file.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_documents: bool,
     /// For each module, the modules whose paths occur in its source although it does not import them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub not_imported: BTreeMap<String, BTreeSet<String>>,
-    /// For a restore: the revisions that its consumers had when the history was searched for revoked credentials.
+    /// For a restore, each consumer's revision at the time the history was searched for revoked credentials.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checked_consumers: BTreeMap<String, u64>,
 }
@@ -228,7 +228,7 @@ impl Findings {
 }
 
 impl Options {
-    /// The owner whose resources are deleted if the changeset lacks them.
+    /// Returns the owner whose resources are pruned if the changeset omits them.
     pub(crate) fn pruning_owner(&self) -> Option<&str> {
         if matches!(self.part, Some(Part::Documents | Part::Changes)) {
             return None;
@@ -237,7 +237,7 @@ impl Options {
     }
 
     /// Whether a release without owners and roles would ignore one of the options, or fail to compile the result.
-    pub(super) fn needs_teams(&self) -> bool {
+    pub(super) fn needs_ownership_support(&self) -> bool {
         self.owner.is_some()
             || self.unchanged_since.is_some()
             || self.scope.is_some()
@@ -256,7 +256,7 @@ pub struct Applied {
     /// Warnings about resources that were kept because others depend on them, followed by warnings
     /// about the changeset's modules and certificates.
     pub warnings: Vec<Warning>,
-    /// More about those of the warnings that say who gets in.
+    /// Details of the access audit warnings.
     #[doc(hidden)]
     pub openings: Vec<Opening>,
     /// How many of the warnings are about resources that were not deleted.
@@ -274,10 +274,10 @@ pub struct Applied {
     /// Whether more documents were deleted than `changes` lists.
     #[doc(hidden)]
     pub has_unlisted_deletions: bool,
-    /// For a change by hand: the warnings about resources that have an owner. They are not for the log.
+    /// For a manual change, warnings that it affects owned resources. They are not logged.
     #[doc(hidden)]
     pub owner_warnings: Vec<Warning>,
-    /// For the run of an owner: the changes by hand that it reverts.
+    /// For an owner's `apply`, the manual changes that it reverts.
     #[doc(hidden)]
     pub reverted: BTreeMap<Key, Vec<ManualChange>>,
     /// Set for a dry run.
@@ -303,29 +303,33 @@ impl Applied {
     /// Serializes the result as the Admin API's `apply` response. For a dry run, each change
     /// includes the resource's declared fields in `before` and `after`.
     pub fn to_json(&self) -> Json {
-        let mut answer = self.summary();
-        answer["changes"] = self.changes.iter().map(|c| self.show(c)).collect();
-        answer
+        let mut response = self.summary();
+        response["changes"] = self
+            .changes
+            .iter()
+            .map(|c| self.change_to_json(c))
+            .collect();
+        response
     }
 
     fn summary(&self) -> Json {
-        let mut answer = json!({"revision": self.revision});
-        self.add_warnings(&mut answer);
-        answer
+        let mut response = json!({"revision": self.revision});
+        self.add_warnings(&mut response);
+        response
     }
 
-    fn show(&self, change: &Change) -> Json {
+    fn change_to_json(&self, change: &Change) -> Json {
         let mut json = change.to_json();
         if let Some(reverted) = self.reverted.get(&change.key) {
             json["reverts"] = json!(reverted);
         }
         if let Some(dry_run) = &self.dry_run {
-            dry_run.show(&change.key, &mut json);
+            dry_run.add_versions(&change.key, &mut json);
         }
         json
     }
 
-    fn show_warning(&self, warning: &Warning) -> Json {
+    fn warning_to_json(&self, warning: &Warning) -> Json {
         let Warning { key, detail } = warning;
         let mut json = json!({"kind": key.kind.singular(), "key": key.path(), "detail": detail});
         if let Some(opening) = self.opening_of(warning) {
@@ -340,18 +344,21 @@ impl Applied {
     }
 
     /// Adds `warnings` to a response, if there are any.
-    pub fn add_warnings(&self, answer: &mut Json) {
-        let warnings = self.warnings.iter().map(|one| self.show_warning(one));
+    pub fn add_warnings(&self, response: &mut Json) {
+        let warnings = self
+            .warnings
+            .iter()
+            .map(|warning| self.warning_to_json(warning));
         if !self.warnings.is_empty() {
-            answer["warnings"] = warnings.collect();
+            response["warnings"] = warnings.collect();
         }
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-admin` and `dgate-control`.
 #[doc(hidden)]
 impl Applied {
-    /// The result of a change without effect.
+    /// Creates the result of a no-op change.
     pub fn unchanged(state: Arc<State>) -> Self {
         Self {
             revision: state.revision(),
@@ -368,7 +375,7 @@ impl Applied {
         }
     }
 
-    /// Makes a dry run show masks for the sensitive fields of these plugins.
+    /// Masks sensitive plugin fields in a dry run's output, according to these schemas.
     pub fn mask_plugins(&self, schemas: Box<dyn dgate_model::resource::masks::Schemas>) {
         if let Some(dry_run) = &self.dry_run {
             dry_run
@@ -377,7 +384,7 @@ impl Applied {
         }
     }
 
-    /// The deleted resources for the log: the first ten, and the number of further ones.
+    /// Summarizes the deleted resources for the log, naming at most ten.
     pub fn deleted_summary(&self) -> Option<String> {
         let deleted: Vec<_> = self
             .changes
@@ -385,24 +392,28 @@ impl Applied {
             .filter(|c| c.op == "delete")
             .map(|c| c.key.to_string())
             .collect();
-        let named = deleted[..deleted.len().min(MAX_NAMED)].join(", ");
+        let named = deleted[..deleted.len().min(MAX_LISTED)].join(", ");
         match deleted.len() {
             0 => None,
             _ if self.has_unlisted_deletions => Some(format!("{named} and more")),
-            n if n > MAX_NAMED => Some(format!("{named} and {} more", n - MAX_NAMED)),
+            n if n > MAX_LISTED => Some(format!("{named} and {} more", n - MAX_LISTED)),
             _ => Some(named),
         }
     }
 
-    /// [`Self::to_json`] as text, which takes a tenth of the memory.
+    /// Like [`Self::to_json`], but serializes directly to a string, which takes a tenth of the memory.
     pub fn to_text(&self) -> String {
         self.to_text_with(Vec::new())
     }
 
-    /// Like [`Self::to_text`], with further warnings before its own.
+    /// Like [`Self::to_text`], but prepends additional warnings.
     pub fn to_text_with(&self, mut warnings: Vec<Json>) -> String {
         let mut summary = json!({"revision": self.revision});
-        warnings.extend(self.warnings.iter().map(|one| self.show_warning(one)));
+        warnings.extend(
+            self.warnings
+                .iter()
+                .map(|warning| self.warning_to_json(warning)),
+        );
         if !warnings.is_empty() {
             summary["warnings"] = warnings.into();
         }
@@ -411,12 +422,12 @@ impl Applied {
             if index > 0 {
                 text.push(',');
             }
-            text += &self.show(change).to_string();
+            text += &self.change_to_json(change).to_string();
         }
         text + "]," + &summary.to_string()[1..]
     }
 
-    /// The opening that one of the warnings is about, if it says who gets in.
+    /// Returns the details of a warning if it comes from the access audit.
     pub fn opening_of(&self, warning: &Warning) -> Option<&Opening> {
         let mut openings = self.openings.iter();
         openings.find(|opening| opening.warning == *warning)

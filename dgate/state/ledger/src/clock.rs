@@ -1,4 +1,4 @@
-//! The [time of the gateway](dgate_core::clock) in the form that the ledger stores.
+//! The [gateway clock](dgate_core::clock), converted to the ledger's timestamp format.
 
 use time::OffsetDateTime;
 

@@ -49,11 +49,11 @@ impl From<RolloutCommand> for Command {
     }
 }
 
-/// What an entry does with a rollout.
+/// A command that starts or controls a rollout.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutCommand {
-    /// The operations of the entry become a candidate.
+    /// Starts a rollout whose candidate consists of the entry's operations.
     Start(Settings),
     /// Like `Start`, but the operations may delete resources.
     Replace {
@@ -66,7 +66,7 @@ pub enum RolloutCommand {
     Overtake,
     /// A notification was delivered or abandoned.
     Settle(DeliveryReceipt),
-    /// `figures` are kept if the rollout ends.
+    /// Applies an action to a rollout. `figures` are stored as its final statistics if it ends.
     Steer {
         id: u64,
         action: Action,
@@ -83,7 +83,7 @@ pub enum Action {
     Resume,
     Promote,
     Abort,
-    /// The step is over.
+    /// Advances automatically because the current step has succeeded.
     Advance {
         round: u64,
         /// Replaces `Rollout::baseline`.
@@ -107,7 +107,7 @@ pub enum Action {
     Expire {
         reason: String,
     },
-    /// The guard has fired.
+    /// The candidate has exceeded a guard threshold.
     Fail {
         round: u64,
         reason: String,
@@ -121,9 +121,9 @@ pub enum Action {
 impl RolloutCommand {
     /// Returns whether the first release that supported rollouts would apply this command
     /// identically.
-    pub(super) fn fits_first_release(&self) -> bool {
+    pub(super) fn is_supported_by_first_release(&self) -> bool {
         match self {
-            Self::Start(settings) => settings.fits_first_release(),
+            Self::Start(settings) => settings.is_supported_by_first_release(),
             Self::Replace { .. } | Self::Overtake | Self::Settle(_) => false,
             Self::Steer { action, .. } => !matches!(
                 action,

@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 /// How to commit an entry that changes nothing.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum WithoutEffect {
+pub(super) enum NoOpPolicy {
     Skip,
-    /// Its commit still deletes expired documents.
+    /// Commits anyway, to delete expired documents.
     Write,
 }
 
@@ -26,27 +26,28 @@ impl Ledger {
     /// be committed one at a time, but documents may be written at any time.
     ///
     /// # Errors
-    /// Invalid documents, and errors of the store.
+    /// Fails if a document is invalid or the store returns an error.
+    // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn commit(&self, planned: Planned) -> Result<Applied, Rejection> {
-        self.commit_with(planned, WithoutEffect::Skip)
+        self.commit_with(planned, NoOpPolicy::Skip)
     }
 
     pub(super) fn commit_with(
         &self,
         planned: Planned,
-        without_effect: WithoutEffect,
+        on_no_op: NoOpPolicy,
     ) -> Result<Applied, Rejection> {
         let mut inner = self.inner.lock();
         let write_guard = self.removal.pause()?;
         let entry = planned.entry;
         let mut warnings = planned.still_needed;
         let options = &entry.options;
-        let is_by_hand = entry.running_owner().is_none();
+        let is_manual = entry.running_owner().is_none();
         let before = self.committed();
         let index = entry.index.unwrap_or(inner.meta.applied + 1);
         let after = planned.next_state.map_or_else(|| before.clone(), Arc::new);
-        // In a cluster, the other nodes have their own files: `set_file` notes this one.
+        // Each cluster node has its own configuration file, which `set_file` records instead.
         let is_replicated = entry.position.is_some();
         let file = match entry.command.file() {
             Some(declaration) if !is_replicated => Some(declaration.declares.clone()),
@@ -57,7 +58,7 @@ impl Ledger {
         };
         let writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
         let mut writes = writes.apply(planned.documents, &planned.deleted_containers)?;
-        warnings.append(&mut writes.kept);
+        warnings.append(&mut writes.retention_warnings);
         let undeleted_count = warnings.len();
         warnings.extend(planned.warnings);
         let resource_count = planned.changes.len();
@@ -67,7 +68,7 @@ impl Ledger {
             state: after.clone(),
             document: writes.document(),
             counter: writes.counter,
-            has_unlisted_deletions: !writes.marked.is_empty(),
+            has_unlisted_deletions: !writes.tombstoned.is_empty(),
             warnings,
             openings: planned.openings,
             undeleted_count,
@@ -79,7 +80,7 @@ impl Ledger {
         let file = file.filter(|new| *new != inner.file || inner.meta.former_file.is_some());
         let changes_nothing =
             applied.changes.is_empty() && file.is_none() && Arc::ptr_eq(&before, &after);
-        let may_skip = entry.index.is_none() && without_effect == WithoutEffect::Skip;
+        let may_skip = entry.index.is_none() && on_no_op == NoOpPolicy::Skip;
         if options.dry_run || (changes_nothing && may_skip) {
             let dry_run = options.dry_run.then(|| DryRun {
                 before: before.clone(),
@@ -143,7 +144,7 @@ impl Ledger {
                 before: &before,
                 after: &after,
                 revoked: &options.revoked,
-                is_by_hand,
+                is_manual,
             };
             meta.revision = revision.id;
             meta.oldest =
@@ -152,17 +153,17 @@ impl Ledger {
         self.write_rollouts(&mut batch, &before, &after);
         writes.write(&mut batch);
         // Replicas must expire the same documents, so they use only the entry's timestamp.
-        let has_copies = entry.index.is_some();
-        meta.swept_until = (!has_copies).then(|| self.sweep_delay.limit(entry.at));
+        let has_replicas = entry.index.is_some();
+        meta.swept_until = (!has_replicas).then(|| self.sweep_delay.limit(entry.at));
         let sweep_limit = meta.swept_until.unwrap_or(millis(entry.at));
-        let mut marked = self.sweep(&mut batch, &writes, sweep_limit)?;
-        marked.extend(writes.marked);
+        let mut tombstoned = self.sweep(&mut batch, &writes, sweep_limit)?;
+        tombstoned.extend(writes.tombstoned);
         sources.write(&mut batch)?;
         batch.put(layout::META, to_bytes(&meta));
         if let Some(position) = entry.position {
             batch.put(layout::POSITION, position);
         }
-        write_guard.write(batch, marked, index)?;
+        write_guard.write(batch, tombstoned, index)?;
         // Removes the validators of deleted and changed collections.
         inner.validators.retain(|key, (compiled_from, _)| {
             after
@@ -224,7 +225,7 @@ impl Ledger {
         match after.get(key) {
             Some(stored) => {
                 let mut record = self.codec.record(stored);
-                sources.take_out(&mut record);
+                sources.extract(&mut record);
                 sources.provide_assets(&stored.spec);
                 batch.put(store_key, to_bytes(&record))
             }

@@ -8,52 +8,53 @@ use serde_json::Value as Json;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// Maximum size of a document in bytes of JSON.
+/// The maximum size of a document's JSON data, in bytes.
 pub const MAX_DATA: usize = 1024 * 1024;
 
-/// Gets the key, the metadata and the stored form of each document. `false` ends the scan.
+/// A callback that receives each document's key, metadata and raw record. Returning `false` ends the scan.
 type ScanDocuments<'a> = &'a mut dyn FnMut(Key, DocumentRecord, &[u8]) -> Result<bool, LedgerError>;
 
 /// A document with its metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoredDocument {
     pub key: Key,
-    /// JSON.
+    /// The document's value as JSON.
     pub data: String,
     /// Counts the writes, starting at 1.
     pub version: u64,
-    /// The number of the changeset that wrote it last. Revisions have other numbers.
+    /// The sequence number of the changeset that last wrote the document. This is not a configuration revision number.
+    // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub revision: u64,
     pub(crate) created_at: OffsetDateTime,
     pub(crate) updated_at: OffsetDateTime,
     pub expires_at: Option<OffsetDateTime>,
     pub(crate) updated_by: Option<Arc<str>>,
-    /// The name of its owner, which may be the configuration file.
+    /// The name of the document's owner, which may be the configuration file.
     pub owner: Option<String>,
 }
 
-/// The filter and the position of a list of documents.
+/// Filters and pagination for listing documents.
 #[derive(Clone, Debug, Default)]
 pub struct DocumentQuery<'a> {
     pub namespace: Option<&'a str>,
     /// Requires `namespace`.
     pub collection: Option<&'a str>,
-    /// The prefix of the ids. Requires `collection`.
+    /// Filters by ID prefix. Requires `collection`.
     pub prefix: &'a str,
-    /// `next` of the previous page.
+    /// The previous page's `next` cursor.
     pub after: Option<Key>,
     pub limit: usize,
-    /// A namespace whose documents are left out.
+    /// A namespace to exclude.
     pub except: Option<&'a str>,
-    /// Only the documents of this owner. `Some(None)` selects those of nobody.
+    /// Filters by owner. `Some(None)` selects unowned documents.
     pub owner: Option<Option<&'a str>>,
 }
 
 /// A page of documents.
 #[derive(Clone, Debug, Default)]
 pub struct DocumentPage {
-    /// In key order.
+    /// The documents, in key order.
     pub items: Vec<StoredDocument>,
     /// The key of the last item, if there are more.
     pub next: Option<Key>,
@@ -75,7 +76,7 @@ impl StoredDocument {
         }
     }
 
-    /// The declared document.
+    /// Returns the document without its metadata.
     pub fn document(&self) -> Document {
         let (collection, id) = self.key.place();
         let data = serde_json::from_str(&self.data).unwrap_or_default();
@@ -84,7 +85,7 @@ impl StoredDocument {
         document
     }
 
-    /// The document as in the Admin API.
+    /// Serializes the document for the Admin API.
     pub fn to_json(&self) -> Json {
         let mut json = Spec::Document(Box::new(self.document())).to_json();
         json["version"] = self.version.into();
@@ -101,7 +102,7 @@ impl StoredDocument {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-control` and other DGate crates.
 #[doc(hidden)]
 impl Ledger {
     /// Reads a document, unless it has expired.
@@ -124,23 +125,23 @@ impl Ledger {
         Ok(is_live.then_some(record))
     }
 
-    /// The stored record of a document, and whether it is neither expired nor [dead](super::removal).
+    /// Returns a document's stored record and whether it is live, meaning neither expired nor [tombstoned](super::removal).
     pub(super) fn document_record(
         &self,
         key: &Key,
         now: OffsetDateTime,
     ) -> Result<Option<(DocumentRecord, bool)>, LedgerError> {
         let store_key = layout::document(key);
-        let marks = self.removal.marks();
+        let tombstones = self.removal.tombstones();
         let Some(bytes) = self.store.get(&store_key)? else {
             return Ok(None);
         };
         let record = DocumentRecord::read(key, &bytes)?;
-        let is_live = record.is_live(now) && !marks.is_dead(&store_key, &record.head);
+        let is_live = record.is_live(now) && !tombstones.is_tombstoned(&store_key, &record.head);
         Ok(Some((record, is_live)))
     }
 
-    /// Visits the documents in a range of keys, including expired ones and excluding dead ones.
+    /// Visits the documents in a key range, including expired ones but excluding tombstoned ones.
     pub(super) fn scan_documents(
         &self,
         from: &[u8],
@@ -148,9 +149,9 @@ impl Ledger {
         visit: ScanDocuments<'_>,
     ) -> Result<(), LedgerError> {
         let mut next = Some(from.to_vec());
-        // Writers wait during a scan, so it pauses after each portion of dead documents.
+        // A scan blocks writers, so restart it after each batch of tombstoned documents.
         while let Some(from) = next.take() {
-            let marks = self.removal.marks();
+            let tombstones = self.removal.tombstones();
             let mut dead = RemovalBatch::default();
             super::scan(&*self.store, &from, end, &mut |store_key, bytes| {
                 if dead.is_full() {
@@ -161,7 +162,7 @@ impl Ledger {
                     return Ok(true);
                 };
                 let record = DocumentRecord::read_head(&key, bytes)?;
-                if marks.is_dead(store_key, &record.head) {
+                if tombstones.is_tombstoned(store_key, &record.head) {
                     dead.add(bytes);
                     return Ok(true);
                 }
@@ -171,7 +172,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The digest that the configuration file has declared for a document. `None` if there is no such document.
+    /// Returns the configuration file's digest for a document. The outer option is `None` if the document does not exist.
     ///
     /// # Errors
     /// The store cannot be read.

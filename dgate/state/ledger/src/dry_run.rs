@@ -1,4 +1,4 @@
-//! What a dry run shows: each resource and document before and after its change, never with sensitive values.
+//! The output of a dry run: each affected resource and document before and after the change, without sensitive values.
 
 use super::documents::StoredDocument;
 use super::record::{DocumentRecord, Versions};
@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 pub(super) struct DryRun {
     pub(super) before: Arc<State>,
     pub(super) after: Arc<State>,
-    /// Sensitive data is empty.
+    /// The affected documents, with the data of encrypted records cleared.
     pub(super) documents: BTreeMap<Key, Versions>,
     /// The plugins whose sensitive fields are masked. The wrapper preserves the auto traits of the public `Applied`.
     pub(super) plugins: OnceLock<AssertUnwindSafe<Box<dyn masks::Schemas>>>,
@@ -34,7 +34,7 @@ struct Version {
 
 impl DryRun {
     /// Adds `before` and `after` to the JSON of a change.
-    pub(super) fn show(&self, key: &Key, json: &mut Json) {
+    pub(super) fn add_versions(&self, key: &Key, json: &mut Json) {
         let mut before;
         let after;
         if let Some(Versions { stored, current }) = self.documents.get(key) {
@@ -44,7 +44,7 @@ impl DryRun {
             before = resource_version(key, &self.before);
             after = resource_version(key, &self.after);
         }
-        // An expired document and the first namespace are stored before they are created.
+        // Expired documents and the initial namespace have a stored version even when they count as newly created.
         if json["op"] == "create" {
             before = None;
         }
@@ -56,7 +56,7 @@ impl DryRun {
             masks::hide(&mut json["before"], &*plugins.0);
             masks::hide(&mut json["after"], &*plugins.0);
         }
-        show_owners(json, before.owner.as_deref(), after.owner.as_deref());
+        add_owner_change(json, before.owner.as_deref(), after.owner.as_deref());
     }
 }
 
@@ -83,7 +83,7 @@ fn document_version(key: &Key, record: &DocumentRecord) -> Version {
 }
 
 /// Adds `owner` to `before` and `after` of an update that changes it.
-pub(super) fn show_owners(change: &mut Json, before: Option<&str>, after: Option<&str>) {
+pub(super) fn add_owner_change(change: &mut Json, before: Option<&str>, after: Option<&str>) {
     if before == after || !change["before"].is_object() || !change["after"].is_object() {
         return;
     }

@@ -32,22 +32,22 @@ pub struct Entry {
     pub command: Command,
     pub change: ChangeSet,
     pub options: Options,
-    /// Stored in the same batch as the result. A cluster notes the position in its log here.
+    /// The entry's position in the cluster log, which is stored atomically with the result.
     pub position: Option<Vec<u8>>,
 }
 
 /// The serialized form of an entry.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct SerializedEntry {
     version: u32,
     #[serde(with = "time::serde::rfc3339")]
     at: OffsetDateTime,
     author: String,
     message: String,
-    ops: Vec<WrittenOp>,
-    options: WrittenOptions,
+    ops: Vec<SerializedOp>,
+    options: SerializedOptions,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    file: Option<WrittenFile>,
+    file: Option<SerializedFile>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     increment: Option<(String, Increment)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -55,7 +55,7 @@ struct Written {
 }
 
 #[derive(Serialize, Deserialize)]
-struct WrittenOptions {
+struct SerializedOptions {
     #[serde(flatten)]
     options: Options,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,7 +66,7 @@ struct WrittenOptions {
 /// the memory.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum WrittenOp {
+pub(super) enum SerializedOp {
     Put {
         kind: String,
         spec: Box<RawValue>,
@@ -82,7 +82,7 @@ pub(super) enum WrittenOp {
 
 /// Resource keys use the store's encoding, because JSON object keys must be strings.
 #[derive(Serialize, Deserialize)]
-struct WrittenFile {
+struct SerializedFile {
     declares: BTreeMap<String, FileDigest>,
     dropped: Vec<String>,
 }
@@ -91,10 +91,10 @@ impl Entry {
     /// The one-letter tags of all entry kinds. The cluster's own commands use `r` and `n`.
     pub const KINDS: &str = "ciopuhwgfkbsatv";
 
-    /// A letter of the first release with storage format 4.
+    /// The tag for entries that require storage format 4.
     pub const FORMAT_4: char = FORMAT_4;
 
-    /// A letter of release 3.2.
+    /// The tag for entries that require release 3.2.
     pub const RELEASE_3_2: char = super::releases::RELEASE_3_2;
 
     /// The tag for entries that require release 3.3.
@@ -130,19 +130,19 @@ impl Entry {
     /// Returns the entry's one-letter kind tag. An entry needs a new tag if the previous release
     /// would apply it differently.
     ///
-    /// | Letter | The entry has |
+    /// | Tag | The entry contains |
     /// | --- | --- |
     /// | `c` | an ordinary change |
     /// | `i` | an increment |
-    /// | `o` | a rollout command that is not basic, or the completion of a rollout |
-    /// | `p` | a record of a plugin |
-    /// | `w` | options for teams (`needs_teams`), or a message for an action on a rollout |
+    /// | `o` | a rollout command added after the first rollout release, or a rollout completion |
+    /// | `p` | a plugin record |
+    /// | `w` | ownership or RBAC options (`needs_ownership_support`), or a message for a rollout action |
     /// | `g`, `f`, `s` | a value that earlier releases misread ([`Self::newest_value`]) |
-    /// | `u`, `h`, `k` | a field that was new then. Only releases before 3.2 write these |
-    /// | `b` | the identity of a backup |
-    /// | `a` | an identity that is not basic, or the ids of pieces |
+    /// | `u`, `h`, `k` | a field that was new at the time (only written before release 3.2) |
+    /// | `b` | a backup's identity |
+    /// | `a` | an identity with history or a restore stage, or piece IDs |
     /// | `t` | findings about imports or restored consumers |
-    /// | `v` | a condition on the revision of a document |
+    /// | `v` | a precondition on a document's revision |
     pub fn kind(&self) -> char {
         // Newer tags are tested first. A release that supports a tag also supports those tested
         // after it.
@@ -153,14 +153,14 @@ impl Entry {
         if !findings.not_imported.is_empty() || !findings.checked_consumers.is_empty() {
             return Self::RELEASE_3_3;
         }
-        let of_restore = match (&self.command, &self.options.identity) {
+        let restore_tag = match (&self.command, &self.options.identity) {
             (Command::Assemble(_), _) => Some(Self::FULL_RESTORE),
             (_, Some(identity)) if identity.is_basic() => Some(Self::RESTORE),
             (_, Some(_)) => Some(Self::FULL_RESTORE),
             (_, None) => None,
         };
-        let of_value = self.newest_value().map(|value| value.kind);
-        let kinds = [of_restore, of_value].into_iter().flatten();
+        let value_tag = self.newest_value().map(|value| value.kind);
+        let kinds = [restore_tag, value_tag].into_iter().flatten();
         if let Some(kind) = kinds.max_by_key(|kind| Self::KINDS.find(*kind)) {
             return kind;
         }
@@ -170,7 +170,7 @@ impl Entry {
             Op::Delete(_) => false,
         };
         match &self.command {
-            _ if self.options.needs_teams() => 'w',
+            _ if self.options.needs_ownership_support() => 'w',
             Command::Rollout(command)
                 if matches!(**command, RolloutCommand::Steer { .. })
                     && !self.change.message.is_empty() =>
@@ -180,13 +180,13 @@ impl Entry {
             _ if self.change.ops.iter().any(writes_record) => 'p',
             Command::Increment(counter) if is_plugin_record(&counter.0) => 'p',
             Command::Increment(_) => 'i',
-            Command::Rollout(command) if !command.fits_first_release() => 'o',
+            Command::Rollout(command) if !command.is_supported_by_first_release() => 'o',
             _ if self.completes_rollouts() => 'o',
             _ => 'c',
         }
     }
 
-    /// The value in its resources that needs the latest release.
+    /// Returns the value in the entry that requires the most recent release.
     pub fn newest_value(&self) -> Option<NewValue> {
         let values = self.change.ops.iter().filter_map(|op| match op {
             Op::Put(spec, _) | Op::Restore(spec) => newest_value(spec),
@@ -197,22 +197,22 @@ impl Entry {
             Command::Change { file, .. } => file.as_ref(),
             _ => None,
         };
-        let keys_of_file = file
+        let file_keys = file
             .into_iter()
             .flat_map(|file| file.declares.keys().chain(&file.dropped));
-        let values = values.chain(keys_of_file.filter_map(new_kind));
+        let values = values.chain(file_keys.filter_map(new_kind));
         let deletions = self.deletes_for_owner().then(|| NewValue {
             kind: FORMAT_4,
             description: "`x-delete`".to_owned(),
         });
-        // The last of several equal values wins, but the message should name the first.
+        // Reverse, because `max_by_key` returns the last maximum and the message should name the first.
         values
             .chain(deletions)
             .rev()
             .max_by_key(|value| Self::KINDS.find(value.kind))
     }
 
-    /// Whether it names resources that its owner no longer declares.
+    /// Returns whether the entry explicitly deletes resources that its owner no longer declares.
     fn deletes_for_owner(&self) -> bool {
         let is_deletion = |op: &Op| matches!(op, Op::Delete(_));
         self.options.part == Some(Part::Changes) && self.change.ops.iter().any(is_deletion)
@@ -259,7 +259,7 @@ impl Entry {
         self.at = now();
     }
 
-    /// Whether it changes only documents, which needs no compiler.
+    /// Returns whether the entry only changes documents, and so needs no compilation.
     pub fn only_documents(&self) -> bool {
         matches!(
             self.command,
@@ -271,8 +271,8 @@ impl Entry {
 
     /// Serializes the entry, including sensitive fields but excluding its number and log position.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let ops = self.change.ops.iter().map(WrittenOp::encode);
-        let file = self.command.file().map(|file| WrittenFile {
+        let ops = self.change.ops.iter().map(SerializedOp::encode);
+        let file = self.command.file().map(|file| SerializedFile {
             declares: file
                 .declares
                 .iter()
@@ -291,16 +291,16 @@ impl Entry {
         };
         let mut options = self.options.clone();
         if options.part == Some(Part::Changes) && !self.deletes_for_owner() {
-            // This has the same effect, and earlier releases know it.
+            // `Documents` is equivalent here, and earlier releases support it.
             options.part = Some(Part::Documents);
         }
-        super::to_bytes(&Written {
+        super::to_bytes(&SerializedEntry {
             version: VERSION,
             at: self.at,
             author: self.change.author.clone(),
             message: self.change.message.clone(),
             ops: ops.collect(),
-            options: WrittenOptions { options, rollout },
+            options: SerializedOptions { options, rollout },
             file,
             increment: increment.map(|(key, increment)| (encode_key(key), increment.clone())),
             pieces: match &self.command {
@@ -312,17 +312,17 @@ impl Entry {
 
     /// Deserializes an entry.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
-        let written: Written =
+        let serialized: SerializedEntry =
             serde_json::from_slice(bytes).map_err(|e| unreadable(e.to_string()))?;
-        if written.version != VERSION {
+        if serialized.version != VERSION {
             return Err(unreadable(format!(
                 "it has version {}, and this release reads version {VERSION}",
-                written.version
+                serialized.version
             )));
         }
-        let WrittenOptions { options, rollout } = written.options;
-        let command = match (written.increment, rollout) {
-            _ if !written.pieces.is_empty() => Command::Assemble(written.pieces),
+        let SerializedOptions { options, rollout } = serialized.options;
+        let command = match (serialized.increment, rollout) {
+            _ if !serialized.pieces.is_empty() => Command::Assemble(serialized.pieces),
             (Some((text, increment)), _) => {
                 Command::Increment(Box::new((decode_key(&text)?, increment)))
             }
@@ -330,22 +330,22 @@ impl Entry {
                 Command::Rollout(command)
             }
             (None, overtake) => Command::Change {
-                file: written.file.map(WrittenFile::decode).transpose()?,
+                file: serialized.file.map(SerializedFile::decode).transpose()?,
                 completes_rollouts: overtake.is_some(),
             },
         };
         Ok(Self {
             index: None,
-            at: written.at,
+            at: serialized.at,
             command,
             change: ChangeSet {
-                ops: written
+                ops: serialized
                     .ops
                     .into_iter()
-                    .map(WrittenOp::decode)
+                    .map(SerializedOp::decode)
                     .collect::<Result<_, Unreadable>>()?,
-                author: written.author,
-                message: written.message,
+                author: serialized.author,
+                message: serialized.message,
             },
             options,
             position: None,
@@ -353,21 +353,21 @@ impl Entry {
     }
 }
 
-impl WrittenOp {
+impl SerializedOp {
     pub(super) fn encode(op: &Op) -> Self {
         let kind = |spec: &Spec| spec.key().kind.singular().to_owned();
         match op {
             Op::Put(spec, pointer) => Self::Put {
                 kind: kind(spec),
-                spec: to_text(&spec.to_whole_json()),
+                spec: to_raw_json(&spec.to_replicated_json()),
                 pointer: pointer.clone(),
             },
             Op::Restore(spec) => Self::Restore {
                 kind: kind(spec),
-                spec: to_text(&spec.to_whole_json()),
+                spec: to_raw_json(&spec.to_replicated_json()),
             },
             Op::Write(document) => {
-                Self::Write(to_text(&Spec::Document(document.clone()).to_json()))
+                Self::Write(to_raw_json(&Spec::Document(document.clone()).to_json()))
             }
             Op::Delete(key) => Self::Delete(encode_key(key)),
         }
@@ -390,7 +390,7 @@ impl WrittenOp {
     }
 }
 
-impl WrittenFile {
+impl SerializedFile {
     fn decode(self) -> Result<FileDeclarations, Unreadable> {
         let declares = self
             .declares
@@ -409,7 +409,7 @@ impl WrittenFile {
     }
 }
 
-fn to_text(json: &Json) -> Box<RawValue> {
+fn to_raw_json(json: &Json) -> Box<RawValue> {
     to_raw_value(json).expect("a JSON value has only maps with string keys")
 }
 
@@ -430,7 +430,7 @@ pub(super) fn decode_key(text: &str) -> Result<Key, Unreadable> {
 }
 
 pub(super) fn encode_key(key: &Key) -> String {
-    let text = String::from_utf8(layout::file(key)).expect("keys are texts");
+    let text = String::from_utf8(layout::file(key)).expect("keys are valid UTF-8");
     text[layout::FILE.len()..].to_owned()
 }
 

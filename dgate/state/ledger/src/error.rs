@@ -28,21 +28,22 @@ pub enum LedgerError {
     Random(String),
 }
 
-/// Why a backup has failed.
+/// The error returned when a backup fails.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(transparent)]
     Ledger(#[from] LedgerError),
-    /// With the limit in MiB.
+    /// The backup fell too far behind concurrent writes. Contains the buffer limit in MiB.
     #[error(
-        "writes have replaced more than {0} MiB of documents that the backup had not read yet: repeat it with a faster connection or disk, or at a quieter time"
+        "writes have replaced more than {0} MiB of documents that the backup had not read yet: retry with a faster connection or disk, or under less write load"
     )]
     TooSlow(usize),
+    /// The node's state is being replaced by a snapshot from the cluster.
     #[error(
         "this node is installing the state of its cluster: repeat the backup later, or on another node"
     )]
     Replaced,
-    /// With the reason.
+    /// The node no longer replicates from its cluster. Contains the reason.
     #[error("{0}; its backup would be outdated, so ask another node")]
     Excluded(String),
 }

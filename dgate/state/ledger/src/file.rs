@@ -1,5 +1,6 @@
-//! The declarations of this node's configuration file, as digests. They show what has changed in the file since it was
-//! last applied. Resources contain digests too, and those are the same on all nodes.
+//! Tracks what this node's configuration file declares, in order to detect changes since it was last applied.
+//!
+//! The digests in this list are local to the node. Resources also store a file digest, which is replicated.
 
 use super::{Ledger, LedgerError, Unreadable, layout, to_bytes};
 use dgate_model::resource::{FileDigest, Key};
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The declarations of the configuration file that belong to a changeset.
+/// The configuration file's declarations that accompany a changeset.
 #[derive(Clone, Debug, Default)]
 pub struct FileDeclarations {
     /// All resources and documents in the file.
@@ -17,10 +18,10 @@ pub struct FileDeclarations {
     pub dropped: Vec<Key>,
 }
 
-/// The key of the [`LastFileChange`]. Other nodes have no copy.
-const MARK: &[u8] = b"file_mark";
+/// The store key of the [`LastFileChange`], which is not replicated.
+const LAST_CHANGE_KEY: &[u8] = b"file_mark";
 
-/// The last change of the configuration file of a cluster node.
+/// Records when a cluster node's configuration file last changed.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct LastFileChange {
     /// The revision of the cluster after the file was applied.
@@ -30,10 +31,10 @@ pub struct LastFileChange {
     pub was_up_to_date: bool,
 }
 
-/// What configuration files have declared for a resource, as far as the history reaches.
+/// The configuration file declarations of a resource that the retained history contains.
 #[derive(Debug, Default)]
 pub struct DeclarationHistory {
-    /// Each declaration with the last revision that has it, before or after its change. The oldest is first.
+    /// Each digest with the last revision in which it appears as the old or new value, oldest first.
     pub digests: Vec<(u64, FileDigest)>,
     /// The last revision that created the resource, or 0.
     pub created: u64,
@@ -48,7 +49,7 @@ pub struct FormerFile {
     pub namespaces: Vec<String>,
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-control` and `dgate-cluster`.
 #[doc(hidden)]
 impl Ledger {
     /// The digests of the configuration file that was last applied on this node.
@@ -58,11 +59,11 @@ impl Ledger {
 
     /// When the configuration file of this cluster node last changed.
     pub fn file_mark(&self) -> Result<LastFileChange, LedgerError> {
-        if let Some(bytes) = self.store.get(MARK)? {
+        if let Some(bytes) = self.store.get(LAST_CHANGE_KEY)? {
             return Ok(serde_json::from_slice(&bytes)
                 .map_err(|error| Unreadable::new("mark of the configuration file", error))?);
         }
-        // A single gateway and earlier releases store no mark, and their file counts as the newest one.
+        // Single nodes and earlier releases do not store this record, so their file counts as the newest.
         let had_file = !self.file().is_empty() || self.store.get(layout::HAD_FILE)?.is_some();
         Ok(LastFileChange {
             revision: if had_file { u64::MAX } else { 0 },
@@ -70,8 +71,7 @@ impl Ledger {
         })
     }
 
-    /// Notes what the configuration file of this cluster node declares. `mark` counts if that has changed, or if the file
-    /// has no mark yet.
+    /// Records the declarations of this cluster node's configuration file. `mark` is only stored if they have changed, or if the file has no such record yet.
     pub fn set_file(
         &self,
         declares: Arc<BTreeMap<Key, FileDigest>>,
@@ -82,7 +82,9 @@ impl Ledger {
         let mut batch = Batch::new();
         write(&mut batch, &inner.file, &declares);
         if !batch.is_empty() || is_unmarked {
-            batch.put(layout::HAD_FILE, "").put(MARK, to_bytes(&mark));
+            batch
+                .put(layout::HAD_FILE, "")
+                .put(LAST_CHANGE_KEY, to_bytes(&mark));
         }
         if inner.meta.former_file.take().is_some() {
             batch.put(layout::META, to_bytes(&inner.meta));
@@ -95,19 +97,18 @@ impl Ledger {
         Ok(())
     }
 
-    /// Set until the configuration file is applied for the first time after an upgrade from format 1.
+    /// Returns the file data from storage format 1, which exists until the configuration file is first applied after an upgrade.
     pub fn former_file(&self) -> Option<FormerFile> {
         self.inner.lock().meta.former_file.clone()
     }
 
-    /// Adds to a batch that this node has no place in a cluster and has never applied a file, and writes it durably.
-    /// The next cluster has another key for digests.
+    /// Clears this node's log position and file digests, and durably writes that together with `batch`. The digests would be invalid in the next cluster, which uses a different digest key.
     pub fn leave_cluster(&self, mut batch: Batch) -> Result<(), LedgerError> {
         let mut inner = self.inner.lock();
         write(&mut batch, &inner.file, &BTreeMap::new());
         batch
             .delete(layout::HAD_FILE)
-            .delete(MARK)
+            .delete(LAST_CHANGE_KEY)
             .delete(layout::POSITION);
         self.store.write(batch)?;
         inner.file = Arc::default();
@@ -115,7 +116,7 @@ impl Ledger {
     }
 
     pub(super) fn load_file(&self) -> Result<(), LedgerError> {
-        // Single inserts in the order of the keys would leave the nodes of the map half empty.
+        // Build the map in bulk, because inserting sorted keys one at a time leaves its nodes half empty.
         let mut file = Vec::new();
         self.scan(layout::FILE.as_bytes(), &mut |at, bytes| {
             let unreadable = |why: String| Unreadable::new("list of the configuration file", why);
@@ -130,7 +131,7 @@ impl Ledger {
     }
 }
 
-/// Writes the differences between two lists.
+/// Adds the writes that turn the stored digests from `before` into `after`.
 pub(super) fn write(
     batch: &mut Batch,
     before: &BTreeMap<Key, FileDigest>,

@@ -1,47 +1,46 @@
-//! The list of all that a gateway stores, and whether a backup has it.
+//! An inventory of everything that a gateway stores, with the backup policy of each item.
 //!
-//! Whoever stores something new adds it here. `tests/it/cluster/backup/inventory.rs` fails for what is not listed, and for
-//! what is listed as backed up and does not come back.
+//! Add every new kind of stored data here. `tests/it/cluster/backup/inventory.rs` fails if an item is missing, or if a backed-up item does not survive a restore.
 
 use dgate_model::resource::{Key, is_plugin_record};
 
-/// The collection of records with the counts of calendar quotas.
+/// The plugin record collection that stores usage counters for calendar quotas.
 pub const USAGE_RECORDS: &str = "dgate.usage";
 
-/// The collection of records with the IDs under which nodes write their usage.
+/// The plugin record collection that stores the IDs under which nodes write their usage.
 pub const USAGE_WRITERS: &str = "dgate.usage.writers";
 
-/// Something that is stored.
+/// A kind of stored data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// The keys with this prefix.
+    /// All store keys with this prefix.
     Keys(&'static str),
-    /// A field of the record `meta`.
+    /// A field of the `meta` record.
     MetaField(&'static str),
-    /// A field of the record of a resource, or of the head of a document.
+    /// A field of a resource record or a document's metadata.
     Field(&'static str),
-    /// A collection of records. Those of other plugins are backed up.
+    /// A collection of plugin records. Unlisted collections are backed up.
     Records(&'static str),
 }
 
-/// What a backup does with an item.
+/// Whether backups include an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     BackedUp,
-    /// A restore computes it from what is backed up.
+    /// A restore recomputes the item from other data.
     Rebuilt,
-    /// It is left out, for this reason.
+    /// The item is excluded for the given reason.
     Throwaway(&'static str),
 }
 
 use Fate::{BackedUp, Rebuilt, Throwaway};
 use Item::{Field, Keys, MetaField, Records};
 
-const HISTORY: Fate = Throwaway("a restore is a new change in the history of its gateway");
-const NODE: Fate = Throwaway("it describes the storage of one node");
-const OWN_FILE: Fate = Throwaway("each node notes its own configuration file at its start");
+const HISTORY: Fate = Throwaway("a restore is a new change in the target gateway's history");
+const NODE: Fate = Throwaway("it describes a single node's storage");
+const OWN_FILE: Fate = Throwaway("each node records its own configuration file at startup");
 
-/// All that is stored.
+/// Every stored item with its backup policy.
 pub const INVENTORY: &[(Item, Fate)] = &[
     (Keys("meta"), BackedUp),
     (Keys("resource/"), BackedUp),
@@ -52,9 +51,9 @@ pub const INVENTORY: &[(Item, Fate)] = &[
     (Keys("owned/"), Rebuilt),
     (Keys("revision/"), HISTORY),
     (Keys("change/"), HISTORY),
-    // One in progress comes back as aborted, because its candidate must prove itself again.
+    // An active rollout is restored as aborted, because its candidate must be evaluated again.
     (Keys("rollout/"), BackedUp),
-    // A backup has the keys in this list that are deleted, so that they stay deleted.
+    // A backup only includes the declared keys that were deleted, so that they stay deleted.
     (Keys("file/"), OWN_FILE),
     (Keys("file_mark"), OWN_FILE),
     (Keys("had_file"), OWN_FILE),
@@ -83,23 +82,23 @@ pub const INVENTORY: &[(Item, Fate)] = &[
     (Records("acme.accounts.sealed"), BackedUp),
     (Records("acme.certificates.sealed"), BackedUp),
     (Records("acme.demands"), BackedUp),
-    // The limits of an authority outlast a gateway.
+    // The CA's rate limits still apply to a restored gateway.
     (Records("acme.failures"), BackedUp),
     (
         Records("acme.challenges"),
-        Throwaway("they end with their order"),
+        Throwaway("challenges are only valid for their order"),
     ),
     (
         Records("acme.renewals"),
-        Throwaway("an old request would order again, and the authority repeats its suggestions"),
+        Throwaway("a stale request would cause another order, and the CA resends renewal hints"),
     ),
     (
         Records("dgate.runs"),
-        Throwaway("the claim of a scheduled run concerns the nodes of one cluster"),
+        Throwaway("locks on scheduled runs only apply within one cluster"),
     ),
     (
         Records("dgate.pieces.sealed"),
-        Throwaway("they end with their restore"),
+        Throwaway("pieces are only needed during their restore"),
     ),
     (Records("rate-limit"), BackedUp),
     (Records(USAGE_RECORDS), BackedUp),
@@ -107,19 +106,19 @@ pub const INVENTORY: &[(Item, Fate)] = &[
         Records(USAGE_WRITERS),
         Throwaway("a restored gateway must count under its own ID"),
     ),
-    // A restored gateway has the key of the cookies, so they must stay logged out.
+    // A restored gateway still accepts the session cookies, so it must remember logouts.
     (Records("oidc"), BackedUp),
     (
         Records("oidc.refreshes"),
-        Throwaway("the claim of a refresh concerns the nodes of one cluster"),
+        Throwaway("locks on token refreshes only apply within one cluster"),
     ),
     (
         Records("cache"),
-        Throwaway("a purge concerns the responses that running nodes have"),
+        Throwaway("purges only apply to responses cached by running nodes"),
     ),
 ];
 
-/// Whether a document is a record that backups leave out.
+/// Returns whether a document is a plugin record that backups exclude.
 pub fn is_throwaway(key: &Key) -> bool {
     is_plugin_record(key)
         && INVENTORY.iter().any(|row| {
@@ -127,7 +126,7 @@ pub fn is_throwaway(key: &Key) -> bool {
         })
 }
 
-/// The listed collections of records.
+/// Returns the names of the plugin record collections in the inventory.
 pub(super) fn record_collections() -> impl Iterator<Item = &'static str> {
     INVENTORY.iter().filter_map(|(item, _)| match item {
         Records(collection) => Some(*collection),

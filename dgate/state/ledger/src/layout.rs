@@ -1,27 +1,28 @@
-//! The keys in the store. `NUL` separates their parts, because names and ids do not contain it. Numbers are big-endian,
-//! so that keys are sorted by number. The [inventory](super::inventory) says which of them a backup has.
+//! The layout of keys in the key-value store.
+//!
+//! Key components are separated by `NUL`, which names and IDs cannot contain. Numbers are big-endian, so that keys sort numerically. The [inventory](super::inventory) lists which keys are backed up.
 
 use dgate_model::resource::{Key, Kind};
 
-/// The format of all types in [`record`](super::record). [`migrate`](super::migrate) converts older formats.
+/// The format version of the types in [`record`](super::record). [`migrate`](super::migrate) converts older formats.
 pub(super) const FORMAT: u32 = 2;
 
-/// The format and the counters.
+/// The ledger's metadata, including the format version and sequence numbers.
 pub(super) const META: &[u8] = b"meta";
 pub(super) const RESOURCES: &str = "resource/";
 pub(super) const REVISIONS: &str = "revision/";
 pub(super) const CHANGES: &str = "change/";
 const DOCUMENTS: &str = "document/";
 const EXPIRIES: &str = "expiry/";
-/// The declarations of this node's configuration file. Other nodes have no copy.
+/// The declarations of this node's configuration file. Not replicated.
 pub(super) const FILE: &str = "file/";
 /// Exists once the configuration file of this cluster node has declared something.
 pub(super) const HAD_FILE: &[u8] = b"had_file";
-/// The documents of each owner. Each node has its own index, which may also list documents that are gone.
+/// An index of documents by owner. Each node maintains its own, and it may list deleted documents.
 pub(super) const OWNED: &str = "owned/";
-/// The position in the log of a cluster.
+/// The position of the last applied entry in the cluster log.
 pub(super) const POSITION: &[u8] = b"position";
-/// The marks of deleted documents that this node has not removed yet. Other nodes have no copy.
+/// Tombstones for deleted documents that this node has not yet removed. Not replicated.
 pub(super) const REMOVALS: &str = "removal/";
 pub(super) const ROLLOUTS: &str = "rollout/";
 pub(super) const SOURCES: &str = "source/";
@@ -31,17 +32,17 @@ pub(super) fn rollout(id: u64) -> String {
     format!("{ROLLOUTS}{id:020}")
 }
 
-/// The text of a module source.
+/// The key of a module's source code.
 pub(super) fn source(hash: &str) -> Vec<u8> {
     [SOURCES, hash].concat().into_bytes()
 }
 
-/// The number of records that refer to a source.
+/// The key of a source's reference count.
 pub(super) fn source_records(hash: &str) -> Vec<u8> {
     [SOURCE_RECORDS, hash].concat().into_bytes()
 }
 
-/// The prefixes of everything that the nodes of a cluster have in common.
+/// The prefixes of all replicated keys.
 pub(super) fn replicated() -> [&'static [u8]; 8] {
     let all = [
         RESOURCES,
@@ -56,7 +57,7 @@ pub(super) fn replicated() -> [&'static [u8]; 8] {
     all.map(str::as_bytes)
 }
 
-/// The digest of a resource or document in the configuration file.
+/// The key of the configuration file's digest for a resource or document.
 pub(super) fn file(key: &Key) -> Vec<u8> {
     let declared = match key.kind {
         Kind::Document => document(key),
@@ -100,7 +101,7 @@ pub(super) fn revisions_end() -> Vec<u8> {
     end_of(REVISIONS.as_bytes())
 }
 
-/// A change of a revision. The changes of revision `id` end before `change(id + 1, 0)`.
+/// The key of one change in a revision. The changes of revision `id` end before `change(id + 1, 0)`.
 pub(super) fn change(id: u64, at: u32) -> Vec<u8> {
     let mut key = numbered(CHANGES, &id.to_be_bytes());
     key.extend(at.to_be_bytes());
@@ -117,7 +118,7 @@ pub(super) fn document(key: &Key) -> Vec<u8> {
     format!("{DOCUMENTS}{}\0{collection}\0{id}", key.namespace).into_bytes()
 }
 
-/// The common prefix of all documents, or of those in a namespace or a collection.
+/// The key prefix of documents, optionally restricted to a namespace or collection.
 pub(super) fn documents(namespace: Option<&str>, collection: Option<&str>) -> Vec<u8> {
     match (namespace, collection) {
         (None, _) => DOCUMENTS.to_owned(),
@@ -138,35 +139,35 @@ pub(super) fn document_key(text: &[u8]) -> Option<Key> {
     Some(Key::document(parts.next()?, parts.next()?, parts.next()?))
 }
 
-/// The common prefix of the index of an owner's documents. The key of a document follows it.
+/// The prefix of an owner's index entries. It is followed by the document's key.
 pub(super) fn owned_by(owner: &str) -> Vec<u8> {
     format!("{OWNED}{owner}\0").into_bytes()
 }
 
-/// Lists a document in the index of its owner.
+/// The key of a document's entry in the owner index.
 pub(super) fn owned(owner: &str, key: &Key) -> Vec<u8> {
     [owned_by(owner), document(key)].concat()
 }
 
-/// The mark for the key of a document, or for a prefix of such keys.
+/// The tombstone key for a document key or key prefix.
 pub(super) fn removal(documents: &[u8]) -> Vec<u8> {
     [REMOVALS.as_bytes(), documents].concat()
 }
 
-/// Marks a document as expiring at this time, in milliseconds since 1970.
+/// The key of a document's entry in the expiry index. `at` is a Unix timestamp in milliseconds.
 pub(super) fn expiry(at: u64, document: &Key) -> Vec<u8> {
     let mut key = numbered(EXPIRIES, &at.to_be_bytes());
     key.extend(self::document(document));
     key
 }
 
-/// The range of all expiries up to a time (inclusive).
+/// The key range of the expiry index up to and including `at`.
 pub(super) fn expiries_until(at: u64) -> (Vec<u8>, Vec<u8>) {
     let end = numbered(EXPIRIES, &at.saturating_add(1).to_be_bytes());
     (EXPIRIES.as_bytes().to_vec(), end)
 }
 
-/// The document of an expiry.
+/// Extracts the document key from an expiry index key.
 pub(super) fn expiring(text: &[u8]) -> Option<Key> {
     document_key(text.get(EXPIRIES.len() + 8..)?)
 }

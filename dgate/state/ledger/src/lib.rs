@@ -10,8 +10,7 @@
 //!
 //! An entry carries its own timestamps, author, hashes and generated keys, and applying it again
 //! has no effect. Module sources and assets are content-addressed, so resources and revisions refer
-//! to them by hash. When a commit deletes too many documents for one small batch, it marks them
-//! instead. Readers skip marked documents, and a background thread removes them (`removal.rs`).
+//! to them by hash. When a commit deletes too many documents for one small batch, it writes a tombstone instead. Readers skip tombstoned documents, and a background thread removes them (`removal.rs`).
 //!
 //! - **Plugin records** are documents in the `plugins.dgate.internal` namespace, which is not
 //!   itself a resource. Each commit notifies their watchers (`plugin_records.rs`). Automatic
@@ -32,6 +31,7 @@
 
 mod admission;
 mod authors;
+mod backup_readers;
 mod change;
 pub mod clock;
 mod command;
@@ -63,7 +63,6 @@ pub(crate) mod sealed_records;
 mod sources;
 mod sweep;
 mod transfer;
-mod unread;
 mod view;
 mod writes;
 
@@ -104,8 +103,7 @@ use view::ViewableStore;
 
 const LOG_TARGET: &str = "dgate::ledger";
 
-/// Maximum size in bytes of a page of resources, documents or revisions, regardless of its limit. It is about the
-/// maximum size of a body.
+/// The maximum size in bytes of a page of resources, documents or revisions, regardless of the requested item count. It roughly matches the maximum body size.
 pub const PAGE_BYTES: usize = 8 << 20;
 
 /// Default number of stored revisions.
@@ -114,7 +112,7 @@ const HISTORY: u64 = 1000;
 /// The control plane's state machine, which persists resources, documents and revisions in a store.
 pub struct Ledger {
     store: Arc<dyn Store>,
-    /// The same store, for copies of the state.
+    /// The same store, with support for point-in-time reads.
     viewable: Arc<ViewableStore>,
     codec: Codec,
     /// Number of stored revisions.
@@ -127,9 +125,9 @@ pub struct Ledger {
     inner: Mutex<Inner>,
     removal: Removal,
     watchers: plugin_records::Watchers,
-    /// Set once in a cluster.
+    /// The replicated log, which is set once if this node is part of a cluster.
     log: OnceLock<Arc<dyn Log>>,
-    /// The committed state. It may not be durable yet. It changes only under the lock.
+    /// The committed state, which may not be durable yet. Only modified while `inner` is locked.
     committed: ArcSwap<State>,
     /// The durable state, which is served.
     published: ArcSwap<State>,
@@ -139,33 +137,33 @@ struct Inner {
     meta: Meta,
     /// The declarations of this node's configuration file when it was last applied.
     file: Arc<BTreeMap<Key, FileDigest>>,
-    /// The validators of collections, compiled for the first document.
+    /// Cached schema validators by collection, compiled on first use.
     validators: HashMap<Key, (Arc<Stored>, Option<Arc<Validator>>)>,
 }
 
 /// Called for each key and value. An error ends the scan.
 type ScanAll<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), LedgerError>;
 
-/// Like [`ScanAll`], and `false` ends the scan too.
+/// Like [`ScanAll`], but returning `false` also ends the scan.
 type ScanWhile<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<bool, LedgerError>;
 
-/// The keys of the entries in the log of a cluster, before their numbers.
+/// The key prefix of cluster log entries. It is followed by the entry's index.
 pub const CLUSTER_LOG: &[u8] = b"raft/log/";
 
-/// The key with the name of a snapshot file, while a node of a cluster installs it. The store has parts of two states then.
+/// The key that holds a snapshot's file name while a cluster node installs it. During that time the store contains a mix of two states.
 pub const CLUSTER_INSTALLING: &[u8] = b"raft/installing";
 
-/// The place for which a command in the log of a cluster is encrypted.
+/// Returns the encryption context for the command at `index` in the cluster log.
 pub fn cluster_log_place(index: u64) -> String {
     format!("raft/log/{index}")
 }
 
-/// The log of a cluster, which every change of a node goes through.
+/// The cluster's replicated log, through which a node submits all changes.
 pub trait Log: Send + Sync {
-    /// Proposes an entry, and returns when this node has applied it. Blocks.
+    /// Proposes an entry and blocks until this node has applied it.
     fn propose(&self, entry: Entry) -> Result<Applied, Rejection>;
 
-    /// Returns when this node has applied all acknowledged changes of the cluster. Blocks.
+    /// Blocks until this node has applied all changes that the cluster has acknowledged.
     fn catch_up(&self) -> Result<(), Rejection>;
 
     /// Like [`Self::propose`], but occupies no thread while it waits. The proposal continues if the
@@ -179,28 +177,28 @@ pub trait Log: Send + Sync {
     /// errors.
     fn catch_up_for_write(&self) -> BoxFuture<Result<(), Rejection>>;
 
-    /// Returns when all nodes that respond have applied what this node has, or after some seconds. Blocks.
+    /// Blocks until all reachable nodes have caught up with this one, or for at most a few seconds.
     fn wait_until_members_applied(&self);
 
-    /// Whether this node has the state of the cluster, however old.
+    /// Returns whether this node has received the cluster's state, even if it is stale.
     fn has_state(&self) -> bool;
 
-    /// Why this node gets no further changes, if it is not a member of the valid cluster.
+    /// Returns why this node no longer receives changes, if it is not a member of the active cluster.
     fn why_excluded(&self) -> Option<String>;
 
-    /// Whether this node is the leader. `None` if it knows no leader that has a majority.
+    /// Returns whether this node is the leader, or `None` if it knows of no leader with a quorum.
     fn leadership(&self) -> Option<bool>;
 
     /// Whether all members can apply entries of this kind.
     fn all_know(&self, kind: char) -> bool;
 
-    /// Checks that all members know the plugins and fields that an entry uses. Blocks.
+    /// Checks that all members support the plugins and fields that an entry uses. This call blocks.
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection>;
 
-    /// Checks that an entry is small enough, and that all members know its kind and its fields. Blocks.
+    /// Checks that an entry is within the size limit, and that all members support its kind and fields. This call blocks.
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection>;
 
-    /// The figures of rollouts on the other nodes, by id and round. Blocks.
+    /// Fetches the other nodes' rollout statistics, keyed by rollout ID and round. This call blocks.
     fn figures(&self) -> Vec<((u64, u64), Figures)>;
 }
 
@@ -264,7 +262,7 @@ impl Ledger {
         ledger.migrate()?;
         match ledger.reseal() {
             Err(LedgerError::Store(error)) if error.is_refusal() => {
-                // Administrators search the log for the message of a success, so this one must not contain it.
+                // Administrators search the log for the success message, so this message must not contain it.
                 tracing::warn!(target: LOG_TARGET, %error, "the key rotation is incomplete: keep the old key, and restart when the disk is writable");
                 ledger.needs_old_keys = true;
             }
@@ -281,7 +279,7 @@ impl Ledger {
     fn load(&self) -> Result<State, LedgerError> {
         let meta = self.inner.lock().meta.clone();
         let mut state = State::with_keys(self.keys(&meta)?);
-        // The sources of modules are in the store, which cannot be called during a scan.
+        // Defer modules, because loading their sources reads the store, which is not allowed during a scan.
         let mut modules = Vec::new();
         self.scan(RESOURCES.as_bytes(), &mut |key, bytes| {
             let key = layout::resource_key(key)
@@ -297,7 +295,7 @@ impl Ledger {
         for (key, record) in modules {
             self.load_resource(&mut state, &key, record)?;
         }
-        self.find_authors(&mut state);
+        self.backfill_authors(&mut state);
         self.load_rollouts(&mut state)?;
         state.set_revision(meta.revision);
         Ok(state)
@@ -319,7 +317,7 @@ impl Ledger {
         let owner = record.owner.take();
         let author = record.updated_by.take();
         let manual_changes = std::mem::take(&mut record.manual_changes);
-        let spec = self.whole_spec(key, record)?;
+        let spec = self.spec_with_assets(key, record)?;
         let mut stored = state.new_stored(spec, revision, created_at, updated_at);
         stored.file = file;
         stored.owner = owner;
@@ -329,8 +327,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Reads the resource of a record, so that it can be served or written again.
-    fn whole_spec(
+    /// Decodes a resource including its asset contents, so that it can be served or rewritten.
+    fn spec_with_assets(
         &self,
         key: &Key,
         record: Record,
@@ -340,13 +338,13 @@ impl Ledger {
         Ok(spec)
     }
 
-    /// Reads the resource of a record, without the contents of its assets.
+    /// Decodes a resource without its asset contents.
     fn spec(
         &self,
         key: &Key,
         mut record: Record,
     ) -> Result<dgate_model::resource::Spec, LedgerError> {
-        sources::put_back(&*self.store, &mut record)?;
+        sources::load_source(&*self.store, &mut record)?;
         Ok(self.codec.spec(key, record)?)
     }
 
@@ -361,7 +359,7 @@ impl Ledger {
 
     /// Re-encrypts all values that were sealed with an older key, so that the old key can be removed.
     fn reseal(&self) -> Result<(), LedgerError> {
-        // The search reads the whole history. If a key is missing, it names the first resource that needs it.
+        // Skip the scan if possible, because it reads the whole history. If a key is missing, scan anyway so that the error names the first affected resource.
         let lacks_key = self.codec.is_old(&self.inner.lock().meta.digest_key);
         if !self.codec.has_old_keys() && !lacks_key {
             return Ok(());
@@ -398,7 +396,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The log of a cluster has the text of a command after the first line of an entry.
+    /// Re-encrypts the cluster log. Each entry consists of a header line followed by the encrypted command.
     fn reseal_cluster_log(&self, batch: &mut Batch) -> Result<(), LedgerError> {
         self.scan(CLUSTER_LOG, &mut |store_key, bytes| {
             let Some(index) = store_key.last_chunk::<8>() else {
@@ -410,9 +408,9 @@ impl Ledger {
             let (head, sealed) = bytes.split_at(newline + 1);
             let sealed = String::from_utf8_lossy(sealed);
             if self.codec.is_old(&sealed) {
-                let place = cluster_log_place(u64::from_be_bytes(*index));
-                let text = self.codec.open(&place, &sealed)?;
-                let resealed = self.codec.seal(&place, &text);
+                let context = cluster_log_place(u64::from_be_bytes(*index));
+                let text = self.codec.open(&context, &sealed)?;
+                let resealed = self.codec.seal(&context, &text);
                 batch.put(store_key, [head, resealed.as_bytes()].concat());
             }
             Ok(())
@@ -465,7 +463,7 @@ impl Ledger {
                 self.publish(self.committed());
                 Ok(applied)
             }
-            Err(refused) => Err(self.record_rejection(index, None, refused)),
+            Err(rejection) => Err(self.record_rejection(index, None, rejection)),
         }
     }
 
@@ -478,6 +476,7 @@ impl Ledger {
     }
 
     /// Returns whether another process is waiting for the storage lock.
+    #[doc(alias = "is_lock_requested")]
     pub fn is_wanted(&self) -> bool {
         self.store.is_wanted()
     }
@@ -499,15 +498,15 @@ impl Ledger {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-control` and other DGate crates.
 #[doc(hidden)]
 impl Ledger {
-    /// Whether the numbers of revisions start again after a restart.
+    /// Returns whether the ledger is not persisted, in which case revision numbers reset on restart.
     pub fn is_in_memory(&self) -> bool {
         self.is_in_memory
     }
 
-    /// A random number that ends with this ledger.
+    /// Returns a random ID that is generated each time the ledger is opened.
     pub fn run_id(&self) -> u32 {
         self.run_id
     }
@@ -553,7 +552,7 @@ impl Ledger {
         }
     }
 
-    /// Whether values are still sealed with an older key, because the disk refused the new ones.
+    /// Returns whether values are still encrypted with an older key, because writing the re-encrypted values failed.
     pub fn needs_old_keys(&self) -> bool {
         self.needs_old_keys
     }
@@ -577,12 +576,12 @@ impl Ledger {
         self.log.get()
     }
 
-    /// From now on, all changes go through the log of a cluster.
+    /// Routes all subsequent changes through a cluster log.
     pub fn set_log(&self, log: Arc<dyn Log>) {
         let _ = self.log.set(log);
     }
 
-    /// The store, where a cluster keeps its log too, and the codec for sensitive texts.
+    /// Returns the store, which also holds the cluster log, and the codec for sensitive values.
     pub fn storage(&self) -> (&Arc<dyn Store>, &Codec) {
         (&self.store, &self.codec)
     }
@@ -592,11 +591,14 @@ impl Ledger {
         &self,
         index: u64,
         position: Option<Vec<u8>>,
-        refused: Rejection,
+        rejection: Rejection,
     ) -> Rejection {
-        match refused {
-            Rejection::Storage(_) | Rejection::Unreadable(_) => refused,
-            _ => self.mark_applied(index, position).err().unwrap_or(refused),
+        match rejection {
+            Rejection::Storage(_) | Rejection::Unreadable(_) => rejection,
+            _ => self
+                .mark_applied(index, position)
+                .err()
+                .unwrap_or(rejection),
         }
     }
 
@@ -615,7 +617,7 @@ impl Ledger {
         let is_urgent = entry.is_urgent();
         let mut planned = rollouts::plan(current, entry, &has_documents)?;
         planned.is_urgent = is_urgent;
-        notifications::announce(current, planned)
+        notifications::queue_events(current, planned)
     }
 }
 
@@ -637,6 +639,6 @@ fn scan(
 fn to_bytes<T: serde::Serialize>(value: &T) -> Vec<u8> {
     let bytes =
         serde_json::to_vec(value).expect("strings, numbers, lists and maps with string keys");
-    // A store in memory keeps the vector, and an allocator may keep the spare half of one that shrinks.
+    // Copy to drop the spare capacity: an in-memory store retains the vector, and shrinking in place may not free memory.
     bytes.as_slice().to_vec()
 }

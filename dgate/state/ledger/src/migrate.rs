@@ -1,8 +1,6 @@
-//! Migrates a store with an older format.
+//! Migrates a store from an older format.
 //!
-//! Format 1 stores the source of a module in each record of that module, including those in the history. The migration
-//! first changes the format number, so that older releases refuse a store that is partly converted. It then converts
-//! the history in pages, and the modules in one batch. If it is interrupted, the next start continues.
+//! Format 1 embeds a module's source in every record of that module, including the history. The migration first updates the format number, so that older releases reject a partially converted store. It then converts the history page by page, and the modules in one batch. An interrupted migration resumes at the next startup.
 
 use super::layout::FORMAT;
 use super::record::Record;
@@ -13,8 +11,7 @@ use dgate_store::Batch;
 
 const LOG_TARGET: &str = "dgate::ledger::migrate";
 
-/// Maximum size in bytes of the records that are read before their sources are written. The history may not fit into
-/// memory.
+/// How many bytes of records to convert per batch, because the history may not fit in memory.
 const PAGE: usize = 16 << 20;
 
 impl Ledger {
@@ -23,7 +20,7 @@ impl Ledger {
         if meta.format == FORMAT && !meta.migrating {
             return Ok(());
         }
-        // With a wrong key, the migrated store would be unreadable for older releases too.
+        // Verify the encryption key first. After migrating with the wrong key, neither this nor an older release could read the store.
         self.keys(&meta)?;
         tracing::info!(
             target: LOG_TARGET,
@@ -36,8 +33,7 @@ impl Ledger {
         let mut batch = Batch::new();
         batch.put(layout::META, to_bytes(&meta));
         self.store.write(batch)?;
-        // The history may be larger than the memory, so it is converted in pages. Records that have their source apart
-        // already are left alone.
+        // Records whose source is already stored separately are left unchanged.
         let mut from = layout::change(0, 0);
         let end = layout::changes_end();
         loop {
@@ -51,8 +47,8 @@ impl Ledger {
                     return false;
                 }
                 bytes += record.len();
-                if let Some(resealed) = migrated_change(record, &mut sources) {
-                    batch.put(key, resealed);
+                if let Some(migrated) = migrated_change(record, &mut sources) {
+                    batch.put(key, migrated);
                 }
                 true
             })?;
@@ -69,8 +65,8 @@ impl Ledger {
         let mut batch = Batch::new();
         let modules = layout::modules();
         self.scan(&modules, &mut |key, record| {
-            if let Some(resealed) = migrated_module(record, &mut sources) {
-                batch.put(key, resealed);
+            if let Some(migrated) = migrated_module(record, &mut sources) {
+                batch.put(key, migrated);
             }
             Ok(())
         })?;
@@ -84,10 +80,10 @@ impl Ledger {
     }
 }
 
-/// Keeps an unreadable record as it is. It is reported when it is read.
+/// Converts a module record. A corrupt record is skipped here and reported when it is loaded.
 fn migrated_module(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
     let mut record: Record = serde_json::from_slice(bytes).ok()?;
-    sources.take_out(&mut record);
+    sources.extract(&mut record);
     record.source.is_some().then(|| to_bytes(&record))
 }
 
@@ -95,7 +91,7 @@ fn migrated_change(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
     let mut change: ChangeRecord = serde_json::from_slice(bytes).ok()?;
     let mut any = false;
     for record in change.records_mut() {
-        sources.take_out(record);
+        sources.extract(record);
         any |= record.source.is_some();
     }
     any.then(|| to_bytes(&change))

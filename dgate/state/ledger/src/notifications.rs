@@ -1,5 +1,4 @@
-//! Notifications in the ledger. The entry that changes the state of a rollout adds an event to its outbox, and a later
-//! entry removes the event after its delivery.
+//! Maintains each rollout's queue of webhook notifications. An entry that changes a rollout's state adds an event to its outbox, and a later entry removes the event after delivery.
 
 use super::command::DeliveryReceipt;
 use super::plan::{self, Deletions, HasDocuments};
@@ -7,9 +6,8 @@ use super::{Entry, Planned, Rejection};
 use dgate_model::resource::State;
 use dgate_model::resource::rollout::{Outbox, Rollout};
 
-/// Adds the events for all rollouts whose state a plan changes. The webhook of a new rollout moves from its settings,
-/// which the Admin API shows, to its outbox.
-pub(super) fn announce(current: &State, mut planned: Planned) -> Result<Planned, Rejection> {
+/// Queues an event for each rollout whose state the plan changes. A new rollout's webhook is moved to its outbox, because the Admin API exposes the settings.
+pub(super) fn queue_events(current: &State, mut planned: Planned) -> Result<Planned, Rejection> {
     let Some(next) = &mut planned.next_state else {
         return Ok(planned);
     };
@@ -36,7 +34,7 @@ pub(super) fn announce(current: &State, mut planned: Planned) -> Result<Planned,
     Ok(planned)
 }
 
-/// Plans the entry that removes an event. It needs no compilation, so it also works for a state that does not compile.
+/// Plans the removal of a delivered or abandoned event. This needs no compilation, so it works even if the state does not compile.
 pub(super) fn settle(
     current: &State,
     entry: Entry,
@@ -48,7 +46,7 @@ pub(super) fn settle(
     let mut rollout = Rollout::clone(rollout.ok_or(Rejection::NoRollout(id))?);
     let mut outbox = rollout.outbox.take().unwrap_or_default();
     if !outbox.settle(receipt.sequence, receipt.delivered) {
-        let reason = format!("the notification of rollout {id} does not wait any longer");
+        let reason = format!("the notification of rollout {id} is no longer pending");
         return Err(Rejection::Precondition(reason));
     }
     if !rollout.is_active() && outbox.pending.is_empty() {

@@ -1,17 +1,17 @@
-//! Reads many records with little memory. It reads pages, because nobody can write to the store during a scan.
+//! Paginated scans of the store. Pages bound memory use and keep each scan short, because a scan blocks writers.
 
 use crate::layout;
 use dgate_store::{Store, StoreError};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The records that are read or written at once, in bytes.
+/// The approximate size in bytes of one page or write batch.
 pub(super) const PAGE: usize = 1 << 20;
 
 /// A key and its value.
 pub(super) type Record = (Vec<u8>, Vec<u8>);
 
-/// Records in the order of their keys.
+/// A page of records in key order.
 pub(super) struct Page {
     pub(super) records: VecDeque<Record>,
     /// The key at which the next page starts.
@@ -20,7 +20,7 @@ pub(super) struct Page {
 
 /// A source of pages.
 pub(super) trait Records {
-    /// The first records in `from..end`.
+    /// Reads the first page of the key range `from..end`.
     fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError>;
 }
 
@@ -39,7 +39,7 @@ impl Records for Arc<dyn Store> {
     }
 }
 
-/// All records with a prefix.
+/// A cursor over all records with a key prefix.
 pub(super) struct Pages<'a> {
     source: &'a dyn Records,
     page: Page,
@@ -58,10 +58,10 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Takes the next record, if `wanted` accepts its key.
+    /// Takes the next record, if `predicate` accepts its key.
     pub(super) fn next_if(
         &mut self,
-        wanted: impl FnOnce(&[u8]) -> bool,
+        predicate: impl FnOnce(&[u8]) -> bool,
     ) -> Result<Option<Record>, StoreError> {
         while self.page.records.is_empty()
             && let Some(from) = &self.page.next
@@ -69,7 +69,7 @@ impl<'a> Pages<'a> {
             self.page = self.source.page(from, &self.end)?;
         }
         Ok(match self.page.records.front() {
-            Some((key, _)) if wanted(key) => self.page.records.pop_front(),
+            Some((key, _)) if predicate(key) => self.page.records.pop_front(),
             _ => None,
         })
     }

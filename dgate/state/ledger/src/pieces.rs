@@ -5,9 +5,9 @@
 //! changes would be unsafe: between them, a public route could receive requests meant for a
 //! protected route that does not exist yet.
 //!
-//! The text has a line for the entry without its operations, and then one for each operation.
+//! The serialized form is JSON Lines: first the entry without its operations, then one line per operation.
 
-use super::entry::WrittenOp;
+use super::entry::SerializedOp;
 use super::{
     Applied, ChangeSet, Command, Entry, Ledger, LedgerError, Log, MAX_DATA, Op, Options, Rejection,
     StoredDocument, Unreadable, clock, to_bytes,
@@ -25,13 +25,13 @@ const PIECE_BYTES: usize = MAX_DATA / 3;
 
 const PIECES_PER_ENTRY: usize = 4;
 
-/// A smaller change needs no pieces.
+/// The size above which a change is split into pieces.
 const ENTRY_BYTES: usize = PIECES_PER_ENTRY * PIECE_BYTES;
 
 /// How long the pieces of an interrupted change are retained.
 const LIFETIME: Duration = Duration::hours(2);
 
-/// Proposes an entry, in pieces if it is large. All members must know its kind and [`Entry::FULL_RESTORE`]. Blocks.
+/// Proposes an entry, in pieces if it is large, and blocks until it is applied. All members must support its kind and [`Entry::FULL_RESTORE`].
 ///
 /// # Errors
 /// As for [`Log::propose`].
@@ -43,7 +43,7 @@ pub fn propose(ledger: &Ledger, log: &dyn Log, mut entry: Entry) -> Result<Appli
         started_at: clock::now(),
         ids: Vec::new(),
     };
-    let lines = ops.iter().map(|op| to_bytes(&WrittenOp::encode(op)));
+    let lines = ops.iter().map(|op| to_bytes(&SerializedOp::encode(op)));
     let sent = upload.send_if_large(once(entry.to_bytes()).chain(lines));
     if sent.is_ok() && upload.ids.is_empty() {
         entry.change.ops = ops;
@@ -64,7 +64,7 @@ struct Upload<'a> {
     ledger: &'a Ledger,
     log: &'a dyn Log,
     started_at: OffsetDateTime,
-    /// The pieces so far. An id ends with the hash of its text, because editors can write records too.
+    /// The IDs of the pieces sent so far. Each ends with a content hash to detect tampering, because editors can also write plugin records.
     ids: Vec<String>,
 }
 
@@ -76,20 +76,20 @@ impl Upload<'_> {
             unsent.push('\n');
             let mut rest = unsent.as_str();
             while rest.len() > ENTRY_BYTES {
-                rest = self.send_start(rest)?;
+                rest = self.send_next_entry(rest)?;
             }
             let sent = unsent.len() - rest.len();
             unsent.drain(..sent);
         }
         let mut rest = unsent.as_str();
         while !self.ids.is_empty() && !rest.is_empty() {
-            rest = self.send_start(rest)?;
+            rest = self.send_next_entry(rest)?;
         }
         Ok(())
     }
 
-    /// Sends one entry with pieces from the start of a text, and returns the rest.
-    fn send_start<'t>(&mut self, mut text: &'t str) -> Result<&'t str, Rejection> {
+    /// Sends as much of `text` as fits in one entry, and returns the remainder.
+    fn send_next_entry<'t>(&mut self, mut text: &'t str) -> Result<&'t str, Rejection> {
         let upload = self.started_at.unix_timestamp_nanos();
         let mut change = ChangeSet::default();
         while !text.is_empty() && change.ops.len() < PIECES_PER_ENTRY {
@@ -127,7 +127,7 @@ impl Upload<'_> {
     }
 }
 
-/// The entry that a [`Command::Assemble`] stands for. Any other entry is returned as it is.
+/// Reassembles the entry that a [`Command::Assemble`] represents. Other entries are returned unchanged.
 ///
 /// # Errors
 /// Fails if the store cannot be read, or if a piece is missing or modified, which every node
@@ -136,7 +136,7 @@ pub fn assemble(ledger: &Ledger, last: Entry) -> Result<Entry, Rejection> {
     let Command::Assemble(ids) = &last.command else {
         return Ok(last);
     };
-    let mut whole: Option<Entry> = None;
+    let mut assembled: Option<Entry> = None;
     let mut line = String::new();
     for id in ids {
         for part in read_piece(ledger, id, last.at)?.split_inclusive('\n') {
@@ -144,9 +144,9 @@ pub fn assemble(ledger: &Ledger, last: Entry) -> Result<Entry, Rejection> {
             if !line.ends_with('\n') {
                 continue;
             }
-            match &mut whole {
+            match &mut assembled {
                 None => {
-                    whole = Some(Entry::from_bytes(line.as_bytes()).map_err(LedgerError::from)?)
+                    assembled = Some(Entry::from_bytes(line.as_bytes()).map_err(LedgerError::from)?)
                 }
                 Some(entry) => entry.change.ops.push(read_operation(&line)?),
             }
@@ -157,12 +157,12 @@ pub fn assemble(ledger: &Ledger, last: Entry) -> Result<Entry, Rejection> {
         index: last.index,
         at: last.at,
         position: last.position,
-        ..whole.ok_or_else(incomplete)?
+        ..assembled.ok_or_else(incomplete)?
     })
 }
 
 fn read_operation(line: &str) -> Result<Op, LedgerError> {
-    let written: WrittenOp =
+    let written: SerializedOp =
         serde_json::from_str(line).map_err(|error| Unreadable::new("entry", error))?;
     Ok(written.decode()?)
 }

@@ -1,5 +1,6 @@
-//! The records of plugins, and their events. A record is a document in the namespace [`PLUGIN_RECORDS`], with the name
-//! of its plugin as the collection. Neither is a resource, so lists, exports, revisions and `prune` do not have them.
+//! Reads plugin records and notifies watchers when they change.
+//!
+//! A record is a document in the [`PLUGIN_RECORDS`] namespace, in a collection named after its plugin. Neither the namespace nor the collection is a resource, so listings, exports, revisions and `prune` ignore them.
 
 use super::documents::{DocumentQuery, StoredDocument};
 use super::{Change, Ledger, LedgerError};
@@ -15,21 +16,21 @@ const LOG_TARGET: &str = "dgate::ledger::plugin_records";
 
 #[derive(Default)]
 pub(super) struct Watchers {
-    /// With the names of their plugins. Events are sent under this lock, so the last one has the last value.
+    /// Each watcher with its plugin's name. Events are sent under this lock, so the last event always carries the latest value.
     all: Mutex<Vec<(&'static str, Weak<RecordWatcher>)>>,
-    /// The events with the names of their plugins, in the order of their commits.
+    /// Pending events with their plugin's name, in commit order.
     unsent: Mutex<Vec<(String, RecordEvent)>>,
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-control` and `dgate-acme`.
 #[doc(hidden)]
 impl Ledger {
     pub fn plugin_record(&self, plugin: &str, id: &str) -> Result<Option<Record>, LedgerError> {
         let stored = self.document(&Key::document(PLUGIN_RECORDS, plugin, id))?;
-        Ok(stored.map(|stored| self.record_of(stored)))
+        Ok(stored.map(|stored| self.decode_plugin_record(stored)))
     }
 
-    /// Sends all records of a plugin to a watcher, and from then on their changes.
+    /// Registers a watcher, which receives the plugin's current records and all later changes.
     pub fn watch_plugin_records(
         &self,
         plugin: &'static str,
@@ -42,13 +43,14 @@ impl Ledger {
         Ok(())
     }
 
-    /// Reads the events of a commit, and returns whether it has any. No other commit may come first: a plugin would
-    /// never learn of a restored record that it has replaced since.
+    /// Queues the events for a commit, and returns whether there are any.
+    ///
+    /// Must run before the next commit, or a plugin could overwrite a restored record without ever receiving it.
     pub(super) fn queue_record_events(&self, changes: &[Change]) -> bool {
         let mut has_events = false;
         for Change { key, .. } in changes.iter().filter(|c| is_plugin_record(&c.key)) {
             let (plugin, id) = key.place();
-            // Nobody watches them, and they are large.
+            // Pieces are large and have no watchers.
             if plugin == super::pieces::COLLECTION {
                 continue;
             }
@@ -56,7 +58,7 @@ impl Ledger {
                 Ok(Some(record)) => RecordEvent::Put(record),
                 Ok(None) => RecordEvent::Deleted(id.to_owned()),
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, plugin, %error, "cannot read a record of a plugin");
+                    tracing::error!(target: LOG_TARGET, plugin, %error, "cannot read a plugin record");
                     continue;
                 }
             };
@@ -66,7 +68,7 @@ impl Ledger {
         has_events
     }
 
-    /// Returns when the watchers have all queued events.
+    /// Delivers all queued events to their watchers before returning.
     pub(super) fn send_record_events(&self) {
         let watchers = self.watchers.all.lock();
         let events = std::mem::take(&mut *self.watchers.unsent.lock());
@@ -86,7 +88,7 @@ impl Ledger {
     }
 
     #[cfg_attr(not(feature = "seal"), expect(unused_mut))]
-    fn record_of(&self, mut stored: StoredDocument) -> Record {
+    fn decode_plugin_record(&self, mut stored: StoredDocument) -> Record {
         #[cfg(feature = "seal")]
         self.reveal(&mut stored);
         let document = stored.document();
@@ -111,7 +113,11 @@ impl Ledger {
                 except: None,
                 owner: None,
             })?;
-            all.extend(page.items.into_iter().map(|stored| self.record_of(stored)));
+            all.extend(
+                page.items
+                    .into_iter()
+                    .map(|stored| self.decode_plugin_record(stored)),
+            );
             after = page.next;
             if after.is_none() {
                 return Ok(RecordEvent::All(all));
@@ -129,7 +135,7 @@ fn send(plugin: &str, watcher: &Weak<RecordWatcher>, event: &RecordEvent) {
             target: LOG_TARGET,
             plugin,
             error.source = cause,
-            "a plugin failed at an event of its records"
+            "a plugin failed to handle a record event"
         );
     }
 }

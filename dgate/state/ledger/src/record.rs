@@ -1,5 +1,6 @@
-//! The stored form of resources, documents and counters. Sensitive fields are sealed, which means encrypted, before
-//! they are written, and opened after they are read. Without a sealer they are stored in plain text.
+//! The storage format of resources, documents and ledger metadata.
+//!
+//! Sensitive fields are sealed (encrypted) before they are written and opened (decrypted) after they are read. Without a sealer, they are stored in plaintext.
 
 use super::{FormerFile, Unreadable, layout};
 use dgate_model::resource::{FileDigest, Key, ManualChange, Owner, Ownership, Spec, Stored};
@@ -17,7 +18,7 @@ pub struct Codec {
     sealer: Option<Sealer>,
 }
 
-/// The format and the counters.
+/// The ledger's metadata: its format version, sequence numbers and keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Meta {
@@ -31,12 +32,12 @@ pub(super) struct Meta {
     pub(super) applied: u64,
     /// The oldest stored revision.
     pub(super) oldest: u64,
-    /// The text of the [`KeyRing`](dgate_model::resource::KeyRing), sealed.
+    /// The serialized and encrypted [`KeyRing`](dgate_model::resource::KeyRing).
     pub(super) digest_key: String,
-    /// The limit of the last sweep, in milliseconds since 1970. A ledger with copies has none.
+    /// The cutoff of the last expiry sweep, as a Unix timestamp in milliseconds. Unset in a replicated ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) swept_until: Option<u64>,
-    /// Data of format 1. It is removed when the configuration file is applied for the first time.
+    /// Legacy data from format 1, which is removed when the configuration file is first applied.
     #[serde(rename = "declared", skip_serializing_if = "Option::is_none")]
     pub(super) former_file: Option<FormerFile>,
 }
@@ -51,7 +52,7 @@ pub(super) struct Record {
     pub(super) updated_at: OffsetDateTime,
     /// The declared fields.
     pub(super) spec: Json,
-    /// The sealed values by their JSON pointers.
+    /// The encrypted values, indexed by JSON pointer.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(super) sealed: Map<String, Json>,
     /// The hash of a module's source, which is stored separately.
@@ -69,7 +70,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Who it belongs to.
+    /// Returns the resource's ownership.
     pub(super) fn holder(&self) -> Ownership {
         Ownership::from_stored(self.owner.as_ref(), self.file.as_ref())
     }
@@ -84,27 +85,31 @@ impl Codec {
         }
     }
 
+    /// Encrypts a value and binds it to `context`.
+    // Internal API, used by `dgate-cluster`.
     #[doc(hidden)]
-    pub fn seal(&self, place: &str, text: &str) -> String {
+    pub fn seal(&self, context: &str, text: &str) -> String {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {
-            return sealer.seal(place, text.as_bytes());
+            return sealer.seal(context, text.as_bytes());
         }
-        let _ = place;
+        let _ = context;
         text.to_owned()
     }
 
+    /// Decrypts a value that was sealed with the same `context`.
+    // Internal API, used by `dgate-cluster`.
     #[doc(hidden)]
-    pub fn open(&self, place: &str, text: &str) -> Result<String, Unreadable> {
+    pub fn open(&self, context: &str, text: &str) -> Result<String, Unreadable> {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {
             let plain = sealer
-                .open(place, text)
-                .map_err(|e| Unreadable::new(place, e))?;
+                .open(context, text)
+                .map_err(|e| Unreadable::new(context, e))?;
             return String::from_utf8(plain.to_vec())
-                .map_err(|_| Unreadable::new(place, "not UTF-8"));
+                .map_err(|_| Unreadable::new(context, "not UTF-8"));
         }
-        let _ = place;
+        let _ = context;
         Ok(text.to_owned())
     }
 
@@ -118,7 +123,7 @@ impl Codec {
         false
     }
 
-    /// Whether it can open values that were sealed with an older key.
+    /// Returns whether the codec holds older keys for decryption.
     pub(super) fn has_old_keys(&self) -> bool {
         #[cfg(feature = "seal")]
         if let Some(sealer) = &self.sealer {
@@ -130,8 +135,8 @@ impl Codec {
     pub(super) fn record(&self, stored: &Stored) -> Record {
         let mut sealed = Map::new();
         if let Some((pointer, value)) = stored.spec.sensitive() {
-            let place = seal_context(&stored.spec.key(), pointer);
-            let text = self.seal(&place, &value.to_string());
+            let context = seal_context(&stored.spec.key(), pointer);
+            let text = self.seal(&context, &value.to_string());
             sealed.insert(pointer.to_owned(), text.into());
         }
         Record {
@@ -148,7 +153,7 @@ impl Codec {
         }
     }
 
-    /// Reads the resource of a record.
+    /// Decrypts and deserializes the resource in a record.
     pub(super) fn spec(&self, key: &Key, record: Record) -> Result<Spec, Unreadable> {
         let mut json = record.spec;
         for (pointer, sealed) in &record.sealed {
@@ -166,7 +171,7 @@ impl Codec {
         })
     }
 
-    /// The record sealed with the current key. `None` if it already is.
+    /// Re-encrypts a record with the current key. Returns `None` if it already uses that key.
     pub(super) fn resealed(
         &self,
         key: &Key,
@@ -178,23 +183,23 @@ impl Codec {
         }
         let mut resealed = record.clone();
         for (pointer, sealed) in &mut resealed.sealed {
-            let place = seal_context(key, pointer);
-            let plain = self.open(&place, sealed.as_str().unwrap_or_default())?;
-            *sealed = self.seal(&place, &plain).into();
+            let context = seal_context(key, pointer);
+            let plain = self.open(&context, sealed.as_str().unwrap_or_default())?;
+            *sealed = self.seal(&context, &plain).into();
         }
         Ok(Some(resealed))
     }
 }
 
-/// The place to which a sealed value is bound. It cannot be opened for another place.
+/// Returns the encryption context of a field, which prevents its value from being decrypted as any other field.
 pub(super) fn seal_context(key: &Key, pointer: &str) -> String {
     format!("{}/{}{pointer}", key.kind, key.path())
 }
 
 /// Sets the value at a pointer. Its parent objects must exist.
 fn insert(json: &mut Json, pointer: &str, value: Json) {
-    if let Some((above, last)) = pointer.rsplit_once('/')
-        && let Some(Json::Object(fields)) = json.pointer_mut(above)
+    if let Some((parent, last)) = pointer.rsplit_once('/')
+        && let Some(Json::Object(fields)) = json.pointer_mut(parent)
     {
         fields.insert(last.to_owned(), value);
     }
@@ -227,12 +232,12 @@ pub(super) struct DocumentHead {
 }
 
 impl DocumentHead {
-    /// Who it belongs to.
+    /// Returns the document's ownership.
     pub(super) fn holder(&self) -> Ownership {
         Ownership::from_stored(self.owner.as_ref(), self.file.as_ref())
     }
 
-    /// The keys under which the document is found by its expiry and by its owner.
+    /// Returns the document's keys in the expiry and owner indexes.
     pub(super) fn indexes(&self, key: &Key) -> impl Iterator<Item = Vec<u8>> + use<> {
         let expiry = self.expires_at.map(|at| layout::expiry(millis(at), key));
         let owned = self
@@ -266,7 +271,7 @@ impl Versions {
 #[derive(Clone, Debug)]
 pub(super) struct DocumentRecord {
     pub(super) head: DocumentHead,
-    /// JSON.
+    /// The document's value as JSON.
     pub(super) data: String,
 }
 
@@ -279,12 +284,12 @@ impl DocumentRecord {
     }
 
     pub(super) fn read(key: &Key, bytes: &[u8]) -> Result<Self, Unreadable> {
-        let broken = || Unreadable::new(key, "not a document");
-        let at = bytes.iter().position(|b| *b == b'\n').ok_or_else(broken)?;
+        let corrupt = || Unreadable::new(key, "not a document");
+        let at = bytes.iter().position(|b| *b == b'\n').ok_or_else(corrupt)?;
         let (head, data) = bytes.split_at(at);
         Ok(Self {
-            head: serde_json::from_slice(head).map_err(|_| broken())?,
-            data: String::from_utf8(data[1..].to_vec()).map_err(|_| broken())?,
+            head: serde_json::from_slice(head).map_err(|_| corrupt())?,
+            data: String::from_utf8(data[1..].to_vec()).map_err(|_| corrupt())?,
         })
     }
 
@@ -304,7 +309,7 @@ impl DocumentRecord {
     }
 }
 
-/// Milliseconds since 1970.
+/// Converts a time to a Unix timestamp in milliseconds.
 pub(super) fn millis(time: OffsetDateTime) -> u64 {
     u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
 }

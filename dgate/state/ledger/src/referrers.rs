@@ -4,7 +4,7 @@ use crate::change::Findings;
 use dgate_model::resource::{Key, Kind, Service, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// For more resources than this, it is faster to collect the references of all than to search for each.
+/// Above this number of keys, one pass over all references is faster than a search per key.
 const MAX_SINGLE_SEARCHES: usize = 4;
 
 /// The kinds that can refer to a resource of this kind.
@@ -19,8 +19,8 @@ fn referring_kinds(kind: Kind) -> &'static [Kind] {
     }
 }
 
-/// The resources whose [`references`] have each of `keys`, in key order.
-pub(super) fn users_by_key(
+/// Maps each of `keys` to the resources whose [`references`] include it, in key order.
+pub(super) fn referrers_by_key(
     state: &State,
     keys: &BTreeSet<Key>,
     findings: &Findings,
@@ -28,7 +28,7 @@ pub(super) fn users_by_key(
     let mut users = BTreeMap::<Key, Vec<Key>>::new();
     let mut usable = Vec::from_iter(keys);
     usable.retain(|key| !referring_kinds(key.kind).is_empty());
-    // Imports of modules are only among the references.
+    // Modules need the full pass, because `referrers` does not detect imports.
     let has_modules = usable.iter().any(|key| key.kind == Kind::Module);
     if usable.len() <= MAX_SINGLE_SEARCHES && !has_modules {
         users.extend(
@@ -68,10 +68,12 @@ fn refers(spec: &Spec, key: &Key) -> bool {
         (Kind::Module, _) if modules_in_plugins(spec).any(|name| name == key.name) => true,
         (Kind::Module, Spec::Route(route)) => route.modules.contains(&key.name),
         (Kind::Collection, Spec::Document(document)) => document.collection == key.name,
-        (Kind::Collection | Kind::Secret, _) if in_env(spec).any(|named| named == *key) => true,
+        (Kind::Collection | Kind::Secret, _) if env_references(spec).any(|named| named == *key) => {
+            true
+        }
         (Kind::Secret, spec) => {
             let named = format!("${{secret:{}}}", key.name);
-            texts_with_secrets(spec).any(|text| text.contains(&named))
+            secret_bearing_values(spec).any(|text| text.contains(&named))
         }
         _ => false,
     }
@@ -83,7 +85,7 @@ fn modules_in_plugins(spec: &Spec) -> impl Iterator<Item = &str> {
 }
 
 /// The secrets, collections and modules in the `env` of a module or a route.
-fn in_env(spec: &Spec) -> impl Iterator<Item = Key> {
+fn env_references(spec: &Spec) -> impl Iterator<Item = Key> {
     let (namespace, lists) = match spec {
         Spec::Module(module) => (&*module.namespace, vec![&module.env]),
         Spec::Route(route) => (&*route.namespace, route.module_env.values().collect()),
@@ -99,13 +101,14 @@ fn fallback(service: &Service) -> Option<&str> {
     breaker.fallback.as_ref()?.service.as_deref()
 }
 
-/// All resources that another one may need, including its namespace. Every `./NAME` in the source of a module counts, because
-/// the ledger has no parser. Use [`references_with`] where a path in a comment would change the result.
+/// Returns every resource that `spec` may depend on, including its namespace.
+///
+/// The ledger cannot parse JavaScript, so any `./NAME` in a module's source counts as an import. Use [`references_with`] if false positives matter.
 pub fn references(spec: &Spec) -> BTreeSet<Key> {
     references_with(spec, |_| true)
 }
 
-/// The references without the paths that the proposing node has found not to be imports.
+/// Like `references`, but excludes the false imports that the proposing node detected.
 pub(super) fn confirmed_references(spec: &Spec, findings: &Findings) -> BTreeSet<Key> {
     references_with(spec, |module| {
         let names = findings.not_imported.get(&spec.key().to_string());
@@ -113,7 +116,7 @@ pub(super) fn confirmed_references(spec: &Spec, findings: &Findings) -> BTreeSet
     })
 }
 
-/// Like [`references`]. `is_imported` decides about each module whose path occurs in the source.
+/// Like [`references`], but calls `is_imported` to confirm each possible import.
 pub fn references_with(spec: &Spec, is_imported: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
     let from = spec.key();
     let key = |kind, name: &str| Key::new(kind, &*from.namespace, name);
@@ -150,23 +153,23 @@ pub fn references_with(spec: &Spec, is_imported: impl Fn(&Key) -> bool) -> BTree
         }
         _ => {}
     }
-    for text in texts_with_secrets(spec) {
+    for text in secret_bearing_values(spec) {
         needs.extend(secrets(&text).map(|name| key(Kind::Secret, name)));
     }
-    needs.extend(in_env(spec));
+    needs.extend(env_references(spec));
     needs.extend(modules_in_plugins(spec).map(|name| key(Kind::Module, name)));
     needs.remove(&from);
     needs
 }
 
-/// The names in `${secret:NAME}`.
+/// Returns the name in each `${secret:NAME}` reference.
 pub fn secrets(text: &str) -> impl Iterator<Item = &str> {
     let names = text.split("${secret:").skip(1);
     names.filter_map(|rest| Some(&rest[..rest.find('}')?]))
 }
 
-/// The fields of a resource where secrets are inserted.
-fn texts_with_secrets(spec: &Spec) -> impl Iterator<Item = String> {
+/// Returns the values in a resource that may contain secret references.
+fn secret_bearing_values(spec: &Spec) -> impl Iterator<Item = String> {
     let (plugins, tls) = match spec {
         Spec::Namespace(namespace) => (&namespace.plugins[..], None),
         Spec::Route(route) => (&route.plugins[..], None),

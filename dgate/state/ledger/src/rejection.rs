@@ -1,7 +1,7 @@
-//! Errors of changesets.
+//! The reasons for rejecting a changeset, and their conversion to diagnostics.
 
 use super::LedgerError;
-use super::change::MAX_NAMED;
+use super::change::MAX_LISTED;
 use dgate_model::StartError;
 use dgate_model::config::ConfigError;
 use dgate_model::config::{Diagnostic, Span, reportable};
@@ -82,8 +82,9 @@ pub enum Rejection {
     /// The change includes none of the resources that its owner currently manages.
     #[error("{0}")]
     Owned(String),
-    /// The change names resources of other owners. Each of them has an error with its place in the input.
+    /// The change includes resources of other owners. Contains a summary, and a diagnostic that locates each resource in the input.
     #[error("{0}")]
+    // Internal API, used by `dgate-admin`.
     #[doc(hidden)]
     OwnedByOthers(String, Vec<Diagnostic>),
     /// The author's role does not permit the change.
@@ -108,6 +109,7 @@ pub enum Rejection {
         "{key} may have been deleted after revision {since}, which is older than the stored history: review the change \
          again"
     )]
+    #[doc(alias = "HistoryTruncated")]
     Forgotten {
         /// The resource that would be created.
         key: Key,
@@ -116,18 +118,19 @@ pub enum Rejection {
     },
     /// A new rollout would not change any route.
     #[error("the changes affect no route of the namespace: apply them without a rollout")]
+    // Internal API, used by `dgate-admin` and `dgate-control`.
     #[doc(hidden)]
     NoAffectedRoute,
 }
 
 /// A resource or document in the input that belongs to another owner.
-pub(super) struct Foreign {
+pub(super) struct OwnershipConflict {
     key: Key,
     owner: String,
     pointer: String,
 }
 
-impl Foreign {
+impl OwnershipConflict {
     pub(super) fn new(key: &Key, owner: &str, pointer: &str) -> Self {
         Self {
             key: key.clone(),
@@ -166,11 +169,11 @@ fn lines(diagnostics: &[Diagnostic]) -> String {
 }
 
 pub(super) fn names(keys: &[Key]) -> String {
-    // For documents, the search stops at the first one above the limit, so their number is unknown.
+    // The total number of documents is unknown, because the scan stops once it exceeds the limit.
     let documents = keys.iter().all(|key| key.kind == Kind::Document);
-    let named = keys.iter().take(MAX_NAMED).map(ToString::to_string);
+    let named = keys.iter().take(MAX_LISTED).map(ToString::to_string);
     let named = named.collect::<Vec<_>>().join(", ");
-    match keys.len().saturating_sub(MAX_NAMED) {
+    match keys.len().saturating_sub(MAX_LISTED) {
         0 => named,
         _ if documents => format!("{named} and more"),
         more => format!("{named} and {more} more"),
@@ -179,6 +182,7 @@ pub(super) fn names(keys: &[Key]) -> String {
 
 impl Rejection {
     /// Whether the change may have taken effect despite the error, for example before a failed sync.
+    // Internal API, used by `dgate-control` and `dgate-js`.
     #[doc(hidden)]
     pub fn is_outcome_unknown(&self) -> bool {
         if let Self::Storage(error) = self {
@@ -187,15 +191,15 @@ impl Rejection {
         matches!(self, Self::Unconfirmed | Self::Unreadable(_))
     }
 
-    /// The error for resources or documents of other owners.
-    pub(super) fn owned(all: &[Foreign]) -> Self {
-        let errors: Vec<_> = all.iter().map(Foreign::to_diagnostic).collect();
-        let named = errors.iter().take(MAX_NAMED);
+    /// Creates the error for resources or documents that belong to other owners.
+    pub(super) fn owned(all: &[OwnershipConflict]) -> Self {
+        let errors: Vec<_> = all.iter().map(OwnershipConflict::to_diagnostic).collect();
+        let named = errors.iter().take(MAX_LISTED);
         let mut named: Vec<_> = named.map(|error| error.detail.clone()).collect();
-        if all.len() > MAX_NAMED {
+        if all.len() > MAX_LISTED {
             named.push(format!(
                 "and {} more have other owners",
-                all.len() - MAX_NAMED
+                all.len() - MAX_LISTED
             ));
         }
         let detail = format!(
@@ -214,10 +218,10 @@ impl Rejection {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-control` and other DGate crates.
 #[doc(hidden)]
 impl Rejection {
-    /// The error of a start whose configuration file `source` is rejected.
+    /// Converts a rejection of the configuration file `source` into a startup error.
     pub fn into_start_error(self, source: Option<&Path>) -> StartError {
         StartError::Config(ConfigError::invalid(source, self.into_diagnostics()))
     }
@@ -227,7 +231,7 @@ impl Rejection {
         Self::Invalid(vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
-    /// Converts the errors of the compiler. `locate` returns the JSON pointer of a resource in the input.
+    /// Converts compiler errors into a rejection. `locate` returns the JSON pointer of a resource in the input.
     pub fn from_problems(problems: Vec<Problem>, locate: &dyn Fn(&Key) -> Option<String>) -> Self {
         let conflict = problems.iter().all(|p| p.kind == ProblemKind::Conflict);
         let diagnostics = problems
@@ -240,7 +244,7 @@ impl Rejection {
                     (None, Some(prefix)) if p.kind == ProblemKind::Conflict => {
                         (prefix + &p.pointer, p.within)
                     }
-                    // The field and the position are those of the resource that needs the other one.
+                    // Omit the field and position, which refer to the dependent resource.
                     (None, Some(prefix)) => (prefix, None),
                     (None, None) => (String::new(), p.within),
                 };

@@ -1,9 +1,6 @@
-//! Finds values in a resource that an earlier release would misread, although it knows their field: a new placeholder
-//! or a kind of URL. A cluster accepts such a value only after all its nodes are upgraded.
+//! Compatibility checks for rolling upgrades. Detects values that an earlier release would misinterpret in a field that it supports, such as a new placeholder or URL scheme. A cluster only accepts such values once all nodes are upgraded.
 //!
-//! A node tells the cluster which kinds of entries it knows, one letter each, so a letter stands for a release here.
-//! New fields, choices and plugins need nothing in this file: `dgate-cluster` compares the schemas of its nodes.
-//! It also checks the code of modules, which needs a parser (`js/compile/releases.rs`).
+//! Nodes advertise the entry kinds that they support as one-letter tags, so a tag identifies a release here. New fields, enum values and plugins need no check in this file, because `dgate-cluster` compares the nodes' schemas. It also checks module code, which requires a parser (`js/compile/releases.rs`).
 
 use dgate_core::consumer::Credential;
 use dgate_model::config::PluginUse;
@@ -11,19 +8,19 @@ use dgate_model::resource::{Key, Kind, Module, Route, Spec};
 use dgate_pattern::path_regex::has_regex;
 use dgate_pattern::route::Pattern;
 
-/// A letter of the first release with storage format 3.
+/// The tag of the first release with storage format 3.
 const FORMAT_3: char = 'g';
 
-/// A letter of the first release with storage format 4.
+/// The tag of the first release with storage format 4.
 pub(super) const FORMAT_4: char = 'f';
 
-/// A letter of release 3.3.
+/// The tag of release 3.3.
 pub(super) const RELEASE_3_3: char = 't';
 
-/// A letter of release 3.2.
+/// The tag of release 3.2.
 pub(super) const RELEASE_3_2: char = 's';
 
-/// The placeholders that came with storage format 4. A name that ends with a dot stands for all with that start.
+/// The placeholders introduced with storage format 4. A name that ends with a dot is a prefix.
 const NEW_PLACEHOLDERS: [&str; 22] = [
     "client.cert.",
     "client.chain",
@@ -49,15 +46,15 @@ const NEW_PLACEHOLDERS: [&str; 22] = [
     "request.time.",
 ];
 
-/// A value that only some releases know.
+/// A value that older releases do not support.
 pub struct NewValue {
-    /// The letter that a node must know to read it.
+    /// The tag that a node must support to read the value.
     pub kind: char,
-    /// What it is, and its resource, for messages.
+    /// A description of the value and its resource, for error messages.
     pub description: String,
 }
 
-/// Describes the key of a stream. A release without streams cannot even read the deletion of one.
+/// Checks for a resource kind that older releases lack. A release without streams cannot even parse the deletion of one.
 pub(super) fn new_kind(key: &Key) -> Option<NewValue> {
     (key.kind == Kind::Stream).then(|| NewValue {
         kind: FORMAT_4,
@@ -65,7 +62,7 @@ pub(super) fn new_kind(key: &Key) -> Option<NewValue> {
     })
 }
 
-/// The value in a resource that needs the latest release.
+/// Returns the value in a resource that requires the most recent release.
 pub fn newest_value(spec: &Spec) -> Option<NewValue> {
     let (kind, value) = if let Some(value) = new_in_3_2(spec) {
         (RELEASE_3_2, value)
@@ -132,7 +129,7 @@ fn lacks_issuer(plugin: &PluginUse) -> bool {
         && plugin.config["issuer"].is_null()
 }
 
-/// Whether it has a hash other than Argon2 or bcrypt.
+/// Returns whether a credential uses a password hash other than Argon2 or bcrypt.
 fn has_htpasswd_hash(credential: &Credential) -> bool {
     let Credential::Basic(basic) = credential else {
         return false;
@@ -154,7 +151,7 @@ fn permission_for_all_hosts(module: &Module) -> Option<String> {
     Some(format!("`{entry}` of `permissions.net`"))
 }
 
-/// Describes a placeholder that an earlier release rejects, or leaves as text.
+/// Describes the first placeholder that an earlier release would reject or leave unexpanded.
 fn new_placeholder(spec: &Spec) -> Option<String> {
     let groups = match spec {
         Spec::Route(route) => groups_only_in_hosts(route),
@@ -175,7 +172,7 @@ fn new_placeholder(spec: &Spec) -> Option<String> {
     Some(format!("the placeholder `{name}`"))
 }
 
-/// The named groups in `hosts`, except those that an earlier release knows as parameters of a path.
+/// Returns the named capture groups in `hosts`, except for names that are also path parameters, which earlier releases support.
 fn groups_only_in_hosts(route: &Route) -> Vec<&str> {
     let paths = route.paths.iter();
     let paths: Vec<_> = paths.filter_map(|path| Pattern::parse(path).ok()).collect();
@@ -203,7 +200,7 @@ mod tests {
     use dgate_model::config::Node;
     use serde_json::{Value, json};
 
-    /// The letter, and the first name in the description.
+    /// Returns the required tag and the first quoted name in the description.
     fn newest(kind: Kind, mut fields: Value) -> String {
         fields["name"] = "a".into();
         let spec = Spec::stored(kind, &Node::from_json(&fields)).unwrap();
@@ -214,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn new_paths_and_placeholders_are_named() {
+    fn detects_new_paths_and_placeholders() {
         for (path, upstream_path, expected) in [
             ("/a:b/{c}:d", "/{client.ip}", ""),
             ("/{c:[0-9]}", "/", "g paths"),
@@ -238,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn new_forms_of_endpoints_are_named() {
+    fn detects_new_endpoint_forms() {
         for (endpoint, expected) in [
             (json!("http://a"), ""),
             (json!({"url": "http://a", "weight": 1}), ""),
@@ -250,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn an_http_check_of_a_tcp_service_is_named() {
+    fn detects_http_health_checks_on_tcp_services() {
         for (path, expected) in [("/", "f tcp://"), ("/primary", "s tcp://")] {
             let fields = json!({"urls": ["tcp://a:1"], "health_check": {"active": {"path": path}}});
             assert_eq!(newest(Kind::Service, fields), expected);
@@ -258,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn new_forms_of_logins_are_named() {
+    fn detects_new_authentication_settings() {
         let jwt = json!({"plugins": [{"name": "jwt", "config": {"jwks_uri": "http://a"}}]});
         assert_eq!(newest(Kind::Namespace, jwt), "g jwks_uri");
         let hash = "$apr1$mzQ1x8.a$4oCD3efxdmgnp6n9jrGqQ0";

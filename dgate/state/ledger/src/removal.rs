@@ -1,12 +1,8 @@
-//! Removes many documents with bounded memory and disk space.
+//! Deletes large numbers of documents with bounded memory and disk usage.
 //!
-//! A commit deletes at most one [`RemovalBatch`] of a collection, or of the expired documents. For the rest, it stores a
-//! *mark* in the same batch: a prefix or a single key, with the number of the changeset. The documents there that
-//! earlier changesets wrote are *dead*. Nobody sees them, so the deletion is atomic, and a new collection with the same
-//! name is empty at once. A thread removes dead documents in small batches, and each mark with its last document. After
-//! a restart it continues.
+//! A commit deletes at most one [`RemovalBatch`] of a collection or of the expired documents. For the rest, it writes a *tombstone* in the same batch: a key or key prefix with the changeset's sequence number. A tombstone hides all matching documents written by earlier changesets, so the deletion is atomic, and a new collection with the same name starts out empty.
 //!
-//! Marks belong to one node. The result of a changeset never depends on how far the removal is.
+//! A background thread removes tombstoned documents in small batches, and drops each tombstone with its last document. It resumes after a restart. Tombstones are local to a node, and the result of a changeset never depends on the thread's progress.
 
 use super::record::{DocumentHead, DocumentRecord, millis};
 use super::view::ViewableStore;
@@ -22,14 +18,13 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::ledger::removal";
 
-/// Maximum number of marks. Above it, commits help with the removal.
-const MAX_MARKS: usize = 4096;
+/// The number of tombstones above which commits must remove documents before they proceed.
+const MAX_TOMBSTONES: usize = 4096;
 
-/// The pause after a failed batch, for example on a full disk.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The delay before retrying a postponed or failed batch, for example on a full disk.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Counts the documents that one batch deletes. A deletion makes the store rewrite the neighbours of a document, so it
-/// needs memory and disk space in proportion to the data, and not to the keys.
+/// Tracks the size of a batch of deletions. The store rewrites a deleted document's neighbours, so memory and disk usage are proportional to the data size and not just to the keys.
 #[derive(Default)]
 pub(super) struct RemovalBatch {
     documents: usize,
@@ -48,41 +43,41 @@ impl RemovalBatch {
 }
 
 #[derive(Clone)]
-struct Mark {
+struct Tombstone {
     /// The changeset that deleted the documents.
     index: u64,
     /// The key at which the removal continues.
     next: Vec<u8>,
 }
 
-/// The marks by their prefix, which ends with `NUL`, or by the key of their document.
+/// Tombstones indexed by document key, or by a key prefix that ends with `NUL`.
 #[derive(Clone, Default)]
-pub(super) struct DeletionMarks(BTreeMap<Vec<u8>, Mark>);
+pub(super) struct Tombstones(BTreeMap<Vec<u8>, Tombstone>);
 
-impl DeletionMarks {
-    /// The last changeset that has deleted the document at this key, if it is marked.
+impl Tombstones {
+    /// Returns the latest changeset with a tombstone that covers this key.
     pub(super) fn deleted_by(&self, store_key: &[u8]) -> Option<u64> {
         if self.0.is_empty() {
             return None;
         }
         let prefixes = memchr::memchr_iter(0, store_key).map(|end| &store_key[..=end]);
-        let marks = prefixes
+        let tombstones = prefixes
             .chain([store_key])
             .filter_map(|key| self.0.get(key));
-        marks.map(|mark| mark.index).max()
+        tombstones.map(|tombstone| tombstone.index).max()
     }
 
-    /// Whether the document at this key is dead.
-    pub(super) fn is_dead(&self, store_key: &[u8], head: &DocumentHead) -> bool {
+    /// Returns whether a tombstone hides this version of the document.
+    pub(super) fn is_tombstoned(&self, store_key: &[u8], head: &DocumentHead) -> bool {
         self.deleted_by(store_key)
             .is_some_and(|index| head.revision < index)
     }
 }
 
-/// The marks of a store, and the thread that removes their documents.
+/// A store's tombstones, and the thread that removes their documents.
 pub(super) struct Removal {
     shared: Arc<Shared>,
-    /// Starts with the first mark.
+    /// Spawned when the first tombstone is added.
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -91,19 +86,19 @@ struct Shared {
     /// Held by a commit, and for each batch of the removal. Otherwise a batch could delete a document that was written
     /// after it was read.
     write_lock: Mutex<()>,
-    /// Readers hold it while they read documents, so that marks and documents belong together.
-    marks: RwLock<DeletionMarks>,
+    /// Locked while documents are read, so that tombstones and documents are consistent.
+    tombstones: RwLock<Tombstones>,
     stop: AtomicBool,
 }
 
-/// The right to write documents.
+/// Grants exclusive write access to documents.
 pub(super) struct WriteGuard<'a> {
     removal: &'a Removal,
     _lock: MutexGuard<'a, ()>,
 }
 
 impl Removal {
-    /// Reads the marks of a store.
+    /// Loads the tombstones from a store.
     pub(super) fn load(store: Arc<ViewableStore>) -> Result<Self, LedgerError> {
         let mut found = Vec::new();
         let prefix = layout::REMOVALS.as_bytes();
@@ -111,33 +106,33 @@ impl Removal {
             found.push((key[prefix.len()..].to_vec(), <[u8; 8]>::try_from(value)));
             true
         })?;
-        let mut marks = DeletionMarks::default();
+        let mut tombstones = Tombstones::default();
         for (store_key, index) in found {
             let index = index.map_err(|e| Unreadable::new("mark of deleted documents", e))?;
             let index = u64::from_be_bytes(index);
             let next = store_key.clone();
-            marks.0.insert(store_key, Mark { index, next });
+            tombstones.0.insert(store_key, Tombstone { index, next });
         }
         Ok(Self {
             shared: Arc::new(Shared {
                 store,
                 write_lock: Mutex::default(),
-                marks: RwLock::new(marks),
+                tombstones: RwLock::new(tombstones),
                 stop: AtomicBool::new(false),
             }),
             thread: Mutex::default(),
         })
     }
 
-    /// The marks. A thread must not ask again while it holds them.
-    pub(super) fn marks(&self) -> RwLockReadGuard<'_, DeletionMarks> {
-        self.shared.marks.read()
+    /// Locks the tombstones for reading. The lock is not reentrant.
+    pub(super) fn tombstones(&self) -> RwLockReadGuard<'_, Tombstones> {
+        self.shared.tombstones.read()
     }
 
     /// Pauses the removal for a commit.
     pub(super) fn pause(&self) -> Result<WriteGuard<'_>, LedgerError> {
-        while self.marks().0.len() > MAX_MARKS {
-            self.shared.remove_portion()?;
+        while self.tombstones().0.len() > MAX_TOMBSTONES {
+            self.shared.remove_batch()?;
         }
         Ok(WriteGuard {
             removal: self,
@@ -145,9 +140,9 @@ impl Removal {
         })
     }
 
-    /// Lets the thread remove the dead documents, if there are any.
+    /// Starts or wakes the background thread if there are tombstones.
     pub(super) fn wake(&self) {
-        if self.marks().0.is_empty() {
+        if self.tombstones().0.is_empty() {
             return;
         }
         let mut running = self.thread.lock();
@@ -161,9 +156,9 @@ impl Removal {
             .spawn(move || shared.run())
         {
             Ok(started) => *running = Some(started),
-            // The next mark tries again.
+            // Spawning is retried for the next tombstone.
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot start to remove deleted documents")
+                tracing::warn!(target: LOG_TARGET, %error, "cannot start the thread that removes deleted documents")
             }
         }
     }
@@ -181,29 +176,29 @@ impl Drop for Removal {
 }
 
 impl WriteGuard<'_> {
-    /// Writes the batch of changeset `index`, with marks for these prefixes and keys.
+    /// Writes the batch of changeset `index`, adding tombstones for the given keys and prefixes.
     pub(super) fn write(
         self,
         mut batch: Batch,
-        marked: Vec<Vec<u8>>,
+        tombstoned: Vec<Vec<u8>>,
         index: u64,
     ) -> Result<(), StoreError> {
         let shared = &self.removal.shared;
-        if marked.is_empty() {
+        if tombstoned.is_empty() {
             return shared.store.write(batch);
         }
-        for store_key in &marked {
+        for store_key in &tombstoned {
             batch.put(layout::removal(store_key), index.to_be_bytes());
         }
-        // Readers wait for the marks, so this must not wait while it holds them.
-        shared.store.wait_for_room();
-        let mut marks = shared.marks.write();
+        // Wait before locking the tombstones, because that lock blocks readers.
+        shared.store.wait_for_view_capacity();
+        let mut tombstones = shared.tombstones.write();
         shared.store.write(batch)?;
-        for store_key in marked {
+        for store_key in tombstoned {
             let next = store_key.clone();
-            marks.0.insert(store_key, Mark { index, next });
+            tombstones.0.insert(store_key, Tombstone { index, next });
         }
-        drop(marks);
+        drop(tombstones);
         self.removal.wake();
         Ok(())
     }
@@ -213,12 +208,12 @@ impl Shared {
     fn run(&self) {
         let mut warned = false;
         while !self.stop.load(Relaxed) {
-            // A view would have to keep all removed documents in memory.
-            if self.store.is_viewed() {
-                thread::park_timeout(PAUSE);
+            // An open snapshot would have to buffer every removed document in memory.
+            if self.store.is_buffering_old_values() {
+                thread::park_timeout(RETRY_DELAY);
                 continue;
             }
-            match self.remove_portion() {
+            match self.remove_batch() {
                 Ok(true) => warned = false,
                 Ok(false) => thread::park(),
                 Err(LedgerError::Store(StoreError::Closed)) => return,
@@ -226,25 +221,25 @@ impl Shared {
                     if !std::mem::replace(&mut warned, true) {
                         tracing::warn!(target: LOG_TARGET, %error, "the removal of deleted documents is paused");
                     }
-                    thread::park_timeout(PAUSE);
+                    thread::park_timeout(RETRY_DELAY);
                 }
             }
         }
     }
 
-    /// Removes one portion of dead documents. Returns false if there was no mark.
-    fn remove_portion(&self) -> Result<bool, LedgerError> {
+    /// Removes one batch of tombstoned documents. Returns `false` if there are no tombstones.
+    fn remove_batch(&self) -> Result<bool, LedgerError> {
         let write_lock = self.write_lock.lock();
         let mut batch = Batch::new();
-        let mut portion = RemovalBatch::default();
+        let mut batch_size = RemovalBatch::default();
         let mut progress = Vec::new();
-        for (store_key, mark) in &self.marks.read().0 {
-            let next = self.collect(store_key, mark, &mut batch, &mut portion)?;
+        for (store_key, tombstone) in &self.tombstones.read().0 {
+            let next = self.collect(store_key, tombstone, &mut batch, &mut batch_size)?;
             if next.is_none() {
                 batch.delete(layout::removal(store_key));
             }
             progress.push((store_key.clone(), next));
-            if portion.is_full() {
+            if batch_size.is_full() {
                 break;
             }
         }
@@ -252,52 +247,57 @@ impl Shared {
             return Ok(false);
         }
         self.store.write(batch)?;
-        let mut marks = self.marks.write();
+        let mut tombstones = self.tombstones.write();
         for (store_key, next) in progress {
-            match (next, marks.0.get_mut(&store_key)) {
-                (Some(next), Some(mark)) => mark.next = next,
-                _ => drop(marks.0.remove(&store_key)),
+            match (next, tombstones.0.get_mut(&store_key)) {
+                (Some(next), Some(tombstone)) => tombstone.next = next,
+                _ => drop(tombstones.0.remove(&store_key)),
             }
         }
-        drop(marks);
+        drop(tombstones);
         MutexGuard::unlock_fair(write_lock);
-        // Without a sync, the store would join many small batches to a large one, and could not reuse their space.
+        // Without a sync, the store would merge many small batches into a large one, and could not reuse their space.
         self.store.sync()?;
         Ok(true)
     }
 
-    /// Adds the dead documents of a mark to a batch. Returns where to continue if the portion is full.
+    /// Adds deletions for a tombstone's documents to `batch`. Returns the key to resume from if the size limit is reached.
     fn collect(
         &self,
-        marked: &[u8],
-        mark: &Mark,
+        tombstoned: &[u8],
+        tombstone: &Tombstone,
         batch: &mut Batch,
-        portion: &mut RemovalBatch,
+        batch_size: &mut RemovalBatch,
     ) -> Result<Option<Vec<u8>>, LedgerError> {
-        let end = match marked.last() {
-            Some(0) => layout::end_of(marked),
-            _ => [marked, &[0]].concat(),
+        let end = match tombstoned.last() {
+            Some(0) => layout::end_of(tombstoned),
+            _ => [tombstoned, &[0]].concat(),
         };
         let mut next = None;
-        super::scan(&*self.store, &mark.next, &end, &mut |store_key, bytes| {
-            if portion.is_full() {
-                next = Some(store_key.to_vec());
-                return Ok(false);
-            }
-            portion.add(bytes);
-            if let Some(key) = layout::document_key(store_key) {
-                let head = DocumentRecord::read_head(&key, bytes)?.head;
-                if head.revision < mark.index {
-                    delete(batch, &key, &head);
+        super::scan(
+            &*self.store,
+            &tombstone.next,
+            &end,
+            &mut |store_key, bytes| {
+                if batch_size.is_full() {
+                    next = Some(store_key.to_vec());
+                    return Ok(false);
                 }
-            }
-            Ok(true)
-        })?;
+                batch_size.add(bytes);
+                if let Some(key) = layout::document_key(store_key) {
+                    let head = DocumentRecord::read_head(&key, bytes)?.head;
+                    if head.revision < tombstone.index {
+                        delete(batch, &key, &head);
+                    }
+                }
+                Ok(true)
+            },
+        )?;
         Ok(next)
     }
 }
 
-/// Deletes a document with the record of its expiry.
+/// Deletes a document and its expiry index entry.
 pub(super) fn delete(batch: &mut Batch, key: &Key, head: &DocumentHead) {
     batch.delete(layout::document(key));
     if let Some(at) = head.expires_at {
@@ -306,21 +306,21 @@ pub(super) fn delete(batch: &mut Batch, key: &Key, head: &DocumentHead) {
 }
 
 impl Ledger {
-    /// Removes all dead documents. Until the caller releases the lock, the store has only documents of the state.
+    /// Removes all tombstoned documents. No new ones can appear until the caller releases the ledger lock.
     pub(super) fn finish_removal(&self, _: &mut Inner) -> Result<(), LedgerError> {
-        while self.removal.shared.remove_portion()? {}
+        while self.removal.shared.remove_batch()? {}
         Ok(())
     }
 
-    /// Removes dead documents for at most this time, while other writers go on. The thread does the rest, and reports
-    /// errors. Blocks.
+    /// Blocks for up to `within` to remove tombstoned documents, while allowing concurrent writes. The background thread removes the rest and reports any errors.
+    // Internal API, used by `dgate-admin`.
     #[doc(hidden)]
     pub fn remove_deleted(&self, within: Duration) {
         let shared = &self.removal.shared;
         let started = std::time::Instant::now();
         while started.elapsed() < within
-            && !shared.store.is_viewed()
-            && shared.remove_portion().unwrap_or(false)
+            && !shared.store.is_buffering_old_values()
+            && shared.remove_batch().unwrap_or(false)
         {}
     }
 }

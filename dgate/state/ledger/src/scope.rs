@@ -1,5 +1,6 @@
-//! What a change may touch. A [`Scope`] is part of the entry, so the planner applies it to the state that the change
-//! really meets, and also to the deletions that it implies.
+//! Role-based access control for changes.
+//!
+//! The author's [`Scope`] is part of the entry, so the planner enforces it against the state at commit time, including for implied deletions.
 
 use dgate_model::config::AdminRole;
 use dgate_model::resource::{Key, Kind, Spec, plugin_files};
@@ -13,7 +14,7 @@ pub struct Grant {
     pub role: AdminRole,
     /// `None` stands for all namespaces.
     pub namespaces: Option<BTreeSet<String>>,
-    /// The hosts that domains and streams of `namespaces` may have.
+    /// The hosts that domains and streams in `namespaces` may use.
     pub hosts: Vec<String>,
 }
 
@@ -30,7 +31,7 @@ impl Grant {
 pub struct Scope(pub Vec<Grant>);
 
 impl Scope {
-    /// Checks a key that a change names, also if the resource is missing or stays the same. Errors are complete sentences.
+    /// Checks that the author may access a key, even if the resource is missing or unchanged. Errors are complete messages.
     pub fn may_name(&self, key: &Key) -> Result<(), String> {
         if self.0.iter().any(|grant| grant.covers(&key.namespace)) {
             Ok(())
@@ -41,8 +42,8 @@ impl Scope {
         }
     }
 
-    /// Checks a resource that belongs to the owner of a change. The error does not name it, because the change does not.
-    pub(crate) fn may_run(&self, owner: &str, key: &Key) -> Result<(), String> {
+    /// Checks that the author may access a resource of `owner`. The error omits the key, which the author may not know.
+    pub(crate) fn check_owner_access(&self, owner: &str, key: &Key) -> Result<(), String> {
         self.may_name(key).map_err(|_| {
             format!(
                 "the owner `{owner}` has resources outside the namespaces that you may change (admin.auth): all teams \
@@ -51,26 +52,26 @@ impl Scope {
         })
     }
 
-    /// Whether a change may write the resource of a namespace.
+    /// Returns whether the author may modify the namespace resource itself.
     pub fn writes_namespace(&self, name: &str) -> bool {
-        self.may_change(&Key::namespace(name), None, None).is_ok()
+        self.check_change(&Key::namespace(name), None, None).is_ok()
     }
 
-    /// Whether the author has a namespace only as a team, and so cannot name files of the gateway's machine in it.
-    pub(crate) fn is_team_in(&self, namespace: &str) -> bool {
+    /// Returns whether the author's access comes only from namespace-restricted grants, which do not allow references to local files.
+    pub(crate) fn is_restricted_to(&self, namespace: &str) -> bool {
         let grants = self.strongest_grants(namespace);
         !grants.is_empty() && grants.iter().all(|grant| grant.namespaces.is_some())
     }
 
-    /// Only the highest role counts, so the dry run of an editor fails where the write would.
+    /// Returns the grants with the highest role in a namespace. Lower roles are ignored, so that an editor's dry run fails whenever the write would.
     fn strongest_grants(&self, namespace: &str) -> Vec<&Grant> {
         let covering = self.0.iter().filter(|grant| grant.covers(namespace));
         let role = covering.clone().map(|grant| grant.role).max();
         covering.filter(|grant| Some(grant.role) == role).collect()
     }
 
-    /// Checks one change. A document has neither `before` nor `after`.
-    pub(crate) fn may_change(
+    /// Checks that the author may make a change. For documents, `before` and `after` are both `None`.
+    pub(crate) fn check_change(
         &self,
         key: &Key,
         before: Option<&Spec>,
@@ -80,14 +81,14 @@ impl Scope {
         let grants = self.strongest_grants(&key.namespace);
         let role = grants.first().map(|grant| grant.role);
         let is_unlimited = grants.iter().any(|grant| grant.namespaces.is_none());
-        // A viewer of everything reviews the files of admins too.
-        let reviews_admins = is_unlimited && role != Some(AdminRole::Editor);
-        if key.kind == Kind::Namespace && !reviews_admins {
+        // An unrestricted viewer may dry-run admin-only changes in order to review them.
+        let may_preview_admin_changes = is_unlimited && role != Some(AdminRole::Editor);
+        if key.kind == Kind::Namespace && !may_preview_admin_changes {
             return Err(format!(
                 "only the role `admin` writes {key}: ask an admin, and give only its name in your files"
             ));
         }
-        if !reviews_admins {
+        if !may_preview_admin_changes {
             check_ports(key, before, after)?;
         }
         if is_unlimited {
@@ -97,7 +98,7 @@ impl Scope {
         for spec in before.into_iter().chain(after) {
             check_hosts(key, spec, &hosts)?;
         }
-        // What an admin has put into a resource may stay there.
+        // Existing paths remain allowed, because an admin set them.
         let known = before.map(local_paths).unwrap_or_default();
         let paths = after.map(local_paths).unwrap_or_default();
         match paths.difference(&known).next() {
@@ -110,7 +111,7 @@ impl Scope {
     }
 }
 
-/// Refuses a stream that takes more of the ports than an admin has given it. All namespaces share them.
+/// Rejects a stream that claims ports or connections beyond what an admin assigned, because all namespaces share the ports.
 fn check_ports(key: &Key, before: Option<&Spec>, after: Option<&Spec>) -> Result<(), String> {
     let Some(Spec::Stream(stream)) = after else {
         return Ok(());
@@ -155,8 +156,7 @@ fn check_hosts(key: &Key, spec: &Spec, hosts: &[&String]) -> Result<(), String> 
     ))
 }
 
-/// Whether an entry of `hosts` matches every host that a pattern matches. A regular expression ends with a slash, and an open
-/// wildcard with `*`, so neither passes.
+/// Returns whether a granted host covers every host that `pattern` matches. Regular expressions end with `/` and trailing wildcards with `*`, so neither passes the suffix check.
 fn includes(host: &str, pattern: &str) -> bool {
     let Ok(host) = DomainPattern::parse(host) else {
         return false;
@@ -170,7 +170,7 @@ fn includes(host: &str, pattern: &str) -> bool {
     }
 }
 
-/// The files and sockets that a resource opens, each with its field. They could be the configuration file with the keys of admins.
+/// Returns the local files and sockets that a resource opens, with their fields. They are restricted because they could expose the configuration file and its admin keys.
 fn local_paths(spec: &Spec) -> BTreeSet<(&'static str, String)> {
     let (plugins, urls) = match spec {
         Spec::Route(route) => (&route.plugins[..], &[][..]),
@@ -185,7 +185,7 @@ fn local_paths(spec: &Spec) -> BTreeSet<(&'static str, String)> {
             && usage.config["listing"] == true
             && let Some(root) = usage.config["root"].as_str()
         {
-            // A listing shows more of a folder than an admin may have intended.
+            // Enabling a directory listing exposes more than the admin may have intended.
             paths.insert(("`root` of plugin `files` with `listing`", root.to_owned()));
         }
     }

@@ -1,7 +1,6 @@
-//! Encrypts the [records](super::plugin_records) that contain private keys.
+//! Encrypts [plugin records](super::plugin_records) that contain private keys.
 //!
-//! The key comes from the state, and the cipher needs no random nonce. So all nodes store the same bytes, and a copy of
-//! the state and a new key of the storage need no conversion. A backup has the plain data, and a restore encrypts it again.
+//! Encryption is deterministic and uses a key derived from the replicated state. All nodes therefore store the same bytes, and neither a state transfer nor a storage key rotation requires re-encryption. Backups contain the plaintext, which a restore encrypts again.
 
 use super::Ledger;
 use super::documents::StoredDocument;
@@ -10,8 +9,8 @@ use data_encoding::BASE64;
 use dgate_model::resource::is_sealed_record;
 use dgate_model::resource::{Key, State, StateKey};
 
-/// The start of encrypted data, which is a JSON string.
-const MARK: &str = "\"sealed:";
+/// The prefix of encrypted data, including the opening quote of the JSON string.
+const SEALED_PREFIX: &str = "\"sealed:";
 
 /// AES-GCM-SIV (RFC 8452) with a fixed nonce reveals only whether two versions of one record are equal.
 fn cipher(state_key: &StateKey, key: &Key) -> (LessSafeKey, Nonce) {
@@ -23,9 +22,9 @@ fn cipher(state_key: &StateKey, key: &Key) -> (LessSafeKey, Nonce) {
     )
 }
 
-/// The stored form of the JSON of a document. Data that a client has read and writes back stays as it is.
+/// Encrypts a document's JSON if its collection requires it. Already encrypted data, which a client may have read and written back, is unchanged.
 pub(super) fn seal(state: &State, key: &Key, data: String) -> String {
-    if !is_sealed_record(key) || data.starts_with(MARK) {
+    if !is_sealed_record(key) || data.starts_with(SEALED_PREFIX) {
         return data;
     }
     let (cipher, nonce) = cipher(state.keys().current(), key);
@@ -33,17 +32,17 @@ pub(super) fn seal(state: &State, key: &Key, data: String) -> String {
     cipher
         .seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes)
         .expect("a document is far below the limit of the cipher");
-    format!("{MARK}{}\"", BASE64.encode(&bytes))
+    format!("{SEALED_PREFIX}{}\"", BASE64.encode(&bytes))
 }
 
-/// The plain JSON of an encrypted document. `None` for all other documents, and for those of another state.
+/// Decrypts a document's JSON. Returns `None` if it is not encrypted, or none of the state's keys match.
 fn open(state: &State, key: &Key, data: &str) -> Option<String> {
-    let text = data.strip_prefix(MARK)?;
+    let text = data.strip_prefix(SEALED_PREFIX)?;
     if !is_sealed_record(key) {
         return None;
     }
     let sealed = BASE64.decode(text.strip_suffix('"')?.as_bytes()).ok()?;
-    // The record may be older than a restore that has replaced the key.
+    // Try every key, because a restore may have replaced the current one since the record was written.
     state.keys().all().find_map(|state_key| {
         let (cipher, nonce) = cipher(state_key, key);
         let mut bytes = sealed.clone();
@@ -61,6 +60,7 @@ pub(super) fn reveal(state: &State, stored: &mut StoredDocument) {
 
 impl Ledger {
     /// Decrypts a document if it is an encrypted record.
+    // Internal API, used by `dgate-admin`.
     #[doc(hidden)]
     pub fn reveal(&self, stored: &mut StoredDocument) {
         reveal(&self.committed(), stored);
@@ -74,7 +74,7 @@ mod tests {
     use dgate_model::resource::PLUGIN_RECORDS;
 
     #[test]
-    fn a_record_opens_only_in_its_place_and_its_state() {
+    fn decryption_requires_the_same_document_key_and_state() {
         let state = State::new(DigestKey([1; 32]));
         let other = State::new(DigestKey([2; 32]));
         let key = |id| Key::document(PLUGIN_RECORDS, "keys.sealed", id);
@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(open(&state, &key("a"), &sealed).unwrap(), "[\"private\"]");
         assert_eq!(open(&state, &key("b"), &sealed), None);
         assert_eq!(open(&other, &key("a"), &sealed), None);
-        let of_user = Key::document("shop", "keys.sealed", "a");
-        assert_eq!(seal(&state, &of_user, "1".to_owned()), "1");
+        let user_key = Key::document("shop", "keys.sealed", "a");
+        assert_eq!(seal(&state, &user_key, "1".to_owned()), "1");
     }
 }

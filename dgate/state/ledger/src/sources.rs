@@ -1,7 +1,6 @@
-//! The sources of modules and the contents of their assets. Each is stored once under its hash, as long as a module or a
-//! stored revision refers to it.
+//! Content-addressed storage for module sources and assets. Each is stored once under its hash, and reference-counted by the modules and revisions that use it.
 //!
-//! An asset is stored like a source with its base64 as the text, so copies of the ledger need no lines of another kind.
+//! An asset is stored as a base64-encoded source, so state transfers need no separate record type for assets.
 
 use super::record::Record;
 use super::{LedgerError, Unreadable, layout};
@@ -16,7 +15,7 @@ use std::sync::Arc;
 /// The field of a module that is stored separately.
 const FIELD: &str = "source";
 
-/// The changes that a batch makes to the sources and to the number of their records.
+/// Accumulates a batch's changes to sources and their reference counts.
 pub(super) struct Sources<'a> {
     store: &'a dyn Store,
     changes: BTreeMap<String, Change>,
@@ -24,7 +23,7 @@ pub(super) struct Sources<'a> {
 
 #[derive(Default)]
 struct Change {
-    /// Number of added records minus removed ones.
+    /// The change in the reference count.
     records: i64,
     text: Option<String>,
     asset: Option<Arc<[u8]>>,
@@ -38,8 +37,8 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Replaces the source in a new record by its hash.
-    pub(super) fn take_out(&mut self, record: &mut Record) {
+    /// Replaces the source in a new record with its hash, and increments the reference counts.
+    pub(super) fn extract(&mut self, record: &mut Record) {
         self.count_assets(record, 1);
         let Some(Json::String(text)) = record.spec.as_object_mut().and_then(|s| s.remove(FIELD))
         else {
@@ -53,7 +52,7 @@ impl<'a> Sources<'a> {
         record.source = Some(hash);
     }
 
-    /// Counts a record that will be deleted or replaced.
+    /// Decrements the reference counts for a record that will be deleted or replaced.
     pub(super) fn release(&mut self, record: &Record) {
         self.count_assets(record, -1);
         if let Some(hash) = &record.source {
@@ -61,7 +60,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Provides the contents of the assets of a new resource. Its record has only their hashes.
+    /// Supplies a new resource's asset contents, because its record only contains their hashes.
     pub(super) fn provide_assets(&mut self, spec: &Spec) {
         let Some(assets) = spec.assets() else {
             return;
@@ -81,7 +80,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Adds new sources to the batch, and deletes sources without records.
+    /// Adds new sources and reference counts to the batch, and deletes unreferenced sources.
     pub(super) fn write(self, batch: &mut Batch) -> Result<(), LedgerError> {
         for (hash, change) in self.changes {
             let before = count(self.store.get(&layout::source_records(&hash))?)?;
@@ -104,15 +103,15 @@ impl<'a> Sources<'a> {
     }
 }
 
-/// The number of records that refer to a source, from its stored form.
+/// Decodes a stored reference count.
 pub(super) fn count(stored: Option<Vec<u8>>) -> Result<u64, Unreadable> {
     let bytes = stored.map_or(Ok([0; 8]), TryInto::try_into);
     let count = bytes.map(u64::from_be_bytes);
     count.map_err(|_| Unreadable::new("number of records with a source", "not 8 bytes"))
 }
 
-/// Inserts the source into a record that was read.
-pub(super) fn put_back(store: &dyn Store, record: &mut Record) -> Result<(), LedgerError> {
+/// Loads a module's source into its record.
+pub(super) fn load_source(store: &dyn Store, record: &mut Record) -> Result<(), LedgerError> {
     let Some(hash) = record.source.take() else {
         return Ok(());
     };
@@ -125,12 +124,12 @@ pub(super) fn put_back(store: &dyn Store, record: &mut Record) -> Result<(), Led
     Ok(())
 }
 
-/// The name of an asset among the sources. A source with the same bytes has the same hash, but is not encoded.
+/// Returns an asset's storage name. The prefix avoids a collision with an identical source, which is stored unencoded.
 fn asset_name(hash: &str) -> String {
     format!("asset/{hash}")
 }
 
-/// Reads the contents of the assets of a stored resource.
+/// Loads a stored resource's asset contents.
 pub(super) fn load_assets(store: &dyn Store, spec: &mut Spec) -> Result<(), LedgerError> {
     let Some(assets) = spec.assets_mut() else {
         return Ok(());

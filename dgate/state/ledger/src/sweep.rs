@@ -1,7 +1,6 @@
-//! Each commit deletes some of the expired documents.
+//! The expiry sweep, which deletes a bounded number of expired documents in each commit.
 //!
-//! Which ones must be the same on all nodes of a cluster: the time of a later entry may be earlier, and a document that
-//! only some nodes still have would then count there.
+//! All cluster nodes must delete the same documents. A later entry can have an earlier timestamp, so a document that remained on only some nodes would become live again there.
 
 use super::record::{DocumentRecord, millis};
 use super::removal::{self, RemovalBatch};
@@ -15,13 +14,12 @@ use time::OffsetDateTime;
 /// Maximum number of expired documents that each commit deletes.
 const MAX_DELETIONS: usize = 256;
 
-/// How far sweeps can be behind. Without a limit, a gateway that always runs only briefly would never catch up.
+/// The maximum lag of the sweep cutoff. Without this limit, a gateway that only ever runs briefly would never catch up.
 const MAX_DELAY_MILLIS: u64 = 25 * 60 * 60 * 1000;
 
-/// Holds back the sweeps of a gateway that has just started. It cannot tell whether it was off for an hour or its clock
-/// is an hour ahead, so it counts on from its last sweep until the clock has settled.
+/// Delays sweeps after startup. A gateway cannot distinguish an hour of downtime from a clock that is an hour fast, so it advances the previous cutoff by its uptime until the clock has settled.
 pub(super) struct SweepDelay {
-    /// The limit of the last sweep before the start.
+    /// The cutoff of the last sweep before startup.
     last_limit: Option<u64>,
     started: Instant,
 }
@@ -34,7 +32,7 @@ impl SweepDelay {
         }
     }
 
-    /// The time before which documents must have expired to be deleted now, in milliseconds since 1970.
+    /// Returns the cutoff as a Unix timestamp in milliseconds. Only documents that expired earlier may be deleted.
     pub(super) fn limit(&self, now: OffsetDateTime) -> u64 {
         self.limit_after(self.started.elapsed(), millis(now))
     }
@@ -51,7 +49,7 @@ impl SweepDelay {
 }
 
 impl Ledger {
-    /// Deletes the documents that have expired before `limit` in a batch. Returns the keys of those that do not fit in, which need a mark.
+    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that exceed the batch size and need a tombstone instead.
     pub(super) fn sweep(
         &self,
         batch: &mut Batch,
@@ -59,31 +57,31 @@ impl Ledger {
         limit: u64,
     ) -> Result<Vec<Vec<u8>>, LedgerError> {
         let mut due = self.due(limit)?;
-        while self.remove_dead(&due)? {
+        while self.remove_tombstoned(&due)? {
             due = self.due(limit)?;
         }
-        let mut portion = RemovalBatch::default();
-        let mut marked = Vec::new();
+        let mut batch_size = RemovalBatch::default();
+        let mut tombstoned = Vec::new();
         for store_key in due {
             if let Some(key) = layout::expiring(&store_key) {
-                // The write itself deletes the old expiry of its document.
+                // A document's write already removes its old expiry index entry.
                 if writes.contains(&key) {
                     continue;
                 }
                 let document = layout::document(&key);
-                if portion.is_full() {
-                    marked.push(document);
+                if batch_size.is_full() {
+                    tombstoned.push(document);
                 } else {
-                    portion.add(&self.store.get(&document)?.unwrap_or_default());
+                    batch_size.add(&self.store.get(&document)?.unwrap_or_default());
                     batch.delete(document);
                 }
             }
             batch.delete(store_key);
         }
-        Ok(marked)
+        Ok(tombstoned)
     }
 
-    /// The first records of expiries before a time.
+    /// Returns the first expiry index keys before `limit`.
     fn due(&self, limit: u64) -> Result<Vec<Vec<u8>>, LedgerError> {
         let (from, end) = layout::expiries_until(limit.saturating_sub(1));
         let mut due = Vec::new();
@@ -94,30 +92,29 @@ impl Ledger {
         Ok(due)
     }
 
-    /// Removes one portion of the dead documents among the due ones, because other nodes may have removed them already
-    /// and do not count them. Returns false if there are none.
-    fn remove_dead(&self, due: &[Vec<u8>]) -> Result<bool, LedgerError> {
-        let marks = self.removal.marks();
+    /// Removes one batch of tombstoned documents from `due`, and returns whether there were any. They must not count towards the sweep's limit, because other nodes may have already removed them.
+    fn remove_tombstoned(&self, due: &[Vec<u8>]) -> Result<bool, LedgerError> {
+        let tombstones = self.removal.tombstones();
         let mut batch = Batch::new();
-        let mut portion = RemovalBatch::default();
+        let mut batch_size = RemovalBatch::default();
         for (expiry, key) in due
             .iter()
             .filter_map(|store_key| Some((store_key, layout::expiring(store_key)?)))
         {
             let store_key = layout::document(&key);
-            if !portion.is_full()
-                && marks.deleted_by(&store_key).is_some()
+            if !batch_size.is_full()
+                && tombstones.deleted_by(&store_key).is_some()
                 && let Some(bytes) = self.store.get(&store_key)?
             {
                 let head = DocumentRecord::read_head(&key, &bytes)?.head;
-                if marks.is_dead(&store_key, &head) {
-                    portion.add(&bytes);
+                if tombstones.is_tombstoned(&store_key, &head) {
+                    batch_size.add(&bytes);
                     removal::delete(&mut batch, &key, &head);
                     batch.delete(expiry.as_slice());
                 }
             }
         }
-        drop(marks);
+        drop(tombstones);
         if batch.is_empty() {
             return Ok(false);
         }
@@ -136,14 +133,17 @@ mod tests {
         const HOUR: u64 = 3_600_000;
         let now = 1000 * HOUR;
         let second = Duration::from_secs(1);
-        for (last_limit, uptime, wanted) in [
+        for (last_limit, uptime, expected) in [
             (None, second, now),
             (Some(now - HOUR), second, now - HOUR + 1000),
             (Some(now - HOUR), SETTLE_TIME, now),
             (Some(now - 100 * HOUR), second, now - 25 * HOUR),
             (Some(now + HOUR), second, now),
         ] {
-            assert_eq!(SweepDelay::new(last_limit).limit_after(uptime, now), wanted);
+            assert_eq!(
+                SweepDelay::new(last_limit).limit_after(uptime, now),
+                expected
+            );
         }
     }
 }

@@ -1,10 +1,9 @@
-//! The documents and the history as they were at one moment, while writers go on.
+//! A point-in-time view of the documents and history that allows concurrent writes.
 //!
-//! While a [`View`] is open, each write first notes the records that it replaces. The view reads the store, and puts
-//! those records back. If they take too much memory, writers wait until the view is closed.
+//! While a [`View`] is open, each write first saves the records that it replaces. The view reads the store and overlays the saved records. If they exceed a memory limit, writers block until the view is closed.
 
+use super::backup_readers::Readers;
 use super::pages::{Page, Record, Records};
-use super::unread::Readers;
 use crate::{BackupError, layout};
 use dgate_store::{Batch, DiskStatus, Store, StoreError, Visit};
 use parking_lot::{Condvar, Mutex};
@@ -12,25 +11,25 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The replaced records may take about this many bytes.
+/// The approximate memory limit for saved records, in bytes.
 const LIMIT: usize = 64 << 20;
 
-/// The memory that a record takes beside its key and its value.
+/// A record's memory overhead in addition to its key and value.
 const OVERHEAD: usize = 96;
 
-/// A store of which one view can be open.
+/// A store wrapper that supports one open view at a time.
 pub(super) struct ViewableStore {
     store: Arc<dyn Store>,
     /// Set while a view is open.
     replaced: Mutex<Option<Replaced>>,
     closed: Condvar,
-    /// Backups, which may be slow and so cannot use a view.
+    /// The backup readers. Backups cannot use a view, because a slow one would block writers.
     pub(super) readers: Readers,
 }
 
 #[derive(Default)]
 struct Replaced {
-    /// `None` if the key did not exist.
+    /// The original value of each modified key, or `None` if the key did not exist.
     records: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     bytes: usize,
 }
@@ -45,7 +44,7 @@ impl ViewableStore {
         }
     }
 
-    /// Opens a view, as soon as no other is open. The caller holds the lock of the ledger, so no write is under way.
+    /// Opens a view, waiting for any other view to close. The caller must hold the ledger lock, so that no write is in progress.
     pub(super) fn view(&self) -> View<'_> {
         let mut replaced = self.replaced.lock();
         self.closed
@@ -54,18 +53,18 @@ impl ViewableStore {
         View(self)
     }
 
-    /// Whether deleted documents would pile up in memory.
-    pub(super) fn is_viewed(&self) -> bool {
+    /// Returns whether deleted documents would accumulate in memory for a view or a lagging backup.
+    pub(super) fn is_buffering_old_values(&self) -> bool {
         self.readers.are_busy() || self.replaced.lock().is_some()
     }
 
-    /// The next documents of a [reader](Readers::page).
-    pub(super) fn unread_page(&self, reader: u64) -> Result<Option<Vec<Record>>, BackupError> {
+    /// Returns the next page for a [backup reader](Readers::page).
+    pub(super) fn backup_page(&self, reader: u64) -> Result<Option<Vec<Record>>, BackupError> {
         self.readers.page(reader, &self.store)
     }
 
-    /// Returns when the next batch can be written without waiting for a view.
-    pub(super) fn wait_for_room(&self) {
+    /// Blocks while an open view exceeds its memory limit.
+    pub(super) fn wait_for_view_capacity(&self) {
         self.closed
             .wait_while(&mut self.replaced.lock(), |replaced| {
                 replaced
@@ -111,7 +110,7 @@ impl Store for ViewableStore {
         let keys = batch.iter().map(|(key, _)| key).filter(is_replicated);
         for (at, key) in keys.enumerate() {
             if at == 0 {
-                self.wait_for_room();
+                self.wait_for_view_capacity();
             }
             self.save_old_value(key)?;
         }
@@ -153,7 +152,7 @@ pub(super) struct View<'a>(&'a ViewableStore);
 
 impl Records for View<'_> {
     fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError> {
-        // The store is read first. Each change in the page was noted before it was written.
+        // Read the store first. Writers save old values before writing, so the overlay then covers every change in the page.
         let Page { records, next } = self.0.store.page(from, end)?;
         let mut records: BTreeMap<_, _> = records.into_iter().collect();
         let until = next.as_deref().unwrap_or(end);
@@ -188,13 +187,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_copy_has_the_state_of_its_start_while_writes_go_on() {
+    fn a_snapshot_ignores_concurrent_writes() {
         let ledger = Ledger::open(Arc::new(MemoryStore::new()), Codec::default(), 2).unwrap();
         let apply = |change| {
             let index = ledger.last_applied() + 1;
-            let replaced = time::OffsetDateTime::now_utc();
+            let now = time::OffsetDateTime::now_utc();
             ledger
-                .apply(index, replaced, change, &Options::default())
+                .apply(index, now, change, &Options::default())
                 .unwrap();
         };
         let put = |kind, spec| {

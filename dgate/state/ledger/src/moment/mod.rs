@@ -1,9 +1,9 @@
-//! The state at one moment, for a backup: all that the [inventory](super::inventory) lists as backed up.
+//! A point-in-time snapshot for backups. It contains everything that the [inventory](super::inventory) lists as backed up.
 
 use super::entry::encode_key;
 use super::inventory::is_throwaway;
 use super::record::DocumentRecord;
-use super::removal::DeletionMarks;
+use super::removal::Tombstones;
 use super::view::ViewableStore;
 use super::{BackupError, CLUSTER_INSTALLING, Ledger, LedgerError, StoredDocument, layout};
 use dgate_model::resource::rollout::Rollout;
@@ -12,18 +12,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// The resources and documents after one changeset. Writers go on while it is read, and never wait for its reader.
+/// The resources and documents as of one changeset. Reading the snapshot does not block writers.
 pub struct Moment {
     state: Arc<State>,
-    /// What the configuration file declares and somebody has deleted.
+    /// Resources that the configuration file declares but that were deleted manually.
     deleted: BTreeMap<String, FileDigest>,
     at: OffsetDateTime,
-    marks: DeletionMarks,
+    tombstones: Tombstones,
     store: Arc<ViewableStore>,
     reader: u64,
 }
 
-/// A document with who it belongs to. An encrypted record has its plain data.
+/// A document with its ownership. Encrypted records are decrypted.
 pub struct HeldDocument {
     pub stored: StoredDocument,
     pub holder: Ownership,
@@ -41,10 +41,11 @@ impl HeldDocument {
 }
 
 impl Ledger {
-    /// The committed state as it is now.
+    /// Takes a snapshot of the committed state.
     ///
     /// # Errors
-    /// The store cannot be read, or has parts of two states.
+    /// Fails if the store cannot be read or a cluster snapshot is being installed.
+    // Internal API, used by `dgate-admin` and `dgate-control`.
     #[doc(hidden)]
     pub fn moment(&self) -> Result<Moment, BackupError> {
         let inner = self.inner.lock();
@@ -61,12 +62,12 @@ impl Ledger {
                 deleted.insert(encode_key(key), digest.clone());
             }
         }
-        let marks = self.removal.marks().clone();
+        let tombstones = self.removal.tombstones().clone();
         Ok(Moment {
             state,
             deleted,
             at,
-            marks,
+            tombstones,
             store: self.viewable.clone(),
             reader: self.viewable.readers.open(inner.meta.applied),
         })
@@ -86,18 +87,18 @@ impl Moment {
         &self.state
     }
 
-    /// The identity, without the holders and the authors of documents.
+    /// Builds the backup's metadata, except for the ownership and authorship of documents.
     pub fn identity(&self) -> Identity {
         let mut identity = Identity::new(self.state.keys().clone());
         for (key, stored) in self.state.all() {
             identity.set_holder(key, stored.holder());
-            identity.note_creation_times(&stored.spec);
+            identity.record_creation_times(&stored.spec);
             identity.set_authorship(key, Authorship::from_stored(stored));
         }
         identity.deleted.extend(self.deleted.keys().cloned());
         identity.past.deleted_declarations.clone_from(&self.deleted);
         for rollout in self.state.rollouts().values() {
-            // A gateway that starts with the rolled-out file creates what this one has withheld.
+            // Mark uncommitted rollout resources as deleted, because a new gateway would create them from the configuration file.
             let missing = rollout.keys().filter(|key| self.state.get(key).is_none());
             identity.deleted.extend(missing.map(|key| encode_key(&key)));
             let mut closed = Rollout::clone(rollout);
@@ -108,14 +109,14 @@ impl Moment {
         identity
     }
 
-    /// The next documents, about 1 MiB in any order. The result is empty only at the end. Blocks.
+    /// Reads about 1 MiB of documents in unspecified order, or an empty list at the end. This call blocks.
     ///
     /// # Errors
-    /// The store cannot be read, or the moment is lost. The caller must not read on.
+    /// Fails if the store cannot be read or the snapshot was invalidated. The caller must then stop reading.
     pub fn next_documents(&mut self) -> Result<Vec<HeldDocument>, BackupError> {
         let mut documents = Vec::new();
         while documents.is_empty()
-            && let Some(records) = self.store.unread_page(self.reader)?
+            && let Some(records) = self.store.backup_page(self.reader)?
         {
             for (store_key, bytes) in records {
                 documents.extend(self.document(&store_key, &bytes)?);
@@ -124,7 +125,7 @@ impl Moment {
         Ok(documents)
     }
 
-    /// Reads a document, unless it has expired, is deleted or is throwaway.
+    /// Decodes a document unless it is expired, deleted or excluded from backups.
     fn document(
         &self,
         store_key: &[u8],
@@ -135,7 +136,7 @@ impl Moment {
         };
         let record = DocumentRecord::read(&key, bytes)?;
         if !record.is_live(self.at)
-            || self.marks.is_dead(store_key, &record.head)
+            || self.tombstones.is_tombstoned(store_key, &record.head)
             || is_throwaway(&key)
         {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! The reader of a backup, with writes between its pages.
+//! Tests that a backup snapshot stays consistent when writes happen between its pages.
 
 use crate::{BackupError, ChangeSet, Ledger, Moment, Op, Options, clock};
 use dgate_model::resource::{Document, Key, Kind, Spec, read_bundle};
@@ -30,7 +30,7 @@ fn write(id: usize, data: &str) -> Op {
     Op::Put(Box::new(Spec::Document(Box::new(document))), String::new())
 }
 
-/// The data by id. `between` runs before each page.
+/// Reads the data of all documents by name, calling `between` before each page.
 fn read_all(mut moment: Moment, mut between: impl FnMut()) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     loop {
@@ -39,15 +39,15 @@ fn read_all(mut moment: Moment, mut between: impl FnMut()) -> BTreeMap<String, S
         if page.is_empty() {
             return all;
         }
-        for held in page {
-            let earlier = all.insert(held.stored.key.name, held.stored.data);
+        for document in page {
+            let earlier = all.insert(document.stored.key.name, document.stored.data);
             assert!(earlier.is_none(), "a document appears twice");
         }
     }
 }
 
 #[test]
-fn a_moment_has_each_of_its_documents_once_whatever_is_written() {
+fn a_snapshot_yields_each_document_once_despite_concurrent_writes() {
     for seed in 0..4 {
         let mut random = fastrand::Rng::with_seed(seed);
         let ledger = Ledger::in_memory().unwrap();
@@ -64,8 +64,8 @@ fn a_moment_has_each_of_its_documents_once_whatever_is_written() {
             }
         }
         let busy = ledger.moment().unwrap();
-        let quiet = read_all(ledger.moment().unwrap(), || ());
-        assert_eq!(quiet.len(), 100);
+        let expected = read_all(ledger.moment().unwrap(), || ());
+        assert_eq!(expected.len(), 100);
         let found = read_all(busy, || {
             for _ in 0..5 {
                 let id = random.usize(..120);
@@ -85,7 +85,7 @@ fn a_moment_has_each_of_its_documents_once_whatever_is_written() {
                 create_collection(&ledger);
             }
         });
-        assert!(found == quiet, "seed {seed}");
+        assert!(found == expected, "seed {seed}");
     }
 }
 

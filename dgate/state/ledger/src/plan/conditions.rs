@@ -1,12 +1,11 @@
-//! Checks each planned change, also an implied one, against the rights of its author and against `unchanged_since`.
+//! Checks every planned change, including implied ones, against the author's permissions and the `unchanged_since` precondition.
 
 use super::Plan;
 use crate::{Command, Entry, Op, Rejection};
 use dgate_model::resource::{Key, Kind, Spec};
 
-/// Checks that the author may name everything in an entry. This comes first, so that no other error tells about
-/// resources of others.
-pub(super) fn check_names(entry: &Entry, ops: &[Op]) -> Result<(), Rejection> {
+/// Checks that the author may access every key in an entry. This runs first, so that other errors cannot leak information about inaccessible resources.
+pub(super) fn check_key_access(entry: &Entry, ops: &[Op]) -> Result<(), Rejection> {
     let Some(scope) = &entry.options.scope else {
         return Ok(());
     };
@@ -31,7 +30,7 @@ impl Plan<'_> {
         };
         let before = self.current.get(key).map(|stored| &stored.spec);
         scope
-            .may_change(key, before, after)
+            .check_change(key, before, after)
             .map_err(Rejection::Forbidden)
     }
 
@@ -69,7 +68,7 @@ impl Plan<'_> {
             let revision = match self.current.get(key) {
                 Some(stored) => stored.revision,
                 None if self.options.findings.missing.contains(&key.to_string()) => continue,
-                // It was deleted while this entry was on its way.
+                // The resource was deleted after this entry was proposed.
                 None => self.current.revision(),
             };
             if revision > since {

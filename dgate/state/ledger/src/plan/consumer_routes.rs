@@ -1,5 +1,4 @@
-//! Warns about changes that affect the field `routes` of a consumer, which limits its credentials to some routes: the
-//! limit ends, or it names a route that does not exist.
+//! Warns when a change removes a consumer's `routes` restriction, or leaves it referring to a route that does not exist.
 
 use super::Plan;
 use super::credentials::consumer;
@@ -24,7 +23,7 @@ impl Plan<'_> {
         }
         let mut warnings: Vec<_> = consumers
             .iter()
-            .filter_map(|key| self.ended_limit_warning(key))
+            .filter_map(|key| self.removed_restriction_warning(key))
             .collect();
         for namespace in namespaces_with_deletions {
             let all = self.next.of_kind_in(Kind::Consumer, namespace);
@@ -37,7 +36,7 @@ impl Plan<'_> {
         warnings
     }
 
-    fn ended_limit_warning(&self, key: &Key) -> Option<Warning> {
+    fn removed_restriction_warning(&self, key: &Key) -> Option<Warning> {
         let before = consumer(self.current, key)?;
         let after = consumer(&self.next, key)?;
         if before.routes.is_empty() || !after.routes.is_empty() {
@@ -51,7 +50,7 @@ impl Plan<'_> {
         })
     }
 
-    /// Names the first listed route that this change deletes, or that is new in the list and does not exist.
+    /// Warns about the first listed route that this change deletes, or that is newly listed and does not exist.
     fn missing_route_warning(&self, key: &Key) -> Option<Warning> {
         let name = consumer(&self.next, key)?.routes.iter().find(|name| {
             let route = Key::new(Kind::Route, key.namespace.as_str(), name.as_str());
@@ -63,8 +62,8 @@ impl Plan<'_> {
             !was_listed || self.current.get(&route).is_some()
         })?;
         let detail = format!(
-            "`{}` is limited to the route `{name}`, which does not exist after this change: if the route has another \
-             name, add that to `routes` of the consumer",
+            "`{}` is limited to the route `{name}`, which does not exist after this change: if the route was \
+             renamed, add its new name to the consumer's `routes`",
             key.name
         );
         Some(Warning {

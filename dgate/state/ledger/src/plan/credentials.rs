@@ -1,5 +1,6 @@
-//! Warns of credentials that a write drops. Nobody can read `credentials`, so a difference does not show this, and a list
-//! with one new key looks like an addition.
+//! Warns when a write removes credentials from a consumer.
+//!
+//! `credentials` is write-only, so the removal does not appear in a diff, and replacing the list with one new key is easily mistaken for an addition.
 
 use super::Plan;
 use dgate_model::problem::Warning;
@@ -7,12 +8,12 @@ use dgate_model::resource::{Consumer, Key, Spec, State};
 use std::collections::BTreeSet;
 
 /// Maximum number of credentials that a warning names.
-const MAX_NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 impl Plan<'_> {
-    /// One warning for each consumer that stays and loses credentials.
+    /// Returns a warning for each updated consumer that loses credentials.
     pub(super) fn credential_warnings(&self) -> Vec<Warning> {
-        // This request names the credential that it removes.
+        // An explicit revocation needs no warning.
         if !self.options.revoked.is_empty() {
             return Vec::new();
         }
@@ -34,11 +35,11 @@ impl Plan<'_> {
         let names = match dropped.as_slice() {
             [] => return None,
             [only] => format!("credential {only}"),
-            all if all.len() <= MAX_NAMED => format!("credentials {}", all.join(", ")),
+            all if all.len() <= MAX_LISTED => format!("credentials {}", all.join(", ")),
             all => format!(
                 "credentials {} and {} more",
-                all[..MAX_NAMED].join(", "),
-                all.len() - MAX_NAMED
+                all[..MAX_LISTED].join(", "),
+                all.len() - MAX_LISTED
             ),
         };
         let detail = format!(

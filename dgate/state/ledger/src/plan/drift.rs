@@ -1,29 +1,29 @@
-//! Changes by hand of resources that have an owner. Their author gets a warning, and the resource keeps a note of each
-//! until a run of the owner reverts or adopts it. The notes outlast the history. No decision depends on them, so a node
-//! of an earlier release may lack them.
+//! Tracks configuration drift: manual changes to resources that have an owner.
+//!
+//! The author of a manual change gets a warning, and the change is recorded on the resource until the owner's next `apply` reverts or adopts it. These records outlive the revision history. They are purely informational, so nodes on earlier releases may lack them.
 
 use super::Plan;
-use crate::change::MAX_NAMED;
+use crate::change::MAX_LISTED;
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, ManualChange, Ownership, Spec};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The fields that a run leaves alone until its files have new values.
+/// The fields that an owner only overwrites when their declared value changes, so that they can be rotated manually.
 const ROTATED_FIELDS: [&str; 2] = ["credentials", "data"];
 
-/// What the sender of an entry learns about changes by hand.
+/// The drift information reported to the author of an entry.
 #[derive(Default)]
 pub(crate) struct Drift {
-    /// For a change by hand: that the owner will revert it.
+    /// For a manual change, warnings that the owner will revert it.
     pub(crate) warnings: Vec<Warning>,
-    /// For a run: the changes that it reverts.
+    /// For an owner's `apply`, the manual changes that it reverts.
     pub(crate) reverted: BTreeMap<Key, Vec<ManualChange>>,
 }
 
 impl Plan<'_> {
-    /// Notes the planned changes in the resources that have an owner, and warns of them.
-    pub(super) fn note_manual_changes(&mut self, author: &str) -> Drift {
+    /// Records the planned changes on owned resources as manual, and warns about them.
+    pub(super) fn record_manual_changes(&mut self, author: &str) -> Drift {
         let current = self.current;
         let mut warnings = Vec::new();
         for key in self.changes.iter().map(|change| &change.key) {
@@ -47,34 +47,33 @@ impl Plan<'_> {
             } else if key.kind == Kind::Secret && owner != Ownership::FILE {
                 warnings.push(secret_warning(key, owner));
             }
-            let mut notes = before.manual_changes.to_vec();
-            notes.push(ManualChange {
+            let mut manual_changes = before.manual_changes.to_vec();
+            manual_changes.push(ManualChange {
                 revision: current.revision() + 1,
                 author: author.to_owned(),
                 fields,
             });
-            notes.drain(..notes.len().saturating_sub(MAX_NAMED));
-            self.next.set_manual_changes(key, notes);
+            manual_changes.drain(..manual_changes.len().saturating_sub(MAX_LISTED));
+            self.next.set_manual_changes(key, manual_changes);
         }
         Drift {
-            warnings: shortened(warnings),
+            warnings: truncate_warnings(warnings),
             ..Drift::default()
         }
     }
 
-    /// Finds the changes by hand that the run of an owner reverts. The others are in its files now, except rotated
-    /// values, whose notes stay.
-    pub(super) fn settle_manual_changes(&mut self, owner: &str) -> Drift {
+    /// Finds the manual changes that an owner's `apply` reverts. The remaining ones count as adopted and are cleared, except for rotated values.
+    pub(super) fn resolve_manual_changes(&mut self, owner: &str) -> Drift {
         let current = self.current;
         let is_own = |key: &&Key| self.next.get(key).is_some_and(|s| s.owner() == Some(owner));
-        let declared = self.located.keys().filter(is_own);
+        let declared = self.input_pointers.keys().filter(is_own);
         let touched = declared.chain(self.changes.iter().map(|change| &change.key));
-        let has_notes = |key: &&Key| {
+        let has_drift = |key: &&Key| {
             current
                 .get(key)
                 .is_some_and(|s| !s.manual_changes.is_empty())
         };
-        let keys: BTreeSet<Key> = touched.filter(has_notes).cloned().collect();
+        let keys: BTreeSet<Key> = touched.filter(has_drift).cloned().collect();
         let mut drift = Drift::default();
         for key in keys {
             let Some(before) = current.get(&key) else {
@@ -86,10 +85,10 @@ impl Plan<'_> {
             };
             let changed = changed_fields(&before.spec, &after.spec);
             let is_changed = |field: &str| changed.iter().any(|other| other == field);
-            let reverted = with_fields(&before.manual_changes, is_changed);
+            let reverted = filter_fields(&before.manual_changes, is_changed);
             let has_owner = after.owner().is_some();
             let stays = |field: &str| has_owner && is_rotated(field) && !is_changed(field);
-            let remaining = with_fields(&before.manual_changes, stays);
+            let remaining = filter_fields(&before.manual_changes, stays);
             if self.next.set_manual_changes(&key, remaining) {
                 self.redeclared.push(key.clone());
             }
@@ -105,17 +104,17 @@ fn is_rotated(field: &str) -> bool {
     ROTATED_FIELDS.contains(&field)
 }
 
-/// The changes that have wanted fields, each with only these.
-fn with_fields(changes: &[ManualChange], is_wanted: impl Fn(&str) -> bool) -> Vec<ManualChange> {
+/// Filters the fields of each change, dropping changes with no fields left.
+fn filter_fields(changes: &[ManualChange], predicate: impl Fn(&str) -> bool) -> Vec<ManualChange> {
     let mut changes = changes.to_vec();
     for change in &mut changes {
-        change.fields.retain(|field| is_wanted(field));
+        change.fields.retain(|field| predicate(field));
     }
     changes.retain(|change| !change.fields.is_empty());
     changes
 }
 
-/// The names of the fields that differ at the top of two versions.
+/// Returns the names of the top-level fields that differ between two versions.
 fn changed_fields(before: &Spec, after: &Spec) -> Vec<String> {
     if before == after {
         return Vec::new();
@@ -131,7 +130,7 @@ fn changed_fields(before: &Spec, after: &Spec) -> Vec<String> {
         .collect()
 }
 
-/// The fields of a resource, with its sensitive value in the field at the top that has it.
+/// Serializes a resource for comparison, attaching its sensitive value to the enclosing top-level field.
 fn comparable(spec: &Spec) -> Json {
     let mut json = spec.to_json();
     if let Some((pointer, value)) = spec.sensitive()
@@ -145,11 +144,11 @@ fn comparable(spec: &Spec) -> Json {
 
 fn revert_warning(key: &Key, owner: &str) -> Warning {
     let detail = if owner == Ownership::FILE {
-        "belongs to the configuration file, whose next edit of this resource reverts this change: make it there too"
+        "belongs to the configuration file, so this change will be reverted when the resource is next edited there: make the same change in the file"
             .to_owned()
     } else {
         format!(
-            "belongs to `{owner}`, whose next run reverts this change unless its files have it too"
+            "belongs to `{owner}`, so the next apply will revert this change: make the same change in the owner's files"
         )
     };
     let key = key.clone();
@@ -158,16 +157,16 @@ fn revert_warning(key: &Key, owner: &str) -> Warning {
 
 fn secret_warning(key: &Key, owner: &str) -> Warning {
     let detail = format!(
-        "belongs to `{owner}`, whose next run reverts this value if it has a new one or is a controller"
+        "belongs to `{owner}`, so the next apply will revert this value if the owner declares a new one or is a controller"
     );
     let key = key.clone();
     Warning { key, detail }
 }
 
-/// The first warnings. The last of them has the number of the others.
-fn shortened(mut warnings: Vec<Warning>) -> Vec<Warning> {
-    let more = warnings.len().saturating_sub(MAX_NAMED);
-    warnings.truncate(MAX_NAMED);
+/// Truncates the warnings, and appends the number of omitted ones to the last message.
+fn truncate_warnings(mut warnings: Vec<Warning>) -> Vec<Warning> {
+    let more = warnings.len().saturating_sub(MAX_LISTED);
+    warnings.truncate(MAX_LISTED);
     if more > 0
         && let Some(last) = warnings.last_mut()
     {

@@ -14,7 +14,7 @@ pub use restore::is_in_use;
 
 use super::change::{Change, Op, Options, Part};
 use super::referrers::referrers;
-use super::rejection::Foreign;
+use super::rejection::OwnershipConflict;
 use super::{Entry, LedgerError, Rejection};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::problem::{Opening, Warning};
@@ -27,13 +27,13 @@ use time::OffsetDateTime;
 pub struct Planned {
     /// The entry without its operations.
     pub(super) entry: Entry,
-    /// Whether the entry [is urgent](Entry::is_urgent) with its operations.
+    /// Whether the entry [was urgent](Entry::is_urgent) before its operations were removed.
     pub(super) is_urgent: bool,
     /// The new state. `None` if the configuration does not change.
     pub(super) next_state: Option<State>,
     /// The JSON pointer of each resource in the input.
     pub input_pointers: BTreeMap<Key, String>,
-    /// The changes of the configuration.
+    /// The changes to configuration resources.
     pub(super) changes: Vec<Change>,
     /// Resources whose only change is their declaration's digest.
     pub(super) redeclared: Vec<Key>,
@@ -41,7 +41,7 @@ pub struct Planned {
     pub(super) documents: Vec<DocumentOp>,
     /// Deleted namespaces and collections. They must be empty, unless their documents are deleted too.
     pub(super) deleted_containers: Vec<DeletedContainer>,
-    /// Warnings of the plan and of the compiler.
+    /// Warnings from the planner and the compiler.
     pub warnings: Vec<Warning>,
     /// Details of the access audit warnings.
     pub openings: Vec<Opening>,
@@ -64,24 +64,24 @@ impl Planned {
         self.entry.options.owner.is_some()
     }
 
-    /// Whether a new write of the Admin API changes this resource.
+    /// Returns whether a new Admin API write changes this resource, so that strict validation applies.
     pub fn is_strict_about(&self, key: &Key) -> bool {
         self.entry.options.strict && self.changes.iter().any(|change| change.key == *key)
     }
 
-    /// Whether its author may name the resources of a namespace.
+    /// Returns whether the author may access resources in `namespace`.
     pub fn may_name(&self, namespace: &str) -> bool {
         let scope = self.entry.options.scope.as_ref();
         scope.is_none_or(|scope| scope.may_name(&Key::namespace(namespace)).is_ok())
     }
 
-    /// Whether its author is limited to some namespaces, including this one.
+    /// Returns whether the author is restricted to specific namespaces, including this one.
     pub fn is_by_team_in(&self, namespace: &str) -> bool {
         let scope = self.entry.options.scope.as_ref();
-        scope.is_some_and(|scope| scope.is_team_in(namespace))
+        scope.is_some_and(|scope| scope.is_restricted_to(namespace))
     }
 
-    /// Whether its author may change the resource of a namespace, with its plugins.
+    /// Returns whether the author may modify the namespace resource itself, including its plugins.
     pub fn may_write_namespace(&self, namespace: &str) -> bool {
         let scope = self.entry.options.scope.as_ref();
         scope.is_none_or(|scope| scope.writes_namespace(namespace))
@@ -121,7 +121,7 @@ pub(super) struct DeletedContainer {
 /// Returns whether a collection contains documents.
 pub(super) type HasDocuments<'a> = &'a dyn Fn(&Key) -> Result<bool, LedgerError>;
 
-/// Whether the plan looks for references to a resource that is deleted.
+/// Whether the planner checks for remaining references to a deleted resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Deletions {
     Checked,
@@ -143,7 +143,7 @@ pub(super) fn plan(
     let is_single_put = matches!(ops.as_slice(), [Op::Put(..)]);
     let now = entry.at;
     let options = &entry.options;
-    conditions::check_names(&entry, &ops)?;
+    conditions::check_key_access(&entry, &ops)?;
     if let Some(expected) = options.expected_revision
         && expected != current.revision()
     {
@@ -158,14 +158,14 @@ pub(super) fn plan(
         has_documents,
         now,
         next: current.clone(),
-        located: BTreeMap::new(),
+        input_pointers: BTreeMap::new(),
         changes: Vec::new(),
         redeclared: Vec::new(),
         documents: Vec::new(),
-        emptied: Vec::new(),
-        kept: Vec::new(),
+        deleted_containers: Vec::new(),
+        retention_warnings: Vec::new(),
         errors: Vec::new(),
-        owned: Vec::new(),
+        ownership_conflicts: Vec::new(),
     };
     let mut touched_namespaces = BTreeSet::new();
     let mut withdrawn = Vec::new();
@@ -210,11 +210,11 @@ pub(super) fn plan(
         return Err(Rejection::Invalid(plan.errors));
     }
     let drift = match entry.running_owner() {
-        Some(owner) => plan.settle_manual_changes(owner),
-        None => plan.note_manual_changes(&entry.change.author),
+        Some(owner) => plan.resolve_manual_changes(owner),
+        None => plan.record_manual_changes(&entry.change.author),
     };
     if !plan.changes.is_empty() {
-        plan.seal(entry.change.updated_by());
+        plan.finalize_revision(entry.change.updated_by());
     }
     let mut warnings = plan.credential_warnings();
     warnings.extend(plan.consumer_route_warnings());
@@ -232,12 +232,12 @@ pub(super) fn plan(
     Ok(Planned {
         is_urgent: false,
         next_state: differs.then_some(plan.next),
-        input_pointers: plan.located,
+        input_pointers: plan.input_pointers,
         changes: plan.changes,
         redeclared: plan.redeclared,
         documents: plan.documents,
-        deleted_containers: plan.emptied,
-        still_needed: plan.kept,
+        deleted_containers: plan.deleted_containers,
+        still_needed: plan.retention_warnings,
         drift,
         warnings,
         openings: Vec::new(),
@@ -246,7 +246,7 @@ pub(super) fn plan(
     })
 }
 
-/// A [`Planned`] change while its operations are added.
+/// The builder for a [`Planned`] change.
 struct Plan<'a> {
     current: &'a State,
     options: &'a Options,
@@ -254,22 +254,22 @@ struct Plan<'a> {
     now: OffsetDateTime,
     next: State,
     // The same fields as in `Planned`.
-    located: BTreeMap<Key, String>,
+    input_pointers: BTreeMap<Key, String>,
     changes: Vec<Change>,
     redeclared: Vec<Key>,
     documents: Vec<DocumentOp>,
-    emptied: Vec<DeletedContainer>,
-    kept: Vec<Warning>,
-    /// Sensitive fields that are neither given nor stored, and data with too many levels.
+    deleted_containers: Vec<DeletedContainer>,
+    retention_warnings: Vec<Warning>,
+    /// Validation errors, such as missing sensitive fields and data that is nested too deeply.
     errors: Vec<Diagnostic>,
-    /// The resources of other owners.
-    owned: Vec<Foreign>,
+    /// Resources in the input that belong to other owners.
+    ownership_conflicts: Vec<OwnershipConflict>,
 }
 
 /// When a document is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteMode {
-    /// Unless it is unchanged or has expired.
+    /// Skips the write if the document is unchanged or already expired.
     IfChanged,
     Always,
 }
@@ -286,12 +286,12 @@ impl Plan<'_> {
     /// Writes a resource as a request or a file declares it.
     fn put_declared(&mut self, mut spec: Spec, pointer: String) -> Result<(), Rejection> {
         let key = spec.key();
-        if self.only_refers(&spec, &pointer) {
-            self.located.insert(key, pointer);
+        if self.is_namespace_reference(&spec, &pointer) {
+            self.input_pointers.insert(key, pointer);
             return Ok(());
         }
         let holder = self.claim(&key, &mut spec, &pointer);
-        let holder = holder.or_else(|| self.restored_holder(&key));
+        let holder = holder.or_else(|| self.restored_ownership(&key));
         if let Some(identity) = &self.options.identity {
             identity.restore_creation_times(&mut spec);
         }
@@ -310,7 +310,7 @@ impl Plan<'_> {
     ) -> Result<(), Rejection> {
         let key = spec.key();
         let missing_field = spec
-            .lacks_sensitive()
+            .missing_sensitive_field()
             .map(|(at, what)| (at.to_owned(), what.to_owned()));
         let invalid_assets = spec.assets().and_then(Assets::problem);
         let invalid_assets = invalid_assets.map(|detail| ("/assets/files".to_owned(), detail));
@@ -324,11 +324,11 @@ impl Plan<'_> {
             self.errors.push(Diagnostic::new(at, Span::NONE, detail));
         }
         check_resource_preconditions(self.current, &key, self.options)?;
-        self.located.insert(key.clone(), pointer);
+        self.input_pointers.insert(key.clone(), pointer);
         let exists = self.current.get(&key).is_some_and(|s| s.revision > 0);
         let is_edited = self.next.put(spec, self.now);
-        let is_handed_over = holder.is_some_and(|holder| self.hand_over(&key, holder));
-        if is_edited || is_handed_over {
+        let owner_changed = holder.is_some_and(|holder| self.set_ownership(&key, holder));
+        if is_edited || owner_changed {
             self.changes.push(Change {
                 op: if exists { "update" } else { "create" },
                 key,
@@ -338,7 +338,7 @@ impl Plan<'_> {
     }
 
     /// Turns the new state into the next revision, and records the author on each written resource.
-    fn seal(&mut self, author: Option<Arc<str>>) {
+    fn finalize_revision(&mut self, author: Option<Arc<str>>) {
         self.next.advance_revision(self.now);
         let initial = (self.current.revision() == 0).then(|| Key::namespace("default"));
         for key in self.changes.iter().map(|c| &c.key).chain(&initial) {
@@ -373,22 +373,22 @@ impl Plan<'_> {
         let by = referrers(&self.next, &key);
         let cascade =
             self.options.cascade && matches!(key.kind, Kind::Namespace | Kind::Collection);
-        // A collection contains only its documents, and not the modules that name it.
+        // Cascading from a collection deletes its documents, but not the modules that refer to it.
         let deletes_referrers = cascade && key.kind == Kind::Namespace;
         if !by.is_empty() && !deletes_referrers {
             return Err(Rejection::Referenced { key, by });
         }
-        self.mark_emptied(&key, cascade);
+        self.record_deleted_container(&key, cascade);
         for key in by.into_iter().chain([key]) {
             self.record_deletion(key);
         }
         Ok(())
     }
 
-    /// Leaves the documents of a deleted namespace or collection to the commit.
-    fn mark_emptied(&mut self, key: &Key, cascade: bool) {
+    /// Records a deleted namespace or collection, so that the commit handles its documents.
+    fn record_deleted_container(&mut self, key: &Key, cascade: bool) {
         if matches!(key.kind, Kind::Namespace | Kind::Collection) {
-            self.emptied.push(DeletedContainer {
+            self.deleted_containers.push(DeletedContainer {
                 key: key.clone(),
                 cascade,
             });

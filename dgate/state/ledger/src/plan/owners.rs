@@ -1,23 +1,23 @@
-//! The rules for owners: a pipeline gets what its files declare, and loses what they no longer do.
+//! Plans ownership changes for `apply --owner`. A deployment pipeline takes ownership of the resources that it declares, and the resources that it stops declaring are deleted.
 
 use super::Plan;
-use super::undeclared::Secrets;
+use super::undeclared::SecretPolicy;
 use crate::Rejection;
 use crate::change::Change;
-use crate::rejection::{Foreign, names};
+use crate::rejection::{OwnershipConflict, names};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Owner, Ownership, Spec};
 use std::collections::BTreeSet;
 
-/// Whether a resource is a namespace with nothing but its name.
+/// Returns whether a resource is a namespace that specifies only its name.
 pub fn is_reference(spec: &Spec) -> bool {
     matches!(spec, Spec::Namespace(_))
         && spec.to_json().as_object().is_some_and(|all| all.len() == 1)
 }
 
 impl Plan<'_> {
-    /// Whether an item of a bundle only names a namespace that is not the sender's to write.
-    pub(super) fn only_refers(&self, spec: &Spec, pointer: &str) -> bool {
+    /// Returns whether a bundle item merely references an existing namespace that the author cannot write or does not own.
+    pub(super) fn is_namespace_reference(&self, spec: &Spec, pointer: &str) -> bool {
         let Spec::Namespace(namespace) = spec else {
             return false;
         };
@@ -43,8 +43,9 @@ impl Plan<'_> {
         scope.is_none_or(|scope| scope.writes_namespace(name))
     }
 
-    /// The new holder of a declared resource, if the changeset has an owner. Removes the `credentials` or `data` that
-    /// files had before, so that a rotated value stays.
+    /// Returns the new ownership of a declared resource, if the changeset has an owner.
+    ///
+    /// Removes `credentials` or `data` from `spec` if their declaration is unchanged, so that a manually rotated value is preserved.
     pub(super) fn claim(&mut self, key: &Key, spec: &mut Spec, pointer: &str) -> Option<Ownership> {
         let options = self.options;
         let name = options.owner.as_deref()?;
@@ -54,7 +55,8 @@ impl Plan<'_> {
             && other != name
             && !options.take
         {
-            self.owned.push(Foreign::new(key, other, pointer));
+            self.ownership_conflicts
+                .push(OwnershipConflict::new(key, other, pointer));
         }
         let last = holder.declared(key.kind);
         let declared = options
@@ -71,8 +73,8 @@ impl Plan<'_> {
         }))
     }
 
-    /// Gives a resource to a holder. Returns whether its owner has changed.
-    pub(super) fn hand_over(&mut self, key: &Key, holder: Ownership) -> bool {
+    /// Sets a resource's ownership. Returns whether the owner's name changed.
+    pub(super) fn set_ownership(&mut self, key: &Key, holder: Ownership) -> bool {
         if self
             .next
             .get(key)
@@ -81,11 +83,12 @@ impl Plan<'_> {
             return false;
         }
         self.redeclared.push(key.clone());
-        self.next.hand_over(key, holder, self.now)
+        self.next.set_ownership(key, holder, self.now)
     }
 
-    /// Checks that the author may change all resources of the owner. This also applies to a part that deletes nothing:
-    /// what it claimed would block the runs of the team that has the name.
+    /// Checks that the author may change all of the owner's resources.
+    ///
+    /// This applies even to a partial changeset that deletes nothing, because claiming resources under another team's owner name would block that team's deployments.
     fn check_owner_scope(&self) -> Result<(), Rejection> {
         let Some(name) = self.options.owner.as_deref() else {
             return Ok(());
@@ -97,14 +100,17 @@ impl Plan<'_> {
             .current
             .all()
             .filter(|(_, stored)| stored.owner() == Some(name));
-        own.try_for_each(|(key, _)| scope.may_run(name, key).map_err(Rejection::Forbidden))
+        own.try_for_each(|(key, _)| {
+            scope
+                .check_owner_access(name, key)
+                .map_err(Rejection::Forbidden)
+        })
     }
 
-    /// Deletes the resources that the changeset's owner no longer declares: those that its files lack, or for a part of
-    /// its files those that are `withdrawn`.
+    /// Deletes the resources that the owner no longer declares. A complete changeset implies them by omission, and a partial one lists them in `withdrawn`.
     pub(super) fn reconcile_owner(&mut self, withdrawn: Vec<Key>) -> Result<(), Rejection> {
-        if !self.owned.is_empty() {
-            return Err(Rejection::owned(&self.owned));
+        if !self.ownership_conflicts.is_empty() {
+            return Err(Rejection::owned(&self.ownership_conflicts));
         }
         self.check_owner_scope()?;
         let options = self.options;
@@ -113,21 +119,21 @@ impl Plan<'_> {
         };
         if options.pruning_owner().is_some() {
             let dropped = self.missing_in_files(name)?;
-            return self.drop_owned(name, dropped, Secrets::Keep);
+            return self.drop_owned(name, dropped, SecretPolicy::Keep);
         }
         let mut dropped = Vec::new();
         for (index, key) in withdrawn.into_iter().enumerate() {
             let is_own = self.current.get(&key).and_then(|stored| stored.owner()) == Some(name);
-            if is_own && !self.located.contains_key(&key) {
-                self.located
+            if is_own && !self.input_pointers.contains_key(&key) {
+                self.input_pointers
                     .insert(key.clone(), format!("/x-delete/{index}"));
                 dropped.push(key);
             }
         }
-        self.drop_owned(name, dropped, Secrets::Delete)
+        self.drop_owned(name, dropped, SecretPolicy::Delete)
     }
 
-    /// The resources of an owner that its files lack. That they lack all of them is probably a mistake.
+    /// Returns the owner's resources that the changeset omits. Omitting all of them is rejected as a likely mistake.
     fn missing_in_files(&self, name: &str) -> Result<Vec<Key>, Rejection> {
         let own = self
             .current
@@ -135,7 +141,7 @@ impl Plan<'_> {
             .filter(|(_, stored)| stored.owner() == Some(name));
         let (declared, missing): (Vec<_>, Vec<_>) = own
             .map(|(key, _)| key.clone())
-            .partition(|key| self.located.contains_key(key));
+            .partition(|key| self.input_pointers.contains_key(key));
         if !declared.is_empty() || self.options.take {
             return Ok(missing);
         }
@@ -155,12 +161,12 @@ impl Plan<'_> {
         key.kind == Kind::Namespace && !self.writes_namespace(&key.name)
     }
 
-    /// Deletes resources of an owner. Those that others need stay, and belong to nobody.
+    /// Deletes an owner's resources. Resources that are still needed become unowned instead.
     fn drop_owned(
         &mut self,
         name: &str,
         dropped: Vec<Key>,
-        secrets: Secrets,
+        secrets: SecretPolicy,
     ) -> Result<(), Rejection> {
         let (protected_namespaces, dropped): (BTreeSet<_>, BTreeSet<_>) = dropped
             .into_iter()
@@ -169,12 +175,12 @@ impl Plan<'_> {
             let detail = format!(
                 "no longer declared by `{name}`, but kept because only an admin deletes namespaces"
             );
-            self.kept.push(Warning { key, detail });
+            self.retention_warnings.push(Warning { key, detail });
         }
         for (key, reason) in self.drop_undeclared(&dropped, secrets)? {
             // The namespace `default` may have been reset.
             let is_listed = reason.is_none() && self.changes.iter().any(|c| c.key == key);
-            if self.hand_over(&key, Ownership::Nobody) && !is_listed {
+            if self.set_ownership(&key, Ownership::Nobody) && !is_listed {
                 let key = key.clone();
                 self.changes.push(Change { op: "update", key });
             }
@@ -182,7 +188,7 @@ impl Plan<'_> {
                 let detail = format!(
                     "no longer declared by `{name}`, but kept because {reason}: it now belongs to nobody"
                 );
-                self.kept.push(Warning { key, detail });
+                self.retention_warnings.push(Warning { key, detail });
             }
         }
         Ok(())

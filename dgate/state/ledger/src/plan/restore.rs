@@ -1,8 +1,8 @@
-//! Plans what a restore takes from a backup beside the resources, such as the key of the gateway. A new gateway becomes
-//! the one that was backed up. A gateway in use keeps its key, and needs those of the backup only to recognize the
-//! restored declarations.
+//! Restores a backup's metadata: secret keys, authorship, ownership, rollouts and deletions.
+//!
+//! A fresh gateway adopts the backup's current key, and so replaces the original gateway. A gateway that is already in use keeps its own key, and only adds the backup's keys to verify restored digests.
 
-use super::undeclared::Secrets;
+use super::undeclared::SecretPolicy;
 use super::{DocumentOp, Plan};
 use crate::change::Change;
 use crate::entry::decode_key;
@@ -13,8 +13,9 @@ use dgate_model::resource::{Identity, Key, Kind, Ownership, PLUGIN_RECORDS, Rest
 use dgate_model::site;
 use std::collections::BTreeSet;
 
-/// Whether a gateway has more than it got at its first start, from a file like that of the backed-up gateway. Documents
-/// do not raise the revision, so the caller finds out about them.
+/// Returns whether a gateway is already in use. A fresh gateway contains only what its first startup created, from a configuration file that resembles the backup's.
+///
+/// The caller must supply `has_own_documents`, because document writes do not create revisions.
 pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Identity>) -> bool {
     if state.revision() == 0 {
         return false;
@@ -45,19 +46,19 @@ pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Ident
 }
 
 impl Plan<'_> {
-    /// Takes the keys of a backup. This comes after the operations.
+    /// Imports the backup's keys and deletions. Must run after the operations are planned.
     pub(super) fn restore_identity(&mut self, identity: &Identity) -> Result<(), Rejection> {
         let own = self.current.keys();
-        let has_the_key = own.current() == identity.keys.current();
-        if has_the_key && identity.stage == Some(RestoreStage::Resources) {
-            self.delete_resources_again(identity)?;
+        let has_same_key = own.current() == identity.keys.current();
+        if has_same_key && identity.stage == Some(RestoreStage::Resources) {
+            self.replay_deletions(identity)?;
         }
         let has_own_documents = self.options.findings.has_own_documents;
-        if has_the_key || is_in_use(self.current, has_own_documents, Some(identity)) {
+        if has_same_key || is_in_use(self.current, has_own_documents, Some(identity)) {
             self.next.set_keys(own.with(&identity.keys));
             return Ok(());
         }
-        if self.has_used_its_key()? {
+        if self.is_current_key_in_use()? {
             self.next.set_keys(identity.keys.with(own));
         } else {
             self.next.set_keys(identity.keys.clone());
@@ -65,7 +66,7 @@ impl Plan<'_> {
         let documents = deleted_keys(identity).filter(|key| key.kind == Kind::Document);
         self.documents.extend(documents.map(DocumentOp::Delete));
         if identity.stage != Some(RestoreStage::Containers) {
-            self.delete_resources_again(identity)?;
+            self.replay_deletions(identity)?;
         }
         // The key is part of the state hash and of the snapshot, so it needs a revision.
         if self.changes.is_empty() {
@@ -75,14 +76,14 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Gives the written resources their authors and times. This comes after the revision is sealed.
+    /// Restores the authors and timestamps of the written resources. Must run after the revision is finalized.
     pub(super) fn restore_authors(&mut self, identity: &Identity) {
         let keeps_key = self.next.keys().current() == self.current.keys().current();
         for Change { key, .. } in &self.changes {
             let Some(mut authorship) = identity.authorship(key).cloned() else {
                 continue;
             };
-            // With another time of creation, a namespace would lose its caches and the memory of its modules.
+            // Changing a namespace's creation time would discard its caches and its modules' in-memory state.
             if keeps_key
                 && key.kind == Kind::Namespace
                 && let Some(stored) = self.current.get(key)
@@ -96,7 +97,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Takes the rollouts of a backup, unless the gateway has its own with these ids. Warns of those that do not go on.
+    /// Imports the backup's rollouts, unless the gateway has rollouts of its own whose IDs would conflict. Warns about active rollouts, which are not resumed.
     pub(super) fn restore_rollouts(&mut self, identity: &Identity) -> Vec<Warning> {
         let own = self.current.rollouts();
         let revision = self.next.revision();
@@ -119,7 +120,7 @@ impl Plan<'_> {
                 });
             }
             if own.is_empty() {
-                // The revisions of the backed-up gateway mean nothing in this history.
+                // The backup's revision numbers do not apply to this gateway's history.
                 rollout.base_revision = revision;
                 rollout.revision = rollout.revision.and(Some(revision));
                 self.next.put_rollout(rollout);
@@ -128,8 +129,8 @@ impl Plan<'_> {
         warnings
     }
 
-    /// Whether stored digests or encrypted records may need the present key.
-    fn has_used_its_key(&self) -> Result<bool, Rejection> {
+    /// Returns whether stored digests or encrypted records may depend on the current key.
+    fn is_current_key_in_use(&self) -> Result<bool, Rejection> {
         if self.current.revision() > 0 {
             return Ok(true);
         }
@@ -141,34 +142,34 @@ impl Plan<'_> {
         Ok(false)
     }
 
-    /// Deletes what the configuration file has created at the first start, and the backed-up gateway had deleted.
-    fn delete_resources_again(&mut self, identity: &Identity) -> Result<(), Rejection> {
+    /// Deletes resources that the configuration file created at first startup, but that had been deleted on the original gateway.
+    fn replay_deletions(&mut self, identity: &Identity) -> Result<(), Rejection> {
         let mut resources = BTreeSet::new();
         for key in deleted_keys(identity) {
-            let is_from_start = self
+            let is_from_first_startup = self
                 .next
                 .get(&key)
                 .is_some_and(|stored| stored.revision <= 1);
-            if is_from_start && !self.located.contains_key(&key) {
+            if is_from_first_startup && !self.input_pointers.contains_key(&key) {
                 resources.insert(key);
             }
         }
-        for (key, reason) in self.drop_undeclared(&resources, Secrets::Keep)? {
+        for (key, reason) in self.drop_undeclared(&resources, SecretPolicy::Keep)? {
             if let Some(reason) = reason {
                 let detail = format!(
                     "deleted before the backup, but kept because {reason}: delete it through the Admin API"
                 );
-                self.kept.push(Warning { key, detail });
+                self.retention_warnings.push(Warning { key, detail });
             }
         }
         Ok(())
     }
 
-    /// The holder that a restore gives to a resource.
-    pub(super) fn restored_holder(&self, key: &Key) -> Option<Ownership> {
+    /// Returns the ownership that a restore assigns to a resource.
+    pub(super) fn restored_ownership(&self, key: &Key) -> Option<Ownership> {
         let identity = self.options.identity.as_ref()?;
         let present = self.current.get(key).map(|stored| stored.holder());
-        identity.restored_holder(key, &present.unwrap_or_default())
+        identity.restored_ownership(key, &present.unwrap_or_default())
     }
 }
 

@@ -1,17 +1,17 @@
-//! Deletes what files no longer declare: with `prune`, for the configuration file, and for an owner.
+//! Deletes resources that are no longer declared. Used by `prune`, configuration file reloads and `apply --owner`.
 
 use super::{DocumentOp, Plan};
-use crate::change::{Change, MAX_NAMED};
-use crate::referrers::{confirmed_references, referrers, users_by_key};
+use crate::change::{Change, MAX_LISTED};
+use crate::referrers::{confirmed_references, referrers, referrers_by_key};
 use crate::rejection::names;
 use crate::{FileDeclarations, Rejection};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{FileDigest, Key, Kind, Stored};
 use std::collections::BTreeSet;
 
-/// What becomes of a secret that is no longer declared, and that no resource names. A module may still read it.
+/// How to handle an undeclared secret that no resource references. A module may still read it at runtime.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Secrets {
+pub(super) enum SecretPolicy {
     Keep,
     Delete,
 }
@@ -22,7 +22,7 @@ impl Plan<'_> {
     /// with a warning.
     pub(super) fn prune(&mut self, touched: &BTreeSet<String>) -> Result<(), Rejection> {
         let options = self.options;
-        let located = &self.located;
+        let input_pointers = &self.input_pointers;
         // A namespace that the changeset only touches is kept. Those in `prune_namespaces` are deleted.
         let is_prunable = |key: &Key| match key.kind {
             Kind::Namespace => options.prune_namespaces.contains(&key.name),
@@ -35,7 +35,7 @@ impl Plan<'_> {
             .current
             .all()
             .map(|(key, _)| key)
-            .filter(|key| is_prunable(key) && !located.contains_key(*key));
+            .filter(|key| is_prunable(key) && !input_pointers.contains_key(*key));
         let (namespaces, contents): (Vec<_>, Vec<_>) = undeclared
             .cloned()
             .partition(|key| key.kind == Kind::Namespace);
@@ -53,30 +53,29 @@ impl Plan<'_> {
             match referrers(&self.next, &key).as_slice() {
                 [] => self.delete_undeclared(key),
                 _ if key.name == "default" => self.reset_default_namespace(key),
-                held => self.keep_pruned(key, &names(&held[..held.len().min(MAX_NAMED)])),
+                held => self.keep_pruned(key, &names(&held[..held.len().min(MAX_LISTED)])),
             }
         }
         for key in secrets {
             let detail = "not pruned because it is a secret: delete it, or declare it".to_owned();
-            self.kept.push(Warning { key, detail });
+            self.retention_warnings.push(Warning { key, detail });
         }
         Ok(())
     }
 
-    /// Notes what the configuration file declares, and deletes what it no longer does. Resources of pipelines are left
-    /// alone.
+    /// Records the configuration file's declarations, and deletes the resources that were removed from it. Resources owned by a pipeline are skipped.
     pub(super) fn reconcile_file(&mut self, file: &FileDeclarations) -> Result<(), Rejection> {
         let current = self.current;
         let is_own = |key: &&Key| self.next.get(key).is_some() && !current.has_named_owner(key);
         let dropped = file.dropped.iter().filter(is_own).cloned().collect();
-        for (key, reason) in self.drop_undeclared(&dropped, Secrets::Keep)? {
+        for (key, reason) in self.drop_undeclared(&dropped, SecretPolicy::Keep)? {
             self.declare(&key, None);
             if let Some(reason) = reason {
                 let detail = format!(
                     "no longer declared in the configuration file, but kept because {reason}: change or delete it \
                      through the Admin API"
                 );
-                self.kept.push(Warning { key, detail });
+                self.retention_warnings.push(Warning { key, detail });
             }
         }
         for (key, digest) in file.declares.iter() {
@@ -87,25 +86,24 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Deletes resources that have left their files, except what others need. Returns those that stay, with
-    /// the reason. The namespace `default` needs none.
+    /// Deletes the `dropped` resources unless they are still needed. Returns each retained resource with the reason, which is `None` for the `default` namespace.
     pub(super) fn drop_undeclared(
         &mut self,
         dropped: &BTreeSet<Key>,
-        secrets: Secrets,
+        secrets: SecretPolicy,
     ) -> Result<Vec<(Key, Option<String>)>, Rejection> {
         if dropped.is_empty() {
             return Ok(Vec::new());
         }
         // The referrers of each resource. A resource is kept only if a remaining one needs it, directly or indirectly.
-        let mut users_by_key = users_by_key(&self.next, dropped, &self.options.findings);
+        let mut referrers_by_key = referrers_by_key(&self.next, dropped, &self.options.findings);
         let mut kept = BTreeSet::new();
         let mut to_keep = Vec::new();
         for key in dropped {
-            let needed = users_by_key
+            let needed = referrers_by_key
                 .get(key)
                 .is_some_and(|users| users.iter().any(|user| !dropped.contains(user)));
-            let is_kept_secret = key.kind == Kind::Secret && secrets == Secrets::Keep;
+            let is_kept_secret = key.kind == Kind::Secret && secrets == SecretPolicy::Keep;
             if needed || is_kept_secret || self.holds_documents(key)? {
                 to_keep.push(key.clone());
             }
@@ -113,22 +111,22 @@ impl Plan<'_> {
         while let Some(key) = to_keep.pop() {
             if let Some(stored) = self.next.get(&key) {
                 let needs = confirmed_references(&stored.spec, &self.options.findings).into_iter();
-                // The namespace `default` is reset below, so its plugins keep no module.
+                // The `default` namespace is reset below, so the modules in its plugins need not be retained.
                 let is_reset = key == Key::namespace("default");
                 let needs = needs.filter(|needed| !is_reset || needed.kind != Kind::Module);
                 to_keep.extend(needs.filter(|key| dropped.contains(key) && !kept.contains(key)));
             }
             kept.insert(key);
         }
-        // Documents are not deleted with the file, but a namespace or collection is checked for them when it goes.
+        // Documents are never deleted here. The commit verifies that deleted namespaces and collections are empty.
         for key in dropped.iter().rev().filter(|key| !kept.contains(*key)) {
             self.delete_undeclared(key.clone());
         }
         let mut reasons = Vec::new();
         for key in kept {
-            let mut users = users_by_key.remove(&key).unwrap_or_default();
+            let mut users = referrers_by_key.remove(&key).unwrap_or_default();
             users.retain(|user| self.next.get(user).is_some());
-            let named = names(&users[..users.len().min(MAX_NAMED)]);
+            let named = names(&users[..users.len().min(MAX_LISTED)]);
             let reason = match key.kind {
                 Kind::Secret if users.is_empty() => Some("it is a secret".to_owned()),
                 Kind::Namespace if key.name == "default" => {
@@ -152,7 +150,7 @@ impl Plan<'_> {
     }
 
     pub(super) fn delete_undeclared(&mut self, key: Key) {
-        self.mark_emptied(&key, false);
+        self.record_deleted_container(&key, false);
         self.record_deletion(key);
     }
 
@@ -181,6 +179,6 @@ impl Plan<'_> {
     fn keep_pruned(&mut self, key: Key, contents: &str) {
         let detail =
             format!("not pruned because it contains {contents}: delete these first, or declare it");
-        self.kept.push(Warning { key, detail });
+        self.retention_warnings.push(Warning { key, detail });
     }
 }

@@ -1,4 +1,4 @@
-//! Searches the history for the revisions that have removed credentials.
+//! Searches the revision history for earlier removals of the credentials that a change would add.
 
 use super::{ChangeRecord, Revision};
 use crate::record::Record;
@@ -17,22 +17,23 @@ pub struct AddedCredential {
     pub removal: Option<CredentialRemoval>,
 }
 
-/// How a consumer has lost a credential.
+/// When and how a credential was removed.
 #[derive(Clone, Copy)]
 pub struct CredentialRemoval {
     pub revision: u64,
-    /// Whether it was revoked individually. Otherwise its consumer was deleted, or got a new list of credentials.
+    /// Whether the credential was revoked individually, as opposed to its consumer being deleted or its list being replaced.
     pub is_revocation: bool,
 }
 
-/// The place of a change in the history.
+/// The position of a change in the history.
 struct ChangePosition {
     revision: u64,
     index: u32,
 }
 
 impl Ledger {
-    /// Sets the `removal` of credentials, reading at most about `max_bytes` of revisions and as many of their changes.
+    /// Fills in each credential's `removal`. Reads at most about `max_bytes` of revisions, plus the same amount of change records.
+    // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn find_credential_removals(
         &self,

@@ -1,4 +1,4 @@
-//! The history: each change with its author, its reason, and the resource before and after.
+//! The revision history, which records each change with its author, its message, and the old and new values of its resources.
 
 mod credentials;
 mod deletions;
@@ -7,7 +7,7 @@ mod read;
 pub use credentials::{AddedCredential, AddedCredentials, CredentialRemoval};
 pub use read::RevisionPage;
 
-use super::dry_run::show_owners;
+use super::dry_run::add_owner_change;
 use super::record::Record;
 use super::sources::Sources;
 use super::{
@@ -20,7 +20,7 @@ use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use time::OffsetDateTime;
 
-/// Maximum number of old revisions that a commit deletes. A commit adds one, so this reaches a lowered limit over time.
+/// The maximum number of old revisions deleted per commit. Each commit adds only one, so the history gradually shrinks to a lowered limit.
 const MAX_DELETIONS: u64 = 16;
 
 /// A committed, numbered configuration change.
@@ -58,7 +58,8 @@ pub struct Changed {
     pub before: Option<Spec>,
     /// The resource in this revision.
     pub after: Option<Spec>,
-    /// Who had the resource before and after.
+    /// The resource's ownership before and after the change.
+    // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub holders: (Ownership, Ownership),
 }
@@ -70,10 +71,10 @@ pub(super) struct ChangeRecord {
     pub(super) change: Change,
     before: Option<Record>,
     after: Option<Record>,
-    /// Names of the credentials that this change removed permanently.
+    /// Digests of the credentials that this change permanently revoked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     revoked: Vec<String>,
-    /// Whether the resource had an owner, and somebody else has deleted it.
+    /// Whether an owned resource was deleted by someone other than its owner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_manual_deletion: bool,
 }
@@ -100,19 +101,19 @@ impl Revision {
     /// Sensitive resource fields are omitted, but plugin configurations are not redacted.
     pub fn with_changes(&self, changes: &[Changed]) -> Json {
         let mut whole = self.to_json();
-        let shown = |changed: &Changed| {
+        let change_to_json = |changed: &Changed| {
             let spec = |spec: &Option<Spec>| spec.as_ref().map(Spec::to_json);
             let mut json = changed.change.to_json();
             json["before"] = spec(&changed.before).into();
             json["after"] = spec(&changed.after).into();
-            show_owners(
+            add_owner_change(
                 &mut json,
                 changed.holders.0.name(),
                 changed.holders.1.name(),
             );
             json
         };
-        whole["changes"] = changes.iter().map(shown).collect();
+        whole["changes"] = changes.iter().map(change_to_json).collect();
         whole
     }
 }
@@ -123,14 +124,14 @@ pub(super) struct NewRevision<'a> {
     pub(super) before: &'a State,
     pub(super) after: &'a State,
     pub(super) revoked: &'a [String],
-    /// Whether it is not the run of an owner.
-    pub(super) is_by_hand: bool,
+    /// Whether this is a manual change, as opposed to an owner's `apply`.
+    pub(super) is_manual: bool,
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-control`.
 #[doc(hidden)]
 impl Ledger {
-    /// The last revision after `since` that has changed each resource, also if it is not durable yet. Takes no lock.
+    /// Maps each resource modified after `since` to its latest revision, including revisions that are not yet durable. Does not take the ledger lock.
     pub fn last_changes(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
         let mut last = BTreeMap::new();
         let from = layout::revision(since.saturating_add(1));
@@ -144,7 +145,7 @@ impl Ledger {
         Ok(last)
     }
 
-    /// What configuration files have declared for these resources.
+    /// Returns the history of configuration file declarations for these resources.
     pub fn declarations(
         &self,
         keys: &BTreeSet<&Key>,
@@ -208,13 +209,13 @@ impl Ledger {
             let stored = new_revision.before.get(&change.key);
             let had_owner = stored.is_some_and(|stored| stored.owner().is_some());
             let mut record = ChangeRecord {
-                is_manual_deletion: new_revision.is_by_hand && had_owner && change.op == "delete",
+                is_manual_deletion: new_revision.is_manual && had_owner && change.op == "delete",
                 change: change.clone(),
                 before: record(new_revision.before),
                 after: record(new_revision.after),
                 revoked,
             };
-            record.records_mut().for_each(|r| sources.take_out(r));
+            record.records_mut().for_each(|r| sources.extract(r));
             batch.put(layout::change(revision.id, at), to_bytes(&record));
         }
         let kept_from = (revision.id + 1).saturating_sub(self.history);
@@ -284,12 +285,12 @@ impl Serialize for Change {
 impl<'de> Deserialize<'de> for Change {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Shown {
+        struct SerializedChange {
             op: String,
             kind: String,
             key: String,
         }
-        let Shown { op, kind, key } = Shown::deserialize(deserializer)?;
+        let SerializedChange { op, kind, key } = SerializedChange::deserialize(deserializer)?;
         let unknown = |what| serde::de::Error::custom(format!("unknown {what}"));
         let op = ["create", "update", "delete"]
             .into_iter()

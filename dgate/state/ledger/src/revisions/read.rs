@@ -1,5 +1,4 @@
-//! Reads the history: pages of revisions in both directions, their changes, and what a rollback or an undo needs.
-//! Revisions that are not durable yet are hidden.
+//! Queries the revision history for listings, rollbacks and undo. Revisions that are not yet durable are hidden.
 
 use super::{ChangeRecord, Changed, Revision};
 use crate::record::Record;
@@ -12,33 +11,33 @@ use time::OffsetDateTime;
 
 /// The differences between the current state and an earlier one.
 pub struct EarlierResources {
-    /// The earlier form and owner of resources. `None` if a resource did not exist.
+    /// Each resource's earlier definition and ownership, or `None` if it did not exist.
     pub resources: BTreeMap<Key, Option<(Spec, Ownership)>>,
-    /// Names of the credentials that were removed permanently since then.
+    /// Digests of the credentials that were permanently revoked since then.
     pub revoked: BTreeSet<String>,
 }
 
-/// The changes of one revision, and what has happened since.
+/// The data needed to undo one revision.
 pub struct UndoHistory {
     pub changes: Vec<Changed>,
-    /// The last revision that has changed each resource after it.
+    /// The latest revision of each resource that was modified afterwards.
     pub later: BTreeMap<Key, u64>,
-    /// Names of the credentials that it or a later revision has removed permanently.
+    /// Digests of the credentials that this or a later revision permanently revoked.
     pub revoked: BTreeSet<String>,
 }
 
-/// Some revisions as in lists, newest first.
+/// A page of revision summaries, newest first.
 #[derive(Default)]
 pub struct RevisionPage {
-    /// The JSON of each.
+    /// Each revision serialized as JSON.
     pub items: Vec<String>,
     /// The id of the last item, if there are older ones.
     pub next: Option<u64>,
 }
 
-/// A stored [`Revision`] whose changes stay text. It is written like [`Revision::to_json`], in alphabetical order.
+/// A stored [`Revision`] whose changes are left unparsed. Fields are in alphabetical order to match [`Revision::to_json`].
 #[derive(Serialize, Deserialize)]
-struct Listed<'a> {
+struct RevisionSummary<'a> {
     author: String,
     change_count: usize,
     #[serde(borrow)]
@@ -118,10 +117,10 @@ impl Ledger {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-admin` and `dgate-control`.
 #[doc(hidden)]
 impl Ledger {
-    /// Like [`Self::revisions`], as JSON. It does not parse the changes, of which one revision can have thousands.
+    /// Like [`Self::revisions`], but returns JSON without parsing the changes, because a revision can contain thousands.
     pub fn revision_page(&self, before: u64, limit: usize) -> Result<RevisionPage, LedgerError> {
         let end = layout::revision(before.min(self.published().revision() + 1));
         let mut page = RevisionPage::default();
@@ -132,7 +131,7 @@ impl Ledger {
                 page.next = last;
                 return Ok(false);
             }
-            let revision: Listed<'_> = serde_json::from_slice(bytes)?;
+            let revision: RevisionSummary<'_> = serde_json::from_slice(bytes)?;
             page.items.push(serde_json::to_string(&revision)?);
             page_bytes += bytes.len();
             last = Some(revision.id);
@@ -148,12 +147,12 @@ impl Ledger {
         Ok(page)
     }
 
-    /// Like [`Self::revisions`], for those that are `wanted`. The callback must not call the store.
+    /// Like [`Self::revisions`], but filtered by `predicate`, which must not access the store.
     pub fn revisions_where(
         &self,
         before: Option<u64>,
         limit: usize,
-        wanted: &dyn Fn(&Revision) -> bool,
+        predicate: &dyn Fn(&Revision) -> bool,
     ) -> Result<(Vec<Revision>, bool), LedgerError> {
         let end = before.map_or_else(layout::revisions_end, layout::revision);
         let durable = self.published().revision();
@@ -164,7 +163,7 @@ impl Ledger {
         self.store
             .scan_back(&layout::revision(0), Some(&end), &mut |_, bytes| {
                 match serde_json::from_slice::<Revision>(bytes) {
-                    Ok(revision) if revision.id > durable || !wanted(&revision) => true,
+                    Ok(revision) if revision.id > durable || !predicate(&revision) => true,
                     Ok(_) if found.len() == limit || page_bytes > PAGE_BYTES => {
                         has_more = true;
                         false
@@ -186,7 +185,7 @@ impl Ledger {
         Ok((found, has_more))
     }
 
-    /// Lists the revisions after `after`, oldest first, until they have more than `max_bytes`.
+    /// Lists the revisions after `after`, oldest first, until their total size exceeds `max_bytes`.
     pub fn revisions_after(
         &self,
         after: u64,
@@ -209,15 +208,18 @@ impl Ledger {
         Ok(found)
     }
 
-    /// The changes of a revision whose resources are `wanted`. Reads no others, because there may be thousands.
+    /// Returns a revision's changes whose keys match `predicate`. Other changes are not read, because there may be thousands.
     pub fn changes_where(
         &self,
         revision: &Revision,
-        wanted: &dyn Fn(&Key) -> bool,
+        predicate: &dyn Fn(&Key) -> bool,
     ) -> Result<Vec<Changed>, LedgerError> {
         let _no_commit = self.inner.lock();
         let mut found = Vec::new();
-        for (at, _) in (0..).zip(&revision.changes).filter(|(_, c)| wanted(&c.key)) {
+        for (at, _) in (0..)
+            .zip(&revision.changes)
+            .filter(|(_, c)| predicate(&c.key))
+        {
             // A commit may have deleted the revision since it was read.
             if let Some(bytes) = self.store.get(&layout::change(revision.id, at))? {
                 found.push(self.changed(ChangeRecord::read(&bytes)?)?);
@@ -226,7 +228,7 @@ impl Ledger {
         Ok(found)
     }
 
-    /// The earlier form of all resources that have changed since revision `id`.
+    /// Returns all resources modified since revision `id`, as they were at that revision.
     pub fn resources_at(&self, id: u64) -> Result<EarlierResources, LedgerError> {
         let _no_commit = self.inner.lock();
         let mut earlier_records = BTreeMap::new();
@@ -243,14 +245,14 @@ impl Ledger {
         for (key, record) in earlier_records {
             let holder = record.as_ref().map(Record::holder);
             let spec = record
-                .map(|record| self.whole_spec(&key, record))
+                .map(|record| self.spec_with_assets(&key, record))
                 .transpose()?;
             resources.insert(key, spec.zip(holder));
         }
         Ok(EarlierResources { resources, revoked })
     }
 
-    /// What an undo of revision `id` needs, if that is stored.
+    /// Returns the data needed to undo revision `id`, or `None` if that revision is not stored.
     pub fn undo_history(&self, id: u64) -> Result<Option<UndoHistory>, LedgerError> {
         let _no_commit = self.inner.lock();
         let mut own = Vec::new();

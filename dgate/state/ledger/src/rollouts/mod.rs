@@ -1,8 +1,7 @@
-//! Rollouts in the ledger: the effects of the commands that start and move them. Whether a candidate is good is
-//! decided outside, so every copy of the ledger gets the same result.
+//! Plans the commands that start and control rollouts. A candidate's health is evaluated outside the ledger, so these transitions are deterministic on every replica.
 
-mod overtake;
 mod records;
+mod supersede;
 
 pub use super::command::Action;
 
@@ -27,10 +26,10 @@ pub(super) fn plan(
 ) -> Result<Planned, Rejection> {
     let command = match &entry.command {
         Command::Rollout(command) => RolloutCommand::clone(command),
-        _ => return overtake::plan(current, entry, has_documents),
+        _ => return supersede::plan(current, entry, has_documents),
     };
     let (mut planned, rollout) = match command {
-        RolloutCommand::Overtake => return overtake::plan(current, entry, has_documents),
+        RolloutCommand::Overtake => return supersede::plan(current, entry, has_documents),
         RolloutCommand::Start(settings) => start(
             current,
             entry,
@@ -55,7 +54,7 @@ pub(super) fn plan(
             action,
             figures,
         } => {
-            let mut rollout = steer(current, &entry, id, action)?;
+            let mut rollout = apply_action(current, &entry, id, action)?;
             if rollout.status == Status::Completed {
                 let specs = rollout.candidate.0.iter().cloned();
                 entry.change.ops = specs.map(|spec| Op::Restore(Box::new(spec))).collect();
@@ -130,7 +129,7 @@ fn start(
         failed_round: None,
         outbox: None,
     };
-    // Assets have their own limit. The record has them in base64.
+    // Exclude the base64-encoded assets, which have their own size limit.
     let assets = rollout.candidate.0.iter().filter_map(|spec| spec.assets());
     let size_of_assets: usize = assets.map(|assets| assets.contents.size()).sum();
     if to_bytes(&rollout).len() > MAX_SIZE + size_of_assets.div_ceil(3) * 4 {
@@ -151,8 +150,7 @@ fn start(
     Ok((planned, rollout))
 }
 
-/// The errors for changes that cannot be rolled out. Unchanged resources are accepted, so that the file of a whole
-/// namespace works for both `apply` and a rollout.
+/// Reports the changes that cannot be rolled out. Unchanged resources are accepted, so that the same file for a whole namespace works with both `apply` and a rollout.
 fn unsupported_changes(current: &State, planned: &Planned, namespace: &str) -> Vec<Diagnostic> {
     let next = planned.next_state.as_ref().unwrap_or(current);
     let resources = planned.changes.iter().filter_map(|Change { key, .. }| {
@@ -167,7 +165,7 @@ fn unsupported_changes(current: &State, planned: &Planned, namespace: &str) -> V
         };
         Some(Diagnostic::new(pointer, Span::NONE, detail))
     });
-    // Only the commit knows whether a document changes.
+    // Reject all documents, because only the commit can determine whether one changes.
     let documents = planned.documents.iter().map(|op| {
         let pointer = match op {
             DocumentOp::Put { pointer, .. } => pointer.as_str(),
@@ -192,8 +190,13 @@ fn why_unsupported(key: &Key, namespace: &str) -> Option<String> {
     })
 }
 
-/// The rollout after an action.
-fn steer(current: &State, entry: &Entry, id: u64, action: Action) -> Result<Rollout, Rejection> {
+/// Applies an action to a rollout and returns the updated rollout.
+fn apply_action(
+    current: &State,
+    entry: &Entry,
+    id: u64,
+    action: Action,
+) -> Result<Rollout, Rejection> {
     let rollout = current
         .rollouts()
         .get(&id)
@@ -240,7 +243,7 @@ fn steer(current: &State, entry: &Entry, id: u64, action: Action) -> Result<Roll
         Action::Advance { round, baseline } if round == rollout.round && running => {
             (end_step(&mut next, baseline), None)
         }
-        // An approval that was planned for a good candidate must not overrule the guard.
+        // A manual approval that assumed a healthy candidate must not override the guard.
         Action::Next { .. } if rollout.reason.is_some() => {
             let reason = rollout.reason.as_deref().unwrap_or_default();
             return Err(Rejection::Precondition(format!(

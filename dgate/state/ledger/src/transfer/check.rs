@@ -1,4 +1,4 @@
-//! Reads the copy of the state that another node has sent, and rejects the lines that cannot be installed.
+//! Parses and validates a state snapshot from another cluster node before it is installed.
 
 use super::{Line, Section, VERSION};
 use crate::record::DocumentRecord;
@@ -11,7 +11,7 @@ pub(super) fn unreadable(why: impl ToString) -> Unreadable {
     Unreadable::new("copy of the state", why)
 }
 
-/// Parses lines, and checks their order and their number.
+/// Parses snapshot lines and validates their order and count.
 #[derive(Default)]
 pub(super) struct LineParser {
     count: u64,
@@ -46,23 +46,23 @@ impl LineParser {
     }
 }
 
-/// The resource of a line.
-pub(super) fn spec_of(kind: &str, spec: &Json) -> Result<Spec, Unreadable> {
+/// Deserializes the resource in a snapshot line.
+pub(super) fn parse_spec(kind: &str, spec: &Json) -> Result<Spec, Unreadable> {
     let kind = Kind::parse(kind).ok_or_else(|| unreadable(format!("unknown kind `{kind}`")))?;
     Spec::stored(kind, &Node::from_json(spec))
         .map_err(|_| unreadable(format!("a {kind} is not valid in this release")))
 }
 
-/// The keys under which a document is found by its expiry and by its owner.
-pub(super) fn indexes_of(key: &[u8], record: &[u8]) -> Result<Vec<Vec<u8>>, LedgerError> {
+/// Returns a document's keys in the expiry and owner indexes.
+pub(super) fn index_keys(key: &[u8], record: &[u8]) -> Result<Vec<Vec<u8>>, LedgerError> {
     let key = layout::document_key(key).ok_or_else(|| unreadable("invalid key of a document"))?;
     let head = DocumentRecord::read_head(&key, record)?.head;
     Ok(head.indexes(&key).collect())
 }
 
 impl Ledger {
-    /// Returns a function that checks a copy line by line, after the position. It returns true for the last line.
-    /// [`Self::replace`] accepts a copy that has passed.
+    /// Returns a function that validates each snapshot line after the log position, and returns `true` for the last one. [`Self::replace`] accepts any snapshot that passes.
+    // Internal API, used by `dgate-cluster`.
     #[doc(hidden)]
     pub fn check_copy() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
         let mut parser = LineParser::default();
@@ -73,9 +73,9 @@ impl Ledger {
                 {
                     return Err(unreadable("invalid digest key").into());
                 }
-                Line::Resource { kind, spec, .. } => drop(spec_of(&kind, &spec)?),
+                Line::Resource { kind, spec, .. } => drop(parse_spec(&kind, &spec)?),
                 Line::Document { key, record } => {
-                    indexes_of(key.as_bytes(), record.as_bytes())?;
+                    index_keys(key.as_bytes(), record.as_bytes())?;
                 }
                 _ => {}
             }

@@ -1,8 +1,8 @@
-//! Copies the state to another node of a cluster: resources, documents and the history. A copy consists of
-//! lines of JSON and contains sensitive fields in clear text, so it only travels and rests encrypted.
+//! Transfers a snapshot of the resources, documents and history to another cluster node.
 //!
-//! The lines have a fixed order: the counters, resources and rollouts, and then documents, revisions, changes and
-//! sources, each in the order of their keys. `check` verifies a copy, and `replace` installs it.
+//! A snapshot is in JSON Lines format. It contains sensitive fields in plaintext, so it must be encrypted in transit and at rest.
+//!
+//! The lines have a fixed order: metadata, resources and rollouts, followed by documents, revisions, changes and sources, each in key order. `check` validates a snapshot, and `replace` installs it.
 
 mod check;
 mod replace;
@@ -26,7 +26,7 @@ const VERSION: u32 = 1;
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
-    /// Always the first one.
+    /// The ledger's metadata, which is always the first line.
     State {
         version: u32,
         revision: u64,
@@ -52,31 +52,31 @@ enum Line {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         manual_changes: Vec<ManualChange>,
     },
-    /// The key and the value as they are stored.
+    /// A document's raw store key and value.
     Document {
         key: String,
         record: String,
     },
     Revision(Revision),
     Rollout(Box<Rollout>),
-    /// A change of a revision, with its key after the common prefix.
+    /// One change in a revision. `number` is its store key without the prefix.
     Change {
         number: Vec<u8>,
         record: Box<ChangeRecord>,
     },
-    /// The source of a module, with the number of resources and changes that refer to it.
+    /// A module source with its reference count.
     Source {
         hash: String,
         text: String,
         records: u64,
     },
-    /// Always the last one, with the number of the others.
+    /// The last line, which contains the number of preceding lines.
     End {
         lines: u64,
     },
 }
 
-/// The parts of a copy that can be larger than the memory, in the order of their lines.
+/// The snapshot sections that may not fit in memory, in transfer order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Section {
     Documents,
@@ -119,13 +119,12 @@ impl Line {
     }
 }
 
-// For inner crates only.
+// Internal API, used by `dgate-cluster`.
 #[doc(hidden)]
 impl Ledger {
-    /// Copies the state at one moment, while writers go on. The first line is the position in the log of the cluster at
-    /// that moment. `write` returns false to stop.
+    /// Streams a point-in-time snapshot while writes continue. The first line is the snapshot's position in the cluster log. `write` can return `false` to stop early.
     pub fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
-        // Most of a large deletion is removed while other writers go on.
+        // Remove most tombstoned documents before taking the lock, which blocks writers.
         self.remove_deleted(Duration::MAX);
         let mut inner = self.inner.lock();
         self.finish_removal(&mut inner)?;
@@ -155,7 +154,7 @@ impl Ledger {
             proceed = proceed
                 && line(&Line::Resource {
                     kind: key.kind.singular().to_owned(),
-                    spec: stored.spec.to_whole_json(),
+                    spec: stored.spec.to_replicated_json(),
                     revision: stored.revision,
                     created_at: stored.created_at,
                     updated_at: stored.updated_at,
@@ -174,7 +173,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Copies documents and the history. Returns false if `line` has stopped it.
+    /// Streams the documents and history. Returns `false` if the callback stopped the transfer.
     fn copy_records(
         &self,
         records: &dyn Records,
@@ -183,7 +182,7 @@ impl Ledger {
         for section in Section::ALL {
             let mut pages = Pages::new(records, section.prefix());
             while let Some((key, value)) = pages.next_if(|_| true)? {
-                if !line(&self.line_of(records, section, &key, &value)?) {
+                if !line(&self.encode_line(records, section, &key, &value)?) {
                     return Ok(false);
                 }
             }
@@ -191,7 +190,7 @@ impl Ledger {
         Ok(true)
     }
 
-    fn line_of(
+    fn encode_line(
         &self,
         records: &dyn Records,
         section: Section,
@@ -210,7 +209,7 @@ impl Ledger {
             Section::Changes => {
                 let mut record: Box<ChangeRecord> =
                     serde_json::from_slice(value).map_err(unreadable)?;
-                convert_sensitive(&mut record, |place, text| self.codec.open(place, text))?;
+                convert_sensitive(&mut record, |context, text| self.codec.open(context, text))?;
                 let number = key[layout::CHANGES.len()..].to_vec();
                 Line::Change { number, record }
             }
@@ -226,12 +225,12 @@ impl Ledger {
         })
     }
 
-    /// The position in the log of the cluster that belongs to the stored state.
+    /// Returns the stored state's position in the cluster log.
     pub fn position(&self) -> Result<Option<Vec<u8>>, LedgerError> {
         Ok(self.store.get(layout::POSITION)?)
     }
 
-    /// Stores the counters and the digest key, which otherwise the first commit does.
+    /// Persists the ledger's metadata and digest key without waiting for the first commit.
     pub fn store_meta(&self) -> Result<(), LedgerError> {
         let inner = self.inner.lock();
         let mut batch = Batch::new();
@@ -239,7 +238,7 @@ impl Ledger {
         Ok(self.store.write(batch)?)
     }
 
-    /// Stores a position in the log at which nothing has changed.
+    /// Advances the stored log position for an entry that does not change the state.
     pub fn set_position(&self, position: Vec<u8>) -> Result<(), LedgerError> {
         let mut batch = Batch::new();
         batch.put(layout::POSITION, position).set_urgent();
@@ -247,7 +246,7 @@ impl Ledger {
     }
 }
 
-/// Opens or seals the sensitive fields of a change. `convert` gets the place and the text of each.
+/// Encrypts or decrypts a change's sensitive fields. `convert` receives each field's encryption context and value.
 fn convert_sensitive(
     change: &mut ChangeRecord,
     convert: impl Fn(&str, &str) -> Result<String, Unreadable>,

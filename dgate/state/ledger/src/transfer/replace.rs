@@ -1,10 +1,8 @@
-//! Replaces the state by the copy that another node has sent, with little memory.
+//! Installs a state snapshot from another cluster node with bounded memory.
 //!
-//! Documents and the history are merged into the store in small batches: both sides are in the order of their keys, so
-//! each record is kept, overwritten or deleted when its turn comes. A document that is in both states is never missing.
-//! The last batch has the configuration, the counters and the position. Until then, the old configuration is intact.
+//! The snapshot and the store are both sorted by key, so documents and history are merged in small batches that keep, overwrite or delete each record. A document that exists in both states stays readable throughout. The old configuration remains intact until the final batch writes the new one with the metadata and log position.
 
-use super::check::{LineParser, indexes_of, spec_of, unreadable};
+use super::check::{LineParser, index_keys, parse_spec, unreadable};
 use super::{Line, Section, convert_sensitive};
 use crate::pages::{PAGE, Pages, Record};
 use crate::record::Meta;
@@ -20,11 +18,11 @@ use std::sync::Arc;
 const SYNC_EVERY: u64 = 8;
 
 impl Ledger {
-    /// Replaces the state and the history by a copy. `lines` start after the position.
+    /// Replaces the state and history with a snapshot. `lines` must start after the log position.
     ///
     /// # Errors
-    /// The store may then have documents and revisions of both states. The caller must repeat the call before it applies
-    /// anything, also after a crash.
+    /// After an error or a crash, the store may contain documents and revisions from both states. The caller must retry before applying any entry.
+    // Internal API, used by `dgate-cluster`.
     #[doc(hidden)]
     pub fn replace(
         &self,
@@ -77,7 +75,7 @@ impl Ledger {
         batch.put(layout::POSITION, position);
         self.store.write(batch)?;
         self.store.sync()?;
-        self.find_authors(&mut state);
+        self.backfill_authors(&mut state);
         inner.meta = meta;
         inner.validators.clear();
         let state = Arc::new(state);
@@ -105,7 +103,7 @@ impl Ledger {
                 updated_by,
                 manual_changes,
             } => {
-                let spec = spec_of(&kind, &spec)?;
+                let spec = parse_spec(&kind, &spec)?;
                 let key = spec.key();
                 state.insert(spec, revision, created_at, updated_at);
                 state.set_file(&key, file);
@@ -114,8 +112,8 @@ impl Ledger {
                 state.set_manual_changes(&key, manual_changes);
                 if let Some(stored) = state.get(&key) {
                     let mut record = self.codec.record(stored);
-                    // The source has its own line, which counts this record.
-                    Sources::new(&*self.store).take_out(&mut record);
+                    // Discard the source, which arrives on its own line with a reference count that includes this record.
+                    Sources::new(&*self.store).extract(&mut record);
                     merge.last.put(layout::resource(&key), to_bytes(&record));
                 }
                 None
@@ -127,7 +125,9 @@ impl Ledger {
             Line::Document { record, .. } => Some(record.into_bytes()),
             Line::Revision(revision) => Some(to_bytes(&revision)),
             Line::Change { mut record, .. } => {
-                convert_sensitive(&mut record, |place, text| Ok(self.codec.seal(place, text)))?;
+                convert_sensitive(&mut record, |context, text| {
+                    Ok(self.codec.seal(context, text))
+                })?;
                 Some(to_bytes(&record))
             }
             Line::Source {
@@ -149,16 +149,16 @@ impl Ledger {
     }
 }
 
-/// Makes the sections of the store equal to the records that it gets.
+/// Merges sorted records into the store, deleting stored records that the input does not contain.
 struct Merge<'a> {
     store: &'a dyn Store,
-    /// The stored records whose turn has not come.
+    /// Cursors over the stored records that have not been compared yet.
     old: VecDeque<(Section, Pages<'a>)>,
     batch: Batch,
     /// The bytes that `batch` deletes.
     deleted: usize,
     batches: u64,
-    /// The writes that must wait for the new configuration.
+    /// The final batch, which is committed together with the new configuration.
     last: Batch,
 }
 
@@ -176,7 +176,7 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Whether the records with this prefix are merged. Expiries follow their documents.
+    /// Returns whether the merge handles keys with this prefix. The expiry index is updated along with the documents.
     fn covers(prefix: &[u8]) -> bool {
         let mut sections = Section::ALL.into_iter();
         prefix == layout::expiries_until(0).0 || sections.any(|section| section.prefix() == prefix)
@@ -194,7 +194,7 @@ impl<'a> Merge<'a> {
             None => {}
         }
         if section == Section::Documents {
-            for at in indexes_of(&key, &value)? {
+            for at in index_keys(&key, &value)? {
                 self.batch.put(at, "");
             }
         }
@@ -202,12 +202,12 @@ impl<'a> Merge<'a> {
         self.write_if_full()
     }
 
-    /// Deletes the stored records before a key, or all that are left.
+    /// Deletes the unmatched stored records before `end`, or all of them if `end` is `None`.
     fn delete_before(&mut self, end: Option<(Section, &[u8])>) -> Result<(), LedgerError> {
         while let Some((section, pages)) = self.old.front_mut() {
             let section = *section;
             match pages.next_if(|old| end.is_none_or(|end| (section, old) < end))? {
-                // The old configuration may need it.
+                // Defer deleting sources, because the old configuration may still need them.
                 Some((key, _)) if section == Section::Sources => {
                     self.last.delete(key);
                 }
@@ -226,7 +226,7 @@ impl<'a> Merge<'a> {
 
     fn delete_indexes(&mut self, section: Section, old: &Record) -> Result<(), LedgerError> {
         if section == Section::Documents {
-            for at in indexes_of(&old.0, &old.1)? {
+            for at in index_keys(&old.0, &old.1)? {
                 self.batch.delete(at);
             }
         }
@@ -245,7 +245,7 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
-    /// Writes the rest, and returns the last batch.
+    /// Flushes pending writes and returns the final batch.
     fn finish(mut self) -> Result<Batch, LedgerError> {
         self.delete_before(None)?;
         self.store.write(self.batch)?;

@@ -1,12 +1,12 @@
-//! The operations of a changeset on documents: their checks, and their part of the batch.
+//! Validates a changeset's document operations and converts them to store writes.
 
 mod owners;
 
-use super::change::MAX_NAMED;
+use super::change::MAX_LISTED;
 use super::documents::{MAX_DATA, StoredDocument};
 use super::plan::{DeletedContainer, DocumentOp, WriteMode, check_preconditions};
 use super::record::{DocumentHead, DocumentRecord, Versions};
-use super::rejection::Foreign;
+use super::rejection::OwnershipConflict;
 use super::removal::RemovalBatch;
 use super::{Change, Command, Entry, Ledger, Rejection, layout};
 use dgate_core::json_schema::can_explain;
@@ -23,18 +23,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// What a changeset does to documents.
+/// The pending document changes of a changeset.
 #[derive(Default)]
 pub(super) struct DocumentChanges {
     documents: BTreeMap<Key, Versions>,
-    /// The prefixes of deleted namespaces and collections with more documents than one batch deletes.
-    pub(super) marked: Vec<Vec<u8>>,
+    /// The key prefixes of deleted namespaces and collections that are too large for one batch and need a tombstone.
+    pub(super) tombstoned: Vec<Vec<u8>>,
     /// The value of the counter after an increment.
     pub(super) counter: Option<i64>,
     /// The warnings for documents that their owner no longer declares.
-    pub(super) kept: Vec<Warning>,
-    /// Keys in the index of the owner whose documents are gone.
-    unindexed: Vec<Vec<u8>>,
+    pub(super) retention_warnings: Vec<Warning>,
+    /// Stale owner index entries to delete.
+    stale_index_keys: Vec<Vec<u8>>,
 }
 
 /// Applies the operations of a changeset to documents.
@@ -48,8 +48,8 @@ pub(super) struct Writes<'a> {
     written: DocumentChanges,
     errors: Vec<Diagnostic>,
     author: Option<Arc<str>>,
-    /// The documents of other owners.
-    owned: Vec<Foreign>,
+    /// Documents in the input that belong to other owners.
+    ownership_conflicts: Vec<OwnershipConflict>,
 }
 
 impl<'a> Writes<'a> {
@@ -69,7 +69,7 @@ impl<'a> Writes<'a> {
             written: DocumentChanges::default(),
             errors: Vec::new(),
             author: entry.change.updated_by(),
-            owned: Vec::new(),
+            ownership_conflicts: Vec::new(),
         }
     }
 
@@ -90,7 +90,7 @@ impl<'a> Writes<'a> {
                     let key =
                         Key::document(&document.namespace, &document.collection, &document.id);
                     self.put_document(*document, &pointer, mode)?;
-                    self.restore_holder(key)?;
+                    self.restore_ownership(key)?;
                 }
                 DocumentOp::Delete(key) => self.delete(key)?,
             }
@@ -99,15 +99,15 @@ impl<'a> Writes<'a> {
             let (key, increment) = &**counter;
             self.increment(key, increment)?;
         }
-        if !self.owned.is_empty() {
-            return Err(Rejection::owned(&self.owned));
+        if !self.ownership_conflicts.is_empty() {
+            return Err(Rejection::owned(&self.ownership_conflicts));
         }
         if !self.errors.is_empty() {
             return Err(Rejection::Invalid(self.errors));
         }
-        let mut portion = RemovalBatch::default();
+        let mut batch_size = RemovalBatch::default();
         for emptied in emptied {
-            self.delete_contents(emptied, &mut portion)?;
+            self.delete_contents(emptied, &mut batch_size)?;
         }
         Ok(self.written)
     }
@@ -128,7 +128,7 @@ impl<'a> Writes<'a> {
         })
     }
 
-    /// Like [`Self::versions`], if the document meets the preconditions of the changeset.
+    /// Like [`Self::versions`], but also checks the changeset's preconditions.
     fn writable(&self, key: &Key) -> Result<Versions, Rejection> {
         let versions = self.versions(key)?;
         let version = versions
@@ -177,14 +177,14 @@ impl<'a> Writes<'a> {
             && (is_unchanged || claim.as_ref().is_some_and(|claim| claim.is_unchanged))
         {
             if let Some(claim) = claim {
-                self.hand_over(key, versions, Some(claim.owner));
+                self.set_ownership(key, versions, Some(claim.owner));
             }
             return Ok(());
         }
         let Some(ttl) = self.validate(&document, &data, pointer) else {
             return Ok(());
         };
-        // A restored document may be older than the `ttl` of its collection.
+        // A restored document may have been written before its collection had a `ttl`.
         let ttl = ttl.filter(|_| self.restored_authorship(&key).is_none());
         let expires_at = document.expires_at.or_else(|| self.expiry_after(ttl?));
         let head = self.store(key, versions, data, expires_at);
@@ -228,7 +228,7 @@ impl<'a> Writes<'a> {
         self.entry.at.checked_add(ttl.try_into().ok()?)
     }
 
-    /// Notes the next version of a document, which keeps its owner. Returns its metadata.
+    /// Stages the next version of a document, preserving its owner. Returns the new metadata.
     fn store(
         &mut self,
         key: Key,
@@ -271,7 +271,7 @@ impl<'a> Writes<'a> {
         pointer: &str,
     ) -> Option<Option<Duration>> {
         let mut report = |path: &str, detail: String| {
-            // An error may repeat all the data, and there may be many errors.
+            // Truncate the message, because each of many errors may quote the whole document.
             let error = Diagnostic::new(format!("{pointer}{path}"), Span::NONE, shortened(detail));
             self.errors.push(error);
         };
@@ -297,7 +297,7 @@ impl<'a> Writes<'a> {
             report("/data", detail);
             return None;
         }
-        // The record of a plugin has no collection.
+        // Plugin records have no collection resource.
         let Some(stored) = stored else {
             return Some(None);
         };
@@ -344,7 +344,7 @@ impl<'a> Writes<'a> {
     fn delete(&mut self, key: Key) -> Result<(), Rejection> {
         let versions = self.writable(&key)?;
         if versions.current.is_none() {
-            // A restore deletes what the configuration file may have created.
+            // A restore deletes documents that the configuration file may or may not have created.
             if self.entry.options.identity.is_some() {
                 return Ok(());
             }
@@ -360,7 +360,7 @@ impl<'a> Writes<'a> {
     fn delete_contents(
         &mut self,
         emptied: &DeletedContainer,
-        portion: &mut RemovalBatch,
+        batch_size: &mut RemovalBatch,
     ) -> Result<(), Rejection> {
         let container = &emptied.key;
         let collection = (container.kind == Kind::Collection).then_some(&*container.name);
@@ -376,10 +376,10 @@ impl<'a> Writes<'a> {
                 }
                 if !emptied.cascade && record.is_live(self.entry.at) {
                     live_keys.push(key);
-                } else if portion.is_full() {
+                } else if batch_size.is_full() {
                     has_more = true;
                 } else {
-                    portion.add(bytes);
+                    batch_size.add(bytes);
                     // A dry run shows the data.
                     let record = if self.entry.options.dry_run {
                         DocumentRecord::read(&key, bytes)?
@@ -391,7 +391,7 @@ impl<'a> Writes<'a> {
                 Ok(if emptied.cascade {
                     !has_more
                 } else {
-                    live_keys.len() <= MAX_NAMED
+                    live_keys.len() <= MAX_LISTED
                 })
             })?;
         if !live_keys.is_empty() {
@@ -402,7 +402,7 @@ impl<'a> Writes<'a> {
         }
         self.written.documents.extend(deleted);
         if has_more {
-            self.written.marked.push(prefix);
+            self.written.tombstoned.push(prefix);
         }
         Ok(())
     }
@@ -458,7 +458,7 @@ impl DocumentChanges {
     }
 
     pub(super) fn write(&self, batch: &mut Batch) {
-        for index_key in &self.unindexed {
+        for index_key in &self.stale_index_keys {
             batch.delete(index_key.as_slice());
         }
         for (key, Versions { stored, current }) in &self.documents {

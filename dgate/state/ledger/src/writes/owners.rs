@@ -1,29 +1,30 @@
-//! The owners of documents. A document keeps its stored data until the files of its owner have new data, and is never
-//! deleted because it has left them.
+//! Document ownership for `apply --owner`.
+//!
+//! An owner only overwrites a document when its declared data changes. A document that is no longer declared becomes unowned, and is never deleted.
 
 use super::{Versions, Writes};
-use crate::change::MAX_NAMED;
+use crate::change::MAX_LISTED;
 use crate::plan::DocumentOp;
 use crate::record::DocumentHead;
-use crate::rejection::Foreign;
+use crate::rejection::OwnershipConflict;
 use crate::{PAGE_BYTES, Rejection, layout};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Document, Key, Kind, Owner, Ownership};
 use serde_json::{Value as Json, json};
 use std::collections::HashSet;
 
-/// What a document takes in a batch beside its data, in bytes.
+/// A document's overhead in a batch, in addition to its data, in bytes.
 const OVERHEAD: usize = 512;
 
-/// A document in the files of an owner.
+/// An owner's declaration of a document.
 pub(super) struct Claim {
     pub(super) owner: Owner,
-    /// Whether files had the same document before.
+    /// Whether the declaration is the same as the previous one.
     pub(super) is_unchanged: bool,
 }
 
 impl Writes<'_> {
-    /// Compares a document with its last declaration, if the changeset has an owner. `existing` is the stored one.
+    /// Compares a document with its previous declaration, if the changeset has an owner. `existing` is the stored metadata.
     pub(super) fn claim(
         &mut self,
         key: &Key,
@@ -38,12 +39,13 @@ impl Writes<'_> {
             && other != name
             && !options.take
         {
-            self.owned.push(Foreign::new(key, other, pointer));
+            self.ownership_conflicts
+                .push(OwnershipConflict::new(key, other, pointer));
         }
         let mut json = json!(document);
         let last = holder.declared(Kind::Document);
         let declared = self.state.declaration(&json, last);
-        // The configuration file has the digest of the text as it was written, maybe without the namespace.
+        // The configuration file's digest covers the document as written, which may omit the default namespace.
         let mut without_namespace = || {
             if key.namespace == "default"
                 && let Json::Object(fields) = &mut json
@@ -63,7 +65,7 @@ impl Writes<'_> {
     }
 
     /// Changes only the owner of a stored document.
-    pub(super) fn hand_over(&mut self, key: Key, versions: Versions, owner: Option<Owner>) {
+    pub(super) fn set_ownership(&mut self, key: Key, versions: Versions, owner: Option<Owner>) {
         let Some(existing) = versions
             .current
             .as_ref()
@@ -78,8 +80,8 @@ impl Writes<'_> {
         head.file = None;
     }
 
-    /// Gives a document that a restore has named to its holder in the backup.
-    pub(super) fn restore_holder(&mut self, key: Key) -> Result<(), Rejection> {
+    /// Restores a document's ownership from the backup.
+    pub(super) fn restore_ownership(&mut self, key: Key) -> Result<(), Rejection> {
         let identity = self.entry.options.identity.as_ref();
         let Some(identity) = identity.filter(|identity| identity.holder(&key).is_some()) else {
             return Ok(());
@@ -88,7 +90,7 @@ impl Writes<'_> {
         let Some(existing) = &versions.current else {
             return Ok(());
         };
-        let Some(holder) = identity.restored_holder(&key, &existing.head.holder()) else {
+        let Some(holder) = identity.restored_ownership(&key, &existing.head.holder()) else {
             return Ok(());
         };
         let written = self.written.documents.get_mut(&key);
@@ -108,8 +110,7 @@ impl Writes<'_> {
         Ok(())
     }
 
-    /// Takes the owner from its documents that the changeset lacks. One changeset rewrites at most [`PAGE_BYTES`] for
-    /// this, and the next one goes on.
+    /// Releases ownership of the documents that the changeset no longer declares. At most [`PAGE_BYTES`] are rewritten per changeset, and the next changeset continues.
     pub(super) fn release_undeclared(&mut self, ops: &[DocumentOp]) -> Result<(), Rejection> {
         let options = &self.entry.options;
         let Some(name) = options.owner.as_deref() else {
@@ -128,38 +129,44 @@ impl Writes<'_> {
                 .as_ref()
                 .filter(|existing| is_own(&existing.head))
             else {
-                // An expired document may count again for an entry with an earlier time.
+                // Keep an expired document indexed, because an entry with an earlier timestamp may see it as live.
                 if !versions.stored.is_some_and(|stored| is_own(&stored.head)) {
-                    self.written.unindexed.push(layout::owned(name, &key));
+                    self.written
+                        .stale_index_keys
+                        .push(layout::owned(name, &key));
                 }
                 continue;
             };
             if let Some(scope) = &options.scope {
-                scope.may_run(name, &key).map_err(Rejection::Forbidden)?;
+                scope
+                    .check_owner_access(name, &key)
+                    .map_err(Rejection::Forbidden)?;
             }
             if bytes > PAGE_BYTES {
                 break;
             }
             bytes += existing.data.len() + OVERHEAD;
             released += 1;
-            if released <= MAX_NAMED {
+            if released <= MAX_LISTED {
                 let detail = format!(
                     "no longer declared by `{name}`, but kept because it is a document: it now belongs to nobody"
                 );
                 let key = key.clone();
-                self.written.kept.push(Warning { key, detail });
+                self.written
+                    .retention_warnings
+                    .push(Warning { key, detail });
             }
-            self.hand_over(key, versions, None);
+            self.set_ownership(key, versions, None);
         }
-        if released > MAX_NAMED
-            && let Some(last) = self.written.kept.last_mut()
+        if released > MAX_LISTED
+            && let Some(last) = self.written.retention_warnings.last_mut()
         {
-            last.detail += &format!(", and so do {} more documents", released - MAX_NAMED);
+            last.detail += &format!(", and so do {} more documents", released - MAX_LISTED);
         }
         Ok(())
     }
 
-    /// The documents in the index of an owner that the operations do not write.
+    /// Returns the documents in an owner's index that `ops` do not write.
     fn undeclared(&self, owner: &str, ops: &[DocumentOp]) -> Result<Vec<Key>, Rejection> {
         let prefix = layout::owned_by(owner);
         let mut undeclared = Vec::new();

@@ -1,8 +1,6 @@
-//! Lets backups read the documents of one moment at their own pace, without making writers wait for them.
+//! Gives backups a consistent snapshot of the documents, without a slow backup blocking writers.
 //!
-//! A reader goes through the documents in key order, and skips those that a later changeset has written. A write that
-//! replaces or deletes a document ahead of the reader puts the old version into a queue, which the reader empties first.
-//! So the reader gets each document of its moment once. If its queue grows too large, the reader fails.
+//! A reader scans documents in key order, and skips any written after its snapshot. When a write replaces or deletes a document that the reader has not reached, it pushes the old version onto a queue, which the reader drains first. The reader therefore sees each document in its snapshot exactly once. It fails if the queue grows too large.
 
 use super::layout;
 use super::pages::{PAGE, Record, Records};
@@ -13,13 +11,13 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Maximum size of the queue of a reader in bytes.
+/// The maximum size of a reader's queue in bytes.
 const MAX_QUEUE_BYTES: usize = 64 << 20;
 
-/// Above this size of a queue in bytes, the removal of deleted documents pauses.
+/// The queue size in bytes above which the background removal of deleted documents pauses.
 const BUSY_QUEUE_BYTES: usize = 8 << 20;
 
-/// The memory that a record takes beside its key and its value.
+/// A record's memory overhead in addition to its key and value.
 const OVERHEAD: usize = 96;
 
 /// The open readers of a store. The lock is held while a reader scans a page, and while documents are written.
@@ -27,9 +25,9 @@ const OVERHEAD: usize = 96;
 pub(super) struct Readers(Mutex<BTreeMap<u64, Reader>>);
 
 struct Reader {
-    /// The last changeset of its moment.
+    /// The last changeset included in the snapshot.
     applied: u64,
-    /// The first key that it has not scanned. `None` at the end.
+    /// The next key to scan, or `None` once the scan is complete.
     next: Option<Vec<u8>>,
     queue: VecDeque<Record>,
     queue_bytes: usize,
@@ -37,7 +35,7 @@ struct Reader {
 }
 
 impl Readers {
-    /// Adds a reader for the moment after a changeset, and returns its id. No write of documents may be under way.
+    /// Opens a reader for the state after changeset `applied`, and returns its ID. No document write may be in progress.
     pub(super) fn open(&self, applied: u64) -> u64 {
         let mut readers = self.0.lock();
         let id = readers.last_key_value().map_or(0, |(id, _)| id + 1);
@@ -56,14 +54,14 @@ impl Readers {
         self.0.lock().remove(&id);
     }
 
-    /// Lets all readers fail, because the state of another node replaces theirs.
+    /// Fails all readers because a snapshot from another node is replacing the state.
     pub(super) fn interrupt(&self) {
         for reader in self.0.lock().values_mut() {
             reader.fail(BackupError::Replaced);
         }
     }
 
-    /// Whether deletions that can wait should do so.
+    /// Returns whether a reader's queue is so large that background removal should pause.
     pub(super) fn are_busy(&self) -> bool {
         let readers = self.0.lock();
         readers
@@ -71,7 +69,7 @@ impl Readers {
             .any(|reader| reader.queue_bytes > BUSY_QUEUE_BYTES)
     }
 
-    /// Lets `write` write a batch, and gives the readers the documents that it replaces.
+    /// Writes a batch with `write`, and queues the overwritten documents for the readers that need them.
     pub(super) fn around_write(
         &self,
         store: &dyn Store,
@@ -97,12 +95,14 @@ impl Readers {
         }
         write(batch)?;
         for record in &replaced {
-            readers.values_mut().for_each(|reader| reader.keep(record));
+            readers
+                .values_mut()
+                .for_each(|reader| reader.queue_old_version(record));
         }
         Ok(())
     }
 
-    /// The next documents of a reader, which may be none. `None` at the end.
+    /// Returns a reader's next page, which may be empty, or `None` at the end.
     pub(super) fn page(
         &self,
         id: u64,
@@ -127,7 +127,7 @@ impl Readers {
         let applied = reader.applied;
         drop(readers);
         let mut records = Vec::from(page.records);
-        records.retain(|record| !is_later(record, applied));
+        records.retain(|record| !is_newer_than(record, applied));
         Ok(Some(records))
     }
 }
@@ -139,8 +139,8 @@ impl Reader {
     }
 
     /// Queues a replaced document, if the reader needs it.
-    fn keep(&mut self, record: &Record) {
-        if !self.is_before(&record.0) || is_later(record, self.applied) {
+    fn queue_old_version(&mut self, record: &Record) {
+        if !self.is_before(&record.0) || is_newer_than(record, self.applied) {
             return;
         }
         self.queue_bytes += size(record);
@@ -175,8 +175,8 @@ fn size((key, value): &Record) -> usize {
     OVERHEAD + key.len() + value.len()
 }
 
-/// Whether a changeset after `applied` has written a document. An unreadable one is not, so that its reader reports it.
-fn is_later((store_key, bytes): &Record, applied: u64) -> bool {
+/// Returns whether a document was written after changeset `applied`. Returns `false` for a corrupt record, so that the reader reports it.
+fn is_newer_than((store_key, bytes): &Record, applied: u64) -> bool {
     let Some(key) = layout::document_key(store_key) else {
         return false;
     };

@@ -1,4 +1,4 @@
-//! What an ordinary change does to the rollouts of its resources. It ends them, because it is newer.
+//! Ends active rollouts when an ordinary change supersedes them by modifying the same resources.
 
 use crate::plan::{self, Deletions, HasDocuments};
 use crate::{Change, Entry, Planned, Rejection};
@@ -21,13 +21,13 @@ pub(super) fn plan(
     for rollout in current.active_rollouts() {
         let own: BTreeSet<Key> = rollout.keys().collect();
         let namespace = Key::namespace(&rollout.settings.namespace);
-        // A new owner alone does not concern the rollout.
+        // A change of ownership alone does not affect the rollout.
         let is_edited =
             |key: &Key| current.get(key).map(|s| &s.spec) != next.get(key).map(|s| &s.spec);
-        let overtakes = |c: &&Change| {
+        let supersedes = |c: &&Change| {
             (own.contains(&c.key) && is_edited(&c.key)) || (c.op == "delete" && c.key == namespace)
         };
-        let Some(Change { op, key }) = planned.changes.iter().find(overtakes) else {
+        let Some(Change { op, key }) = planned.changes.iter().find(supersedes) else {
             continue;
         };
         let mut ended = Rollout::clone(rollout);
@@ -44,7 +44,7 @@ pub(super) fn plan(
             planned.warnings.push(Warning {
                 key: key.clone(),
                 detail: format!(
-                    "this change ends rollout {}, which has another version of it: start that rollout again if it is still wanted",
+                    "this change ends rollout {}, which modifies the same resource: start that rollout again if it is still needed",
                     rollout.id
                 ),
             });
@@ -56,7 +56,7 @@ pub(super) fn plan(
     Ok(planned)
 }
 
-/// Whether a state has all changes of a rollout.
+/// Returns whether `state` already contains all of a rollout's changes.
 fn is_live(rollout: &Rollout, state: &State) -> bool {
     let mut specs = rollout.candidate.0.iter();
     specs.all(|spec| state.get(&spec.key()).is_some_and(|s| s.spec == *spec))
