@@ -34,6 +34,7 @@ mod authors;
 mod backup_readers;
 mod change;
 pub mod clock;
+mod collection_schema;
 mod command;
 mod commit;
 mod documents;
@@ -87,11 +88,11 @@ pub use scope::Grant;
 pub use scope::Scope;
 
 use arc_swap::ArcSwap;
+use collection_schema::SchemaCache;
 use dgate_core::BoxFuture;
 use dgate_model::figures::Figures;
-use dgate_model::resource::{FileDigest, Key, KeyRing, Kind, State, Stored};
+use dgate_model::resource::{FileDigest, Key, KeyRing, Kind, State};
 use dgate_store::{Batch, MemoryStore, Store, StoreError};
-use jsonschema::Validator;
 use layout::{FORMAT, META, RESOURCES};
 use parking_lot::Mutex;
 use record::{Meta, Record};
@@ -138,7 +139,7 @@ struct Inner {
     /// The declarations of this node's configuration file when it was last applied.
     file: Arc<BTreeMap<Key, FileDigest>>,
     /// Cached schema validators by collection, compiled on first use.
-    validators: HashMap<Key, (Arc<Stored>, Option<Arc<Validator>>)>,
+    validators: SchemaCache,
 }
 
 /// Called for each key and value. An error ends the scan.

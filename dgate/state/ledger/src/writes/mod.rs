@@ -3,22 +3,21 @@
 mod owners;
 
 use super::change::MAX_LISTED;
+use super::collection_schema::{CollectionSchema, SchemaCache};
 use super::documents::{MAX_DATA, StoredDocument};
 use super::plan::{DeletedContainer, DocumentOp, WriteMode, check_preconditions};
 use super::record::{DocumentHead, DocumentRecord, Versions};
 use super::rejection::OwnershipConflict;
 use super::removal::RemovalBatch;
 use super::{Change, Command, Entry, Ledger, Rejection, layout};
-use dgate_core::json_schema::can_explain;
-use dgate_model::config::{Diagnostic, Span, join, shortened};
+use dgate_model::config::{Diagnostic, Span, shortened};
 use dgate_model::problem::Warning;
 use dgate_model::resource::PLUGIN_RECORDS;
 use dgate_model::resource::{
-    Authorship, Document, Increment, Key, Kind, MissingResource, Spec, State, Stored,
+    Authorship, Document, Increment, Key, Kind, MissingResource, Spec, State,
 };
 use dgate_store::Batch;
-use jsonschema::Validator;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
@@ -40,7 +39,7 @@ pub(super) struct DocumentChanges {
 /// Applies the operations of a changeset to documents.
 pub(super) struct Writes<'a> {
     ledger: &'a Ledger,
-    validators: &'a mut HashMap<Key, (Arc<Stored>, Option<Arc<Validator>>)>,
+    validators: &'a mut SchemaCache,
     /// The state after the changeset.
     state: &'a State,
     entry: &'a Entry,
@@ -55,7 +54,7 @@ pub(super) struct Writes<'a> {
 impl<'a> Writes<'a> {
     pub(super) fn new(
         ledger: &'a Ledger,
-        validators: &'a mut HashMap<Key, (Arc<Stored>, Option<Arc<Validator>>)>,
+        validators: &'a mut SchemaCache,
         state: &'a State,
         entry: &'a Entry,
         index: u64,
@@ -314,29 +313,20 @@ impl<'a> Writes<'a> {
             .filter(|(compiled_from, _)| Arc::ptr_eq(compiled_from, stored))
             .map(|(_, validator)| validator.clone());
         let validator = cached.unwrap_or_else(|| {
-            // The schema was validated when the collection was written.
-            let compiled = collection.validator().unwrap_or_default().map(Arc::new);
+            let compiled = CollectionSchema::compile(collection).map(Arc::new);
             self.validators
                 .insert(key, (stored.clone(), compiled.clone()));
             compiled
         });
-        let Some(validator) = validator.filter(|v| !v.is_valid(&document.data)) else {
+        let Some(validator) = validator else {
             return Some(ttl);
         };
-        if !collection
-            .schema
-            .as_ref()
-            .is_some_and(|schema| can_explain(schema, &document.data))
-        {
-            report(
-                "/data",
-                format!("does not match the schema of collection `{name}`"),
-            );
-            return None;
+        let violations = validator.violations(collection, document);
+        if violations.is_empty() {
+            return Some(ttl);
         }
-        for error in validator.iter_errors(&document.data) {
-            let path = format!("{}{}", join("", "data"), error.instance_path().as_str());
-            report(&path, format!("{error} (schema of collection `{name}`)"));
+        for violation in violations {
+            report(&violation.pointer, violation.detail);
         }
         None
     }

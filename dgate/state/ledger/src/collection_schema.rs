@@ -1,0 +1,66 @@
+//! Validates documents against their collection's JSON Schema.
+
+use dgate_core::json_schema::{RecursionGuard, can_explain};
+use dgate_model::resource::{Collection, Document, Key, Stored};
+use jsonschema::Validator;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Compiled schemas by collection, each with the resource version that it was compiled from.
+pub(crate) type SchemaCache = HashMap<Key, (Arc<Stored>, Option<Arc<CollectionSchema>>)>;
+
+/// A collection's compiled schema.
+pub(crate) struct CollectionSchema {
+    validator: Validator,
+    guard: RecursionGuard,
+}
+
+/// A part of a document that does not match the schema.
+pub(crate) struct Violation {
+    pub(crate) pointer: String,
+    pub(crate) detail: String,
+}
+
+impl CollectionSchema {
+    /// Returns `None` if the collection has no schema.
+    pub(crate) fn compile(collection: &Collection) -> Option<Self> {
+        Some(Self {
+            guard: RecursionGuard::new(collection.schema.as_ref()?),
+            // The schema was validated when the collection was written.
+            validator: collection.validator().unwrap_or_default()?,
+        })
+    }
+
+    /// Validates a document. The result is empty if the document is valid.
+    pub(crate) fn violations(
+        &self,
+        collection: &Collection,
+        document: &Document,
+    ) -> Vec<Violation> {
+        let name = &document.collection;
+        let data = &document.data;
+        let whole_document = |problem: &str| {
+            vec![Violation {
+                pointer: "/data".to_owned(),
+                detail: format!("{problem} the schema of collection `{name}`"),
+            }]
+        };
+        let violations = self.guard.run(data, || {
+            if self.validator.is_valid(data) {
+                return Vec::new();
+            }
+            let schema = collection.schema.as_ref();
+            if !schema.is_some_and(|schema| can_explain(schema, data)) {
+                return whole_document("does not match");
+            }
+            self.validator
+                .iter_errors(data)
+                .map(|error| Violation {
+                    pointer: format!("/data{}", error.instance_path().as_str()),
+                    detail: format!("{error} (schema of collection `{name}`)"),
+                })
+                .collect()
+        });
+        violations.unwrap_or_else(|| whole_document("is nested too deeply for"))
+    }
+}
