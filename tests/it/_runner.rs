@@ -1,7 +1,6 @@
-//! Ends a plain `cargo test` of the whole suite with the command that works.
+//! Aborts a plain `cargo test` of the whole suite and prints the command to use instead.
 //!
-//! Metrics, the log and limits of descriptors belong to a process, so each test needs its own. The underscore makes this
-//! module run first. A run with a filter, such as `cargo test -p dgate-tests docs`, does not include it.
+//! Metrics, the log and file descriptor limits are process-wide, so each test needs its own process. The underscore makes this module run first. A filtered run, such as `cargo test -p dgate-tests docs`, skips it.
 
 use std::io::Write;
 

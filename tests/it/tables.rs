@@ -35,7 +35,7 @@ pub(crate) async fn responds(gateway: &TestGateway, rows: Value) {
     }
 }
 
-/// Checks rows of a `config`, the pointer of its error and a part of the text. A row without a pointer is a warning.
+/// Checks rows of a `config`, its error's JSON pointer and a message fragment. A row without a pointer expects a warning.
 pub(crate) async fn diagnoses(plugin: &str, rows: Value) {
     let gateway = TestGateway::start(json!({}));
     let closed = ClosedPort::new();
@@ -52,7 +52,7 @@ pub(crate) async fn diagnoses(plugin: &str, rows: Value) {
         if let Some(at) = row[1].as_str() {
             assert_eq!(first["pointer"], format!("/routes/0/plugins/0/config{at}"));
         }
-        // A warning about the route may come before that of the plugin.
+        // A warning about the route may precede the plugin's warning.
         let detail = match row[1] {
             Value::Null => reply.json()[list].to_string(),
             _ => first["detail"].as_str().unwrap_or_default().to_owned(),

@@ -22,24 +22,24 @@ impl Disk {
         disk
     }
 
-    /// The folder at which it is mounted.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// Runs `mount` for its folder, and returns whether that worked.
+    /// Runs `mount` on the mount point, and returns whether it succeeded.
     pub fn mount(&self, args: &[&str]) -> bool {
         let mount = Command::new("mount").args(args).arg(self.path()).output();
         mount.is_ok_and(|done| done.status.success())
     }
 
-    /// Takes all free space, as another program would.
+    /// Consumes all free space with a filler file.
     pub fn fill(&self) {
         let mut file = File::create(self.path().join("hog")).expect("a file");
         while file.write_all(&[0; 65_536]).is_ok() {}
     }
 
-    /// Returns the space that [`Self::fill`] has taken.
+    /// Releases the space that [`Self::fill`] consumed.
     pub fn free(&self) {
         fs::remove_file(self.path().join("hog")).expect("the disk was filled");
     }

@@ -1,6 +1,6 @@
 //! [`TestGateway`]: a gateway in this process with a real listener and its Admin API.
 //!
-//! It runs in a separate thread, like the upstreams, and ends on drop with all its connections.
+//! It runs in a separate thread, like the upstreams. Dropping it stops the gateway and closes its connections.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use crate::client::{Reply, ask};
 
-/// A gateway on free loopback ports. It ends on drop.
+/// A gateway on free loopback ports that stops on drop.
 pub struct TestGateway {
     gateway: DGate,
     proxy: SocketAddr,
@@ -71,7 +71,7 @@ impl TestGateway {
         Self::serving(DGate::builder().loaded(loaded(bundle, config)))
     }
 
-    /// Starts the gateway of a builder.
+    /// Builds and starts a gateway.
     ///
     /// # Panics
     /// If it cannot be built.
@@ -112,12 +112,12 @@ impl TestGateway {
         }
     }
 
-    /// The address for traffic.
+    /// Returns the proxy listener's address.
     pub fn addr(&self) -> SocketAddr {
         self.proxy
     }
 
-    /// The address for traffic as `http://127.0.0.1:port`.
+    /// Returns the proxy listener's URL, `http://127.0.0.1:port`.
     pub fn url(&self) -> String {
         format!("http://{}", self.proxy)
     }
@@ -147,14 +147,14 @@ impl TestGateway {
         answer.json()
     }
 
-    /// Starts a shutdown that takes at most `limit`. [`wait`](Self::wait) waits for its end.
+    /// Starts a graceful shutdown that takes at most `limit`. Use [`wait`](Self::wait) to wait for it.
     pub fn drain(&mut self, limit: Duration) {
         if let Some(stop) = self.stop.take() {
             let _ = stop.send(limit);
         }
     }
 
-    /// Waits until the gateway has ended.
+    /// Waits until the gateway has stopped.
     pub fn wait(mut self) {
         if let Some(thread) = self.thread.take() {
             assert!(thread.join().is_ok(), "the gateway's thread panicked");
@@ -171,7 +171,7 @@ impl Drop for TestGateway {
     }
 }
 
-/// Sends a request with additional headers to an Admin API.
+/// Sends a request with extra headers and an optional JSON body to an Admin API or a proxy listener.
 pub async fn call(
     admin: SocketAddr,
     method: &str,

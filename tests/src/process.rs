@@ -16,21 +16,21 @@ use std::time::{Duration, Instant, SystemTime};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// How long a process may take to start, reload or end on a busy machine.
+/// How long a process may take to start, reload or exit on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The result of a finished command.
 #[derive(Debug)]
 pub struct Done {
-    /// Its exit code. `None` if a signal ended it.
+    /// The exit code, or `None` if a signal terminated the command.
     pub code: Option<i32>,
-    /// Its stdout.
+    /// The captured standard output.
     pub stdout: String,
-    /// Its stderr.
+    /// The captured standard error.
     pub stderr: String,
 }
 
-/// A directory for a process, with its files and environment.
+/// A temporary working directory, with the program and environment variables for commands that run in it.
 pub struct Place {
     dir: TempDir,
     program: Option<PathBuf>,
@@ -49,12 +49,13 @@ pub struct Process {
 
 #[derive(Default)]
 struct Log {
+    /// The lines read from stderr, and whether stderr has been closed.
     lines: Mutex<(Vec<String>, bool)>,
     more: Condvar,
 }
 
 impl Place {
-    /// An empty directory.
+    /// Creates an empty directory.
     ///
     /// # Panics
     /// If there is no space for temporary files.
@@ -82,9 +83,9 @@ impl Place {
     /// If that fails.
     pub fn write(&self, name: &str, text: &str) {
         let path = self.dir.path().join(name);
-        let folder = path.parent().expect("a file in a directory has one");
-        fs::create_dir_all(folder).expect("the temporary directory takes folders");
-        fs::write(path, text).expect("the temporary directory takes files");
+        let folder = path.parent().expect("the path has a parent");
+        fs::create_dir_all(folder).expect("the temporary directory is writable");
+        fs::write(path, text).expect("the temporary directory is writable");
     }
 
     /// Runs another program instead of `dgate`.
@@ -105,7 +106,7 @@ impl Place {
         self
     }
 
-    /// Sets the binary of another release. `None` is the current one.
+    /// Selects another release's binary, or the current build for `None`.
     pub fn release(mut self, program: Option<PathBuf>) -> Self {
         self.program = program;
         self
@@ -116,10 +117,10 @@ impl Place {
         self.dir.path()
     }
 
-    /// Runs `dgate` with these arguments until it ends, for at most [`PATIENCE`].
+    /// Runs `dgate` with these arguments and waits for it to exit.
     ///
     /// # Panics
-    /// If it does not end.
+    /// If it does not exit within three times [`PATIENCE`].
     pub fn run(&self, args: &[&str]) -> Done {
         let mut child = self.spawn(args, Stdio::piped());
         let out = child.stdout.take();
@@ -138,7 +139,7 @@ impl Place {
             stdout: stdout.unwrap_or_default(),
             stderr: stderr.unwrap_or_default(),
         };
-        assert!(ended.is_some(), "dgate {args:?} goes on: {done:?}");
+        assert!(ended.is_some(), "dgate {args:?} did not exit: {done:?}");
         done
     }
 
@@ -168,7 +169,7 @@ impl Place {
             while TcpStream::connect(address).is_err() {
                 assert!(
                     Instant::now() < deadline && process.is_running(),
-                    "it does not listen on {address}: {}",
+                    "the process is not listening on {address}: {}",
                     process.output()
                 );
                 std::thread::sleep(Duration::from_millis(5));
@@ -215,7 +216,7 @@ impl Place {
         }
     }
 
-    /// Starts `dgate` with these arguments and a pipe for stderr. The caller does the rest.
+    /// Spawns `dgate` with these arguments and a pipe for stderr. The caller must read the pipe and wait for the child.
     ///
     /// # Panics
     /// If it does not start.
@@ -258,7 +259,7 @@ impl Process {
         self.child.id()
     }
 
-    /// The address for traffic.
+    /// Returns the proxy listener's address.
     pub fn addr(&self) -> SocketAddr {
         self.proxy
     }
@@ -268,7 +269,7 @@ impl Process {
         self.admin
     }
 
-    /// Its directory.
+    /// Returns the process's working directory.
     pub fn place(&self) -> &Place {
         &self.place
     }
@@ -295,26 +296,26 @@ impl Process {
         );
     }
 
-    /// Whether it is still running.
+    /// Returns whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits for the end of the process and returns the exit code.
+    /// Waits for the process to exit and returns the exit code.
     ///
     /// # Panics
-    /// If it does not end within `within`.
+    /// If the process is still running after `within`.
     pub fn wait(&mut self, within: Duration) -> Option<i32> {
         match ended(&mut self.child, within) {
             Some(status) => status.code(),
-            None => panic!("it runs after {within:?}: {}", self.output()),
+            None => panic!("still running after {within:?}: {}", self.output()),
         }
     }
 
-    /// Ends the process immediately, like `kill -9`, and returns its directory for the next one.
+    /// Kills the process with SIGKILL and returns its directory, so that a test can restart it.
     ///
     /// # Panics
-    /// If it does not end.
+    /// If the process cannot be killed.
     pub fn kill(mut self) -> Place {
         self.child.kill().expect("it is a child of this process");
         self.child.wait().expect("it is a child of this process");
@@ -354,7 +355,7 @@ impl Process {
     /// If it does not exist.
     pub fn status_kib(&self, name: &str) -> u64 {
         let text = fs::read_to_string(format!("/proc/{}/status", self.child.id()));
-        let text = text.expect("the process lives");
+        let text = text.expect("the process is running");
         let line = text.lines().find_map(|l| l.strip_prefix(name));
         let number = line.and_then(|l| l.split_whitespace().nth(1));
         number
@@ -480,7 +481,7 @@ pub fn binary() -> &'static Path {
 }
 
 fn build(root: &Path, profile: &Path, stamp: &Path) {
-    // Before the build, so that a source that changes during the build is newer.
+    // Create the stamp first, so that a source file modified during the build is newer than it.
     let begun = File::create(stamp.with_extension("new")).expect("a stamp");
     drop(begun);
     let name = profile.file_name().and_then(|n| n.to_str());
@@ -501,7 +502,7 @@ fn build(root: &Path, profile: &Path, stamp: &Path) {
         built.is_ok_and(|b| b.success()),
         "the binary `dgate` does not build"
     );
-    fs::rename(stamp.with_extension("new"), stamp).expect("the stamp takes its place");
+    fs::rename(stamp.with_extension("new"), stamp).expect("the stamp can be renamed");
 }
 
 /// Whether the binary is newer than all its sources.
@@ -531,7 +532,7 @@ fn changed(path: &Path) -> Option<SystemTime> {
     path.metadata().ok()?.modified().ok()
 }
 
-/// A port that no other test gets, and on which a gateway can still listen.
+/// A port that is reserved against other tests. A gateway can still listen on it because of `SO_REUSEADDR`.
 pub struct Reserved(tokio::net::TcpSocket);
 
 impl Reserved {

@@ -1,4 +1,4 @@
-//! Which of several certificates a client gets.
+//! Tests of certificate selection when several certificates match.
 
 use super::pebble::{Pebble, problem};
 use super::{World, served};

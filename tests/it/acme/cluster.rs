@@ -1,4 +1,4 @@
-//! In a cluster, one node orders and all serve.
+//! Tests of ACME in a cluster: one node orders a certificate, and all nodes serve it.
 
 use super::{World, served};
 use dgate_tests::process::{Process, Reserved};

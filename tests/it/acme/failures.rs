@@ -1,4 +1,4 @@
-//! Authorities that refuse, limit, forget or take their time.
+//! Tests with CAs that reject requests, apply rate limits, lose state or respond slowly.
 
 use super::pebble::problem;
 use super::{World, dgate};

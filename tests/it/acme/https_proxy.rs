@@ -1,5 +1,4 @@
-//! `HTTPS_PROXY`, for the authority and the OpenID provider. The address 0.0.0.0 leads to this machine without counting as
-//! loopback.
+//! Tests of `HTTPS_PROXY` for the CA and the OpenID provider. The address 0.0.0.0 reaches this machine without counting as loopback.
 
 use super::World;
 use crate::server::tls::client::Authority;
@@ -22,14 +21,14 @@ use tokio_rustls::TlsAcceptor;
 /// A proxy that is the only way to the hosts `*.far.test`. It serves their HTTPS in front of one plain server.
 struct Proxy {
     addr: SocketAddr,
-    /// The authority of those hosts.
+    /// The CA certificate for the `*.far.test` hosts.
     ca: String,
     /// The head of each request.
     requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl Proxy {
-    /// With `credentials`, it refuses requests without them.
+    /// Starts the proxy, which requires `credentials` if they are given.
     async fn start(server: SocketAddr, credentials: Option<&str>) -> Self {
         let authority = Authority::new("far");
         let tls = TlsAcceptor::from(authority.issue(&["*.far.test", "0.0.0.0"]).server());

@@ -18,7 +18,7 @@ async fn relay(listener: TcpListener, gateway: SocketAddr) {
     }
 }
 
-/// Returns the number of orders that the certificate has taken.
+/// Returns the number of orders needed to obtain the certificate.
 async fn order(reaches_http: bool) -> usize {
     let mut world = World::with(json!(["shop.test"]), reaches_http, json!({})).await;
     let behind = [Reserved::any(), Reserved::any()];

@@ -1,4 +1,4 @@
-//! The local authority.
+//! Tests of the local certificate authority.
 
 use super::{World, dgate, served};
 use crate::server::tls::client::Authority;

@@ -1,4 +1,4 @@
-//! Tests of automatic certificates, with a real authority on loopback.
+//! Tests of automatic certificates (ACME), with a real certificate authority (CA) on loopback.
 
 mod binary_files;
 mod choice;
@@ -27,23 +27,23 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// An authority, an upstream, and a gateway that starts when the test says so.
+/// A CA, an upstream, and a gateway that the test starts with `start`.
 struct World {
     pebble: Pebble,
     config: Value,
     process: Option<Process>,
-    /// For HTTP, for HTTPS, and one on which nobody listens.
+    /// The HTTP port, the HTTPS port, and a port without a listener.
     ports: [Reserved; 3],
     _upstream: TestUpstream,
 }
 
 impl World {
-    /// With one domain for these patterns.
+    /// Creates a fixture with one domain for these patterns.
     async fn new(patterns: Value) -> Self {
         Self::with(patterns, true, json!({})).await
     }
 
-    /// Without `reaches_http`, the authority reaches only the port for HTTPS.
+    /// Like `new`, with Pebble settings. If `reaches_http` is false, the CA can reach only the HTTPS port.
     async fn with(patterns: Value, reaches_http: bool, settings: Value) -> Self {
         let ports = [(); 3].map(|()| Reserved::any());
         let upstream = TestUpstream::echo();
@@ -97,20 +97,20 @@ impl World {
         .await
     }
 
-    /// Writes something, and expects that to succeed.
+    /// Sends a PUT request to the Admin API and asserts that it succeeds.
     async fn put(&self, path: &str, body: Value) {
         let reply = self.admin("PUT", path, Some(body)).await;
         assert!(reply.status < 300, "{}", reply.text());
     }
 
-    /// Stores a certificate as if the gateway had got it from `directory` in 2001.
+    /// Stores a certificate as if the gateway had obtained it from `directory` in 2001.
     async fn plant(&self, name: &str, issued: &Issued, directory: &str) {
         let data = json!({"chain": issued.cert, "key": issued.key, "directory": directory, "obtained": "2001-01-01T00:00:00Z"});
         let path = format!("document/plugins.dgate.internal/acme.certificates.sealed/{name}");
         self.put(&path, json!({"data": data})).await;
     }
 
-    /// One handshake of a client that trusts `root`.
+    /// Performs a TLS handshake as a client that trusts `root`.
     async fn handshake(&self, root: &str, name: &str) -> std::io::Result<Client> {
         Client::open(self.ports[1].addr(), &trusting(root), name).await
     }

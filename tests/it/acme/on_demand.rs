@@ -9,7 +9,7 @@ use dgate_tests::process::Reserved;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-/// A world whose collection `domains` has these names.
+/// A fixture whose `domains` collection contains these names.
 async fn with_collection(names: &[&str]) -> World {
     let mut world = World::new(json!(["*"])).await;
     world.acme()["on_demand"] = json!({"collection": "domains"});
@@ -21,7 +21,7 @@ async fn with_collection(names: &[&str]) -> World {
     world
 }
 
-/// A world whose module logs each name, and returns this expression.
+/// A fixture with a module that logs each name and returns this expression.
 async fn with_module(answer: &str) -> World {
     let mut world = World::new(json!(["*"])).await;
     world.acme()["on_demand"] = json!({"module": "default/ask"});

@@ -17,7 +17,7 @@ async fn gets_certificates_from_an_authority_that_rejects_nonces_and_delays_vali
     for name in &names {
         world.served(name).await;
     }
-    // This order finds its name already proven.
+    // This order reuses the existing authorization.
     let first = world.served("shop0.test").await;
     world.renew("shop0.test").await;
     world.replaced("shop0.test", &first).await;

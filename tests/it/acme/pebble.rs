@@ -1,5 +1,4 @@
-//! Pebble, the test authority of Let's Encrypt, with a name server that knows every name as 127.0.0.1. A proxy in front
-//! records the orders, and can behave like other authorities.
+//! Runs Pebble, the Let's Encrypt test CA, with a name server that resolves every name to 127.0.0.1. A proxy in front of it records orders and can imitate other CAs.
 
 use crate::server::tls::client::Authority;
 use bytes::Bytes;
@@ -32,7 +31,7 @@ struct Script {
     after: Option<After>,
     /// `Retry-After` for the responses of Pebble.
     retry_after: Option<u64>,
-    /// The start of a path whose next response is lost, after Pebble has acted.
+    /// A path prefix. The next matching response is dropped after Pebble has processed the request.
     lost: Option<&'static str>,
     /// The paths and payloads of all requests.
     seen: Vec<(String, Value)>,
@@ -40,7 +39,7 @@ struct Script {
 
 pub(super) struct Pebble {
     pub(super) directory: String,
-    /// The authority of its own HTTPS.
+    /// The CA certificate for Pebble's own HTTPS endpoint.
     pub(super) ca_file: String,
     /// The root of the certificates that it issues.
     pub(super) root: String,
@@ -51,7 +50,7 @@ pub(super) struct Pebble {
     _kept: (Place, TestUpstream, [Reserved; 4]),
 }
 
-/// An error response of an authority.
+/// Builds an ACME error response.
 pub(super) fn problem(status: u16, kind: &str, detail: &str) -> Response<String> {
     let body = json!({"type": format!("urn:ietf:params:acme:error:{kind}"), "detail": detail});
     Response::builder()
@@ -61,7 +60,7 @@ pub(super) fn problem(status: u16, kind: &str, detail: &str) -> Response<String>
 }
 
 impl Pebble {
-    /// It checks names on these ports. `settings` has fields of its configuration, and variables in upper case.
+    /// Starts Pebble, which validates challenges on these ports. `settings` contains configuration fields and `PEBBLE_*` environment variables.
     pub(super) async fn start(http: u16, tls: u16, settings: Value) -> Self {
         let https = Authority::new("HTTPS of Pebble");
         let ports = [(); 4].map(|()| Reserved::any());
@@ -147,7 +146,7 @@ impl Pebble {
         dns.addr()
     }
 
-    /// Where it serves HTTP without TLS.
+    /// Returns the address that serves the ACME API over plain HTTP.
     pub(super) fn plain_address(&self) -> SocketAddr {
         let (_, front, _) = &self._kept;
         front.addr()
@@ -172,7 +171,7 @@ impl Pebble {
         self.script.lock().unwrap().lost = Some(start);
     }
 
-    /// The payloads of the requests whose paths start like this.
+    /// Returns the payloads of the requests with this path prefix.
     pub(super) fn seen(&self, start: &str) -> Vec<Value> {
         let script = self.script.lock().unwrap();
         script

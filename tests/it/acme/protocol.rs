@@ -1,4 +1,4 @@
-//! What RFC 8555, RFC 9773 and profiles ask of a client.
+//! Tests of the ACME client's conformance to RFC 8555, RFC 9773 and certificate profiles.
 
 use super::World;
 use super::pebble::{ACCOUNT, problem};
@@ -47,7 +47,7 @@ async fn an_order_is_not_polled_before_its_retry_after() {
     });
     world.start();
     world.served("shop.test").await;
-    // One question about the validation, and one about the signing.
+    // One poll for validation, and one for issuance.
     assert_eq!(world.pebble.seen("/my-order").len(), 2);
 }
 

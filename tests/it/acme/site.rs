@@ -15,7 +15,7 @@ fn place() -> Place {
         .variable("DGATE_LOG__FORMAT", "json")
 }
 
-/// Its only listener is that for HTTPS.
+/// Starts a site with only an HTTPS listener.
 fn local(place: Place, upstream: &TestUpstream) -> Process {
     place.serve(&[
         "--domain",
@@ -73,7 +73,7 @@ async fn localhost_gets_a_local_certificate_that_stays_and_so_do_later_changes()
     let process = local(place(), &first);
     process.wait_for_line("it has a local certificate");
     assert_eq!(process.output().matches("proxy listens").count(), 1);
-    // A client sends no server name to an address.
+    // Clients send no SNI when they connect to an IP address.
     let mut client = connect(&process, "127.0.0.1").await;
     assert_eq!(client.get("127.0.0.1").await.unwrap().0, 200);
     dgate(&process, &["plugin", "add", "route", "app/app", "key-auth"]);
@@ -510,7 +510,7 @@ async fn site_after(resources: Value, upstream: &TestUpstream) -> Process {
     local(before.kill().variable("DGATE_PROXY__LISTEN", ""), upstream)
 }
 
-/// A site with a login, as earlier releases store it.
+/// A site with authentication, as earlier releases store it.
 fn earlier_site(host: &str) -> Value {
     json!({
         "namespaces": [{"name": "app"}],

@@ -1,4 +1,4 @@
-//! Who gets in, as the Admin API reports it: the table, the status, the search, and the headers of a deletion.
+//! Tests of the access audit in the Admin API: the report, the status, search, and a deletion's response headers.
 
 use super::problem;
 use dgate_tests::gateway::{TestGateway, call};
@@ -16,7 +16,7 @@ fn bundle(routes: Vec<Value>) -> Value {
     })
 }
 
-/// The login is on `/api` only, so the paths below it go through the open site.
+/// Only `/api` requires authentication, so its subpaths match the public route.
 fn with_side_door() -> TestGateway {
     let api = route("api", "/api", &["key-auth"]);
     TestGateway::start(bundle(vec![api, route("site", "/**", &[])]))
@@ -133,7 +133,7 @@ async fn the_search_and_the_references_show_both_sides_of_a_door() {
 
 #[tokio::test]
 async fn a_deletion_counts_the_warnings_that_its_head_has_no_room_for() {
-    // Without the guard, each of the public routes outranks the route with the login.
+    // Without the guard, each public route outranks the protected route.
     let mut guard = route("guard", "/admin/**", &["key-auth"]);
     guard["priority"] = 9.into();
     let mut routes = vec![guard];

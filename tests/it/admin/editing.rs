@@ -1,4 +1,4 @@
-//! The endpoints that editors use: search, references, checks, messages, and tries of modules that are not stored.
+//! Tests of the endpoints that editors use: search, references, validation, messages, and test runs of unsaved modules.
 
 use dgate_tests::client::{Reply, ask, get};
 use dgate_tests::gateway::{TestGateway, call};
@@ -346,7 +346,7 @@ async fn a_try_skips_the_hooks_of_an_imported_v1_module_as_its_route_does() {
     let live = &upstream.requests()[0];
     assert_eq!(live.header("x-tag"), Some("ran"));
     assert_eq!(live.header("x-words"), None);
-    // The imports of the tried source count, not those of the stored one.
+    // Imports are taken from the submitted source, not from the stored module.
     for (source, words) in [(importing, None), (marks("tag"), Some("ran"))] {
         let request = json!({"module": {"api": "v1"}, "url": "/api/users/7"});
         let echoed = body(&tried(&gateway, &source, request).await);
@@ -416,7 +416,7 @@ async fn a_try_reaches_the_network_only_if_asked_and_leaves_no_trace() {
     assert_eq!(get(process.addr(), "/api/users/7").await.status, 200);
     assert_eq!(upstream.requests()[2].header("x-tag"), Some("live"));
 
-    // The network does not lift the permissions of the module.
+    // Enabling the network does not override the module's permissions.
     let request = json!({"module": {"source": source}, "network": true});
     let refused = ok(call(admin, "POST", TRY, &[], Some(request)).await);
     assert!(
@@ -447,7 +447,7 @@ async fn the_top_level_of_an_unsaved_module_stays_out_of_the_log() {
     let result = ok(call(admin, "POST", TRY, &[], Some(json!({"module": module}))).await);
     let entry = &result["log"][0];
     assert_eq!(entry["level"], "warn");
-    // The log of a try hides the secrets of `env` as the gateway's log does.
+    // A test run's log redacts the secrets in `env`, like the gateway log.
     assert_eq!(entry["message"], "key <hidden>");
     module["source"] = "console.log('is saved'); export const requestHandler = () => 'a';".into();
     ok(call(

@@ -1,4 +1,4 @@
-//! The sensitive fields of plugins: no reader gets them, and a write with their mask keeps them.
+//! Tests of sensitive plugin fields: reads never return them, and writing back the mask preserves them.
 
 use super::*;
 use dgate::plugin::{HttpUrl, Sensitive};
@@ -32,7 +32,7 @@ struct Account {
     password: Sensitive<String>,
 }
 
-/// A plugin of another author, whose messages quote its token.
+/// A third-party plugin that quotes its token in error messages.
 struct Vault;
 
 #[dgate::plugin]
@@ -82,7 +82,7 @@ fn typed() -> Value {
     }))
 }
 
-/// Sends a request whose response has this status and no sensitive value.
+/// Calls the Admin API, and asserts that the response has this status and contains no sensitive value.
 async fn send(gateway: &TestGateway, request: &str, body: Value, status: u16) -> Value {
     let (method, path) = request.split_once(' ').unwrap();
     let body = Some(body).filter(|body| !body.is_null());
@@ -262,7 +262,7 @@ async fn a_mask_without_a_stored_value_is_left_out_with_a_warning() {
     let written = put(&gateway, json!([masked, basic_auth(MASK)]), 200).await;
     let warnings = written["warnings"].to_string();
     assert_eq!(warnings.matches("no stored value").count(), 4, "{warnings}");
-    // Without `users`, the consumers of the namespace could log in.
+    // Without `users`, the namespace's consumers could authenticate.
     let kept = vault(json!({"label": MASK, "keys": ["hush-new"]}));
     assert_eq!(stored(&gateway), json!([kept, basic_auth("")]));
 

@@ -220,7 +220,7 @@ async fn a_gateway_publishes_the_schemas_with_its_own_plugins() {
     assert!(unknown.text().contains("`bundle`"), "{}", unknown.text());
 }
 
-/// Asserts that a response fits the OpenAPI document, also with the fields of a later release.
+/// Asserts that a response matches the OpenAPI document, even with fields added by a later release.
 #[track_caller]
 fn assert_fits(document: &Value, method: &str, path: &str, status: u16, body: &Value) {
     let response = &document["paths"][path][method]["responses"][status.to_string()];
@@ -328,7 +328,7 @@ fn the_openapi_document_has_only_forms_that_generators_understand() {
     let document = openapi();
     let mut found = Vec::new();
     each_object(&document, "", &mut |part, pointer| {
-        // These are maps by name, and no schemas.
+        // These are maps keyed by name, not schemas.
         if pointer.ends_with("/properties") || pointer.ends_with("/responses") {
             return;
         }

@@ -1,11 +1,11 @@
-//! Who gets in, on the command line: `dgate access`, the other commands that show it, and the warnings of changes.
+//! Tests of the access audit on the command line: `dgate access`, other commands that show it, and warnings about changes.
 
 use super::*;
 use dgate_tests::upstream::TestUpstream;
 
 const SERVICE: &str = "services: [{ name: app, urls: ['http://127.0.0.1:9'] }]\n";
 const SITE: &str = "{ name: site, paths: ['/**'], service: app }";
-/// The paths below it are open beside [`SITE`].
+/// A protected route whose subpaths are public when combined with [`SITE`].
 const API: &str = "{ name: api, paths: [/api], service: app, plugins: [key-auth] }";
 const ADMIN: &str = "{ name: admin, paths: ['/admin/**'], service: app, plugins: [key-auth, { name: acl, config: { allow: [staff] } }] }";
 const OPEN_ADMIN: &str = "{ name: admin, paths: ['/admin/**'], service: app }";
@@ -197,7 +197,7 @@ fn every_change_warns_in_its_dry_run_and_when_it_is_made() {
         if command == ["undo"] {
             command.push(&closed);
         }
-        // With `acl` alone, nobody would get in.
+        // With `acl` alone, every request would be rejected.
         if command[0] == "plugin" {
             does(&place, &["plugin", "remove", "route", "admin", "acl"]);
         }

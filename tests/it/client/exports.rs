@@ -1,4 +1,4 @@
-//! Exports of the Admin API as files of `apply`: their texts are not variables.
+//! Tests of applying Admin API exports, in which strings are not expanded as variables.
 
 use super::{client, does, gateway};
 use dgate_tests::client::get;

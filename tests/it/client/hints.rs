@@ -1,4 +1,4 @@
-//! Tests of warnings about values that can hardly be meant or need another setting, and of hints to the next command.
+//! Tests of warnings about likely mistakes or missing settings, and of hints that suggest the next command.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! `dgate import` for files of Kong: the output is served, and gets requests.
+//! Tests of `dgate import` for Kong files. Each test serves the output and sends requests to it.
 
 use dgate_tests::client::{Reply, ask};
 use dgate_tests::process::{Place, Process};
@@ -18,7 +18,7 @@ pub(super) fn serve_imported(text: &str, options: &[&str], upstream: &TestUpstre
         .serve(&[])
 }
 
-/// `request` is the method and the target, and further lines with headers.
+/// Sends a method and target, followed by header lines. The default host is `site.test`.
 async fn send(gateway: &Process, request: &str) -> Reply {
     let mut lines = request.lines();
     let mut head = format!(
@@ -172,7 +172,7 @@ consumers:
         ("GET /admin.php", "401"),
         ("GET /admin\napikey: b", "403"),
         ("GET /admin\napikey: a", "/"),
-        // The later login of Kong sets the consumer.
+        // The authentication plugin that Kong runs last sets the consumer.
         ("GET /both\napikey: a", "401"),
         ("GET /both\napikey: a\nAuthorization: Basic Ym9iOng=", "403"),
         ("GET /either", "403"),
@@ -190,7 +190,7 @@ consumers:
         ("GET /own/\nX-Client: 1", "/"),
         ("GET /cached\napikey: a", "/"),
         ("GET /cached", "401"),
-        // The login of the service does not respond first.
+        // The service's authentication plugin does not respond first.
         ("GET /lua", "500"),
         ("GET /lua.php\napikey: a", "500"),
     ];

@@ -1,4 +1,4 @@
-//! `dgate import` for files of OpenAPI: the output is served, and gets requests.
+//! Tests of `dgate import` for OpenAPI documents. Each test serves the output and sends requests to it.
 
 use super::does;
 use super::import_kong::serve_imported;

@@ -47,6 +47,7 @@ pub(crate) fn client(gateway: &Process) -> Place {
     )
 }
 
+/// Asserts a command's exit code and returns its output.
 #[track_caller]
 pub(crate) fn ends(done: Done, code: i32) -> Done {
     assert_eq!(done.code, Some(code), "{}\n{}", done.stdout, done.stderr);

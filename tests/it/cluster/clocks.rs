@@ -1,4 +1,4 @@
-//! Nodes with wrong clocks decide by the time of the majority.
+//! Tests that nodes with skewed clocks use the majority's time.
 
 use super::*;
 use crate::control::clock::{

@@ -1,4 +1,4 @@
-//! How nodes come to be exactly one cluster: with one file, after lost volumes, and at new addresses.
+//! Tests that nodes form exactly one cluster: with a shared configuration file, after lost volumes, and at new addresses.
 
 use super::*;
 

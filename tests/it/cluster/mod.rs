@@ -90,7 +90,7 @@ async fn with_role(process: &Process, role: &str) -> Vec<u64> {
         .collect()
 }
 
-/// Repeats a request while an election is under way.
+/// Calls the Admin API, retrying on 503 because an election may be in progress.
 async fn insist(process: &Process, method: &str, path: &str, body: Option<Value>) -> Reply {
     let mut last = None;
     poll_until(2 * DEADLINE, path, async || {
@@ -111,7 +111,7 @@ async fn change(process: &Process, path: &str, body: Value) {
     );
 }
 
-/// Repeats a change of the members until it is made.
+/// Retries a membership change until it is applied.
 async fn members(process: &Process, change: &str, body: Value) {
     poll_until(2 * DEADLINE, change, async || {
         let answer = ask(
@@ -180,7 +180,7 @@ async fn learner(first: &Process, address: &str) -> Process {
 async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     let addresses = three_addresses();
     let first = node(1, &addresses[0], json!({"bootstrap": true}));
-    // It has a state before the others join.
+    // The first node stores data before the others join.
     change(&first, "secret/default/word", json!({"data": "hush"})).await;
     let seeds = || json!({"seeds": [addresses[0]]});
     let second = node(2, &addresses[1], seeds());
@@ -191,7 +191,7 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     })
     .await;
 
-    // A change on a follower is in effect there at once, and soon on the others.
+    // A change made on a follower takes effect there immediately, and on the other nodes soon after.
     let plugins = json!([{"name": "mock", "config": {"body": "${secret:word}"}}]);
     change(
         &third,
@@ -234,14 +234,14 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     let path = "namespace/after?consistent=true";
     assert_eq!(insist(&nodes[1].1, "GET", path, None).await.status, 200);
 
-    // The old leader follows, with all that it has missed.
+    // The old leader rejoins as a follower and catches up.
     let back = place.serve(&[]);
     poll_until(DEADLINE, "the missed change", async || {
         ask(&back, "GET", "namespace/after", None).await.status == 200
     })
     .await;
 
-    // Without a majority, traffic goes on and changes are refused.
+    // Without a quorum, traffic continues and changes are rejected.
     drop(nodes);
     poll_until(DEADLINE, "no quorum", async || {
         let answer = ask(&back, "PUT", "namespace/late", Some(json!({}))).await;
@@ -437,7 +437,7 @@ async fn every_node_accepts_a_debug_token() {
 
 #[tokio::test]
 async fn nodes_share_a_rate_limit_for_each_key() {
-    // With these times, no node counts alone because the machine is busy.
+    // Long timeouts keep a node on a busy machine from falling back to local counting.
     let times = json!(["20s", "30s"]);
     let first = node(
         1,

@@ -1,5 +1,4 @@
-//! Network namespaces for the nodes, joined by a bridge in one more. They have no names and end with the test, and
-//! the network of the machine does not change.
+//! Network namespaces for cluster nodes, connected by a bridge in a further namespace. They are anonymous and disappear with the test, so the host's network is not modified.
 
 #![allow(
     unsafe_code,
@@ -11,7 +10,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::process::Command;
 
-/// A network namespace. The default is that of the machine.
+/// A network namespace. The default value is the host's namespace.
 #[derive(Default)]
 pub(super) struct Namespace(Option<File>);
 
@@ -40,7 +39,7 @@ impl Namespace {
         self.0.as_ref().map_or(Ok(()), enter)
     }
 
-    /// Does something on a thread in the namespace.
+    /// Runs `work` on a thread in the namespace.
     pub(super) fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         std::thread::scope(|scope| {
             scope
@@ -66,7 +65,7 @@ pub(super) fn host(id: usize) -> String {
     format!("10.77.0.{id}")
 }
 
-/// The namespace with `bridge0`, and those of three nodes. Node 1 is connected to `port1`, and so on.
+/// Creates the namespace that contains `bridge0`, and three node namespaces. Node 1 is connected to `port1`, and so on.
 pub(super) fn create() -> io::Result<(Namespace, [Namespace; 3])> {
     let switch = Namespace::new()?;
     switch.ip("link add name bridge0 up type bridge")?;

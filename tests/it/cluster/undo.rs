@@ -1,4 +1,4 @@
-//! Tests of the undo and the stream of revisions on a node that does not lead.
+//! Tests of undo and the revision stream on a follower.
 
 use dgate_tests::client::Conn;
 use serde_json::json;

@@ -48,7 +48,7 @@ fn again(place: Place) -> Process {
     place.serve(&[])
 }
 
-/// Sends a request that must get this status.
+/// Calls the Admin API, asserts the status, and returns the JSON body.
 async fn ask(
     admin: SocketAddr,
     method: &str,

@@ -30,7 +30,7 @@ fn newest_core(libraries: &Path) -> PathBuf {
     newest.expect("dgate-core is beside the test")
 }
 
-/// What rustc says about a program, without its closing count.
+/// Returns rustc's diagnostics for a program, without the final error count.
 fn errors_of(program: &Path, core: &Path, libraries: &Path) -> String {
     let scratch = tempfile::tempdir().unwrap();
     let output = Command::new("rustc")

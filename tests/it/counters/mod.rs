@@ -94,7 +94,7 @@ async fn wait_for_tokens_left(gateways: &[Process], expected: u64) {
     }
 }
 
-/// Why the gateway counts alone, according to its status.
+/// Returns the reason, from the status endpoint, why the gateway has fallen back to local counting.
 async fn failure(gateway: &Process) -> Option<String> {
     let status = get(gateway.admin_addr(), "/api/v1/status").await.json();
     let mut problems = status["problems"].as_array().unwrap().iter();

@@ -76,7 +76,7 @@ impl Redis {
         self.port.addr()
     }
 
-    /// The section of a gateway, with a timeout for a busy machine.
+    /// Returns a `counters` configuration section, with a timeout long enough for a busy machine.
     pub(super) fn counters(&self) -> Value {
         json!({"redis": format!("redis://:{PASSWORD}@{}", self.addr()), "timeout": "10s"})
     }

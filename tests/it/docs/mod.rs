@@ -196,7 +196,7 @@ fn fields(root: &Value, object: &Value, prefix: &str, rows: &mut String) {
         let path = format!("{prefix}{name}");
         let kind = type_of(root, field);
         let row = format!("| `{path}` | {kind} | {default} | {words} |\n");
-        // One that several alternatives have.
+        // Skip a field that an earlier alternative also contains.
         if rows.contains(&row) {
             continue;
         }

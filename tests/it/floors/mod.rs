@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use paths::{blanked, is_word, paths_in, use_tree, without_tests, words};
 
-/// Lowest floor first. A module may use others on the same floor, but not in a circle.
+/// The dependency levels ("floors"), lowest first. A module may use others on the same floor, but not in a cycle.
 const CORE: &[&[&str]] = &[
     &["fuzz", "values", "wire"],
     &["context", "message", "recording", "sharing"],

@@ -1,4 +1,4 @@
-//! Tests of `dgate-gateway`: requests on their whole way from a client to an upstream.
+//! End-to-end tests of `dgate-gateway`, from a client to an upstream.
 
 mod applications;
 mod chaos;

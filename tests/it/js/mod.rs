@@ -43,7 +43,7 @@ use dgate_tests::client::{Reply, get};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
-/// A bundle in which each module responds below its own name. `service` is the upstream of all modules.
+/// A bundle that serves each module under `/NAME`. `service` is the upstream URL for all modules.
 fn bundle(modules: &[(&str, &str, Value)], service: Option<&str>) -> Value {
     let routes = modules.iter().map(|(name, _, _)| {
         let mut route = json!({"name": name, "paths": [format!("/{name}/**")], "modules": [name]});

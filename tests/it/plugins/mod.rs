@@ -47,7 +47,7 @@ use http::Response;
 use serde_json::Value;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-/// A gateway in front of an [`obedient`] upstream.
+/// A gateway in front of a `header_driven_upstream`.
 struct Site {
     gateway: TestGateway,
     upstream: TestUpstream,
@@ -73,8 +73,7 @@ impl Site {
     }
 }
 
-/// Responds as the request says: with the status in `Status`, with the header `X` for each `Say-X`, and with `Size` bytes
-/// that start with the number of the request. `N` has that number too.
+/// An upstream controlled by request headers: `Status` sets the status, each `Say-X` sets the response header `X`, and `Size` sets the body length. The request's sequence number starts the body and is also sent in the `N` header.
 fn obedient() -> TestUpstream {
     let count = AtomicUsize::new(0);
     TestUpstream::with(move |req: RecordedRequest| {

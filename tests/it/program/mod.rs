@@ -1,5 +1,4 @@
-//! Tests of `dgate-program`: the builder, the start and the commands of the binary, and programs that combine a gateway
-//! with tower and axum.
+//! Tests of `dgate-program`: the builder, the binary's startup and commands, and applications that combine a gateway with tower and axum.
 
 mod attempts;
 mod builder;

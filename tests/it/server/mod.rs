@@ -1,4 +1,4 @@
-//! Tests of `dgate-server`: listeners, TLS and the protocols of clients. `tests/python` tries them with real peers.
+//! Tests of `dgate-server`: listeners, TLS and client protocols. `tests/python` tests them with real peers.
 
 mod ambiguous;
 mod balance;

@@ -1,4 +1,4 @@
-//! Tests of `dgate-snapshot`. This file has those of the router, as tables that run through a real listener.
+//! Tests of `dgate-snapshot`. This file contains table-driven router tests that use a real listener.
 
 mod access;
 mod ambiguous_paths;

@@ -40,6 +40,7 @@ fn number(store: &dyn Store, key: &str) -> u64 {
     })
 }
 
+/// Runs an ignored test as a child process on the store in `dir`.
 fn play(part: &str, dir: &Path) -> (Child, BufReader<ChildStdout>) {
     let mut child = Command::new(std::env::current_exe().expect("this file"))
         .args(["--ignored", "--exact", "--nocapture", part])
@@ -52,7 +53,7 @@ fn play(part: &str, dir: &Path) -> (Child, BufReader<ChildStdout>) {
     (child, BufReader::new(stdout))
 }
 
-/// The number that a role has printed, without the output of the test harness.
+/// Parses a number that a child process reported, ignoring the test harness's output.
 fn said(line: &str) -> Option<u64> {
     let (_, number) = line.split_once("said ")?;
     number.trim().parse().ok()

@@ -38,7 +38,7 @@ pub const DEADLINE: Duration = Duration::from_secs(50);
 /// including interim responses, or up to the close or reset if that comes first.
 ///
 /// # Panics
-/// If the connection is refused, or if there is neither within [`DEADLINE`].
+/// If the connection is refused, or if neither the response nor the connection ends within [`DEADLINE`].
 pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
     let request = request.as_ref();
     let mut conn = Conn::open(addr).await;
@@ -89,7 +89,7 @@ pub async fn poll_until(within: Duration, what: &str, mut done: impl AsyncFnMut(
     while !done().await {
         assert!(
             start.elapsed() < within,
-            "waited {within:?} in vain for {what}"
+            "timed out after {within:?} waiting for {what}"
         );
         // Most checks are requests to a debug build, so frequent ones would keep a core busy.
         let pause =
@@ -98,7 +98,7 @@ pub async fn poll_until(within: Duration, what: &str, mut done: impl AsyncFnMut(
     }
 }
 
-/// A connection that is kept between requests.
+/// A client connection that can be reused for several requests.
 pub struct Conn {
     stream: TcpStream,
     // Received data that is not part of a returned response yet.
@@ -107,10 +107,10 @@ pub struct Conn {
 }
 
 impl Conn {
-    /// Connects.
+    /// Connects to `addr`.
     ///
     /// # Panics
-    /// If that fails.
+    /// If the connection fails.
     pub async fn open(addr: SocketAddr) -> Self {
         let stream = match TcpStream::connect(addr).await {
             Ok(stream) => stream,
@@ -169,7 +169,7 @@ impl Conn {
     /// Reads the response to a request whose method is not HEAD or CONNECT.
     ///
     /// # Panics
-    /// If it is not complete and well-formed in time.
+    /// If no complete and well-formed response arrives before the timeout.
     pub async fn read_response(&mut self) -> Reply {
         self.read_response_to("GET").await
     }
@@ -177,7 +177,7 @@ impl Conn {
     /// Reads the response to a request with this method, which determines whether there is a body.
     ///
     /// # Panics
-    /// If it is not complete and well-formed in time.
+    /// If no complete and well-formed response arrives before the timeout.
     pub async fn read_response_to(&mut self, method: &str) -> Reply {
         match self.try_response_to(method).await {
             Ok(reply) => reply,
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    #[should_panic(expected = "in vain for a miracle")]
+    #[should_panic(expected = "waiting for a miracle")]
     async fn poll_until_names_the_missing_event() {
         poll_until(Duration::from_millis(20), "a miracle", async || false).await;
     }

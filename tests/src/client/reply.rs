@@ -1,5 +1,4 @@
-//! [`Reply`] is a response parsed according to RFC 9112, and [`Broken`] a malformed one. The parser is stricter than
-//! browsers.
+//! A strict HTTP/1.1 response parser (RFC 9112). It produces a [`Reply`], or a [`Broken`] for a malformed or incomplete response.
 
 use std::fmt;
 
@@ -17,7 +16,7 @@ pub struct Reply {
     pub body: Vec<u8>,
     /// The trailers of a chunked body.
     pub trailers: Vec<(String, String)>,
-    /// The statuses of the interim responses before it (100, 103).
+    /// The statuses of the preceding interim responses (100, 103).
     pub interim: Vec<u16>,
     /// The original bytes, including interim responses.
     pub raw: Vec<u8>,
@@ -63,7 +62,7 @@ pub struct Broken {
 }
 
 impl Broken {
-    /// The head if it was complete. This may be that of an interim response.
+    /// Returns the first response head if it was received completely. It may belong to an interim response.
     pub fn head(&self) -> Option<Reply> {
         head(&self.raw).ok().flatten().map(|(reply, _)| reply)
     }
@@ -74,7 +73,7 @@ impl fmt::Display for Broken {
         let shown = &self.raw[..self.raw.len().min(2000)];
         write!(
             f,
-            "broken answer ({:?}) of {} bytes: {:?}",
+            "invalid response ({:?}) of {} bytes: {:?}",
             self.cause,
             self.raw.len(),
             lossy(shown)
@@ -82,7 +81,7 @@ impl fmt::Display for Broken {
     }
 }
 
-/// The reason for a [`Broken`] response.
+/// The cause of a [`Broken`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
@@ -92,10 +91,11 @@ pub enum Cause {
     Reset,
     /// The timeout was exceeded.
     Deadline,
-    /// The bytes are not valid HTTP/1.1. The text names the problem.
+    /// The bytes are not valid HTTP/1.1. The message describes the problem.
     Malformed(String),
 }
 
+/// A parsed value and the number of bytes consumed, or `None` if more data is needed.
 pub(super) type Parsed<T> = Result<Option<(T, usize)>, String>;
 
 /// Parses a complete response at the start of `bytes`, and returns its length. `None` if more data is needed.
@@ -214,7 +214,7 @@ fn chunked(bytes: &[u8]) -> Result<Option<BodyParts>, String> {
             return Ok(None);
         }
         if !rest.starts_with(b"\r\n") {
-            return Err(format!("chunk of {size} bytes does not end where it says"));
+            return Err(format!("chunk of {size} bytes is not followed by CRLF"));
         }
         body.extend_from_slice(data);
         at += size + 2;

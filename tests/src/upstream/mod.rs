@@ -38,7 +38,7 @@ use tokio::sync::oneshot;
 
 pub use raw::{RawConn, RawUpstream};
 
-/// An HTTP server on a free loopback port, for HTTP/1.1 and HTTP/2 with prior knowledge. It ends on drop.
+/// An HTTP server on a free loopback port, for HTTP/1.1 and HTTP/2 with prior knowledge. It stops on drop.
 pub struct TestUpstream {
     origin: Origin,
     log: Arc<Mutex<Log>>,
@@ -55,8 +55,8 @@ impl TestUpstream {
     pub fn named(server: &str) -> Self {
         let server = server.to_owned();
         Self::with(move |req| {
-            let answer = echo_of(&server, &req);
-            async move { answer }
+            let response = echo_of(&server, &req);
+            async move { response }
         })
     }
 
@@ -80,8 +80,8 @@ impl TestUpstream {
         B: Into<Body>,
     {
         let answer: Answer = Arc::new(move |req| {
-            let answer = answer(req);
-            Box::pin(async move { answer.await.map(Into::into) })
+            let response = answer(req);
+            Box::pin(async move { response.await.map(Into::into) })
         });
         Self::start(FREE_PORT, answer)
     }
@@ -95,12 +95,12 @@ impl TestUpstream {
         Self { origin, log }
     }
 
-    /// Its address.
+    /// Returns the listening address.
     pub fn addr(&self) -> SocketAddr {
         self.origin.addr
     }
 
-    /// Its address as `http://127.0.0.1:port`.
+    /// Returns the base URL, `http://127.0.0.1:port`.
     pub fn url(&self) -> String {
         format!("http://{}", self.addr())
     }
@@ -116,7 +116,7 @@ impl TestUpstream {
     }
 }
 
-/// A request that an upstream got.
+/// A request that an upstream received.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RecordedRequest {
@@ -134,7 +134,7 @@ pub struct RecordedRequest {
     pub trailers: Option<HeaderMap>,
     /// Whether the body was complete.
     pub complete: bool,
-    /// The number of its connection, starting at 0. Equal numbers mean a reused connection.
+    /// The zero-based index of the request's connection. Equal indexes indicate a reused connection.
     pub connection: usize,
 }
 
@@ -220,7 +220,7 @@ async fn serve(listener: TcpListener, answer: Answer, log: Arc<Mutex<Log>>) {
                     let recorded = reading.await.map_err(std::io::Error::other)?;
                     locked(&log).requests.push(recorded.clone());
                     if !recorded.complete {
-                        return Err(std::io::Error::other("the request broke off"));
+                        return Err(std::io::Error::other("the request is incomplete"));
                     }
                     Ok(answer(recorded).await)
                 }
@@ -272,10 +272,10 @@ fn echo_of(server: &str, req: &RecordedRequest) -> Response<Body> {
         "headers": headers,
         "body": text(&req.body),
     });
-    let mut answer = Response::new(Body::from(seen.to_string()));
+    let mut response = Response::new(Body::from(seen.to_string()));
     let json = http::HeaderValue::from_static("application/json");
-    answer.headers_mut().insert(header::CONTENT_TYPE, json);
-    answer
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    response
 }
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -284,7 +284,7 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
         .expect("nothing panics while it holds the lock")
 }
 
-/// A listener with its own thread and runtime. All of them end on drop, with their connections.
+/// A listener with its own thread and runtime. Dropping it stops the thread and closes all connections.
 struct Origin {
     addr: SocketAddr,
     stop: Option<oneshot::Sender<Infallible>>,
@@ -353,8 +353,8 @@ mod tests {
     #[tokio::test]
     async fn echoes_and_records_a_request() {
         let upstream = TestUpstream::named("a");
-        let ask = "POST /p?q=1 HTTP/1.1\r\nHost: h\r\nX-Two: 1\r\nx-two: 2\r\nContent-Length: 4\r\n\r\nbody";
-        let seen = client::ask(upstream.addr(), ask).await.json();
+        let request = "POST /p?q=1 HTTP/1.1\r\nHost: h\r\nX-Two: 1\r\nx-two: 2\r\nContent-Length: 4\r\n\r\nbody";
+        let seen = client::ask(upstream.addr(), request).await.json();
         assert_eq!(seen["server"], "a");
         assert_eq!(seen["version"], "HTTP/1.1");
         assert_eq!(seen["method"], "POST");
@@ -409,11 +409,11 @@ mod tests {
                 .await
                 .unwrap();
         let driver = tokio::spawn(conn);
-        let ask = Request::get(format!("{}/x", upstream.url()))
+        let request = Request::get(format!("{}/x", upstream.url()))
             .body(Body::empty())
             .unwrap();
-        let answer = sender.send_request(ask).await.unwrap();
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = sender.send_request(request).await.unwrap();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(&body[..], b"HTTP/2.0");
         assert_eq!(upstream.requests()[0].path(), "/x");
         driver.abort();

@@ -32,7 +32,7 @@ use tokio::net::TcpStream;
 
 use super::{FREE_PORT, Origin, locked};
 
-/// Runs a script for each connection to a free loopback port. Ends on drop, with all connections.
+/// Runs a script for each connection to a free loopback port. Dropping it closes all connections.
 pub struct RawUpstream {
     origin: Origin,
     log: Arc<Mutex<Vec<Record>>>,
@@ -101,12 +101,12 @@ impl RawUpstream {
         Self::start(|mut conn| async move { conn.hold().await })
     }
 
-    /// Its address.
+    /// Returns the listening address.
     pub fn addr(&self) -> SocketAddr {
         self.origin.addr
     }
 
-    /// Its address as `http://127.0.0.1:port`.
+    /// Returns the base URL, `http://127.0.0.1:port`.
     pub fn url(&self) -> String {
         format!("http://{}", self.addr())
     }
@@ -259,7 +259,7 @@ mod tests {
         conn.send(GET).await;
         conn.try_response()
             .await
-            .expect_err("a broken answer")
+            .expect_err("an invalid response")
             .cause
     }
 

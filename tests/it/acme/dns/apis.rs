@@ -1,4 +1,4 @@
-//! The APIs of the DNS providers as they are documented, in front of one account.
+//! Mocks of the DNS providers' documented APIs, backed by one account.
 
 use data_encoding::HEXLOWER;
 use dgate_tests::upstream::RecordedRequest;
@@ -30,11 +30,11 @@ pub(super) struct Account {
     pub(super) records: Vec<Txt>,
     /// The zone and the name of each record that was added.
     pub(super) added: Vec<(String, String)>,
-    /// Responses that replace the next ones to changes.
+    /// Responses to return for the next write requests, instead of applying them.
     pub(super) refusals: VecDeque<Answer>,
     /// The `Retry-After` header of all responses.
     pub(super) retry_after: Option<&'static str>,
-    /// Whether the next change is made, but gets 502.
+    /// Whether the next write is applied but receives a 502 response.
     pub(super) loses_response: bool,
     /// A value that another client adds right before the next change.
     pub(super) rival: Option<(&'static str, &'static str)>,
@@ -283,7 +283,7 @@ impl Account {
                         "<HostedZone><Id>/hostedzone/{id}</Id><Name>{name}.</Name><Config><PrivateZone>{is_private}</PrivateZone></Config></HostedZone>"
                     )
                 };
-                // Each name has a private zone, and the list goes on with other names.
+                // The list starts with a private zone of the requested name, and includes unrelated zones.
                 let mut list = zone("private", &query["dnsname"], true);
                 for (id, name) in self.zones.iter().enumerate() {
                     list += &zone(&id.to_string(), name, false);

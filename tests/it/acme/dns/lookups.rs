@@ -1,4 +1,4 @@
-//! Aliases of the challenge, and the wait for the name servers.
+//! Tests of CNAME delegation for DNS challenges, and of waiting for DNS propagation.
 
 use super::name_server::NameServer;
 use super::{CHALLENGE, Hosted, PROVIDERS};
@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use std::net::Ipv4Addr;
 
-/// The authority refuses a challenge that comes before this server has shown the record.
+/// Makes the CA reject a challenge that is submitted before this server has served the record.
 fn expect_wait_for(hosted: &Hosted, server: &NameServer) {
     let has_shown_records = server.witness();
     hosted.world.pebble.before(move |path, _| {

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 const PROVIDERS: [&str; 4] = ["cloudflare", "digitalocean", "hetzner", "route53"];
 const CHALLENGE: &str = "_acme-challenge.shop.test";
 
-/// A gateway for `*.shop.test`, whose zone is at a provider.
+/// A gateway for `*.shop.test`, whose zone is hosted by a mock DNS provider.
 struct Hosted {
     world: World,
     api: TestUpstream,
@@ -73,7 +73,7 @@ impl Hosted {
         status["error"].as_str().unwrap().to_owned()
     }
 
-    /// Adds a CNAME for the gateway and for the authority.
+    /// Adds a CNAME record that both the gateway and the CA can resolve.
     async fn alias(&self, name: &'static str, target: &'static str) {
         self.resolver.zone().aliases.push((name, target));
         let alias = json!({"host": format!("{name}."), "target": format!("{target}.")});
@@ -99,7 +99,7 @@ fn variables(provider: &str, url: &str, token: &str) -> Value {
     }
 }
 
-/// New values also go to the name server whose API is at `names`.
+/// Starts a provider's mock API. It copies new TXT values to Pebble's name server through the management API at `names`.
 fn serve_api(
     provider: &'static str,
     account: Arc<Mutex<Account>>,

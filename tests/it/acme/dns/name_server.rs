@@ -1,4 +1,4 @@
-//! A DNS server with the TXT records of an account. Unlike that of Pebble, it has NS records and wildcards, and can lag.
+//! A DNS server that serves a mock account's TXT records. Unlike Pebble's name server, it supports NS records, wildcards and propagation delay.
 
 use super::apis::Account;
 use crate::core::endpoints::dns::{encoded, record};
@@ -90,7 +90,7 @@ impl NameServer {
         self.zone.lock().unwrap()
     }
 
-    /// Whether it has shown records, at the time of the call.
+    /// Returns a closure that reports whether the server has served TXT records yet.
     pub(super) fn witness(&self) -> impl Fn() -> bool + Send + 'static {
         let zone = self.zone.clone();
         move || zone.lock().unwrap().has_shown_records

@@ -1,4 +1,4 @@
-//! Which proofs wait for each other, and what an outage of the provider costs.
+//! Tests of which DNS challenges are serialized, and of the effect of a DNS provider outage.
 
 use super::Hosted;
 use crate::acme::pebble::problem;

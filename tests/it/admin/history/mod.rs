@@ -114,7 +114,7 @@ impl Site {
 struct Stream(BufReader<TcpStream>);
 
 impl Stream {
-    /// The lines up to the next empty one. None at the end.
+    /// Reads the lines up to the next empty line. Returns no lines at the end of the stream.
     fn block(&mut self) -> Vec<String> {
         let lines = (&mut self.0).lines().map(Result::unwrap);
         lines.take_while(|line| !line.is_empty()).collect()
@@ -145,7 +145,7 @@ fn ok(reply: Reply) -> Value {
     serde_json::from_slice(&reply.body).unwrap_or_default()
 }
 
-/// Returns the whole problem as text.
+/// Asserts the status and error code, and returns the response body.
 #[track_caller]
 fn refused(reply: Reply, status: u16, code: &str) -> String {
     assert_eq!(
@@ -297,7 +297,7 @@ async fn undo_and_rollback_restore_owners() {
         [&taken["before"]["owner"], &taken["after"]["owner"]],
         ["orders", "carts"]
     );
-    // The resource is no longer what revision 4 has made of it.
+    // The resource has changed since revision 4.
     refused(site.undo(4).await, 409, "revision_mismatch");
     ok(site.undo(5).await);
     assert_eq!(owner().await, "orders");

@@ -151,7 +151,7 @@ async fn the_command_follows_across_restarts_and_ends_when_its_key_is_removed() 
     let mut following = Following(child, stdout);
     assert_eq!(following.next()["id"], 1);
 
-    // No event has told the command an id yet.
+    // The command has not received an event id yet.
     let site = restart(site.0.kill());
     site.tag("shop", "a").await;
     assert_eq!(following.next()["message"], "for-a");

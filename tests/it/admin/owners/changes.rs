@@ -25,7 +25,7 @@ fn deleting(resources: &[&str]) -> Value {
 }
 
 impl Gateway {
-    /// The code and the pointers of a refusal.
+    /// Returns the error code and JSON pointers of a rejected change.
     async fn refusal(&self, query: &str, bundle: &Value) -> String {
         let url = format!("/api/v1/apply?{query}");
         let answer = call(self.0.admin_addr(), "POST", &url, &[], Some(bundle.clone())).await;

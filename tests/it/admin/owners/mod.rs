@@ -37,7 +37,7 @@ impl Gateway {
         self.ask("POST", &path, Some(files.clone()), 200).await
     }
 
-    /// Returns the detail of a conflict.
+    /// Asserts that applying `files` fails with 409 and this code, and returns the error detail.
     async fn refuse(&self, query: &str, files: &Value, code: &str) -> String {
         let path = format!("apply?{query}");
         let problem = self.ask("POST", &path, Some(files.clone()), 409).await;

@@ -1,4 +1,4 @@
-//! What teams see of who gets in.
+//! Tests of which parts of the access audit a team can see.
 
 use super::{Teams, config, keys};
 use dgate_tests::process::Process;

@@ -1,4 +1,4 @@
-//! Changes by hand of resources that have an owner: `ops` makes them, and the pipeline `web` of the team `shop` runs.
+//! Tests of manual changes to owned resources. `ops` makes the changes, and the `shop` team's pipeline `web` is the owner.
 
 use super::*;
 use crate::client::{client, does, ends, json_of};

@@ -1,4 +1,4 @@
-//! What a team finds in the log, in its charts and with a debug token, and what nobody finds there.
+//! Tests of team isolation and secret redaction in logs, charts and debug tokens.
 
 use super::{Teams, config, key, keys};
 use data_encoding::BASE64URL_NOPAD;
@@ -321,7 +321,7 @@ async fn the_failure_of_a_global_plugin_shows_no_secret_to_a_team() {
 #[tokio::test]
 async fn the_cut_of_a_long_text_leaves_no_start_of_a_secret() {
     let teams = Teams::start();
-    // With each shift, the cut meets another byte of the secret.
+    // Each offset truncates the secret at a different byte.
     let source = "export function requestHandler(ctx) {
         for (let shift = 0; shift < 13; shift++) {
             const text = '.'.repeat(shift) + 'hush-of-shop '.repeat(2000);

@@ -38,7 +38,7 @@ fn keys() -> Value {
     json!({"type": "key", "keys": keys})
 }
 
-/// A module that logs its name, and responds with a text.
+/// A module that logs its namespace and responds with `text`.
 fn module(namespace: &str, text: &str) -> Value {
     let source = format!(
         "export function requestHandler() {{ console.log('in {namespace}'); return '{text}' }}"
@@ -78,7 +78,7 @@ impl Teams {
         Self(Process::start(config(keys())))
     }
 
-    /// `request` is a method and a path, which starts at `/api/v1/` unless it has its own slash. A body `null` is left out.
+    /// Calls the Admin API as `who`. `request` is a method and a path, which is relative to `/api/v1/` unless it starts with a slash. A `null` body is omitted.
     async fn ask(&self, who: &str, request: &str, body: Value) -> Reply {
         let (method, path) = request.split_once(' ').unwrap();
         let base = if path.starts_with('/') {
@@ -103,7 +103,7 @@ impl Teams {
         self.allowed(who, &format!("GET {path}"), Value::Null).await
     }
 
-    /// Returns the `detail`.
+    /// Asserts that the request is forbidden, and returns the error's `detail`.
     async fn refused(&self, who: &str, request: &str, body: Value) -> String {
         let reply = self.ask(who, request, body).await;
         assert_eq!(reply.status, 403, "{who}: {request}: {}", reply.text());

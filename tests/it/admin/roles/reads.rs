@@ -1,4 +1,4 @@
-//! What a team reads: all that is its own, and nothing of others.
+//! Tests that a team can read all of its own resources and none of another team's.
 
 use super::{Teams, key};
 use dgate_tests::client::{Conn, DEADLINE, poll_until};
@@ -36,7 +36,7 @@ async fn logs_and_figures_have_the_own_requests_only() {
         let detail = teams.refused("shop", &request, Value::Null).await;
         assert!(detail.contains("namespace `blog`"), "{detail}");
     }
-    // Operators want to know who tries what.
+    // Denied reads are logged for operators.
     let line = teams.0.wait_for_line("read refused");
     assert!(line.contains("shop") && line.contains("/logs"), "{line}");
 }

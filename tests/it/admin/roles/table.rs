@@ -1,4 +1,4 @@
-//! Walks all endpoints. A new one fails here until [`case`] says what it does for a team.
+//! Tests role-based access control on every endpoint. A new endpoint fails until [`case`] defines its behaviour for a team.
 
 use super::{Teams, module, rollout};
 use dgate::resource::Kind;

@@ -1,4 +1,4 @@
-//! What teams, editors and viewers may change, also by indirect ways.
+//! Tests of what teams, editors and viewers may change, directly or indirectly.
 
 use super::{Teams, config, keys, module, rollout};
 use dgate_tests::process::Process;

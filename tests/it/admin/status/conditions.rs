@@ -1,4 +1,4 @@
-//! Outages in which no request has failed yet, and the way from a condition to its readers.
+//! Tests of status conditions: outages that no request has hit yet, and where conditions are reported.
 
 use super::*;
 use dgate::condition::{Condition, ConditionRegistry};

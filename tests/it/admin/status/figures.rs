@@ -1,4 +1,4 @@
-//! `figures`: the recent requests, as the dashboard shows them.
+//! Tests of the `figures` endpoint, which provides the dashboard's recent request statistics.
 
 use super::{admin, by_path, until};
 use axum_core::body::Body;

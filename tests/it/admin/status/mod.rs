@@ -1,5 +1,4 @@
-//! `GET /api/v1/status` and `dgate status`. Each test has its own process, because a process has one set of figures. The
-//! tests of the cluster, of full disks and of automatic certificates check the status of those.
+//! Tests of `GET /api/v1/status` and `dgate status`. Each test starts its own process, because statistics are process-wide. The cluster, full-disk and ACME tests check their own parts of the status.
 
 mod conditions;
 mod figures;
@@ -22,8 +21,7 @@ async fn admin(process: &Process, method: &str, path: &str, body: Option<Value>)
     serde_json::from_slice(&reply.body).unwrap_or_default()
 }
 
-/// Reads until the response has `wanted` at `pointer`. A request is counted after its end, which its client may see
-/// earlier.
+/// Polls until the response contains `wanted` at `pointer`, because a client may receive its response before the request is counted.
 async fn until(process: &Process, path: &str, pointer: &str, wanted: impl Into<Value>) -> Value {
     let wanted = wanted.into();
     let mut last = Value::Null;

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 const ERASE: &str = "\r\x1b[K";
 
-/// A line of the shell in a terminal. `$D` is the binary.
+/// A shell command running in a terminal. `$D` is the binary.
 struct Terminal {
     child: Child,
     written: Arc<Mutex<Vec<u8>>>,
@@ -78,7 +78,7 @@ impl Terminal {
         .await;
     }
 
-    /// All that the terminal has got.
+    /// Waits for this exit code and returns all terminal output.
     async fn ends(mut self, code: i32) -> String {
         poll_until(DEADLINE, "the end", async || {
             self.child.try_wait().unwrap().is_some()

@@ -1,4 +1,4 @@
-//! A restored gateway is the same gateway: it has the owners, the declarations and the key.
+//! Tests that a restore preserves a gateway's identity: its owners, declarations and key.
 
 use super::*;
 use dgate::store::seal::{open_with_passphrase, seal_with_passphrase};

@@ -209,7 +209,7 @@ async fn routes_above_max_body_arrive_together_and_after_their_documents() {
         json!({"collections": [{"name": "big"}], "documents": documents(3, 10)}),
     )
     .await;
-    // Alone, this route would serve the paths of the others without a login.
+    // On its own, this route would serve the other routes' paths without authentication.
     send(
         &from,
         "PUT",

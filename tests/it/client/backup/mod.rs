@@ -73,7 +73,7 @@ fn back_up(gateway: &Process) -> String {
     does(&operator(gateway), &["export", "--with-secrets", "-"])
 }
 
-/// Returns the warnings.
+/// Restores a backup and returns the warnings.
 fn restore(gateway: &Process, backup: &str) -> String {
     let place = operator(gateway).file("backup", backup);
     ends(place.run(&["apply", "-f", "backup"]), 0).stderr

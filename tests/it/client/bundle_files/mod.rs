@@ -44,7 +44,7 @@ fn stored(place: &Place, kind: &str, key: &str) -> Value {
     json_of(place, &["get", kind, key])
 }
 
-/// `check`, `diff` and `apply` reject the files with these words.
+/// Asserts that `check`, `diff` and `apply` reject the files with errors that contain every given fragment.
 #[track_caller]
 fn all_reject(place: &Place, args: &[&str], says: &[&str]) {
     for command in [&["check"][..], &["diff", "-f"], &["apply", "-f"]] {

@@ -1,4 +1,4 @@
-//! `--overlay`.
+//! Tests of the `--overlay` option.
 
 use super::*;
 

@@ -241,7 +241,7 @@ fn plugins_of_a_program_get_numbers_too() {
 
 #[test]
 fn braces_in_a_default_get_a_warning() {
-    // The result is that of earlier releases.
+    // The result matches earlier releases.
     assert_eq!(expand("${A:-{x}} ${NO:-{x}}").as_deref(), Ok("a} {x}"));
     for (tag, count) in [("${A:-{x}}", 1), ("{${A:-${B:-x}}}", 0)] {
         let text = format!("namespaces: [{{name: n, tags: ['{tag}']}}]");

@@ -1,4 +1,4 @@
-//! Files in front of an upstream, and the answers that nginx gives itself.
+//! Tests of imported static files in front of an upstream, and of responses that nginx generates itself.
 
 use super::Imported;
 use super::serving::assert_outcomes;

@@ -1,4 +1,4 @@
-//! Expressions for hosts, and their groups.
+//! Tests of imported host regular expressions and their capture groups.
 
 use super::serving::assert_outcomes;
 use dgate_tests::process::Place;

@@ -1,4 +1,4 @@
-//! What the owner of an imported file reads: each setting and each note once, and the texts of the source as they were.
+//! Tests of the imported file's readability: each setting and note appears once, and source strings are preserved.
 
 use super::Imported;
 use super::serving::assert_outcomes;

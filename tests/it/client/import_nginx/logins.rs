@@ -1,4 +1,4 @@
-//! `auth_request`, and other checks in front of an answer.
+//! Tests of importing `auth_request` and other access checks.
 
 use super::Imported;
 use super::serving::assert_outcomes;

@@ -1,4 +1,4 @@
-//! `dgate import` for nginx: how files are read, what they become, and what a gateway with the result does.
+//! Tests of `dgate import` for nginx: parsing, translation, and the behaviour of the resulting gateway.
 
 mod conditions;
 mod earlier_imports;

@@ -1,4 +1,4 @@
-//! The headers of files, fallbacks and error pages, as a gateway with the result sends them.
+//! Tests of the response headers of imported files, fallbacks and error pages.
 
 use super::Imported;
 use dgate_tests::client::ask;

@@ -1,4 +1,4 @@
-//! Expressions that choose and change paths.
+//! Tests of imported regular expressions that match and rewrite paths.
 
 use super::Imported;
 use super::serving::assert_outcomes;

@@ -1,4 +1,4 @@
-//! A gateway with the result does what nginx does with the source.
+//! Tests that a gateway with an imported configuration behaves like nginx with the original.
 
 use super::Imported;
 use dgate_tests::client::ask;

@@ -1,4 +1,4 @@
-//! TCP streams that are chosen by the server name, or that end TLS.
+//! Tests of imported TCP streams that are routed by SNI or terminate TLS.
 
 use super::Imported;
 use dgate_tests::process::Place;

@@ -1,4 +1,4 @@
-//! The resources that directives become.
+//! Tests of how nginx directives are translated into resources.
 
 use super::Imported;
 use dgate_tests::process::Place;

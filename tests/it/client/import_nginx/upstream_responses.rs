@@ -1,4 +1,4 @@
-//! What a gateway with the result does to the responses of an upstream.
+//! Tests of how an imported configuration modifies upstream responses.
 
 use super::Imported;
 use dgate_tests::client::ask;

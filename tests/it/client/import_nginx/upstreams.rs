@@ -1,4 +1,4 @@
-//! Which upstream gets a request, with which path and how often, and what comes back.
+//! Tests of imported upstream selection, forwarded paths, retries and responses.
 
 use super::Imported;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Several people make a random history with every kind of stored thing. After a restore, the Admin API must show the same.
+//! Several users make random changes to every kind of stored data. The Admin API must report the same state after a restore.
 
 use super::*;
 use data_encoding::{BASE64, HEXLOWER};
@@ -194,7 +194,7 @@ async fn observe(process: &Process) -> BTreeMap<String, Value> {
     ];
     let paths = Kind::all().map(Kind::singular).chain(others);
     let reads = paths.map(|path| (format!("GET {path}"), Value::Null));
-    // It shows the changes by hand, and which first values the owner would leave alone.
+    // A dry run reveals the manual changes, and which initial values the owner would preserve.
     let next_run = (
         "POST apply?owner=shop&dry_run=true".to_owned(),
         pipeline_files(),

@@ -1,4 +1,4 @@
-//! Compares the list of all that is stored with real storages, before and after a restore, and with the sources.
+//! Checks the inventory of stored data against real storage directories, before and after a restore, and against the sources.
 
 use super::*;
 use dgate::store::{SledStore, Store};
@@ -17,7 +17,7 @@ struct Found {
     value: Value,
 }
 
-/// The row of the list for something that is stored.
+/// Returns the inventory entry for a stored item.
 fn listed(what: &str, matches: impl Fn(&Item) -> bool) -> (Item, Fate) {
     let row = INVENTORY.iter().find(|(item, _)| matches(item));
     *row.unwrap_or_else(|| {
@@ -53,7 +53,7 @@ fn stored(process: Process) -> BTreeMap<(String, String), Found> {
     store.scan(b"", None, &mut visit).unwrap();
     let mut all = BTreeMap::new();
     for (key, value) in records {
-        // The expiry of a record shares its fate.
+        // A record's expiry has the same backup policy as the record.
         let (item, fate) = match key.split_once(&format!("document/{RECORDS}\0")) {
             Some((_, rest)) => listed_records(rest.split('\0').next().unwrap()),
             None => listed_key(&key),

@@ -105,7 +105,7 @@ async fn all_nodes_get_a_restore_through_a_follower_and_so_does_a_later_member()
 #[tokio::test]
 async fn a_large_restore_reaches_all_nodes_as_one_change_or_not_at_all() {
     let old = Process::start(json!({}));
-    // The ends of the pieces fall into characters of several bytes.
+    // Chunk boundaries fall inside multi-byte characters.
     let text = "€".repeat(96_000) + "\"\\\n";
     for name in ["a", "b", "c", "d", "e"] {
         let route = json!({"paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": text}}]});

@@ -7,7 +7,7 @@ use std::cell::Cell;
 const SEED: u64 = 7;
 const BACKUPS: usize = 3;
 
-/// The documents of `middle` take a backup some time between those of `default` and `zone`.
+/// Documents in `middle`, which delay a backup between the namespaces `default` and `zone`.
 fn ballast(batch: usize) -> Value {
     let document = |id: usize| json!({"namespace": "middle", "collection": "c", "id": format!("{batch}-{id}"), "data": "x".repeat(4000)});
     json!({"documents": (0..40).map(document).collect::<Vec<_>>()})

@@ -1,4 +1,4 @@
-//! A node catches up over a line that is slow, stands still or breaks, while writes go on.
+//! Tests that a node catches up over a slow, stalled or broken link while writes continue.
 
 use crate::cluster::{ask, change, free_address, members, node};
 use dgate_tests::client::{DEADLINE, poll_until};
@@ -13,10 +13,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 const KB: usize = 1 << 10;
 
-/// The way to a node. Its limits apply to each connection, so that short ones always get through.
+/// A throttled link to a node. The limits apply per connection, so that short connections always succeed.
 #[derive(Default)]
 struct Line {
-    /// A connection stands still after this many bytes.
+    /// A connection stalls after this many bytes.
     open_for: AtomicUsize,
     /// The pause after each 4 KiB, in milliseconds.
     pause: AtomicUsize,
@@ -25,7 +25,7 @@ struct Line {
 }
 
 impl Line {
-    /// Returns the line and its address. It ends with the runtime.
+    /// Returns the link and its address. The link stops with the runtime.
     async fn to(node: String, open_for: usize) -> (Arc<Self>, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let line = Arc::<Self>::default();
@@ -95,7 +95,7 @@ async fn log_size(node: &Process) -> usize {
     size.map_or(usize::MAX, |size| size.parse().unwrap())
 }
 
-/// A leader with 2 MiB of documents and a log of 256 KiB, and a learner whose snapshot stands still halfway.
+/// A leader with 2 MiB of documents and a log of 256 KiB, and a learner whose snapshot transfer stalls halfway.
 async fn halfway() -> (Process, Process, Arc<Line>) {
     let settings = json!({"bootstrap": true, "max_log": "256KiB"});
     let leader = node(1, &free_address(), settings);

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const DOCUMENT: &str = "document/default/c/d";
 
-/// The pause of a client, which leaves CPU time for the nodes.
+/// The delay between a client's requests, which leaves CPU time for the nodes.
 const PAUSE: Duration = Duration::from_millis(25);
 
 pub(super) struct Node {
@@ -29,7 +29,7 @@ pub(super) struct Node {
 pub(super) struct Load {
     pub(super) nodes: Vec<Node>,
     started: Instant,
-    /// With the id of their node.
+    /// The recorded calls, each with the id of the node that received it.
     calls: Mutex<Vec<(usize, Call)>>,
     values: AtomicU64,
     requests: AtomicU64,
@@ -60,7 +60,7 @@ impl Node {
         *self.process.lock().unwrap() = Some(process);
     }
 
-    /// Takes the process from the clients. Calls of the Admin API can still be under way.
+    /// Stops routing clients to the process and returns it. Admin API calls may still be in flight.
     pub(super) fn detach(&self) -> Process {
         *self.proxy.lock().unwrap() = None;
         self.process.lock().unwrap().take().unwrap()
@@ -84,7 +84,7 @@ impl Node {
         exchange(stream, &format!("{method} /api/v1/{path}"), headers, body)
     }
 
-    /// The body of a successful call.
+    /// Calls the Admin API from any thread, and returns the body on success.
     fn ask(&self, method: &str, path: &str, body: &str) -> Option<Value> {
         let (status, body) = self
             .namespace
@@ -94,7 +94,7 @@ impl Node {
     }
 }
 
-/// Stops the clients, also after a panic.
+/// Stops the clients on drop, even during a panic.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -104,7 +104,7 @@ impl Drop for Stop<'_> {
 }
 
 impl Load {
-    /// Starts the nodes, runs `faults` under load, and checks the history. `place` gets the id of a node.
+    /// Starts the nodes, runs `faults` under load, and checks the history. `place` creates the directory for a node id.
     pub(super) fn run(
         namespaces: [Namespace; 3],
         place: impl Fn(usize) -> Place,
@@ -220,7 +220,7 @@ impl Load {
         self.next("a write", |_, outcome| outcome == Outcome::Written)
     }
 
-    /// Waits until a node has caught up and takes writes.
+    /// Waits until a node has caught up and accepts writes.
     pub(super) fn recover(&self, node: &Node) {
         self.next("the return of a node", |id, outcome| {
             id == node.id && matches!(outcome, Outcome::Written | Outcome::Conflict)

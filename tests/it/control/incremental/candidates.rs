@@ -1,4 +1,4 @@
-//! The candidate of a rollout follows other changes step by step too.
+//! Tests that a rollout's candidate is also compiled incrementally.
 
 use super::*;
 use dgate_ledger::{Entry, RolloutCommand};

@@ -1,5 +1,4 @@
-//! A snapshot that was compiled change by change equals one that was compiled at once: in its routing, consumers,
-//! warnings and errors. It also shares the routes that a change does not affect.
+//! Tests that incremental compilation produces the same routing, consumers, warnings and errors as a full compilation, and that it reuses unaffected routes.
 
 mod candidates;
 
@@ -28,10 +27,10 @@ const PATHS: [&str; 9] = [
 ];
 const KEYS: [&str; 4] = ["k0", "k1", "k2", "k3"];
 
-/// A state, and the snapshot that has followed its changes.
+/// A state and its incrementally compiled snapshot.
 struct Follower {
     compiler: Compiler,
-    /// It also accepts invalid states, because it does not compile them.
+    /// The ledger also accepts invalid states, because it does not compile them.
     ledger: Ledger,
     state: Arc<State>,
     snapshot: Snapshot,
@@ -142,7 +141,7 @@ fn errors(result: Result<Snapshot, Vec<Problem>>) -> Vec<String> {
     errors
 }
 
-/// What clients and administrators see of a snapshot.
+/// Describes the behaviour of a snapshot that clients and administrators can observe.
 fn behaviour(snapshot: &Snapshot) -> Vec<String> {
     let mut warnings: Vec<_> = snapshot.warnings().map(|w| format!("{w:?}")).collect();
     warnings.sort();
@@ -324,7 +323,7 @@ async fn changed_and_deleted_routes_stop_matching() {
         (at("one", "/a"), false, Some("two")),
         (delete(Kind::Route, "two"), true, None),
         (at("one", "/a"), true, Some("one")),
-        // A priority counts when it rises and when it falls, also against a host.
+        // Raising or lowering a priority takes effect, even against a host-specific route.
         (
             route("wide", "/**", json!({"priority": 5})),
             true,

@@ -98,7 +98,7 @@ impl Site {
         self.read("revision").await["revision"].as_u64().unwrap()
     }
 
-    /// Requests a rollout of `next` that stays at half of the users, unless `fields` say otherwise.
+    /// Requests a rollout of `next` that stays at 50% of the users. `fields` overrides the defaults.
     async fn post(&self, fields: Value) -> Reply {
         let usual = json!({"changes": responds(200, "next"), "steps": ["50%"], "interval": "1h",
             "sticky": "header:x-user", "guard": {"min_requests": 20, "latency_p99": "none"}});

@@ -95,7 +95,7 @@ fn verified(request: &RecordedRequest) -> Value {
     serde_json::from_str(body).unwrap()
 }
 
-/// Waits until no notification of a rollout waits, and this number has been delivered.
+/// Waits until a rollout has no pending notifications and `count` delivered ones.
 async fn delivered(site: &Site, id: u64, count: u64) {
     let wanted = json!({"delivered": count, "pending": 0, "failed": 0});
     site.reaches(id, "/notifications", wanted).await;

@@ -1,4 +1,4 @@
-//! Limits that protect an upstream do not exist twice during a rollout. Previews select the candidate.
+//! Tests that a rollout's live and candidate versions share the limits that protect an upstream. Previews select the candidate.
 
 use super::nodes::{cluster, insist};
 use super::*;

@@ -14,7 +14,7 @@ const TXT: u16 = 16;
 /// Priority, weight, port and host.
 pub(super) type Srv = (u16, u16, u16, &'static str);
 
-/// What the server knows. All records have the lifetime 0, as in Consul.
+/// The server's records and behaviour. All records have a TTL of 0, as in Consul.
 #[derive(Default)]
 pub(super) struct Zone {
     /// The SRV records of every name.

@@ -150,7 +150,7 @@ fn gateway_for(urls: &[String], active: Value) -> TestGateway {
     TestGateway::configured(bundle(checked(urls, active)), json!({}))
 }
 
-/// Checks the verdict on each server: healthy for an empty text, and else a reason that contains the text.
+/// Checks each server's health. An empty string expects a healthy server, and any other string is part of the expected failure reason.
 async fn assert_verdicts(active: Value, cases: &[(Script, Script, &str)]) {
     let mut servers = Vec::new();
     for (on_get, on_call, _) in cases {

@@ -105,7 +105,7 @@ async fn counts(gateway: SocketAddr, requests: usize) -> BTreeMap<String, usize>
     counts
 }
 
-/// Who has responded to some requests, such as `a=6 b=2`.
+/// Sends requests and returns their distribution across servers, such as `a=6 b=2`.
 async fn spread(gateway: SocketAddr, requests: usize) -> String {
     let counts = counts(gateway, requests).await;
     let all: Vec<_> = counts.iter().map(|(k, n)| format!("{k}={n}")).collect();
@@ -119,7 +119,7 @@ async fn until_spread(gateway: SocketAddr, requests: usize, expected: &str) {
     .await;
 }
 
-/// The explanation of the service.
+/// Returns the `service` section of an explain report.
 async fn explained(gateway: &TestGateway) -> Value {
     let request = json!({"url": "http://localhost/"});
     let reply = gateway.admin("POST", "/api/v1/explain", Some(request));

@@ -362,7 +362,7 @@ async fn the_next_server_is_asked_after_a_failure_and_a_reload_changes_them() {
 async fn a_try_of_a_module_asks_the_servers_only_with_network() {
     let server = Server::new("a");
     let dns = Dns::start(Zone::with_records(vec![])).await;
-    // Only the try knows this name, so no lookup of the live service can be mistaken for its own.
+    // Only the test run uses this name, so its lookups cannot be confused with the live service's.
     let url = format!("http://{NODE}:{}", server.port());
     let source = format!("export const fetchUpstream = () => '{url}';");
     let mut resources = bundle(json!({"urls": [server.url()]}));

@@ -1,4 +1,4 @@
-//! gRPC and gRPC-Web. A test plays both the client and the server of a call, frame by frame.
+//! Tests of gRPC and gRPC-Web. Each test drives both the client and the server of a call, frame by frame.
 
 mod errors;
 mod streams;
@@ -210,7 +210,7 @@ fn call(gateway: &TestGateway, client: Client, pairs: &[(&str, &str)]) -> Call {
     send(gateway.addr(), client, pairs, body)
 }
 
-/// A request body that has the parts which the test sends.
+/// Returns a streaming request body and the sender that feeds it.
 fn upload() -> (mpsc::UnboundedSender<Vec<u8>>, Body) {
     let (sender, mut parts) = mpsc::unbounded_channel::<Vec<u8>>();
     let parts = futures_util::stream::poll_fn(move |cx| {
@@ -244,7 +244,7 @@ struct Reply {
     raw: Vec<u8>,
     /// How many bytes of the decoded body the test has taken.
     read: usize,
-    /// The trailers of HTTP.
+    /// The HTTP trailers.
     trailers: Option<HeaderMap>,
 }
 
@@ -254,7 +254,7 @@ impl Reply {
         value.map_or("", |value| value.to_str().unwrap())
     }
 
-    /// Reads a frame of HTTP. False at the end.
+    /// Reads an HTTP body frame. Returns false at the end of the body.
     async fn more(&mut self) -> Result<bool, hyper::Error> {
         let Some(frame) = soon(self.body.frame()).await else {
             return Ok(false);
@@ -276,7 +276,7 @@ impl Reply {
         all.split_off(self.read)
     }
 
-    /// The flags and the payload of the next frame of gRPC.
+    /// Reads the flags and the payload of the next gRPC frame.
     async fn frame(&mut self) -> Option<(u8, Vec<u8>)> {
         loop {
             let unread = self.unread();
@@ -297,7 +297,7 @@ impl Reply {
         assert_eq!(self.frame().await, Some((0, payload.as_ref().to_vec())));
     }
 
-    /// The trailers of a call that has no further messages, from wherever its variant has them.
+    /// Asserts that no messages remain, and returns the trailers from the head, the HTTP trailers or the gRPC-Web trailer frame.
     async fn end(&mut self) -> HeaderMap {
         assert_eq!(self.head.status, 200);
         let frame = self.frame().await;

@@ -1,4 +1,4 @@
-//! One table of the ways in which an attempt ends. Each case checks every reader of its outcome, in each protocol.
+//! A table of upstream attempt outcomes. For each protocol, each case checks how retries, circuit breakers, health checks, rollouts, metrics and logs react.
 
 mod peers;
 
@@ -18,12 +18,12 @@ const HTTP: &[Protocol] = &[Http1, Http2];
 const OVER_HTTP2: &[Protocol] = &[Http2, Grpc];
 const GRPC: &[Protocol] = &[Grpc];
 
-/// The protocols, the peers, a setting, and what the readers do:
+/// The protocols, the peers' behaviour, a setting, and the expected reactions:
 ///
 /// - the mechanisms that react: `retry`, `breaker` (of both scopes), `passive` and `skip`;
 /// - `guard`, or `guard-4xx`, if a rollout counts an error, or a client error;
 /// - the label `status` in the metrics of the endpoint;
-/// - the status in the access log, whose class the metrics and statistics of the route have.
+/// - the status in the access log, whose class also appears in the route's metrics and statistics.
 type Case = (&'static [Protocol], Server, Client, Setting, &'static str);
 
 #[rustfmt::skip]
@@ -47,13 +47,13 @@ const CASES: &[Case] = &[
     (HTTP, CutsBody,              Waits,  Setting::None,        "breaker passive guard error 200"),
     (GRPC, CutsBody,              Waits,  Setting::None,        "breaker passive guard error 502"),
     (HTTP, HangsBeforeLength,     Waits,  Setting::Idle,        "breaker passive guard error 200"),
-    // A stream may have nothing to say.
+    // A stream may legitimately be idle.
     (HTTP, HangsInBody,           Waits,  Setting::Idle,        "guard 2xx 200"),
     (GRPC, HangsInBody,           Waits,  Setting::Idle,        "guard 2xx 504"),
     (ALL,  Hangs,                 Stalls, Setting::Timeout,     "other 408"),
     (HTTP, GivesUp,               Stalls, Setting::None,        "other 408"),
     (HTTP, GivesUpWith(500, 13),  Stalls, Setting::None,        "other 500"),
-    // The client of a gRPC stream keeps its side open, so its pause proves nothing.
+    // A streaming gRPC client keeps its side open, so an idle upload does not put the client at fault.
     (GRPC, GivesUp,               Stalls, Setting::None,        "retry guard other 502"),
     (GRPC, GivesUpAsHttp(500),    Stalls, Setting::None,        "guard other 500"),
     (GRPC, GivesUpWith(504, 4),   Stalls, Setting::None,        "retry guard other 504"),
@@ -63,7 +63,7 @@ const CASES: &[Case] = &[
     (GRPC, Hangs,                 Allows("800m"), Setting::Sticky,   "guard none 504"),
     (GRPC, Hangs,                 Allows("2S"),   Setting::SlowCall, "breaker skip guard other 504"),
     (GRPC, HangsAfterHead,        Allows("2S"),   Setting::SlowCall, "breaker guard other 504"),
-    // The client has time left, so the server means a timeout of its own.
+    // The client's deadline has not passed, so the server is reporting its own timeout.
     (GRPC, Responds(504, 4),      Allows("1H"),   Setting::None,     "retry breaker passive guard 5xx 504"),
 ];
 
@@ -75,11 +75,11 @@ enum Setting {
     RouteTimeout,
     Idle,
     SlowCall,
-    /// Clients are bound to endpoints, so those that give up move nobody.
+    /// Sticky sessions, where client timeouts must not move other clients to another endpoint.
     Sticky,
 }
 
-/// A service and a route for each reader, so that they do not hide requests from each other.
+/// Builds a service and a route for each mechanism, so that the mechanisms do not hide requests from each other.
 fn resources(url: &str, setting: Setting) -> Value {
     let mut breaker = json!({"consecutive_failures": 1, "min_requests": 1, "open_for": "1h", "max_open_for": "1h"});
     if setting == Setting::SlowCall {
@@ -146,7 +146,7 @@ fn counted_status(metrics: &str, name: &str) -> String {
     rest.split('"').next().unwrap().to_owned()
 }
 
-/// Runs a case, and describes what the readers have done.
+/// Runs a case and describes the reactions.
 async fn run(server: Server, client: Client, setting: Setting, protocol: Protocol) -> String {
     let origin = Origin::start(server, protocol).await;
     let closed = ClosedPort::new();
@@ -157,7 +157,7 @@ async fn run(server: Server, client: Client, setting: Setting, protocol: Protoco
     let scheme = if protocol == Http1 { "http" } else { "h2c" };
     let resources = resources(&format!("{scheme}://{addr}"), setting);
     let config = json!({"resources": resources, "log": {"format": "json", "access": true}});
-    // The start blocks, and other cases run meanwhile.
+    // Startup blocks, and other cases run concurrently.
     let process = tokio::task::spawn_blocking(|| Process::start(config));
     let process = process.await.unwrap();
     let admin = process.admin_addr();

@@ -1,4 +1,4 @@
-//! The upstream and the client of a case. Both do what the case says, in any protocol.
+//! A scripted upstream and client for the outcome table, for HTTP/1.1, HTTP/2 and gRPC.
 
 use bytes::Bytes;
 use dgate_core::Body;
@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::sleep;
 
-/// An empty message of gRPC.
+/// An empty gRPC message.
 const MESSAGE: Bytes = Bytes::from_static(&[0; 5]);
 /// Long enough for a client to count as slow, and for a request to count as unanswered.
 const LONG: Duration = Duration::from_secs(1);
@@ -35,28 +35,28 @@ pub(super) enum Protocol {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Server {
     Succeeds,
-    /// With this HTTP status, or with this gRPC code in the head.
+    /// Responds with this HTTP status, or with this gRPC code in the head.
     Responds(u16, u16),
-    /// With this gRPC code after a message.
+    /// Sends a message, followed by this gRPC code.
     EndsWithCode(u16),
     EndsWithoutCode,
     AcceptsNoConnection,
-    /// It closes the connection.
+    /// Closes the connection.
     Closes,
-    /// It resets the stream, as a gRPC server does if the request is no call.
+    /// Resets the stream, as a gRPC server does for a non-gRPC request.
     Resets,
     Hangs,
     CutsBody,
     HangsAfterHead,
-    /// It sends a part of a body without a length.
+    /// Sends part of a body of unknown length.
     HangsInBody,
-    /// It sends less than its `Content-Length`.
+    /// Sends fewer bytes than its `Content-Length`.
     HangsBeforeLength,
-    /// It waits for the rest of the request, and then closes.
+    /// Waits for the rest of the request, and then closes.
     GivesUp,
-    /// It waits for the rest of the request, and then responds with this HTTP status or gRPC code.
+    /// Waits for the rest of the request, and then responds with this HTTP status or gRPC code.
     GivesUpWith(u16, u16),
-    /// The same, but it knows nothing of gRPC.
+    /// Like `GivesUpWith`, but responds with an HTTP status even to a gRPC call.
     GivesUpAsHttp(u16),
 }
 
@@ -64,11 +64,11 @@ pub(super) enum Server {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Client {
     Waits,
-    /// It sends only the start of its body.
+    /// Sends only the start of the body.
     Stalls,
-    /// It leaves when the upstream has had its request for a second.
+    /// Disconnects one second after the upstream receives the request.
     Leaves,
-    /// It sends this `grpc-timeout`.
+    /// Sends this `grpc-timeout`.
     Allows(&'static str),
 }
 
@@ -158,7 +158,7 @@ async fn respond(
         }
         Server::Hangs => pending().await,
         Server::CutsBody => {
-            // The pause lets the head leave first.
+            // The delay ensures that the head is sent first.
             *response.body_mut() = body_with(async {
                 sleep(Duration::from_millis(300)).await;
                 Err(io::Error::other("cut"))
@@ -184,7 +184,7 @@ async fn respond(
     Ok(response)
 }
 
-/// Sends a request to `path`, and reads the response to its end, whatever that is.
+/// Sends a request to `path` and drains the response, ignoring errors.
 pub(super) async fn send(gateway: SocketAddr, client: Client, protocol: Protocol, path: &str) {
     let mut request = Request::post(path).header("host", "shop.test");
     if protocol != Protocol::Http1 {

@@ -1,4 +1,4 @@
-//! A plugin of a program counts by its declarations like a built-in one, and not by its name.
+//! Tests that a custom plugin is classified by its declarations, like a built-in one, and not by its name.
 
 use super::with_plugin;
 use crate::tables::{responds, send};
@@ -9,7 +9,7 @@ use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
-/// Declares what its field `does` says.
+/// A plugin whose declarations are selected by its `does` field.
 struct Foreign {
     drops_query: bool,
 }
@@ -60,7 +60,7 @@ impl Plugin for Foreign {
     }
 }
 
-/// Runs in front of all other plugins, and answers no preflight.
+/// Runs before all other plugins, and does not handle preflight requests.
 struct Outermost;
 
 #[plugin]

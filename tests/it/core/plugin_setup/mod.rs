@@ -18,7 +18,7 @@ fn bare_route(name: &str, plugins: Vec<Value>) -> Value {
     json!({"name": name, "paths": [format!("/{name}")], "plugins": plugins})
 }
 
-/// Also has `mock`, which responds before any request handler.
+/// A route at `/NAME` with these plugins and `mock`, which responds with `hello` before any request handler.
 fn route(name: &str, mut plugins: Vec<Value>) -> Value {
     plugins.push(json!({"name": "mock", "config": {"body": "hello"}}));
     bare_route(name, plugins)

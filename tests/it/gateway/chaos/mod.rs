@@ -32,7 +32,7 @@ struct Run {
     begun: AtomicU64,
     /// Correct responses.
     right: AtomicU64,
-    /// Answered changes.
+    /// The number of completed configuration changes.
     changes: AtomicU64,
 }
 
@@ -207,7 +207,7 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
     let length = Duration::from_secs(seconds);
     let mut memory = Vec::new();
     let enough = || run.right.load(Relaxed) > 100 && run.changes.load(Relaxed) > 5;
-    // A busy machine, or a busy disk, needs longer for the same.
+    // A busy machine or disk needs more time for the same amount of work.
     while began.elapsed() < length || (!enough() && began.elapsed() < length + 2 * DEADLINE) {
         tokio::time::sleep(length / 20).await;
         memory.push(process.status_kib("VmRSS"));
@@ -237,7 +237,7 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
         );
     }
 
-    // After all upstreams have recovered, all requests must succeed and no places may be occupied.
+    // After all upstreams have recovered, all requests must succeed and no concurrency permits may be held.
     let mut in_a_row = 0;
     poll_until(3 * DEADLINE, "twenty good answers in a row", async || {
         let answer = get(addr, "/module/g/10/1").await;

@@ -1,4 +1,4 @@
-//! The static assets of a module. The expected responses are those of `wrangler dev`.
+//! Tests of a module's static assets. The expected responses match `wrangler dev`.
 
 mod changes;
 mod folders;
@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 
 const SAYS_WORKER: &str = r#"export default { fetch: (request) => new Response("worker " + new URL(request.url).pathname) };"#;
 
-/// Adds files to the settings of assets, as pairs of path and text.
+/// Adds files to an `assets` setting, as pairs of path and content.
 fn with_texts(mut assets: Value, files: &[(&str, &str)]) -> Value {
     for (path, text) in files {
         let hash = AssetContents::default().insert(text.as_bytes());
@@ -23,7 +23,7 @@ fn with_texts(mut assets: Value, files: &[(&str, &str)]) -> Value {
     assets
 }
 
-/// Adds files whose texts are their paths.
+/// Adds files that each contain their own path.
 fn with_files(assets: Value, paths: &[&str]) -> Value {
     let files: Vec<_> = paths.iter().map(|path| (*path, *path)).collect();
     with_texts(assets, &files)

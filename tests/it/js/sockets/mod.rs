@@ -38,7 +38,7 @@ fn worker(code: &str) -> String {
     )
 }
 
-/// A gateway with such a Worker below `/app`.
+/// Starts a gateway that serves `worker(code)` under `/app`.
 fn serving(code: &str, fields: Value) -> TestGateway {
     gateway(&[("app", &worker(code), fields)], None)
 }

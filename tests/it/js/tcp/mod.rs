@@ -77,7 +77,7 @@ fn echo(mut stream: impl Read + Write) -> std::io::Result<()> {
     }
 }
 
-/// Answers in capitals, after the client has ended its side.
+/// Echoes the input in upper case after the client closes its sending side.
 fn shout(mut stream: TcpStream) -> std::io::Result<()> {
     let mut text = String::new();
     stream.read_to_string(&mut text)?;

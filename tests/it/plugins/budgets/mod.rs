@@ -9,7 +9,7 @@ use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::Response;
 use serde_json::{Value, json};
 
-/// Uses as many tokens as the header `tokens` says. Each costs 0.000001.
+/// A mock model provider that reports the usage given in the `tokens` request header. Each token costs 0.000001.
 pub(crate) fn provider() -> TestUpstream {
     TestUpstream::with(|req: RecordedRequest| {
         let tokens: u64 = req.header("tokens").map_or(0, |text| text.parse().unwrap());
@@ -85,7 +85,7 @@ impl Team {
         call(self.gateway.addr(), method, path, &headers, body).await
     }
 
-    /// The number of chats that pass until one is refused.
+    /// Returns the number of chat requests that succeed before one is rejected.
     async fn chats(&self, name: &str, tokens: u64) -> usize {
         for passed in 0..20 {
             let reply = self.send("POST", name, tokens).await;

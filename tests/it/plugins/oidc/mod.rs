@@ -1,4 +1,4 @@
-//! Tests of `oidc`. `tests/node` has those with a real provider.
+//! Tests of `oidc` with a mock provider. The tests with a real provider are in `tests/node`.
 
 mod access;
 mod bearer;
@@ -76,7 +76,7 @@ impl Shop {
         browser
     }
 
-    /// The last request of the upstream.
+    /// Returns the last request that the upstream received.
     fn seen(&self) -> RecordedRequest {
         self.upstream.requests().pop().unwrap()
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// It has characters that need form encoding.
+/// The client secret, with characters that need form encoding.
 pub(super) const SECRET: &str = "a+secret: 100% of at least 32 bytes";
 
 pub(super) type Query = HashMap<String, String>;
@@ -27,19 +27,19 @@ pub(super) fn query_of(url: &str) -> Query {
     .collect()
 }
 
-/// The fields of the three values replace the usual ones, and `null` removes them.
+/// The provider's configurable behaviour. Fields in `discovery`, `claims` and `tokens` override the defaults, and `null` removes a field.
 #[derive(Default)]
 pub(super) struct Behaviour {
     pub(super) discovery: Value,
     pub(super) claims: Value,
     pub(super) tokens: Value,
-    /// The path below which it responds.
+    /// The path prefix of the provider's endpoints.
     pub(super) path: &'static str,
-    /// The path of its issuer.
+    /// The path in the issuer URL.
     pub(super) public_path: &'static str,
     /// The body of the userinfo endpoint.
     pub(super) userinfo: String,
-    /// Its status, if that is not 200.
+    /// The status of the userinfo endpoint, if not 200.
     pub(super) userinfo_status: Option<u16>,
     /// Whether the secret must be in the body.
     pub(super) wants_post: bool,
@@ -50,7 +50,7 @@ pub(super) struct Behaviour {
     pub(super) refreshes: usize,
     /// The last response of the token endpoint.
     pub(super) last: Value,
-    /// The requests for a login, by code.
+    /// The authorization requests, by code.
     codes: HashMap<String, Query>,
     /// The refresh tokens that still work.
     unused: Vec<String>,
@@ -113,7 +113,7 @@ impl Provider {
         .unwrap()
     }
 
-    /// The form with which it reports a logout.
+    /// Builds the form body of a back-channel logout request.
     pub(super) fn logout_form(&self, changes: Value) -> String {
         let events = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
         let usual = json!({"events": events, "jti": fastrand::u64(..).to_string()});
@@ -122,7 +122,7 @@ impl Provider {
         format!("ignored=1&logout_token={}", self.sign(claims.into()))
     }
 
-    /// Logs the person in who was redirected here. Returns the address of the callback.
+    /// Signs in the redirected user, and returns the callback URL.
     pub(super) fn authorize(&self, redirect: &Reply) -> String {
         let location = redirect
             .header("location")
@@ -141,7 +141,7 @@ impl Provider {
     }
 }
 
-/// A description that has all secrets of a request.
+/// Builds an error description that leaks all of the request's secrets.
 fn quote(req: &RecordedRequest) -> String {
     let authorization = req.header("authorization").unwrap_or_default();
     let form = String::from_utf8_lossy(&req.body).replace("code=", "code: ");
@@ -259,7 +259,7 @@ impl Behaviour {
     }
 }
 
-/// It sends its cookies to every host.
+/// A minimal browser that sends its cookies to every host.
 #[derive(Clone)]
 pub(super) struct Browser {
     pub(super) gateway: SocketAddr,
@@ -337,7 +337,7 @@ impl Browser {
         self.send("GET", path, "Sec-Fetch-Mode: cors\r\n").await
     }
 
-    /// Returns the response of the callback.
+    /// Completes a login and returns the callback's response.
     pub(super) async fn log_in(&mut self, provider: &Provider, path: &str) -> Reply {
         let callback = provider.authorize(&self.open(path).await);
         self.open(&callback).await

@@ -1,4 +1,4 @@
-//! Tests of `openapi`: operations, bodies, mocks, publication, and its place among other plugins.
+//! Tests of `openapi`: operations, bodies, mocks, publication, and ordering relative to other plugins.
 
 mod parameters;
 mod schemas;

@@ -82,7 +82,7 @@ fn respond(backend: &str, request: &Seen) -> Response {
     (headers, body).into_response()
 }
 
-/// The headers without those that differ between equal messages.
+/// Returns the headers, except the ones that vary between otherwise equal messages.
 fn stable_headers(headers: &http::HeaderMap) -> BTreeMap<String, String> {
     let unstable = [
         "content-length",

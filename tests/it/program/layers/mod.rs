@@ -117,7 +117,7 @@ async fn statuses(builder: Builder, method: &str) -> Vec<u16> {
     statuses
 }
 
-/// What this thread logs while the value exists.
+/// Captures this thread's log output until dropped.
 struct Log {
     file: tempfile::NamedTempFile,
     _guard: tracing::subscriber::DefaultGuard,

@@ -1,4 +1,4 @@
-//! HTTP/2 from clients. The tests play both the client and the upstream.
+//! Tests of HTTP/2 on the client side. Each test drives both the client and the upstream.
 
 mod ends;
 mod hints;
@@ -23,7 +23,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, future).await.unwrap()
 }
 
-/// A connection that has the settings of the gateway.
+/// Connects and waits for the gateway's SETTINGS frame.
 async fn connect(addr: SocketAddr) -> SendRequest<Bytes> {
     let tcp = TcpStream::connect(addr).await.unwrap();
     tcp.set_nodelay(true).unwrap();

@@ -240,7 +240,7 @@ async fn closed(quic: &quinn::Connection) -> Code {
     }
 }
 
-/// An upstream that responds with `start` and then waits. The receiver tells of each request, and of each close.
+/// An upstream that responds with `start` and then waits. The receiver reports each request and each close.
 fn holding(
     start: String,
 ) -> (

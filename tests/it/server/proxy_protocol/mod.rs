@@ -21,7 +21,7 @@ fn line(client: &str) -> String {
     format!("PROXY TCP4 {client} 198.51.100.1 4000 443\r\n")
 }
 
-/// A connection that has begun with these bytes.
+/// Opens a connection and sends these bytes.
 async fn begun(gateway: SocketAddr, bytes: impl AsRef<[u8]>) -> Conn {
     let mut conn = Conn::open(gateway).await;
     conn.send(bytes).await;

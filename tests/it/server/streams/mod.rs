@@ -1,4 +1,4 @@
-//! TCP streams through the binary: which one gets a connection, and how connections end.
+//! Tests of TCP streams with the real binary: how connections are routed and how they end.
 
 mod endpoints;
 mod ends;
@@ -69,7 +69,7 @@ impl Gateway {
         self.stream("db", upstream, fields).await;
     }
 
-    /// Adds a domain with a certificate, and a route that answers `https`.
+    /// Adds a domain with a certificate, and a route that responds with `https`.
     async fn site(&self, authority: &Authority, pattern: &str) {
         let issued = authority.issue(&[pattern]);
         let domain = json!({ "patterns": [pattern], "cert": issued.cert, "key": issued.key });
@@ -86,14 +86,14 @@ impl Gateway {
         conn
     }
 
-    /// The first access record with this end.
+    /// Waits for the first access log record with this `end` value.
     fn record(&self, end: &str) -> Value {
         let line = self.process.wait_for_line(&format!(r#""end":"{end}""#));
         serde_json::from_str(&line).unwrap()
     }
 }
 
-/// A server that speaks first, with one letter, and then sends back what it gets.
+/// A server that sends one letter as a greeting, and then echoes its input.
 fn greeter(letter: &'static str) -> RawUpstream {
     RawUpstream::start(move |mut conn| async move {
         conn.write(letter).await?;
@@ -104,7 +104,7 @@ fn greeter(letter: &'static str) -> RawUpstream {
     })
 }
 
-/// A server that sends its letter and all that it has got, after the client has closed its sending side.
+/// A server that sends its letter and all received bytes after the client closes its sending side.
 fn collector(letter: &'static str) -> RawUpstream {
     RawUpstream::start(move |mut conn| async move {
         let all = conn.read_to_end().await?;
@@ -113,7 +113,7 @@ fn collector(letter: &'static str) -> RawUpstream {
     })
 }
 
-/// Sends these parts and closes the sending side. Returns the answer.
+/// Sends these parts, closes the sending side, and returns the response.
 async fn send_all(address: SocketAddr, parts: &[&[u8]]) -> Vec<u8> {
     let mut conn = Conn::open(address).await;
     for part in parts {

@@ -63,7 +63,7 @@ impl Authority {
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
     }
 
-    /// The configuration of a client that trusts this authority, and shows a certificate of the first of `issuers`.
+    /// The configuration of a client that trusts this authority, and presents a certificate from the first of `issuers`.
     pub(crate) fn config_with_chain(&self, issuers: &[&Self]) -> Arc<ClientConfig> {
         let own = issuers[0].client("known");
         let mut chain = vec![own.der];
@@ -72,7 +72,7 @@ impl Authority {
         Arc::new(builder.with_client_auth_cert(chain, own.secret).unwrap())
     }
 
-    /// The configuration of a client that trusts this authority, and knows only TLS 1.2.
+    /// The configuration of a client that trusts this authority, and supports only TLS 1.2.
     pub(crate) fn config_for_tls12(&self) -> Arc<ClientConfig> {
         Arc::new(self.client_builder(&[&TLS12]).with_no_client_auth())
     }

@@ -24,7 +24,7 @@ struct Edge {
 }
 
 impl Edge {
-    /// With these files as the default certificate, or without one.
+    /// Starts a gateway with an optional default certificate.
     fn start(default: Option<&Issued>) -> Self {
         let files = default.map(|d| [("default.crt", &d.cert), ("default.key", &d.key)]);
         let place = files

@@ -1,5 +1,4 @@
-//! Who gets in. Each claim of the gateway is compared with a real request, which comes from 127.0.0.1 without a
-//! credential.
+//! Tests of the access audit. Each finding is verified with a real, unauthenticated request from 127.0.0.1.
 
 mod changes;
 mod doors;
@@ -36,7 +35,7 @@ impl World {
         }
     }
 
-    /// Adds the usual resources that a bundle lacks.
+    /// Adds default resources for the kinds that a bundle omits.
     fn complete(&self, mut bundle: Value) -> Value {
         let usual = json!({
             "namespaces": [{"name": "default"}],
@@ -70,7 +69,7 @@ impl World {
         self.set(json!({"routes": routes})).await
     }
 
-    /// The items of the table.
+    /// Returns the rows of the access report.
     fn table(&self) -> Vec<Value> {
         let snapshot = self.gateway.gateway().control().snapshot().load_full();
         let item = |key: &Key| json!(snapshot.access_of(key, &|_| true).unwrap());
@@ -114,7 +113,7 @@ impl World {
         self.upstream.requests().len() > before
     }
 
-    /// The response to the example of a warning.
+    /// Sends a warning's example request.
     async fn follow(&self, warning: &Value) -> Reply {
         let url: http::Uri = warning["url"].as_str().unwrap().parse().unwrap();
         let method = warning["method"].as_str().unwrap();
@@ -146,7 +145,7 @@ fn brief(warnings: &[Value]) -> Vec<String> {
     lines
 }
 
-/// An open route to the service `app`. A field that is `null` is left out.
+/// A public route to the service `app`. Fields set to `null` are omitted.
 fn open(name: &str, path: &str, fields: Value) -> Value {
     let mut route = json!({"name": name, "paths": [path], "service": "app"});
     let all = route.as_object_mut().unwrap();
@@ -155,7 +154,7 @@ fn open(name: &str, path: &str, fields: Value) -> Value {
     route
 }
 
-/// The same with a login.
+/// Like `public_route`, but protected by `key-auth`.
 fn closed(name: &str, path: &str, fields: Value) -> Value {
     let mut route = open(name, path, fields);
     route["plugins"] = json!(["key-auth"]);

@@ -1,5 +1,4 @@
-//! Tests of `POST /api/v1/explain` and `dgate explain`. This file has those of the endpoint: its input, its access, and
-//! that it has no effect.
+//! Tests of `POST /api/v1/explain` and `dgate explain`. This file covers the endpoint's input, access control and lack of side effects.
 
 mod agreement;
 mod cli;

@@ -122,7 +122,7 @@ pub(crate) fn cut_times(events: &[Event], from: usize, count: usize) -> Vec<usiz
     times.into_iter().step_by(step).collect()
 }
 
-/// What a power failure takes from the unsynced data.
+/// Which unsynced data a power failure discards.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Loss {
     Everything,

@@ -13,7 +13,7 @@ use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStderr, ChildStdout, Stdio};
 
 const KEY: &str = "the-key-of-acme-0123456789";
-/// Its issuer is `nobody`.
+/// A token with the issuer `nobody`.
 const JWT: &str = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJub2JvZHkiLCJleHAiOjk5OTk5OTk5OTl9.c2ln";
 
 /// A running `dgate trace -o json`.

@@ -202,7 +202,7 @@ async fn each_retry_has_its_own_span() {
     assert_has(attempts[0], json!({"error.type": "503"}));
     let second = json!({"error.type": "404", "http.request.resend_count": 1});
     assert_has(attempts[1], second);
-    // A status of 4xx is no failure of the server, and a new trace has no parent that nobody exports.
+    // A 4xx status is not a server error, and a new trace must not refer to a parent that is never exported.
     assert_eq!((&root.error, root.parent), (&None, None));
 }
 
@@ -358,7 +358,7 @@ async fn a_request_that_is_not_sampled_keeps_its_trace_context() {
     assert!(!format!("{trace:?}").contains(&token));
 }
 
-/// The number of traces of requests that begin at once.
+/// Returns how many requests of a burst are sampled.
 fn sampled(
     (ratio, parent_based): (f64, bool),
     requests: u64,

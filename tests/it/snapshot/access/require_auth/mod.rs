@@ -1,4 +1,4 @@
-//! A service's `require_auth`: what satisfies it, and the ways to the service on which it holds.
+//! Tests of a service's `require_auth` setting: what satisfies it, and on which paths to the service it is enforced.
 
 mod audit;
 mod paths;
