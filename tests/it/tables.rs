@@ -1,20 +1,13 @@
 //! Runs tables of requests and of plugin configurations.
 
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_lines};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::ClosedPort;
 use serde_json::{Value, json};
 
 /// Sends a request such as `GET /a\nAccept: */*`. A body can follow an empty line.
 pub(crate) async fn send(gateway: &TestGateway, request: &str) -> Reply {
-    let (head, body) = request.split_once("\n\n").unwrap_or((request, ""));
-    let mut lines = head.lines();
-    let mut text = format!("{} HTTP/1.1\r\nHost: a.test\r\n", lines.next().unwrap());
-    if !body.is_empty() {
-        text += &format!("Content-Length: {}\r\n", body.len());
-    }
-    text.extend(lines.flat_map(|line| [line, "\r\n"]));
-    ask(gateway.addr(), text + "\r\n" + body).await
+    send_lines(gateway.addr(), "Host: a.test\r\n", request).await
 }
 
 /// Checks rows of a request, a status and fields. A field is `body`, the `code` of a problem, or a header.

@@ -12,7 +12,9 @@ use dgate_core::{Request, Response, Setup, pipeline::Answer};
 use dgate_plugin_basic_auth::{BasicAuth, BasicAuthConfig};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tower::{Layer, ServiceExt};
+use tower::Layer;
+
+use crate::stack::send;
 
 /// Responds with the headers of the request.
 struct Echo;
@@ -35,7 +37,11 @@ fn consumers() -> Arc<Consumers> {
     Arc::new(Consumers::new(vec![ann, bob, guest]).unwrap())
 }
 
-async fn ask(config: Value, all: Arc<Consumers>, values: &[&str]) -> Result<Response, Error> {
+async fn send_authorization(
+    config: Value,
+    all: Arc<Consumers>,
+    values: &[&str],
+) -> Result<Response, Error> {
     let config: BasicAuthConfig = serde_json::from_value(config).unwrap();
     let layer = ModuleLayer::plugin(BasicAuth::new(config).unwrap().among(all));
     let mut request = http::Request::get("/");
@@ -43,8 +49,7 @@ async fn ask(config: Value, all: Arc<Consumers>, values: &[&str]) -> Result<Resp
         request = request.header("authorization", *value);
     }
     let request = request.body(Body::empty()).unwrap();
-    let answer = layer.layer(Pipeline::of(Echo)).oneshot(request).await;
-    answer.map_err(Error::classify)
+    send(layer.layer(Pipeline::of(Echo)), request).await
 }
 
 fn basic(user: &str, password: &str) -> String {
@@ -62,7 +67,9 @@ fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
 async fn accepts_correct_passwords_and_hides_them_from_the_upstream() {
     for (user, password, who) in [("Änn", "pa:ss", "ann"), ("bob", "plain", "bob")] {
         let value = basic(user, password).replace("Basic", "bAsIc");
-        let answer = ask(json!({}), consumers(), &[&value]).await.unwrap();
+        let answer = send_authorization(json!({}), consumers(), &[&value])
+            .await
+            .unwrap();
         assert_eq!(header(&answer, "x-consumer-username"), Some(who));
         assert!(header(&answer, "authorization").is_none());
         let id = answer.headers()["x-credential-identifier"].as_bytes();
@@ -70,7 +77,9 @@ async fn accepts_correct_passwords_and_hides_them_from_the_upstream() {
     }
     let shown = json!({"hide_credentials": false});
     let value = basic("bob", "plain");
-    let answer = ask(shown, consumers(), &[&value]).await.unwrap();
+    let answer = send_authorization(shown, consumers(), &[&value])
+        .await
+        .unwrap();
     assert_eq!(header(&answer, "authorization"), Some(&*value));
 }
 
@@ -95,7 +104,7 @@ async fn rejects_all_other_requests_with_a_challenge() {
         &[&bob, &bob],
     ] {
         let values: Vec<_> = values.iter().map(|value| value.as_str()).collect();
-        let error = ask(json!({"realm": "a \"b\""}), consumers(), &values)
+        let error = send_authorization(json!({"realm": "a \"b\""}), consumers(), &values)
             .await
             .unwrap_err();
         assert_eq!(error.code(), "unauthorized", "{values:?}");
@@ -108,7 +117,7 @@ async fn rejects_all_other_requests_with_a_challenge() {
 #[tokio::test]
 async fn rejects_all_requests_without_consumers() {
     let none = Arc::new(Consumers::default());
-    let error = ask(json!({}), none, &[&basic("bob", "plain")]).await;
+    let error = send_authorization(json!({}), none, &[&basic("bob", "plain")]).await;
     assert_eq!(error.unwrap_err().status(), 401);
 }
 
@@ -117,11 +126,13 @@ async fn requests_without_a_password_use_the_anonymous_consumer() {
     let config = json!({"anonymous": "guest"});
     // Credentials with another scheme are forwarded and count as no password.
     for values in [&[][..], &["Bearer xyz"]] {
-        let answer = ask(config.clone(), consumers(), values).await.unwrap();
+        let answer = send_authorization(config.clone(), consumers(), values)
+            .await
+            .unwrap();
         assert_eq!(header(&answer, "x-consumer-username"), Some("guest"));
         assert_eq!(header(&answer, "authorization"), values.first().copied());
     }
-    let wrong = ask(config, consumers(), &[&basic("bob", "wrong")]).await;
+    let wrong = send_authorization(config, consumers(), &[&basic("bob", "wrong")]).await;
     assert_eq!(wrong.unwrap_err().status(), 401);
 }
 

@@ -7,7 +7,9 @@ use dgate_core::{
 use dgate_plugin_cors::CorsLayer;
 use http::Method;
 use serde_json::{Value, json};
-use tower::{Layer, ServiceExt, service_fn};
+use tower::{Layer, service_fn};
+
+use crate::stack::send;
 
 fn plug(config: Value) -> Result<Plugged, BoxError> {
     let mut registry = Registry::default();
@@ -29,7 +31,7 @@ fn app() -> Value {
 }
 
 /// The service returns the received method and its own CORS headers. It fails at `/fails`.
-async fn send(
+async fn call_cors(
     config: Value,
     method: Method,
     path: &str,
@@ -55,7 +57,7 @@ async fn send(
         request = request.header(*name, *value);
     }
     let request = request.body(Body::empty()).unwrap();
-    stack.oneshot(request).await.map_err(Error::classify)
+    send(stack, request).await
 }
 
 fn header<'r>(response: &'r Response, name: &str) -> Option<&'r str> {
@@ -65,7 +67,7 @@ fn header<'r>(response: &'r Response, name: &str) -> Option<&'r str> {
 #[tokio::test]
 async fn allowed_origins_may_read_responses() {
     for origin in ["https://app.test", "http://a.dev.test"] {
-        let answer = send(app(), Method::GET, "/", &[("origin", origin)])
+        let answer = call_cors(app(), Method::GET, "/", &[("origin", origin)])
             .await
             .unwrap();
         assert_eq!(header(&answer, "access-control-allow-origin"), Some(origin));
@@ -82,7 +84,7 @@ async fn allowed_origins_may_read_responses() {
 #[tokio::test]
 async fn removes_cors_headers_of_the_service_for_other_origins() {
     let origin = [("origin", "https://app.test.evil.test")];
-    let answer = send(app(), Method::GET, "/", &origin).await.unwrap();
+    let answer = call_cors(app(), Method::GET, "/", &origin).await.unwrap();
     assert_eq!(header(&answer, "access-control-allow-origin"), None);
     assert_eq!(header(&answer, "x-method"), Some("GET"));
 }
@@ -97,7 +99,9 @@ async fn other_origins_get_no_part_of_the_policy() {
         (Method::GET, &[origin][..]),
         (Method::OPTIONS, &[origin, preflight]),
     ] {
-        let answer = send(config.clone(), method, "/", headers).await.unwrap();
+        let answer = call_cors(config.clone(), method, "/", headers)
+            .await
+            .unwrap();
         let mut names = answer.headers().keys().map(|name| name.as_str());
         assert_eq!(names.find(|n| n.starts_with("access-control-")), None);
         assert!(answer.headers().contains_key("vary"));
@@ -111,7 +115,9 @@ async fn answers_preflights_without_the_service() {
         ("access-control-request-method", "PUT"),
         ("access-control-request-headers", "x-token"),
     ];
-    let answer = send(app(), Method::OPTIONS, "/", &preflight).await.unwrap();
+    let answer = call_cors(app(), Method::OPTIONS, "/", &preflight)
+        .await
+        .unwrap();
     assert_eq!(answer.status(), 200);
     assert_eq!(header(&answer, "x-method"), None);
     assert_eq!(
@@ -131,10 +137,12 @@ async fn answers_preflights_without_the_service() {
 
 #[tokio::test]
 async fn forwards_other_options_requests() {
-    let answer = send(app(), Method::OPTIONS, "/", &[]).await.unwrap();
+    let answer = call_cors(app(), Method::OPTIONS, "/", &[]).await.unwrap();
     assert_eq!(header(&answer, "x-method"), Some("OPTIONS"));
     let origin = [("origin", "https://app.test")];
-    let answer = send(app(), Method::OPTIONS, "/", &origin).await.unwrap();
+    let answer = call_cors(app(), Method::OPTIONS, "/", &origin)
+        .await
+        .unwrap();
     assert_eq!(header(&answer, "x-method"), Some("OPTIONS"));
     assert_eq!(
         header(&answer, "access-control-allow-origin"),
@@ -145,7 +153,7 @@ async fn forwards_other_options_requests() {
 #[tokio::test]
 async fn errors_have_cors_headers() {
     let origin = [("origin", "https://app.test")];
-    let error = send(app(), Method::GET, "/fails", &origin)
+    let error = call_cors(app(), Method::GET, "/fails", &origin)
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::RateLimited);
@@ -161,7 +169,7 @@ async fn credentials_require_listed_origins() {
     let mut config = app();
     config["allow_credentials"] = true.into();
     let origin = [("origin", "https://app.test")];
-    let answer = send(config.clone(), Method::GET, "/", &origin)
+    let answer = call_cors(config.clone(), Method::GET, "/", &origin)
         .await
         .unwrap();
     assert_eq!(
@@ -193,7 +201,7 @@ async fn credentials_require_listed_origins() {
 #[tokio::test]
 async fn wildcards_allow_everything() {
     let config = json!({"allow_origins": ["*"], "allow_methods": ["*"], "allow_headers": ["*"]});
-    let answer = send(config, Method::GET, "/", &[("origin", "https://any.test")])
+    let answer = call_cors(config, Method::GET, "/", &[("origin", "https://any.test")])
         .await
         .unwrap();
     assert_eq!(header(&answer, "access-control-allow-origin"), Some("*"));
@@ -211,7 +219,7 @@ async fn preflight_responses_list_values_in_the_spelling_of_browsers() {
         ("origin", "https://app.test"),
         ("access-control-request-method", "PUT"),
     ];
-    let answer = send(config, Method::OPTIONS, "/", &preflight)
+    let answer = call_cors(config, Method::OPTIONS, "/", &preflight)
         .await
         .unwrap();
     for (name, expected) in [

@@ -18,3 +18,6 @@ mod request_size_limit;
 mod request_timeout;
 mod request_transform;
 mod response_transform;
+
+// Shared by the tests above.
+mod stack;

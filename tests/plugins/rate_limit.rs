@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tower::{Layer, ServiceExt};
 
+use crate::stack::send;
+
 fn limited(config: Value) -> Pipeline {
     let config: RateLimitConfig = serde_json::from_value(config).unwrap();
     let layer = RateLimitLayer::new(config).unwrap();
@@ -16,7 +18,7 @@ fn limited(config: Value) -> Pipeline {
 }
 
 /// Sends a request of a client, optionally with a consumer and an `x-key`.
-async fn send(
+async fn send_as_client(
     stack: &Pipeline,
     ip: &str,
     consumer: Option<&str>,
@@ -35,15 +37,11 @@ async fn send(
         request.headers_mut().insert("x-key", key.parse().unwrap());
     }
     ctx.attach(&mut request);
-    stack
-        .clone()
-        .oneshot(request)
-        .await
-        .map_err(Error::classify)
+    send(stack.clone(), request).await
 }
 
 async fn from(stack: &Pipeline, ip: &str) -> Result<Response, Error> {
-    send(stack, ip, None, "").await
+    send_as_client(stack, ip, None, "").await
 }
 
 fn header<'e>(error: &'e Error, name: &str) -> &'e str {
@@ -130,17 +128,29 @@ async fn counts_keys_separately() {
     assert!(from(&stack, "10.0.0.1").await.is_err());
 
     let stack = with("header:X-Key");
-    assert!(send(&stack, "10.0.0.1", None, "a").await.is_ok());
-    assert!(send(&stack, "10.0.0.1", None, "b").await.is_ok());
-    assert!(send(&stack, "10.0.0.2", None, "a").await.is_err());
+    assert!(send_as_client(&stack, "10.0.0.1", None, "a").await.is_ok());
+    assert!(send_as_client(&stack, "10.0.0.1", None, "b").await.is_ok());
+    assert!(send_as_client(&stack, "10.0.0.2", None, "a").await.is_err());
     // Without the header, requests are counted by address, so a client cannot choose its own key.
     assert!(from(&stack, "10.0.0.3").await.is_ok());
     assert!(from(&stack, "10.0.0.3").await.is_err());
 
     let stack = with("consumer");
-    assert!(send(&stack, "10.0.0.1", Some("ann"), "").await.is_ok());
-    assert!(send(&stack, "10.0.0.1", Some("bob"), "").await.is_ok());
-    assert!(send(&stack, "10.0.0.2", Some("ann"), "").await.is_err());
+    assert!(
+        send_as_client(&stack, "10.0.0.1", Some("ann"), "")
+            .await
+            .is_ok()
+    );
+    assert!(
+        send_as_client(&stack, "10.0.0.1", Some("bob"), "")
+            .await
+            .is_ok()
+    );
+    assert!(
+        send_as_client(&stack, "10.0.0.2", Some("ann"), "")
+            .await
+            .is_err()
+    );
 
     let stack = with("global");
     assert!(from(&stack, "10.0.0.1").await.is_ok());

@@ -7,10 +7,12 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use tower::{Layer, ServiceExt, service_fn};
+use tower::{Layer, service_fn};
+
+use crate::stack::send;
 
 /// Sends a body through the plugin. Returns the number of bytes that the service has read, and whether it was called.
-async fn send(config: Value, request: Request) -> (Result<usize, Error>, bool) {
+async fn upload_through_limit(config: Value, request: Request) -> (Result<usize, Error>, bool) {
     let mut registry = Registry::default();
     registry.add::<RequestSizeLimit>();
     let entry = registry.get("request-size-limit").unwrap();
@@ -26,9 +28,9 @@ async fn send(config: Value, request: Request) -> (Result<usize, Error>, bool) {
             Ok::<_, BoxError>(response)
         }
     }));
-    let answer = plugged.layer(reading).oneshot(request).await;
+    let answer = send(plugged.layer(reading), request).await;
     let read = answer.map(|res| *res.extensions().get::<usize>().unwrap());
-    (read.map_err(Error::classify), called.load(Relaxed))
+    (read, called.load(Relaxed))
 }
 
 fn declared(bytes: usize) -> Request {
@@ -43,15 +45,17 @@ fn streamed(pieces: &'static [&'static str]) -> Request {
 
 #[tokio::test]
 async fn passes_bodies_up_to_the_limit() {
-    let (read, _) = send(json!({"max_body_bytes": "1KiB"}), declared(1024)).await;
+    let (read, _) = upload_through_limit(json!({"max_body_bytes": "1KiB"}), declared(1024)).await;
     assert_eq!(read.unwrap(), 1024);
-    let (read, _) = send(json!({"max_body_bytes": 4}), streamed(&["ab", "cd"])).await;
+    let (read, _) =
+        upload_through_limit(json!({"max_body_bytes": 4}), streamed(&["ab", "cd"])).await;
     assert_eq!(read.unwrap(), 4);
 }
 
 #[tokio::test]
 async fn rejects_a_large_declared_body_before_the_service() {
-    let (read, called) = send(json!({"max_body_bytes": "1KiB"}), declared(1025)).await;
+    let (read, called) =
+        upload_through_limit(json!({"max_body_bytes": "1KiB"}), declared(1025)).await;
     let error = read.unwrap_err();
     assert_eq!(
         (error.status().as_u16(), error.code()),
@@ -62,7 +66,8 @@ async fn rejects_a_large_declared_body_before_the_service() {
 
 #[tokio::test]
 async fn aborts_an_undeclared_body_above_the_limit() {
-    let (read, called) = send(json!({"max_body_bytes": 3}), streamed(&["ab", "cd"])).await;
+    let (read, called) =
+        upload_through_limit(json!({"max_body_bytes": 3}), streamed(&["ab", "cd"])).await;
     assert_eq!(read.unwrap_err().status(), 413);
     assert!(called);
 }
@@ -70,7 +75,7 @@ async fn aborts_an_undeclared_body_above_the_limit() {
 #[tokio::test]
 async fn can_require_a_declared_length() {
     let config = json!({"max_body_bytes": 100, "require_content_length": true});
-    let (read, called) = send(config.clone(), streamed(&["ab"])).await;
+    let (read, called) = upload_through_limit(config.clone(), streamed(&["ab"])).await;
     let error = read.unwrap_err();
     assert_eq!(
         (error.status().as_u16(), error.code()),
@@ -78,9 +83,9 @@ async fn can_require_a_declared_length() {
     );
     assert!(!called);
     // A request without a body has no declared length.
-    let (read, _) = send(config.clone(), Request::new(Body::empty())).await;
+    let (read, _) = upload_through_limit(config.clone(), Request::new(Body::empty())).await;
     assert_eq!(read.unwrap(), 0);
-    let (read, _) = send(config, declared(10)).await;
+    let (read, _) = upload_through_limit(config, declared(10)).await;
     assert_eq!(read.unwrap(), 10);
 }
 

@@ -6,7 +6,9 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tower::{Layer, ServiceExt, service_fn};
+use tower::{Layer, service_fn};
+
+use crate::stack::send;
 
 fn plug(config: Value) -> Result<dgate_core::plugin::Plugged, BoxError> {
     let mut registry = Registry::default();
@@ -27,20 +29,16 @@ fn slow(head: Duration, body: Duration) -> Pipeline {
     }))
 }
 
-async fn send(timeout: &str, inner: Pipeline) -> Result<Response, Error> {
+async fn call_with_timeout(timeout: &str, inner: Pipeline) -> Result<Response, Error> {
     let layer = plug(json!({"timeout": timeout})).unwrap().layer.unwrap();
     let request = Request::new(Body::empty());
-    layer
-        .layer(inner)
-        .oneshot(request)
-        .await
-        .map_err(Error::classify)
+    send(layer.layer(inner), request).await
 }
 
 #[tokio::test(start_paused = true)]
 async fn fails_if_the_response_head_is_late() {
     let begun = Instant::now();
-    let answer = send("200ms", slow(Duration::from_secs(5), Duration::ZERO)).await;
+    let answer = call_with_timeout("200ms", slow(Duration::from_secs(5), Duration::ZERO)).await;
     let error = answer.unwrap_err();
     assert_eq!(
         (error.status().as_u16(), error.code()),
@@ -51,7 +49,7 @@ async fn fails_if_the_response_head_is_late() {
 
 #[tokio::test(start_paused = true)]
 async fn does_not_interrupt_bodies() {
-    let answer = send(
+    let answer = call_with_timeout(
         "200ms",
         slow(Duration::from_millis(100), Duration::from_secs(60)),
     )

@@ -7,12 +7,14 @@ use dgate_plugin_request_transform::RequestTransform;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
-use tower::{ServiceExt, service_fn};
+use tower::service_fn;
+
+use crate::stack::send;
 
 type Seen = http::Request<String>;
 
 /// Returns the request after the plugin.
-async fn send(config: Value, request: Request) -> Result<Seen, Error> {
+async fn transform_request(config: Value, request: Request) -> Result<Seen, Error> {
     let mut registry = Registry::default();
     registry.add::<RequestTransform>();
     let entry = registry.get("request-transform").unwrap();
@@ -31,7 +33,7 @@ async fn send(config: Value, request: Request) -> Result<Seen, Error> {
                 Ok::<_, BoxError>(Response::new(Body::empty()))
             }
         }));
-    stack.oneshot(request).await.map_err(Error::classify)?;
+    send(stack, request).await?;
     Ok(seen.lock().unwrap().take().unwrap())
 }
 
@@ -69,7 +71,7 @@ async fn headers() {
         ("x-kept", "1"),
         ("x-more", "1"),
     ];
-    let seen = send(config, get("/", &sent)).await.unwrap();
+    let seen = transform_request(config, get("/", &sent)).await.unwrap();
     let all = |name: &str| -> Vec<_> {
         let values = seen.headers().get_all(name).iter();
         values.map(|v| v.to_str().unwrap().to_owned()).collect()
@@ -125,7 +127,9 @@ async fn query() {
             "http://host.test:8080/p?a=1",
         ),
     ] {
-        let seen = send(config.clone(), get(before, &[])).await.unwrap();
+        let seen = transform_request(config.clone(), get(before, &[]))
+            .await
+            .unwrap();
         assert_eq!(seen.uri().to_string(), after, "{config}");
     }
 }
@@ -138,7 +142,7 @@ async fn json_bodies() {
         "add": {"json": {"/user/source": "gateway", "/limits": [1, 2]}},
     });
     let body = r#"{"password":"p","name":"ann","big":12345678901234567890123}"#;
-    let seen = send(
+    let seen = transform_request(
         config.clone(),
         post("application/json; charset=utf-8", body),
     )
@@ -147,7 +151,7 @@ async fn json_bodies() {
     let expected = r#"{"big":12345678901234567890123,"user":{"name":"ann","source":"gateway"},"limits":[1,2]}"#;
     assert_eq!(seen.body(), expected);
     assert_eq!(seen.headers()["content-length"], expected.len().to_string());
-    let seen = send(config, post("application/merge-patch+json", "{}"))
+    let seen = transform_request(config, post("application/merge-patch+json", "{}"))
         .await
         .unwrap();
     assert!(seen.body().contains("gateway"));
@@ -156,11 +160,11 @@ async fn json_bodies() {
 #[tokio::test]
 async fn passes_other_bodies_unchanged() {
     let config = json!({"remove": {"json": ["/a"]}});
-    let seen = send(config.clone(), post("text/plain", r#"{"a":1}"#))
+    let seen = transform_request(config.clone(), post("text/plain", r#"{"a":1}"#))
         .await
         .unwrap();
     assert_eq!(seen.body(), r#"{"a":1}"#);
-    let seen = send(config, get("/", &[("content-type", "application/json")]))
+    let seen = transform_request(config, get("/", &[("content-type", "application/json")]))
         .await
         .unwrap();
     assert_eq!(seen.body(), "");
@@ -170,7 +174,7 @@ async fn passes_other_bodies_unchanged() {
 async fn rejects_bodies_that_cannot_be_transformed() {
     let config = json!({"remove": {"json": ["/a"]}, "max_body": 10});
     let status = async |request| {
-        send(config.clone(), request)
+        transform_request(config.clone(), request)
             .await
             .unwrap_err()
             .status()
@@ -232,7 +236,10 @@ fn reports_the_invalid_entry() {
 async fn ignores_a_byte_order_mark() {
     let config = json!({"remove": {"json": ["/secret"]}});
     let marked = post("application/json", "\u{feff}{\"secret\":1,\"a\":2}");
-    assert_eq!(send(config, marked).await.unwrap().body(), r#"{"a":2}"#);
+    assert_eq!(
+        transform_request(config, marked).await.unwrap().body(),
+        r#"{"a":2}"#
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,7 +249,7 @@ async fn aborts_stalled_uploads() {
     let request = http::Request::post("/").header("content-type", "application/json");
     let request = request.body(Body::from_stream(stalls)).unwrap();
     let config = json!({"remove": {"json": ["/debug"]}});
-    let error = send(config, request).await.unwrap_err();
+    let error = transform_request(config, request).await.unwrap_err();
     assert_eq!(
         (error.status().as_u16(), error.code()),
         (408, "request_timeout")
@@ -255,7 +262,9 @@ async fn only_the_method_get_removes_the_body() {
         let mut request = post("text/plain", "text");
         let encoding = http::HeaderValue::from_static("gzip");
         request.headers_mut().insert("content-encoding", encoding);
-        let seen = send(json!({"method": method}), request).await.unwrap();
+        let seen = transform_request(json!({"method": method}), request)
+            .await
+            .unwrap();
         assert_eq!(seen.method(), method);
         assert_eq!(seen.body(), body);
         for name in ["content-encoding", "content-length"] {
@@ -281,7 +290,7 @@ async fn renames_of_headers_and_parameters_read_all_sources_first() {
             .split('&')
             .filter_map(|pair| pair.split_once('='))
             .collect();
-        let seen = send(config, get(&format!("/?{before}"), &sent))
+        let seen = transform_request(config, get(&format!("/?{before}"), &sent))
             .await
             .unwrap();
         assert_eq!(seen.uri().query(), Some(after));

@@ -8,8 +8,13 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tower::{ServiceExt, service_fn};
 
+use crate::stack::send;
+
 /// Returns this response of the service after the plugin.
-async fn send(config: Value, answer: Response) -> Result<http::Response<String>, Error> {
+async fn transform_response(
+    config: Value,
+    answer: Response,
+) -> Result<http::Response<String>, Error> {
     let mut registry = Registry::default();
     registry.add::<ResponseTransform>();
     let entry = registry.get("response-transform").unwrap();
@@ -32,7 +37,7 @@ async fn send(config: Value, answer: Response) -> Result<http::Response<String>,
         .header("accept-encoding", "gzip")
         .header("range", "bytes=0-1");
     let request = request.body(Body::empty()).unwrap();
-    let response = stack.oneshot(request).await.map_err(Error::classify)?;
+    let response = send(stack, request).await?;
     let (head, body) = response.into_parts();
     let text = body.collect().await.unwrap().to_bytes();
     Ok(http::Response::from_parts(
@@ -68,7 +73,9 @@ async fn headers() {
         ("vary", "accept"),
         ("etag", "\"v1\""),
     ];
-    let got = send(config, answer(&sent, "ok")).await.unwrap();
+    let got = transform_response(config, answer(&sent, "ok"))
+        .await
+        .unwrap();
     let is = |name: &str| got.headers().get(name).map(|v| v.to_str().unwrap());
     assert_eq!(is("x-powered-by"), None);
     assert_eq!((is("x-old"), is("x-new")), (None, Some("o")));
@@ -97,7 +104,7 @@ async fn json_bodies() {
         ("accept-ranges", "bytes"),
         ("digest", "x"),
     ];
-    let got = send(secretless(), answer(&sent, r#"{"secret":1,"a":1.0}"#))
+    let got = transform_response(secretless(), answer(&sent, r#"{"secret":1,"a":1.0}"#))
         .await
         .unwrap();
     assert_eq!(got.body(), r#"{"a":1.0,"edge":true}"#);
@@ -112,13 +119,20 @@ async fn json_bodies() {
 async fn parses_json_like_browsers() {
     let sent = "\u{feff}{\"secret\":1}";
     for media_type in ["application/problem+json", "text/json; charset=utf-8"] {
-        let got = send(secretless(), answer(&[("content-type", media_type)], sent)).await;
+        let got =
+            transform_response(secretless(), answer(&[("content-type", media_type)], sent)).await;
         assert_eq!(got.unwrap().body(), r#"{"edge":true}"#, "{media_type}");
     }
     // With chunked encoding, an empty body is detected only at its end.
     let mut empty = answer(&[JSON], "");
     *empty.body_mut() = Body::new(Body::empty().with_trailers(async { None }));
-    assert_eq!(send(secretless(), empty).await.unwrap().body(), "");
+    assert_eq!(
+        transform_response(secretless(), empty)
+            .await
+            .unwrap()
+            .body(),
+        ""
+    );
 }
 
 #[tokio::test]
@@ -130,7 +144,7 @@ async fn a_304_does_not_replace_stored_headers() {
     });
     let mut unchanged = answer(&[("server", "app"), ("vary", "accept")], "");
     *unchanged.status_mut() = http::StatusCode::NOT_MODIFIED;
-    let got = send(config, unchanged).await.unwrap();
+    let got = transform_response(config, unchanged).await.unwrap();
     let all = |name| got.headers().get_all(name).iter().collect::<Vec<_>>();
     assert_eq!(all("server"), ["edge"]);
     assert_eq!(all("vary"), ["accept", "x"]);
@@ -146,7 +160,7 @@ async fn a_304_gets_a_header_that_is_removed_and_added() {
     });
     let mut unchanged = answer(&[("cache-control", "no-cache")], "");
     *unchanged.status_mut() = http::StatusCode::NOT_MODIFIED;
-    let got = send(config, unchanged).await.unwrap();
+    let got = transform_response(config, unchanged).await.unwrap();
     assert_eq!(got.headers()["cache-control"], "max-age=60");
 }
 
@@ -177,7 +191,7 @@ async fn restores_the_original_tags_for_the_service() {
 #[tokio::test]
 async fn passes_other_bodies_unchanged() {
     let events = [("content-type", "text/event-stream"), ("etag", "\"v1\"")];
-    let got = send(secretless(), answer(&events, r#"{"secret":1}"#))
+    let got = transform_response(secretless(), answer(&events, r#"{"secret":1}"#))
         .await
         .unwrap();
     assert_eq!(
@@ -189,10 +203,14 @@ async fn passes_other_bodies_unchanged() {
 #[tokio::test]
 async fn removes_the_old_length_without_a_body() {
     let head = [JSON, ("content-length", "20")];
-    let got = send(secretless(), answer(&head, "")).await.unwrap();
+    let got = transform_response(secretless(), answer(&head, ""))
+        .await
+        .unwrap();
     assert!(!got.headers().contains_key("content-length"));
     let empty = [JSON, ("content-length", "0")];
-    let got = send(secretless(), answer(&empty, "")).await.unwrap();
+    let got = transform_response(secretless(), answer(&empty, ""))
+        .await
+        .unwrap();
     assert_eq!(got.headers()["content-length"], "0");
 }
 
@@ -204,7 +222,7 @@ async fn fails_if_the_body_cannot_be_transformed() {
         (vec![JSON, ("content-encoding", "gzip")], r#"{"secret":1}"#),
         (vec![JSON], long),
     ] {
-        let error = send(secretless(), answer(&headers, body))
+        let error = transform_response(secretless(), answer(&headers, body))
             .await
             .unwrap_err();
         assert_eq!(error.status(), 502, "{body}");

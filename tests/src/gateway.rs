@@ -76,7 +76,7 @@ impl TestGateway {
     /// # Panics
     /// If it cannot be built.
     pub fn serving(builder: Builder) -> Self {
-        let (tell, told) = mpsc::channel();
+        let (started_tx, started_rx) = mpsc::channel();
         let (stop, stopped) = oneshot::channel::<Duration>();
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -93,7 +93,7 @@ impl TestGateway {
                     Server::start(&gateway, &["127.0.0.1:0"], workers).expect("a free port");
                 let admin = Admin::on("127.0.0.1:0").start(&gateway).await;
                 let admin = admin.expect("a free port");
-                let _ = tell.send((gateway, server.addresses()[0], admin.address()));
+                let _ = started_tx.send((gateway, server.addresses()[0], admin.address()));
                 match stopped.await {
                     Ok(limit) => server.shutdown(limit).await,
                     Err(_) => server.shutdown(Duration::ZERO).await,
@@ -102,7 +102,7 @@ impl TestGateway {
         };
         let thread = std::thread::Builder::new().name("gateway".to_owned());
         let thread = thread.spawn(run).expect("a thread for the gateway");
-        let (gateway, proxy, admin) = told.recv().expect("the gateway started");
+        let (gateway, proxy, admin) = started_rx.recv().expect("the gateway started");
         Self {
             gateway,
             proxy,
@@ -142,9 +142,9 @@ impl TestGateway {
     /// # Panics
     /// If it is rejected.
     pub async fn apply(&self, bundle: Value) -> Value {
-        let answer = self.admin("POST", "/api/v1/apply", Some(bundle)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.json()
+        let response = self.admin("POST", "/api/v1/apply", Some(bundle)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()
     }
 
     /// Starts a graceful shutdown that takes at most `limit`. Use [`wait`](Self::wait) to wait for it.
@@ -169,6 +169,11 @@ impl Drop for TestGateway {
             let _ = thread.join();
         }
     }
+}
+
+/// Calls an Admin API. `path` is relative to `/api/v1/`.
+pub async fn call_api(admin: SocketAddr, method: &str, path: &str, body: Option<Value>) -> Reply {
+    call(admin, method, &format!("/api/v1/{path}"), &[], body).await
 }
 
 /// Sends a request with extra headers and an optional JSON body to an Admin API or a proxy listener.

@@ -16,12 +16,15 @@ use std::time::{Duration, Instant, SystemTime};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::client::Reply;
+use crate::gateway::call_api;
+
 /// How long a process may take to start, reload or exit on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a finished command.
 #[derive(Debug)]
-pub struct Done {
+pub struct CommandOutput {
     /// The exit code, or `None` if a signal terminated the command.
     pub code: Option<i32>,
     /// The captured standard output.
@@ -51,7 +54,7 @@ pub struct Process {
 struct Log {
     /// The lines read from stderr, and whether stderr has been closed.
     lines: Mutex<(Vec<String>, bool)>,
-    more: Condvar,
+    updated: Condvar,
 }
 
 impl Place {
@@ -120,27 +123,27 @@ impl Place {
     /// Runs `dgate` with these arguments and waits for it to exit.
     ///
     /// # Panics
-    /// If it does not exit within three times [`PATIENCE`].
-    pub fn run(&self, args: &[&str]) -> Done {
+    /// If it does not exit within three times [`PROCESS_TIMEOUT`].
+    pub fn run(&self, args: &[&str]) -> CommandOutput {
         let mut child = self.spawn(args, Stdio::piped());
         let out = child.stdout.take();
         let err = child.stderr.take();
-        let out = std::thread::spawn(move || text_of(out));
-        let err = std::thread::spawn(move || text_of(err));
-        let ended = ended(&mut child, 3 * PATIENCE);
+        let out = std::thread::spawn(move || read_lossy(out));
+        let err = std::thread::spawn(move || read_lossy(err));
+        let ended = wait_for_exit(&mut child, 3 * PROCESS_TIMEOUT);
         if ended.is_none() {
             let _ = child.kill();
             let _ = child.wait();
         }
         let stdout = out.join();
         let stderr = err.join();
-        let done = Done {
+        let output = CommandOutput {
             code: ended.and_then(|status| status.code()),
             stdout: stdout.unwrap_or_default(),
             stderr: stderr.unwrap_or_default(),
         };
-        assert!(ended.is_some(), "dgate {args:?} did not exit: {done:?}");
-        done
+        assert!(ended.is_some(), "dgate {args:?} did not exit: {output:?}");
+        output
     }
 
     /// Runs `dgate serve` with additional arguments and waits until it listens. The log must be JSON, because the
@@ -150,8 +153,8 @@ impl Place {
     /// With the output, if it does not start.
     pub fn serve(self, args: &[&str]) -> Process {
         let mut process = self.begin(args);
-        process.proxy = process.address_in("proxy listens");
-        process.admin = process.address_in("Admin API listens");
+        process.proxy = process.logged_address("proxy listens");
+        process.admin = process.logged_address("Admin API listens");
         process
     }
 
@@ -164,7 +167,7 @@ impl Place {
         let mut process = self.begin(&[]);
         process.proxy = proxy;
         process.admin = admin;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
         for address in [proxy, admin] {
             while TcpStream::connect(address).is_err() {
                 assert!(
@@ -193,8 +196,8 @@ impl Place {
         let all = ["dev"].iter().chain(&ports).chain(args);
         let all: Vec<&str> = all.copied().collect();
         let mut process = self.start(&all);
-        process.proxy = process.address_in("proxy listens");
-        process.admin = process.address_in("Admin API listens");
+        process.proxy = process.logged_address("proxy listens");
+        process.admin = process.logged_address("Admin API listens");
         process
     }
 
@@ -248,7 +251,7 @@ impl Process {
     /// Runs `dgate serve` with this `dgate.yaml`. JSON is valid YAML. Adds free ports and the log format if the
     /// configuration does not set them.
     pub fn start(mut config: Value) -> Self {
-        complete(&mut config);
+        add_test_defaults(&mut config);
         Place::new()
             .file("dgate.yaml", &config.to_string())
             .serve(&[])
@@ -269,6 +272,11 @@ impl Process {
         self.admin
     }
 
+    /// Calls the Admin API. `path` is relative to `/api/v1/`.
+    pub async fn call_api(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
+        call_api(self.admin, method, path, body).await
+    }
+
     /// Returns the process's working directory.
     pub fn place(&self) -> &Place {
         &self.place
@@ -276,7 +284,7 @@ impl Process {
 
     /// Replaces `dgate.yaml` and sends SIGHUP.
     pub fn reload(&self, mut config: Value) {
-        complete(&mut config);
+        add_test_defaults(&mut config);
         self.place.write("dgate.yaml", &config.to_string());
         self.signal("HUP");
     }
@@ -306,7 +314,7 @@ impl Process {
     /// # Panics
     /// If the process is still running after `within`.
     pub fn wait(&mut self, within: Duration) -> Option<i32> {
-        match ended(&mut self.child, within) {
+        match wait_for_exit(&mut self.child, within) {
             Some(status) => status.code(),
             None => panic!("still running after {within:?}: {}", self.output()),
         }
@@ -332,7 +340,7 @@ impl Process {
     /// # Panics
     /// With the log, if there is none in time.
     pub fn wait_for_line(&self, what: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
         let mut lines = self.log.locked();
         loop {
             if let Some(line) = lines.0.iter().find(|line| line.contains(what)) {
@@ -344,7 +352,7 @@ impl Process {
                 "no line with {what:?} in:\n{}",
                 lines.0.join("\n")
             );
-            let waited = self.log.more.wait_timeout(lines, left);
+            let waited = self.log.updated.wait_timeout(lines, left);
             lines = waited.expect("nothing panics while it holds the lock").0;
         }
     }
@@ -363,7 +371,7 @@ impl Process {
             .expect("a number of KiB")
     }
 
-    fn address_in(&self, what: &str) -> SocketAddr {
+    fn logged_address(&self, what: &str) -> SocketAddr {
         let line = self.wait_for_line(what);
         let json: Option<Value> = serde_json::from_str(&line).ok();
         let address = match &json {
@@ -411,15 +419,15 @@ impl Log {
     fn follow(&self, stderr: impl Read) {
         for line in BufReader::new(stderr).lines().map_while(Result::ok) {
             self.locked().0.push(line);
-            self.more.notify_all();
+            self.updated.notify_all();
         }
         self.locked().1 = true;
-        self.more.notify_all();
+        self.updated.notify_all();
     }
 }
 
 /// Adds free ports and a JSON log if `config` does not set them.
-fn complete(config: &mut Value) {
+fn add_test_defaults(config: &mut Value) {
     config["version"] = 1.into();
     for (section, key, value) in [
         ("proxy", "listen", "127.0.0.1:0"),
@@ -432,7 +440,7 @@ fn complete(config: &mut Value) {
     }
 }
 
-fn text_of(pipe: Option<impl Read>) -> String {
+fn read_lossy(pipe: Option<impl Read>) -> String {
     let mut bytes = Vec::new();
     if let Some(mut pipe) = pipe {
         let _ = pipe.read_to_end(&mut bytes);
@@ -440,7 +448,7 @@ fn text_of(pipe: Option<impl Read>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn ended(child: &mut Child, within: Duration) -> Option<ExitStatus> {
+fn wait_for_exit(child: &mut Child, within: Duration) -> Option<ExitStatus> {
     let deadline = Instant::now() + within;
     loop {
         if let Ok(Some(status)) = child.try_wait() {
@@ -510,7 +518,7 @@ fn is_current(binary: &Path, stamp: &Path, root: &Path) -> bool {
     if !binary.exists() {
         return false;
     }
-    let Some(built) = changed(stamp) else {
+    let Some(built) = modified_time(stamp) else {
         return false;
     };
     let mut left: VecDeque<PathBuf> = ["dgate", "dgate-macros", "plugins", "Cargo.lock"]
@@ -521,14 +529,14 @@ fn is_current(binary: &Path, stamp: &Path, root: &Path) -> bool {
         if path.is_dir() {
             let inside = fs::read_dir(&path).into_iter().flatten().flatten();
             left.extend(inside.map(|entry| entry.path()));
-        } else if changed(&path).is_some_and(|at| at > built) {
+        } else if modified_time(&path).is_some_and(|at| at > built) {
             return false;
         }
     }
     true
 }
 
-fn changed(path: &Path) -> Option<SystemTime> {
+fn modified_time(path: &Path) -> Option<SystemTime> {
     path.metadata().ok()?.modified().ok()
 }
 

@@ -19,8 +19,8 @@ mod wildcards;
 
 use crate::server::tls::client::{Client, Issued, trusting};
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
-use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::{Done, Place, Process, Reserved};
+use dgate_tests::gateway::proxy_to;
+use dgate_tests::process::{CommandOutput, Place, Process, Reserved};
 use dgate_tests::upstream::TestUpstream;
 use pebble::Pebble;
 use serde_json::{Value, json};
@@ -87,14 +87,7 @@ impl World {
     }
 
     async fn admin(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
-        call(
-            self.process().admin_addr(),
-            method,
-            &format!("/api/v1/{path}"),
-            &[],
-            body,
-        )
-        .await
+        self.process().call_api(method, path, body).await
     }
 
     /// Sends a PUT request to the Admin API and asserts that it succeeds.
@@ -201,7 +194,7 @@ async fn served(
 }
 
 /// Runs a client command against a gateway, and expects it to succeed.
-fn dgate(process: &Process, args: &[&str]) -> Done {
+fn dgate(process: &Process, args: &[&str]) -> CommandOutput {
     let admin = format!("http://{}", process.admin_addr());
     let done = process.place().run(&[args, &["--admin", &admin]].concat());
     assert_eq!(done.code, Some(0), "{done:?}");

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn with_passphrase(world: &World, args: &[&str]) -> Done {
+fn with_passphrase(world: &World, args: &[&str]) -> CommandOutput {
     world
         .process()
         .place()

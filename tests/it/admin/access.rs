@@ -1,25 +1,28 @@
 //! Tests of the access audit in the Admin API: the report, the status, search, and a deletion's response headers.
 
 use super::problem;
+use dgate_tests::fixtures::{bundle, route};
 use dgate_tests::gateway::{TestGateway, call};
 use serde_json::{Value, json};
 
-fn route(name: &str, path: &str, plugins: &[&str]) -> Value {
-    json!({"name": name, "paths": [path], "service": "app", "plugins": plugins})
+fn app_route(name: &str, path: &str, plugins: &[&str]) -> Value {
+    route(
+        name,
+        json!({"paths": [path], "service": "app", "plugins": plugins}),
+    )
 }
 
-fn bundle(routes: Vec<Value>) -> Value {
-    json!({
-        "namespaces": [{"name": "default"}],
+fn app_bundle(routes: Vec<Value>) -> Value {
+    bundle(json!({
         "services": [{"name": "app", "urls": ["http://127.0.0.1:9"]}],
         "routes": routes,
-    })
+    }))
 }
 
 /// Only `/api` requires authentication, so its subpaths match the public route.
 fn with_side_door() -> TestGateway {
-    let api = route("api", "/api", &["key-auth"]);
-    TestGateway::start(bundle(vec![api, route("site", "/**", &[])]))
+    let api = app_route("api", "/api", &["key-auth"]);
+    TestGateway::start(app_bundle(vec![api, app_route("site", "/**", &[])]))
 }
 
 async fn read(gateway: &TestGateway, path: &str) -> Value {
@@ -81,7 +84,7 @@ async fn rejects_invalid_queries() {
 #[tokio::test]
 async fn lists_of_checks_show_no_secret() {
     let acl = json!({"name": "acl", "config": {"allow": ["${secret:group}"]}});
-    let mut resources = bundle(vec![route("site", "/**", &[])]);
+    let mut resources = app_bundle(vec![app_route("site", "/**", &[])]);
     resources["routes"][0]["plugins"] = json!(["key-auth", acl]);
     resources["secrets"] = json!([{"name": "group", "data": "the-inner-circle"}]);
     let gateway = TestGateway::start(resources);
@@ -134,15 +137,15 @@ async fn the_search_and_the_references_show_both_sides_of_a_door() {
 #[tokio::test]
 async fn a_deletion_counts_the_warnings_that_its_head_has_no_room_for() {
     // Without the guard, each public route outranks the protected route.
-    let mut guard = route("guard", "/admin/**", &["key-auth"]);
+    let mut guard = app_route("guard", "/admin/**", &["key-auth"]);
     guard["priority"] = 9.into();
     let mut routes = vec![guard];
     for number in 0..30 {
-        let mut site = route(&format!("site-{number}"), "/**", &[]);
+        let mut site = app_route(&format!("site-{number}"), "/**", &[]);
         site["hosts"] = json!([format!("site-{number}.test")]);
         routes.push(site);
     }
-    let gateway = TestGateway::start(bundle(routes));
+    let gateway = TestGateway::start(app_bundle(routes));
     let path = "/api/v1/route/default/guard";
     let dry_run = format!("{path}?dry_run=true");
     let tried = gateway.admin("DELETE", &dry_run, None).await.json();

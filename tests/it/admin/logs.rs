@@ -1,21 +1,21 @@
 //! Tests of `/api/v1/logs`: the latest lines independent of stderr, with filters, pages and following.
 
 use dgate_tests::client::{Conn, DEADLINE, Reply, ask, get, poll_until};
+use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::{Place, Process, Reserved};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 /// Two modules that write to the log, and a route whose upstream is unavailable.
-fn bundle() -> Value {
+fn logging_bundle() -> Value {
     let talks = |name: &str| {
         let source = format!(
             "export function requestHandler(ctx) {{ console.debug('{name} whispers'); console.info('{name} says'); console.error('{name} shouts'); return ctx.id; }}"
         );
         json!({"name": name, "source": source})
     };
-    json!({
-        "namespaces": [{"name": "default"}],
+    bundle(json!({
         "modules": [talks("one"), talks("two")],
         "services": [{"name": "gone", "urls": ["http://127.0.0.1:9"]}],
         "routes": [
@@ -23,7 +23,7 @@ fn bundle() -> Value {
             {"name": "second", "paths": ["/two"], "modules": ["two"]},
             {"name": "dead", "paths": ["/dead"], "service": "gone"},
         ],
-    })
+    }))
 }
 
 async fn answer(admin: SocketAddr, query: &str) -> Reply {
@@ -63,7 +63,7 @@ async fn keeps_module_output_independent_of_the_log_settings() {
         "log": {"level": "warn", "format": "text", "access": false},
         "proxy": {"listen": proxy.to_string()},
         "admin": {"listen": admin.to_string()},
-        "resources": bundle(),
+        "resources": logging_bundle(),
     });
     let place = Place::new().file("dgate.yaml", &config.to_string());
     let process = place.serve_on(proxy, admin);
@@ -99,7 +99,7 @@ async fn keeps_module_output_independent_of_the_log_settings() {
 
 #[tokio::test]
 async fn filters_lines_by_namespace_route_module_and_level() {
-    let process = Process::start(json!({"resources": bundle()}));
+    let process = Process::start(json!({"resources": logging_bundle()}));
     let proxy = process.addr();
     let admin = process.admin_addr();
     for path in ["/one", "/two"] {
@@ -124,7 +124,7 @@ async fn filters_lines_by_namespace_route_module_and_level() {
 
 #[tokio::test]
 async fn access_records_and_failures_have_the_request_id() {
-    let process = Process::start(json!({"resources": bundle()}));
+    let process = Process::start(json!({"resources": logging_bundle()}));
     let proxy = process.addr();
     let admin = process.admin_addr();
     let request = "GET /dead?token=hush HTTP/1.1\r\nHost: a\r\nX-Request-Id: mine-1\r\nAuthorization: Bearer hush\r\n\r\n";
@@ -147,7 +147,7 @@ async fn access_records_and_failures_have_the_request_id() {
 
 #[tokio::test]
 async fn follows_lines_with_server_sent_events() {
-    let process = Process::start(json!({"resources": bundle()}));
+    let process = Process::start(json!({"resources": logging_bundle()}));
     let proxy = process.addr();
     let admin = process.admin_addr();
     get(proxy, "/one").await;

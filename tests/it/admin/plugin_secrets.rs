@@ -3,7 +3,8 @@
 use super::*;
 use dgate::plugin::{HttpUrl, Sensitive};
 use dgate::{BoxError, DGate, Exchange, FieldError, Flow, Plugin, Request, Setup};
-use dgate_tests::gateway::loaded;
+use dgate_tests::fixtures::route;
+use dgate_tests::gateway::{call_api, loaded};
 use dgate_tests::process::Place;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -67,8 +68,11 @@ fn vault(config: Value) -> Value {
     json!({"name": "vault", "config": config})
 }
 
-fn route(plugins: Value) -> Value {
-    json!({"name": "all", "paths": ["/**"], "service": "svc", "plugins": plugins})
+fn catch_all_route(plugins: Value) -> Value {
+    route(
+        "all",
+        json!({"paths": ["/**"], "service": "svc", "plugins": plugins}),
+    )
 }
 
 fn typed() -> Value {
@@ -83,11 +87,10 @@ fn typed() -> Value {
 }
 
 /// Calls the Admin API, and asserts that the response has this status and contains no sensitive value.
-async fn send(gateway: &TestGateway, request: &str, body: Value, status: u16) -> Value {
+async fn assert_redacted(gateway: &TestGateway, request: &str, body: Value, status: u16) -> Value {
     let (method, path) = request.split_once(' ').unwrap();
     let body = Some(body).filter(|body| !body.is_null());
-    let path = format!("/api/v1/{path}");
-    let reply = gateway.admin(method, &path, body).await;
+    let reply = call_api(gateway.admin_addr(), method, path, body).await;
     assert_eq!(reply.status, status, "{request}: {}", reply.text());
     assert!(
         !reply.text().contains("hush"),
@@ -98,11 +101,17 @@ async fn send(gateway: &TestGateway, request: &str, body: Value, status: u16) ->
 }
 
 async fn put(gateway: &TestGateway, plugins: Value, status: u16) -> Value {
-    send(gateway, "PUT route/default/all", route(plugins), status).await
+    assert_redacted(
+        gateway,
+        "PUT route/default/all",
+        catch_all_route(plugins),
+        status,
+    )
+    .await
 }
 
 async fn read(gateway: &TestGateway, path: &str) -> Value {
-    send(gateway, &format!("GET {path}"), Value::Null, 200).await
+    assert_redacted(gateway, &format!("GET {path}"), Value::Null, 200).await
 }
 
 /// The plugins of the route with their values.
@@ -128,7 +137,7 @@ async fn no_reader_gets_a_value_but_references_stay_visible() {
 
     let with_plugin = json!({"plugins": [typed()]});
     for path in ["service/default/svc", "namespace/default"] {
-        send(&gateway, &format!("PATCH {path}"), with_plugin.clone(), 200).await;
+        assert_redacted(&gateway, &format!("PATCH {path}"), with_plugin.clone(), 200).await;
     }
     let revision = format!("revision/{}", written["revision"]);
     let history = "revision?kind=route&key=default/all";
@@ -145,21 +154,23 @@ async fn no_reader_gets_a_value_but_references_stay_visible() {
         assert!(text.contains(MASK), "{path}: {text}");
     }
 
-    let other = route(json!([vault(json!({"token": "hush-other"}))]));
+    let other = catch_all_route(json!([vault(json!({"token": "hush-other"}))]));
     let bundle = json!({"routes": [other]});
     for (request, body) in [
         ("PUT route/default/all?dry_run=true", other.clone()),
         ("DELETE route/default/all?dry_run=true", Value::Null),
         ("POST apply?dry_run=true", bundle.clone()),
     ] {
-        let text = send(&gateway, request, body, 200).await.to_string();
+        let text = assert_redacted(&gateway, request, body, 200)
+            .await
+            .to_string();
         assert!(text.contains(MASK), "{request}: {text}");
     }
-    let checked = send(&gateway, "POST check/route", other, 200).await;
+    let checked = assert_redacted(&gateway, "POST check/route", other, 200).await;
     assert_eq!(checked["sensitive"], "/plugins/0/config/token");
 
     let rollout = json!({"namespace": "default", "changes": bundle});
-    let id = send(&gateway, "POST rollout", rollout, 201).await["id"].take();
+    let id = assert_redacted(&gateway, "POST rollout", rollout, 201).await["id"].take();
     let changes = read(&gateway, &format!("rollout/{id}/changes")).await;
     assert_eq!(
         changes["changes"][0]["after"]["plugins"][0]["config"]["token"],
@@ -192,11 +203,11 @@ async fn messages_of_plugins_do_not_quote_a_value() {
 async fn what_was_read_can_be_written_back_without_a_change() {
     let gateway = start();
     let written = put(&gateway, json!(["request-id", typed()]), 200).await;
-    let again = send(&gateway, "PUT route/default/all", written.clone(), 200).await;
+    let again = assert_redacted(&gateway, "PUT route/default/all", written.clone(), 200).await;
     assert_eq!(again["revision"], written["revision"]);
     let export = read(&gateway, "export").await;
     for request in ["POST apply", "POST apply?dry_run=true&reload=true"] {
-        let applied = send(&gateway, request, export.clone(), 200).await;
+        let applied = assert_redacted(&gateway, request, export.clone(), 200).await;
         assert_eq!(applied["changes"], json!([]), "{request}");
     }
     assert_eq!(stored(&gateway)[1], typed());
@@ -226,7 +237,7 @@ async fn values_follow_their_items_when_lists_are_reordered_and_edited() {
         json!([{"name": "request-id"}, second("http://moved", accounts), first(token)])
     };
     let patch = json!({"plugins": reordered(MASK, MASK, MASK)});
-    send(&gateway, "PATCH route/default/all", patch, 200).await;
+    assert_redacted(&gateway, "PATCH route/default/all", patch, 200).await;
     assert_eq!(
         stored(&gateway),
         reordered("hush-ann", "hush-bob", "hush-a")
@@ -276,12 +287,12 @@ async fn a_rollout_keeps_the_values_and_its_repetition_starts_no_other() {
     let gateway = start();
     let plugin = |label: &str, token: &str| json!([vault(json!({"label": label, "token": token}))]);
     put(&gateway, plugin("old", "hush-token"), 200).await;
-    let files = json!({"changes": {"routes": [route(plugin("new", MASK))]}});
-    let first = send(&gateway, "POST rollout/apply", files.clone(), 200).await;
-    let second = send(&gateway, "POST rollout/apply", files, 200).await;
+    let files = json!({"changes": {"routes": [catch_all_route(plugin("new", MASK))]}});
+    let first = assert_redacted(&gateway, "POST rollout/apply", files.clone(), 200).await;
+    let second = assert_redacted(&gateway, "POST rollout/apply", files, 200).await;
     assert_eq!(second["started"], json!([]));
     let promote = format!("POST rollout/{}/promote", first["started"][0]);
-    send(&gateway, &promote, Value::Null, 200).await;
+    assert_redacted(&gateway, &promote, Value::Null, 200).await;
     assert_eq!(stored(&gateway), plugin("new", "hush-token"));
 }
 

@@ -11,14 +11,14 @@ const ADMIN: &str = "{ name: admin, paths: ['/admin/**'], service: app, plugins:
 const OPEN_ADMIN: &str = "{ name: admin, paths: ['/admin/**'], service: app }";
 
 /// A bundle whose first route is in line 3.
-fn bundle(routes: &[&str]) -> String {
+fn routes_yaml(routes: &[&str]) -> String {
     format!("{SERVICE}routes:\n  - {}\n", routes.join("\n  - "))
 }
 
 /// A gateway that has got these routes as its last revision.
 fn gateway_with(routes: &[&str]) -> (Process, Place) {
     let gateway = Process::start(json!({}));
-    let place = client(&gateway).file("live.yaml", &bundle(routes));
+    let place = client(&gateway).file("live.yaml", &routes_yaml(routes));
     does(&place, &["apply", "-f", "live.yaml"]);
     (gateway, place)
 }
@@ -83,7 +83,7 @@ fn side_doors_alone_do_not_fail_the_status() {
 
 #[test]
 fn check_prints_the_position_of_the_open_route() {
-    let text = bundle(&[API, SITE]);
+    let text = routes_yaml(&[API, SITE]);
     let indented = text.replace('\n', "\n  ");
     let place = Place::new().file("a.yaml", &text).file(
         "config.yaml",
@@ -101,7 +101,7 @@ fn check_prints_the_position_of_the_open_route() {
 #[test]
 fn files_are_examined_together_with_overlays_and_global_plugins() {
     let place = Place::new()
-        .file("all/a.yaml", &bundle(&[API]))
+        .file("all/a.yaml", &routes_yaml(&[API]))
         .file("all/b.yaml", &format!("routes: [{SITE}]"))
         .file("fix.yaml", "routes: [{ name: api, paths: ['/api/**'] }]")
         .file(
@@ -143,7 +143,7 @@ fn invalid_files_give_no_table() {
 #[test]
 fn a_diff_fails_for_an_opening_until_it_is_intended() {
     let (_gateway, place) = gateway_with(&[ADMIN]);
-    place.write("a.yaml", &bundle(&[OPEN_ADMIN]));
+    place.write("a.yaml", &routes_yaml(&[OPEN_ADMIN]));
     warns(&place, &["diff", "-f", "a.yaml"], 0);
     warns(&place, &["diff", "-f", "a.yaml", "--exit-code"], 3);
     let diff = ["diff", "-f", "a.yaml", "--fail-on-open"];
@@ -157,7 +157,7 @@ fn a_diff_fails_for_an_opening_until_it_is_intended() {
         warns(&place, &[&diff, more].concat(), 4);
     }
     let intended = OPEN_ADMIN.replace(" }", ", tags: ['opens:admin'] }");
-    place.write("a.yaml", &bundle(&[&intended]));
+    place.write("a.yaml", &routes_yaml(&[&intended]));
     does(&place, &diff);
     ends(place.run(&[&diff[..], &["--exit-code"]].concat()), 3);
 }
@@ -178,8 +178,8 @@ fn the_diff_of_a_reload_fails_for_an_opening() {
 #[test]
 fn every_change_warns_in_its_dry_run_and_when_it_is_made() {
     let (_gateway, place) = gateway_with(&[SITE]);
-    place.write("closed.yaml", &bundle(&[SITE, ADMIN]));
-    place.write("open.yaml", &bundle(&[SITE, OPEN_ADMIN]));
+    place.write("closed.yaml", &routes_yaml(&[SITE, ADMIN]));
+    place.write("open.yaml", &routes_yaml(&[SITE, OPEN_ADMIN]));
     let first = json_of(&place, &["status"])["revision"].to_string();
     let commands: [&[&str]; 8] = [
         &["undo"],
@@ -232,7 +232,7 @@ fn a_restored_backup_warns() {
     let (_gateway, place) = gateway_with(&[OPEN_ADMIN]);
     let place = place
         .variable("DGATE_BACKUP_PASSPHRASE", "a long enough passphrase")
-        .file("closed.yaml", &bundle(&[ADMIN]));
+        .file("closed.yaml", &routes_yaml(&[ADMIN]));
     does(&place, &["export", "--with-secrets", "backup"]);
     does(&place, &["apply", "-f", "closed.yaml"]);
     warns(&place, &["diff", "-f", "backup", "--fail-on-open"], 4);

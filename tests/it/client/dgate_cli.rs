@@ -1,7 +1,7 @@
 //! `dgate-cli`, and the errors of the Admin API for calls of DGate 1 and 2.
 
 use dgate_tests::client::ask;
-use dgate_tests::process::{Done, Place, Process, binary};
+use dgate_tests::process::{CommandOutput, Place, Process, binary};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -19,7 +19,7 @@ impl Script {
         Self(place.variable("DGATE_ADMIN_API", &admin))
     }
 
-    fn run(&self, line: &str) -> Done {
+    fn run(&self, line: &str) -> CommandOutput {
         self.0.run(&line.split(' ').collect::<Vec<_>>())
     }
 

@@ -1,5 +1,7 @@
 //! Tests of warnings about likely mistakes or missing settings, and of hints that suggest the next command.
 
+use dgate_tests::fixtures::route_bundle;
+
 use super::*;
 
 /// Runs a command that must succeed. Returns its stderr.
@@ -13,10 +15,10 @@ fn check(bundle: &Value) -> String {
     notes(&place, &["check", "a.json"])
 }
 
-fn route(field: &str, value: Value) -> Value {
+fn bundle_with_route_field(field: &str, value: Value) -> Value {
     let mut route = json!({"name": "r", "paths": ["/a"], "plugins": [{"name": "mock"}]});
     route[field] = value;
-    json!({"routes": [route]})
+    route_bundle(route)
 }
 
 #[test]
@@ -131,7 +133,7 @@ fn a_missing_name_or_module_prefix_is_explained() {
 
 #[test]
 fn unlikely_values_get_a_warning() {
-    let path = |path: &str| route("paths", json!([path]));
+    let path = |path: &str| bundle_with_route_field("paths", json!([path]));
     let acl = json!([{"name": "acl", "config": {"deny": ["a - b"]}}, {"name": "mock"}]);
     let service = |url: &str| json!({"services": [{"name": "s", "urls": [url], "tls": {"server_name": "a.test"}}]});
     let consumer = json!({"consumers": [{"name": "c", "groups": ["a - b"]}]});
@@ -143,10 +145,16 @@ fn unlikely_values_get_a_warning() {
         (path("/admin\u{200b}"), "U+200B"),
         (path("/admin\\users"), "did you mean `/`"),
         (path("/users/<id>"), "did you mean `{id}`"),
-        (route("methods", json!(["PSOT"])), "did you mean `POST`"),
-        (route("headers", json!({"x": "a "})), "white space"),
         (
-            route("plugins", acl),
+            bundle_with_route_field("methods", json!(["PSOT"])),
+            "did you mean `POST`",
+        ),
+        (
+            bundle_with_route_field("headers", json!({"x": "a "})),
+            "white space",
+        ),
+        (
+            bundle_with_route_field("plugins", acl),
             "plugin `acl`: item 1 of `deny` is one item",
         ),
         (consumer, "is one item"),
@@ -160,8 +168,8 @@ fn unlikely_values_get_a_warning() {
     for bundle in [
         path("/my files/a-b,c"),
         path("/odata/$metadata"),
-        route("tags", json!(["EU - Sales"])),
-        route("methods", json!(["PURGE", "PROPFIND", "QUERY"])),
+        bundle_with_route_field("tags", json!(["EU - Sales"])),
+        bundle_with_route_field("methods", json!(["PURGE", "PROPFIND", "QUERY"])),
         service("https://a.test"),
     ] {
         let said = check(&bundle);
@@ -292,7 +300,7 @@ fn a_conflict_with_a_backup_names_prune() {
 
 #[test]
 fn a_field_name_of_another_gateway_suggests_the_equivalent() {
-    let mut bundle = route("upstream", json!("api"));
+    let mut bundle = bundle_with_route_field("upstream", json!("api"));
     bundle["services"] = json!([{"name": "api", "targets": ["http://127.0.0.1:9"]}]);
     let place = Place::new().file("a.json", &bundle.to_string());
     let said = ends(place.run(&["check", "a.json"]), 78).stderr;

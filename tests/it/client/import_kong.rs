@@ -1,6 +1,6 @@
 //! Tests of `dgate import` for Kong files. Each test serves the output and sends requests to it.
 
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_lines};
 use dgate_tests::process::{Place, Process};
 use dgate_tests::upstream::TestUpstream;
 
@@ -19,23 +19,18 @@ pub(super) fn serve_imported(text: &str, options: &[&str], upstream: &TestUpstre
 }
 
 /// Sends a method and target, followed by header lines. The default host is `site.test`.
-async fn send(gateway: &Process, request: &str) -> Reply {
-    let mut lines = request.lines();
-    let mut head = format!(
-        "{} HTTP/1.1\r\nConnection: close\r\n",
-        lines.next().unwrap()
-    );
-    head.extend(lines.flat_map(|line| [line, "\r\n"]));
+async fn send_to_site(gateway: &Process, request: &str) -> Reply {
+    let mut headers = "Connection: close\r\n".to_owned();
     if !request.contains("Host:") {
-        head.push_str("Host: site.test\r\n");
+        headers.push_str("Host: site.test\r\n");
     }
-    ask(gateway.addr(), head + "\r\n").await
+    send_lines(gateway.addr(), &headers, request).await
 }
 
 /// Each case has a request, and the path that the upstream gets, or else the status.
 async fn assert_outcomes(gateway: &Process, cases: &[(&str, &str)]) {
     for (request, expected) in cases {
-        let reply = send(gateway, request).await;
+        let reply = send_to_site(gateway, request).await;
         let outcome = match reply.status {
             200 => reply.json()["path"].as_str().unwrap().to_owned(),
             status => status.to_string(),
@@ -195,7 +190,7 @@ consumers:
         ("GET /lua.php\napikey: a", "500"),
     ];
     assert_outcomes(&gateway, &cases).await;
-    let refused = send(&gateway, "GET /admin\nOrigin: http://a.test").await;
+    let refused = send_to_site(&gateway, "GET /admin\nOrigin: http://a.test").await;
     assert_eq!(
         refused.header("access-control-allow-origin"),
         Some("http://a.test")
@@ -234,7 +229,7 @@ consumers: [{username: ann, keyauth_credentials: [{key: a}]}]
         "X-Credential-Identifier",
     ] {
         let request = format!("GET /\napikey: a\n{name}: forged");
-        let echo = send(&gateway, &request).await.json();
+        let echo = send_to_site(&gateway, &request).await.json();
         let received = echo["headers"].as_array().unwrap();
         assert!(received.iter().all(|pair| pair[1] != "forged"), "{echo}");
     }
@@ -272,7 +267,9 @@ consumers:
         ),
     ];
     for (headers, expected) in cases {
-        let echo = send(&gateway, &format!("GET /\n{headers}")).await.json();
+        let echo = send_to_site(&gateway, &format!("GET /\n{headers}"))
+            .await
+            .json();
         let received = echo["headers"].as_array().unwrap();
         let values = names.map(|name| {
             let pair = received.iter().find(|pair| pair[0] == name);
@@ -327,13 +324,13 @@ services:
     let upstream = TestUpstream::echo();
     let gateway = serve_imported(file, &[], &upstream);
     for status in [200, 429] {
-        let reply = send(&gateway, "GET /hidden").await;
+        let reply = send_to_site(&gateway, "GET /hidden").await;
         assert_eq!(reply.status, status);
         for name in ["ratelimit", "ratelimit-policy", "ratelimit-limit"] {
             assert_eq!(reply.header(name), None, "{name} with {status}");
         }
     }
-    let reply = send(&gateway, "GET /shown").await;
+    let reply = send_to_site(&gateway, "GET /shown").await;
     assert!(reply.header("ratelimit").is_some());
 }
 
@@ -352,7 +349,7 @@ services:
     });
     let gateway = serve_imported(file, &[], &upstream);
     for request in ["GET /html", "GET /html", "GET /csv", "GET /csv"] {
-        assert_eq!(send(&gateway, request).await.status, 200);
+        assert_eq!(send_to_site(&gateway, request).await.status, 200);
     }
     let requests = upstream.requests();
     let paths = Vec::from_iter(requests.iter().map(|seen| seen.path()));
@@ -368,12 +365,12 @@ services: [{url: "http://@UP@", routes: [{paths: [/api]}]}]
     let upstream = TestUpstream::echo();
     let gateway = serve_imported(file, &[], &upstream);
     let headers = "Origin: http://a.test\nAccess-Control-Request-Method: PUT";
-    let known = send(&gateway, &format!("OPTIONS /api\n{headers}")).await;
+    let known = send_to_site(&gateway, &format!("OPTIONS /api\n{headers}")).await;
     assert_eq!(known.status, 200);
     assert_eq!(known.header("access-control-allow-origin"), Some("*"));
-    let unknown = send(&gateway, &format!("OPTIONS /other\n{headers}")).await;
+    let unknown = send_to_site(&gateway, &format!("OPTIONS /other\n{headers}")).await;
     assert_eq!(unknown.status, 404);
-    let missing = send(&gateway, "GET /other\nOrigin: http://a.test").await;
+    let missing = send_to_site(&gateway, "GET /other\nOrigin: http://a.test").await;
     assert_eq!(missing.status, 404);
     assert_eq!(missing.header("access-control-allow-origin"), Some("*"));
 }
@@ -396,18 +393,18 @@ services:
         )
     };
     let private = "access-control-allow-private-network";
-    let allowed = send(&gateway, &preflight("/both", "http://a.test")).await;
+    let allowed = send_to_site(&gateway, &preflight("/both", "http://a.test")).await;
     let methods = "GET,HEAD,PUT,PATCH,POST,DELETE,OPTIONS,TRACE,CONNECT";
     assert_eq!(
         allowed.header("access-control-allow-methods"),
         Some(methods)
     );
     assert_eq!(allowed.header(private), Some("true"));
-    let foreign = send(&gateway, &preflight("/both", "http://b.test")).await;
+    let foreign = send_to_site(&gateway, &preflight("/both", "http://b.test")).await;
     assert_eq!(foreign.header(private), None);
-    let unrouted = send(&gateway, &preflight("/get", "http://a.test")).await;
+    let unrouted = send_to_site(&gateway, &preflight("/get", "http://a.test")).await;
     assert_eq!(unrouted.status, 404);
-    let simple = send(&gateway, "GET /get\nOrigin: http://a.test").await;
+    let simple = send_to_site(&gateway, "GET /get\nOrigin: http://a.test").await;
     assert_eq!(simple.status, 200);
     assert_eq!(
         simple.header("access-control-allow-origin"),
@@ -424,7 +421,7 @@ services:
   - {url: "http://@UP@", routes: [{paths: [/]}], plugins: [{name: rate-limiting, config: {PERIOD: 7}}]}
 "#;
         let gateway = serve_imported(&file.replace("PERIOD", period), &[], &upstream);
-        let reply = send(&gateway, "GET /").await;
+        let reply = send_to_site(&gateway, "GET /").await;
         let policy = reply.header("ratelimit-policy").unwrap();
         assert!(
             policy.starts_with(&format!("\"client_ip-{period}\";q=7;")),

@@ -2,7 +2,7 @@
 
 use super::*;
 use dgate_tests::client::{get, poll_until};
-use dgate_tests::process::PATIENCE;
+use dgate_tests::process::PROCESS_TIMEOUT;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -15,7 +15,7 @@ async fn prints_logs_oldest_first_and_filters_them() {
     let place = client(&gateway);
     let mut paths = Vec::new();
     // An access record is written after the response has ended.
-    poll_until(PATIENCE, "both lines", async || {
+    poll_until(PROCESS_TIMEOUT, "both lines", async || {
         let text = does(
             &place,
             &["logs", "-n", "500", "--level", "info", "-o", "json"],
@@ -63,7 +63,7 @@ async fn follows_until_ctrl_c_or_until_the_output_is_closed() {
     let gateway = gateway();
     get(gateway.addr(), "/first").await;
     let place = client(&gateway);
-    poll_until(PATIENCE, "the line", async || {
+    poll_until(PROCESS_TIMEOUT, "the line", async || {
         !does(&place, &["logs"]).is_empty()
     })
     .await;

@@ -27,7 +27,7 @@ mod rollout_flag;
 mod settings;
 mod streams;
 
-use dgate_tests::process::{Done, Place, Process};
+use dgate_tests::process::{CommandOutput, Place, Process};
 use serde_json::{Value, json};
 
 /// A gateway with service `svc` and route `all` in namespace `default`.
@@ -49,7 +49,7 @@ pub(crate) fn client(gateway: &Process) -> Place {
 
 /// Asserts a command's exit code and returns its output.
 #[track_caller]
-pub(crate) fn ends(done: Done, code: i32) -> Done {
+pub(crate) fn ends(done: CommandOutput, code: i32) -> CommandOutput {
     assert_eq!(done.code, Some(code), "{}\n{}", done.stdout, done.stderr);
     done
 }

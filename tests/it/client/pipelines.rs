@@ -4,7 +4,7 @@
 use crate::client::{client, does, ends, fails, json_of};
 use dgate::config::{Format, parse};
 use dgate_tests::client::ask;
-use dgate_tests::process::{Done, Place, Process, Reserved, binary};
+use dgate_tests::process::{CommandOutput, Place, Process, Reserved, binary};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use http::Response;
 use serde_json::{Value, json};
@@ -355,13 +355,13 @@ struct Runner {
 }
 
 impl Runner {
-    fn job(&mut self, name: &str) -> Done {
+    fn job(&mut self, name: &str) -> CommandOutput {
         let workflow = block("`.github/workflows/gateway.yaml`");
         let workflow = parse(&workflow, Format::Yaml).unwrap().to_json();
         let job = &workflow["jobs"][name];
         let temp = Place::new().file("path", "").file("output", "");
         let read = |file: &str| fs::read_to_string(temp.path().join(file)).unwrap();
-        let mut all = Done {
+        let mut all = CommandOutput {
             code: Some(0),
             stdout: String::new(),
             stderr: String::new(),

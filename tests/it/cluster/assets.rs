@@ -26,7 +26,10 @@ async fn a_new_node_gets_the_assets_with_their_history() {
         json!({"paths": ["/**"], "modules": ["site"]}),
     )
     .await;
-    let route = ask(&first, "GET", "route/default/all", None).await.json();
+    let route = first
+        .call_api("GET", "route/default/all", None)
+        .await
+        .json();
     change(&first, "module/default/site", module("new")).await;
     let second = learner(&first, &free_address()).await;
     serves(&second, "new").await;

@@ -27,13 +27,8 @@ async fn cluster_with_clocks(shifts: [i64; 3]) -> Vec<Process> {
 
 async fn lead(node: &Process, id: u64) {
     poll_until(2 * DEADLINE, "the new leader", async || {
-        ask(
-            node,
-            "POST",
-            "cluster/transfer-leader",
-            Some(json!({"id": id})),
-        )
-        .await;
+        node.call_api("POST", "cluster/transfer-leader", Some(json!({"id": id})))
+            .await;
         with_role(node, "leader").await == [id]
     })
     .await;
@@ -54,7 +49,7 @@ async fn a_fast_and_a_slow_node_decide_like_the_majority() {
             }
         }
     }
-    let status = ask(&nodes[0], "GET", "cluster", None).await.text();
+    let status = nodes[0].call_api("GET", "cluster", None).await.text();
     assert!(
         status.contains("the clock of this node differs"),
         "{status}"

@@ -11,7 +11,7 @@ async fn increments_on_all_nodes_count_once() {
     let nodes = [&first, &second];
     let path = "document/default/hits/all/increment";
     let body = || Some(json!({"field": "n", "by": 2, "ttl": "1h"}));
-    let answers = join_all((0..20).map(|n| ask(nodes[n % 2], "POST", path, body()))).await;
+    let answers = join_all((0..20).map(|n| nodes[n % 2].call_api("POST", path, body()))).await;
     let value = |answer: &Reply| {
         assert_eq!(answer.status, 200, "{}", answer.text());
         answer.json()["value"].as_i64().unwrap()

@@ -41,7 +41,10 @@ async fn reset(node: Process) -> Process {
 
 async fn has_caught_up(node: &Process) {
     poll_until(3 * DEADLINE, "the forgotten change", async || {
-        ask(node, "GET", "namespace/forgotten", None).await.status == 200
+        node.call_api("GET", "namespace/forgotten", None)
+            .await
+            .status
+            == 200
     })
     .await;
     ready(node).await;
@@ -60,7 +63,7 @@ async fn a_reset_node_counts_as_missing_until_it_is_replaced() {
     not_ready(&third, PROBLEM).await;
     for node in [&first, &second] {
         poll_until(DEADLINE, "the missing voter", async || {
-            let status = ask(node, "GET", "status", None).await.json();
+            let status = node.call_api("GET", "status", None).await.json();
             let metrics = get(node.admin_addr(), "/metrics").await.text();
             status["summary"] == "1 problem: 1 voter is unavailable"
                 && metrics.contains("dgate_cluster_reachable_voters 2")
@@ -70,7 +73,7 @@ async fn a_reset_node_counts_as_missing_until_it_is_replaced() {
     // A node that responds late is listed with a problem too.
     let mut status = Value::Null;
     poll_until(DEADLINE, "the responses of all nodes", async || {
-        status = ask(&first, "GET", "cluster", None).await.json();
+        status = first.call_api("GET", "cluster", None).await.json();
         let mut nodes = status["nodes"].as_array().unwrap().iter();
         nodes.all(|node| node["reachable"] == true)
     })
@@ -80,7 +83,9 @@ async fn a_reset_node_counts_as_missing_until_it_is_replaced() {
     let id = &missing["id"];
     let advice = format!("`dgate cluster remove {id}`");
     assert!(missing["problem"].to_string().contains(&advice), "{status}");
-    let refused = ask(&third, "PUT", "namespace/refused", Some(json!({}))).await;
+    let refused = third
+        .call_api("PUT", "namespace/refused", Some(json!({})))
+        .await;
     assert!(refused.text().contains(PROBLEM), "{}", refused.text());
 
     let third = without_volume(third.kill()).serve(&[]);

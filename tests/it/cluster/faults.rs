@@ -4,7 +4,7 @@
 use super::load::{Load, Node};
 use super::namespaces::{self, host};
 use super::{configured, three_addresses};
-use dgate_tests::process::{PATIENCE, Place};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -129,7 +129,12 @@ fn replace_each_node(previous: Option<std::path::PathBuf>) {
             let node = &load.nodes[at % 3];
             let mut process = node.detach();
             process.signal("TERM");
-            assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
+            assert_eq!(
+                process.wait(PROCESS_TIMEOUT),
+                Some(0),
+                "{}",
+                process.output()
+            );
             load.next_write();
             node.start(process.kill().release(None));
             load.recover(node);

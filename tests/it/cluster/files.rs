@@ -1,14 +1,11 @@
 //! Nodes whose configuration files declare resources, and get their edits at different times.
 
+use dgate_tests::fixtures::mock_route_at;
+
 use super::*;
 
-/// A route that responds with a text.
-fn route(text: &str) -> Value {
-    json!({"name": "r", "paths": ["/"], "plugins": [{"name": "mock", "config": {"body": text}}]})
-}
-
 fn routes(text: &str) -> Value {
-    json!({"routes": [route(text)]})
+    json!({"routes": [mock_route_at("r", "/", text)]})
 }
 
 /// Changes the configuration file.
@@ -43,7 +40,7 @@ async fn served(process: &Process) -> String {
 async fn an_owner_takes_a_route_from_the_file_and_deletes_it_by_changes() {
     let (first, second) = pair(routes("file")).await;
     let path = "apply?owner=k8s&part=changes";
-    let refused = ask(&second, "POST", path, Some(routes("owner"))).await;
+    let refused = second.call_api("POST", path, Some(routes("owner"))).await;
     assert_eq!(refused.json()["errors"][0]["pointer"], "/routes/0");
     insist(
         &second,
@@ -59,7 +56,10 @@ async fn an_owner_takes_a_route_from_the_file_and_deletes_it_by_changes() {
     insist(&second, "POST", path, Some(deletion)).await;
     for node in [&first, &second] {
         assert!(served(node).await.contains("no_route"));
-        assert_eq!(ask(node, "GET", "secret/default/s", None).await.status, 200);
+        assert_eq!(
+            node.call_api("GET", "secret/default/s", None).await.status,
+            200
+        );
     }
 }
 
@@ -83,7 +83,7 @@ async fn an_old_file_changes_nothing() {
 
     declare(&a, routes("v3")).await;
     declare(&b, routes("v1")).await;
-    change(&a, "route/default/r", route("api")).await;
+    change(&a, "route/default/r", mock_route_at("r", "/", "api")).await;
     declare(&b, routes("v3")).await;
     assert_eq!(served(&b).await, "api");
 }
@@ -92,7 +92,7 @@ async fn an_old_file_changes_nothing() {
 async fn a_deletion_is_applied_once() {
     let (a, b) = pair(routes("v1")).await;
     declare(&a, json!({})).await;
-    change(&a, "route/default/r", route("api")).await;
+    change(&a, "route/default/r", mock_route_at("r", "/", "api")).await;
     declare(&b, json!({})).await;
     assert_eq!(served(&b).await, "api");
 }
@@ -103,12 +103,14 @@ async fn an_old_file_does_not_restore_a_rotated_key() {
     let (a, b) = pair(ann("the-old-key-of-ann", "silver")).await;
     declare(&a, ann("the-new-key-of-ann", "silver")).await;
     let id = async |node| {
-        let listed = ask(node, "GET", "consumer/default/ann/credential", None).await;
+        let listed = node
+            .call_api("GET", "consumer/default/ann/credential", None)
+            .await;
         listed.json()["items"][0]["id"].as_str().unwrap().to_owned()
     };
     let rotated = id(&a).await;
     declare(&b, ann("the-old-key-of-ann", "gold")).await;
-    let consumer = ask(&b, "GET", "consumer/default/ann", None).await.json();
+    let consumer = b.call_api("GET", "consumer/default/ann", None).await.json();
     assert_eq!(consumer["groups"], json!(["gold"]));
     assert_eq!(id(&b).await, rotated);
 }
@@ -121,7 +123,7 @@ async fn a_new_node_does_not_restore_what_the_admin_api_has_deleted() {
     let second = learner(&first, &free_address()).await;
     declare(&second, routes("v1")).await;
     assert_eq!(
-        ask(&second, "GET", "route/default/r", None).await.status,
+        second.call_api("GET", "route/default/r", None).await.status,
         404
     );
 }
@@ -145,7 +147,7 @@ fn version(n: u32) -> Value {
     if n % 2 == 1 {
         consumers.push(json!({"name": "odd"}));
     }
-    let mut guarded = route("${secret:word}");
+    let mut guarded = mock_route_at("r", "/", "${secret:word}");
     guarded["tags"] = json!([format!("v{n}")]);
     guarded["plugins"]
         .as_array_mut()
@@ -164,9 +166,9 @@ async fn assert_version(node: &Process, n: u32) {
     let key = format!("key-number-{n}-of-ann");
     let served = call(node.addr(), "GET", "/", &[("apikey", &key)], None).await;
     assert_eq!(served.text(), format!("word {n}"));
-    let document = ask(node, "GET", "document/default/flags/n", None).await;
+    let document = node.call_api("GET", "document/default/flags/n", None).await;
     assert_eq!(document.json()["data"], n);
-    let odd = ask(node, "GET", "consumer/default/odd", None).await;
+    let odd = node.call_api("GET", "consumer/default/odd", None).await;
     assert_eq!(odd.status == 200, n % 2 == 1, "version {n}");
 }
 
@@ -239,7 +241,7 @@ async fn a_running_member_with_a_skipped_file_restores_no_consumer() {
     declare(&b, with(&["ann", "bob"])).await;
     b.wait_for_line(WARNING);
     assert_eq!(
-        ask(&b, "GET", "consumer/default/bob", None).await.status,
+        b.call_api("GET", "consumer/default/bob", None).await.status,
         404
     );
 }
@@ -277,7 +279,9 @@ async fn an_old_file_does_not_restore_a_collection_for_its_documents() {
     .await;
     let second = learner(&first, &free_address()).await;
     declare(&second, flags).await;
-    let found = ask(&second, "GET", "collection/default/flags", None).await;
+    let found = second
+        .call_api("GET", "collection/default/flags", None)
+        .await;
     assert_eq!(found.status, 404);
 }
 
@@ -340,7 +344,7 @@ async fn every_node_knows_the_owners_and_no_file_changes_what_was_taken() {
     let files = |text: &str, ids: &[&str]| {
         let document = |id| json!({"collection": "c", "id": id, "data": 0});
         let documents: Vec<_> = ids.iter().map(document).collect();
-        json!({"routes": [route(text)], "collections": [{"name": "c"}], "documents": documents})
+        json!({"routes": [mock_route_at("r", "/", text)], "collections": [{"name": "c"}], "documents": documents})
     };
     let run = async |node: &Process, files: Value| {
         let answer = insist(node, "POST", "apply?owner=web&take=true", Some(files)).await;
@@ -356,12 +360,12 @@ async fn every_node_knows_the_owners_and_no_file_changes_what_was_taken() {
     run(&second, files("v2", &["a"])).await;
     for node in [&first, &second] {
         assert_eq!(served(node).await, "v2");
-        let read = async |path| ask(node, "GET", path, None).await.json();
+        let read = async |path| node.call_api("GET", path, None).await.json();
         assert_eq!(read("route/default/r").await["owner"], "web");
         assert_eq!(read("document/default/c/a").await["data"], 7);
         assert!(read("document/default/c/b").await["owner"].is_null());
     }
-    let status = ask(&first, "GET", "cluster", None).await.json();
+    let status = first.call_api("GET", "cluster", None).await.json();
     let nodes = &status["nodes"];
     assert!(
         nodes[1]["applied_index"].is_u64() && nodes[1]["stale"] == false,

@@ -43,7 +43,7 @@ async fn nodes_with_one_file_form_one_cluster_and_replace_a_lost_volume() {
                     (answer.status, &answer.json()["code"]),
                     (503, &json!("not_ready"))
                 );
-                assert_eq!(ask(early, "GET", "export", None).await.status, 503);
+                assert_eq!(early.call_api("GET", "export", None).await.status, 503);
             }
             nodes.push(sharing(&addresses, at).serve(&[]));
         }
@@ -89,7 +89,7 @@ async fn nodes_share_a_certificate_for_the_name_of_their_seeds() {
     });
     has_voters(&nodes[0], 2).await;
 
-    let status = ask(&nodes[1], "GET", "cluster", None).await.json();
+    let status = nodes[1].call_api("GET", "cluster", None).await.json();
     assert!(status["nodes"][0]["host"].is_string(), "{status}");
     let id = json!({"id": status["nodes"][0]["id"]});
     let refused = insist(&nodes[0], "POST", "cluster/demote", Some(id)).await;
@@ -151,7 +151,7 @@ async fn a_second_cluster_that_has_only_its_file_joins_the_older_one() {
     has_voters(&older, 2).await;
     ready(&younger).await;
     assert_eq!(
-        ask(&younger, "GET", "namespace/old", None).await.status,
+        younger.call_api("GET", "namespace/old", None).await.status,
         200
     );
     // The file applies to the older cluster too.
@@ -170,11 +170,15 @@ async fn a_second_cluster_that_has_accepted_a_write_keeps_it_and_is_not_ready() 
     not_ready(&younger, "an older one answers").await;
     not_ready(&member, "an older one answers").await;
     assert_eq!(
-        ask(&younger, "GET", "namespace/young", None).await.status,
+        younger
+            .call_api("GET", "namespace/young", None)
+            .await
+            .status,
         200
     );
     assert_eq!(
-        ask(&younger, "PUT", "namespace/more", Some(json!({})))
+        younger
+            .call_api("PUT", "namespace/more", Some(json!({})))
             .await
             .status,
         503
@@ -231,7 +235,7 @@ async fn nodes_find_each_other_by_one_seed_after_all_addresses_have_changed() {
         .collect();
     change(&nodes[2], "namespace/after", json!({})).await;
     poll_until(2 * DEADLINE, "the new addresses", async || {
-        let status = ask(&nodes[1], "GET", "cluster", None).await.json();
+        let status = nodes[1].call_api("GET", "cluster", None).await.json();
         (0..3).all(|at| status["nodes"][at]["address"] == addresses[at])
     })
     .await;

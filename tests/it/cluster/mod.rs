@@ -69,20 +69,9 @@ fn configured(place: Place, id: u64, address: &str, more: Value) -> Place {
     place.file("dgate.yaml", &config.to_string())
 }
 
-async fn ask(process: &Process, method: &str, path: &str, body: Option<Value>) -> Reply {
-    call(
-        process.admin_addr(),
-        method,
-        &format!("/api/v1/{path}"),
-        &[],
-        body,
-    )
-    .await
-}
-
 /// The ids of the nodes with this role, as a node reports them.
 async fn with_role(process: &Process, role: &str) -> Vec<u64> {
-    let status = ask(process, "GET", "cluster", None).await.json();
+    let status = process.call_api("GET", "cluster", None).await.json();
     let nodes = status["nodes"].as_array().unwrap().iter();
     nodes
         .filter(|node| node["role"] == role)
@@ -94,7 +83,7 @@ async fn with_role(process: &Process, role: &str) -> Vec<u64> {
 async fn insist(process: &Process, method: &str, path: &str, body: Option<Value>) -> Reply {
     let mut last = None;
     poll_until(2 * DEADLINE, path, async || {
-        last.insert(ask(process, method, path, body.clone()).await)
+        last.insert(process.call_api(method, path, body.clone()).await)
             .status
             != 503
     })
@@ -114,13 +103,9 @@ async fn change(process: &Process, path: &str, body: Value) {
 /// Retries a membership change until it is applied.
 async fn members(process: &Process, change: &str, body: Value) {
     poll_until(2 * DEADLINE, change, async || {
-        let answer = ask(
-            process,
-            "POST",
-            &format!("cluster/{change}"),
-            Some(body.clone()),
-        )
-        .await;
+        let answer = process
+            .call_api("POST", &format!("cluster/{change}"), Some(body.clone()))
+            .await;
         answer.status == 200 || answer.text().contains("already, at")
     })
     .await;
@@ -146,7 +131,7 @@ async fn not_ready(process: &Process, reason: &str) {
 /// Waits until a node lists this many voters, and no other members.
 async fn has_voters(process: &Process, count: usize) {
     poll_until(3 * DEADLINE, "the voters", async || {
-        let status = ask(process, "GET", "cluster", None).await.json();
+        let status = process.call_api("GET", "cluster", None).await.json();
         let nodes = status["nodes"].as_array().unwrap();
         let votes = |node: &Value| {
             node["reachable"] == true && (node["role"] == "leader" || node["role"] == "follower")
@@ -166,7 +151,8 @@ async fn learner(first: &Process, address: &str) -> Process {
     let second = node(2, address, json!({}));
     members(first, "add", json!({"id": 2, "address": address})).await;
     poll_until(DEADLINE, "the state", async || {
-        ask(&second, "GET", "namespace?consistent=true", None)
+        second
+            .call_api("GET", "namespace?consistent=true", None)
             .await
             .status
             == 200
@@ -226,7 +212,7 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     let place = gone.kill();
     change(&nodes[0].1, "namespace/after", json!({"tags": ["x"]})).await;
     poll_until(DEADLINE, "the lost voter in the status", async || {
-        let status = ask(&nodes[0].1, "GET", "status", None).await.json();
+        let status = nodes[0].1.call_api("GET", "status", None).await.json();
         status["summary"] == "1 problem: 1 voter is unavailable"
     })
     .await;
@@ -237,14 +223,16 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     // The old leader rejoins as a follower and catches up.
     let back = place.serve(&[]);
     poll_until(DEADLINE, "the missed change", async || {
-        ask(&back, "GET", "namespace/after", None).await.status == 200
+        back.call_api("GET", "namespace/after", None).await.status == 200
     })
     .await;
 
     // Without a quorum, traffic continues and changes are rejected.
     drop(nodes);
     poll_until(DEADLINE, "no quorum", async || {
-        let answer = ask(&back, "PUT", "namespace/late", Some(json!({}))).await;
+        let answer = back
+            .call_api("PUT", "namespace/late", Some(json!({})))
+            .await;
         answer.status == 503
             && answer.json()["code"] == "no_quorum"
             && answer.header("retry-after").is_some()
@@ -256,7 +244,7 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
         ready.status == 200 && ready.text().contains("2 of 3 voters are unreachable")
     })
     .await;
-    let status = ask(&back, "GET", "status", None).await.json();
+    let status = back.call_api("GET", "status", None).await.json();
     assert_eq!(
         status["summary"],
         "1 problem: the cluster accepts no changes"
@@ -279,7 +267,7 @@ async fn a_node_with_another_secret_or_a_known_id_cannot_join() {
     twin.wait_for_line("node id 1 is in use by");
     assert_eq!(with_role(&first, "leader").await, [1]);
     assert_eq!(
-        ask(&first, "GET", "cluster", None).await.json()["nodes"]
+        first.call_api("GET", "cluster", None).await.json()["nodes"]
             .as_array()
             .unwrap()
             .len(),
@@ -302,7 +290,7 @@ async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
     )
     .await;
     let path = "consumer/default/alice/credential";
-    let listed = ask(&first, "GET", path, None).await.json();
+    let listed = first.call_api("GET", path, None).await.json();
     let revoked = format!("{path}/{}", listed["items"][0]["id"].as_str().unwrap());
     insist(&first, "DELETE", &revoked, None).await;
     insist(&first, "DELETE", "consumer/default/alice", None).await;
@@ -311,8 +299,11 @@ async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
     let first = first.kill().serve(&[]);
     let second = learner(&first, &free_address()).await;
 
-    let history = ask(&first, "GET", "revision", None).await.json();
-    assert_eq!(ask(&second, "GET", "revision", None).await.json(), history);
+    let history = first.call_api("GET", "revision", None).await.json();
+    assert_eq!(
+        second.call_api("GET", "revision", None).await.json(),
+        history
+    );
     let summary = json!({"role": "learner", "applied_revision": 5, "lag": 0, "state_hash": history["items"][0]["state_hash"]});
     assert_eq!(
         call(second.admin_addr(), "GET", "/readyz", &[], None)
@@ -331,10 +322,13 @@ async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
     let back = insist(&second, "POST", "rollback", Some(json!({"to": 2}))).await;
     assert_eq!(back.status, 200, "{}", back.text());
     assert_eq!(
-        ask(&second, "GET", "module/default/m", None).await.json()["source"],
+        second
+            .call_api("GET", "module/default/m", None)
+            .await
+            .json()["source"],
         source("old")
     );
-    let restored = ask(&second, "GET", path, None).await.json();
+    let restored = second.call_api("GET", path, None).await.json();
     assert_eq!(restored["items"].as_array().unwrap().len(), 1);
     assert_eq!(restored["items"][0]["id"], listed["items"][1]["id"]);
 }
@@ -349,9 +343,9 @@ async fn hashes_agree_after_a_restart_before_the_first_change() {
     let keys = json!({"credentials": [{"key": "the-first-key-of-alice"}]});
     change(&second, "consumer/default/alice", keys).await;
     insist(&first, "GET", "namespace?consistent=true", None).await;
-    let history = ask(&first, "GET", "revision", None).await;
+    let history = first.call_api("GET", "revision", None).await;
     assert_eq!(
-        ask(&second, "GET", "revision", None).await.json(),
+        second.call_api("GET", "revision", None).await.json(),
         history.json()
     );
 }
@@ -370,7 +364,7 @@ async fn a_storage_can_move_but_no_other_storage_takes_its_place() {
         first.wait_for_line(message);
         change(&first, "namespace/later", json!({"tags": [id.to_string()]})).await;
         assert_ne!(
-            ask(&other, "GET", "namespace/later", None).await.status,
+            other.call_api("GET", "namespace/later", None).await.status,
             200
         );
         other.kill();
@@ -398,8 +392,13 @@ async fn a_removed_leader_says_so_and_keeps_its_state() {
     members(&first, "promote", json!({"id": 2})).await;
     members(&second, "remove", json!({"id": 1})).await;
     first.wait_for_line("this node was removed from the cluster");
-    assert_eq!(ask(&first, "GET", "namespace/kept", None).await.status, 200);
-    let late = ask(&first, "PUT", "namespace/late", Some(json!({}))).await;
+    assert_eq!(
+        first.call_api("GET", "namespace/kept", None).await.status,
+        200
+    );
+    let late = first
+        .call_api("PUT", "namespace/late", Some(json!({})))
+        .await;
     assert_eq!(late.json()["code"], "no_quorum");
     assert!(late.text().contains("was removed"), "{}", late.text());
     change(&second, "namespace/after", json!({})).await;

@@ -1,6 +1,6 @@
 //! A node whose Admin API has no authentication: the warning, and routes to an address that the others do not know.
 
-use super::{ask, change, free_address, insist, learner, node};
+use super::{change, free_address, insist, learner, node};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
 use dgate_tests::process::Process;
@@ -23,7 +23,7 @@ async fn a_write_is_refused_for_all_nodes_or_applied_by_all() {
         200
     );
     second.wait_for_line("has the address of the Admin API");
-    let status = ask(&second, "GET", "status", None).await.json();
+    let status = second.call_api("GET", "status", None).await.json();
     let problems = status["problems"].to_string();
     assert!(
         problems.contains("has the address of the Admin API"),

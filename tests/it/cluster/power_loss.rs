@@ -1,11 +1,11 @@
 //! A node loses power while it installs a snapshot. It must start with either the old or the new state, without any help
 //! from the leader.
 
-use super::{ask, change, configured, free_address, members, node};
+use super::{change, configured, free_address, members, node};
 use crate::store::power_loss::assert_headers_follow_syncs;
 use crate::store::power_loss::disk::{Disk, Loss, Recorder, cut_times};
 use dgate_tests::client::{DEADLINE, get, poll_until};
-use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use serde_json::json;
 
 const DOCUMENTS: usize = 8;
@@ -20,7 +20,10 @@ async fn write_version(leader: &Process, version: &str) {
 }
 
 async fn version_on(node: &Process) -> String {
-    let collection = ask(node, "GET", "collection/default/c", None).await.json();
+    let collection = node
+        .call_api("GET", "collection/default/c", None)
+        .await
+        .json();
     collection["tags"][0]
         .as_str()
         .unwrap_or_default()
@@ -34,7 +37,7 @@ async fn stop_at_version(mut node: Process, version: &str) {
     .await;
     node.wait_for_line("installing the state of the cluster");
     node.signal("TERM");
-    node.wait(2 * PATIENCE);
+    node.wait(2 * PROCESS_TIMEOUT);
 }
 
 async fn has_short_log(leader: &Process) -> bool {
@@ -97,8 +100,9 @@ async fn a_snapshot_is_installed_completely_or_not_at_all() {
             let version = version_on(&learner).await;
             assert!(!has_resumed || version == "new");
             for id in 0..DOCUMENTS {
-                let document =
-                    ask(&learner, "GET", &format!("document/default/c/{id}"), None).await;
+                let document = learner
+                    .call_api("GET", &format!("document/default/c/{id}"), None)
+                    .await;
                 assert_eq!(document.json()["data"][0], version, "document {id}");
             }
         }

@@ -62,7 +62,7 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
 
     let third = third.serve(&[]);
     change(&third, "document/default/notes/last", json!({"data": 1})).await;
-    let history = ask(&third, "GET", "revision", None).await.json();
+    let history = third.call_api("GET", "revision", None).await.json();
     let first = first.kill();
     let second = second.kill();
     let lost = [
@@ -100,7 +100,10 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     )
     .await;
     assert_eq!(last.status, 200);
-    assert_eq!(ask(&third, "GET", "revision", None).await.json(), history);
+    assert_eq!(
+        third.call_api("GET", "revision", None).await.json(),
+        history
+    );
     change(&third, "namespace/after", json!({})).await;
 
     // An old storage cannot mix with the recovered cluster, and an empty one joins under its old id.
@@ -111,7 +114,7 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     for old in [&first, &second] {
         not_ready(old, "the cluster was recovered").await;
         assert_eq!(
-            ask(old, "PUT", "namespace/beside", Some(json!({})))
+            old.call_api("PUT", "namespace/beside", Some(json!({})))
                 .await
                 .status,
             503
@@ -121,7 +124,7 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     has_voters(&third, 2).await;
     ready(&first).await;
     assert_eq!(
-        ask(&first, "GET", "namespace/after", None).await.status,
+        first.call_api("GET", "namespace/after", None).await.status,
         200
     );
 }

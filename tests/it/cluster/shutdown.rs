@@ -25,7 +25,7 @@ async fn the_last_node_finishes_its_runs_without_waiting_for_a_majority() {
     change(&first, "module/default/job", module).await;
     poll_until(DEADLINE, "a run", async || {
         let path = "document/default/notes/run";
-        ask(&first, "GET", path, None).await.status == 200
+        first.call_api("GET", path, None).await.status == 200
     })
     .await;
     let mut last = if with_role(&first, "leader").await == [1] {
@@ -60,7 +60,7 @@ async fn a_deployment_does_not_wait_for_a_stopped_learner() {
     ready(&second).await;
     assert_eq!(with_role(&first, "learner").await, [2]);
     assert_eq!(
-        ask(&second, "GET", "namespace/shop", None).await.status,
+        second.call_api("GET", "namespace/shop", None).await.status,
         200
     );
 }

@@ -1,6 +1,6 @@
 //! `dgate status` reports a node that lacks the disk space for a snapshot, and the space that it needs.
 
-use super::{ask, change, configured, free_address, members};
+use super::{change, configured, free_address, members};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::disk::Disk;
 use dgate_tests::process::{Place, Process};
@@ -29,7 +29,7 @@ async fn needed_space(node: &Process, step: &str) -> u64 {
     let prefix = format!("{step} a snapshot needs at least ");
     let mut status = String::new();
     poll_until(4 * DEADLINE, &prefix, async || {
-        status = ask(node, "GET", "status", None).await.text();
+        status = node.call_api("GET", "status", None).await.text();
         status.contains(&prefix)
     })
     .await;
@@ -51,7 +51,8 @@ async fn leader_with_documents(disk: &Disk, count: usize) -> Process {
 
 async fn expect_recovery(learner: &Process, leader: &Process) {
     poll_until(6 * DEADLINE, "a document", async || {
-        ask(learner, "GET", "document/default/c/7", None)
+        learner
+            .call_api("GET", "document/default/c/7", None)
             .await
             .status
             == 200
@@ -59,7 +60,8 @@ async fn expect_recovery(learner: &Process, leader: &Process) {
     .await;
     for node in [learner, leader] {
         poll_until(DEADLINE, "a status without the problem", async || {
-            !ask(node, "GET", "status", None)
+            !node
+                .call_api("GET", "status", None)
                 .await
                 .text()
                 .contains("a snapshot")

@@ -1,6 +1,6 @@
 //! Tests that the code at the top level of a module delays only its own change, on the leader and on other nodes.
 
-use super::{ask, change, free_address, learner, node};
+use super::{change, free_address, learner, node};
 use dgate_tests::client::Conn;
 use serde_json::json;
 
@@ -12,7 +12,9 @@ async fn all_nodes_take_changes_while_top_levels_run() {
     let second = learner(&first, &free_address()).await;
 
     let short = json!({"source": "for (;;);", "limits": {"cpu": "50ms"}});
-    let refused = ask(&second, "PUT", "module/default/short", Some(short)).await;
+    let refused = second
+        .call_api("PUT", "module/default/short", Some(short))
+        .await;
     assert_eq!(refused.status, 422, "{}", refused.text());
     assert_eq!(refused.json()["errors"][0]["pointer"], "/source");
 

@@ -3,7 +3,7 @@
 use dgate_tests::client::Conn;
 use serde_json::json;
 
-use super::{ask, change, free_address, insist, learner, node};
+use super::{change, free_address, insist, learner, node};
 
 #[tokio::test]
 async fn another_node_undoes_a_new_revision_and_overwrites_no_concurrent_write() {
@@ -22,7 +22,9 @@ async fn another_node_undoes_a_new_revision_and_overwrites_no_concurrent_write()
             insist(&first, "PUT", path, Some(newer.clone())),
         );
         assert!([200, 409].contains(&undone.status), "{}", undone.text());
-        let stored = ask(&second, "GET", &format!("{path}?consistent=true"), None).await;
+        let stored = second
+            .call_api("GET", &format!("{path}?consistent=true"), None)
+            .await;
         assert_eq!(stored.json()["tags"], newer["tags"]);
         last = written.json()["revision"].as_u64().unwrap();
     }

@@ -1,8 +1,8 @@
 //! Tests of the namespace `default`, which every new gateway has.
 
-use super::{again, ask, stored, told};
+use super::{again, ask, stored};
 use dgate_tests::client::{DEADLINE, poll_until};
-use dgate_tests::gateway::{TestGateway, call};
+use dgate_tests::gateway::{TestGateway, call, call_api};
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
 
@@ -87,7 +87,10 @@ async fn removing_namespace_default_from_the_file_empties_it() {
     let next = json!({"storage": {"path": "data"}, "resources": {"services": service("new")}});
     process.reload(next);
     poll_until(DEADLINE, "the new service", async || {
-        told(admin, "GET", "service/default/new", None).await.status == 200
+        call_api(admin, "GET", "service/default/new", None)
+            .await
+            .status
+            == 200
     })
     .await;
     assert_eq!(

@@ -7,12 +7,12 @@ use std::process::Command;
 
 use dgate_tests::client::get;
 use dgate_tests::disk::Disk;
-use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{PATIENCE, Process};
+use dgate_tests::gateway::{call_api, proxy_to};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
-use super::{ask, stored, told};
+use super::{ask, stored};
 
 fn on(disk: &Disk, bundle: Value) -> Process {
     let path = disk.path().join("data");
@@ -147,7 +147,7 @@ async fn does_not_serve_damaged_storage() {
         .await;
     }
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     let place = process.kill();
     // Flips a bit in each block of the largest file.
     let mut largest = (0, Default::default());
@@ -216,7 +216,7 @@ async fn reports_a_wrong_key() {
     fs::write(&key, good).unwrap();
     let process = super::again(place);
     assert_eq!(
-        told(process.admin_addr(), "GET", "secret/default/s", None)
+        call_api(process.admin_addr(), "GET", "secret/default/s", None)
             .await
             .status,
         200

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
 
-use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use serde_json::json;
 
 use super::{again, ask, stored};
@@ -24,7 +24,12 @@ fn place() -> Place {
 
 fn ended(mut process: Process) -> Place {
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
+    assert_eq!(
+        process.wait(PROCESS_TIMEOUT),
+        Some(0),
+        "{}",
+        process.output()
+    );
     process.kill()
 }
 

@@ -1,13 +1,11 @@
 //! Many routes and consumers: the memory that they take, and what routes with equal plugins share.
 
+use dgate_tests::fixtures::route;
+
 use super::*;
 
 const ROUTES: usize = 500;
 const CONSUMERS: usize = 2000;
-
-fn route(name: &str, plugins: &Value) -> Value {
-    json!({"name": name, "paths": [format!("/{name}")], "plugins": plugins})
-}
 
 async fn status(gateway: &Process, path: &str, key: &str) -> u16 {
     let reply = call(gateway.addr(), "GET", path, &[("apikey", key)], None).await;
@@ -24,7 +22,7 @@ async fn a_large_change_and_the_next_start_take_little_memory() {
     let gateway = stored(json!({}));
     let empty = peak_mib(&gateway);
     let plugins = json!(["request-id", "csrf", "key-auth", "mock"]);
-    let routes = (0..ROUTES).map(|n| route(&format!("r{n}"), &plugins));
+    let routes = (0..ROUTES).map(|n| route(&format!("r{n}"), json!({"plugins": plugins})));
     let consumers = (0..CONSUMERS).map(
         |n| json!({"name": format!("c{n}"), "credentials": [{"key": format!("key-{n:028}")}]}),
     );
@@ -61,7 +59,7 @@ async fn routes_with_equal_plugins_have_their_own_limits() {
         json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h", "by": "consumer"}});
     let plugins = json!(["key-auth", limit, "mock"]);
     let gateway = stored(json!({
-        "routes": [route("a", &plugins), route("b", &plugins)],
+        "routes": [route("a", json!({"plugins": plugins})), route("b", json!({"plugins": plugins}))],
         "consumers": [{"name": "ann", "credentials": [{"key": "key-of-ann"}]}],
     }));
     for (path, expected) in [("/a", 200), ("/a", 429), ("/b", 200), ("/b", 429)] {
@@ -76,14 +74,14 @@ async fn routes_with_equal_plugins_have_their_own_limits() {
 #[tokio::test]
 async fn routes_with_equal_plugins_have_the_secrets_of_their_namespace_and_their_own_errors() {
     let plugins = json!([{"name": "mock", "config": {"body": "${secret:x}"}}]);
-    let mut in_shop = route("a", &plugins);
+    let mut in_shop = route("a", json!({"plugins": plugins}));
     in_shop["namespace"] = "shop".into();
     let gateway = stored(json!({}));
     let bundle = json!({
         "namespaces": [{"name": "shop"}],
         "domains": [{"namespace": "shop", "name": "d", "patterns": ["shop.test"]}],
         "secrets": [{"name": "x", "data": "other.test"}, {"namespace": "shop", "name": "x", "data": "shop.test"}],
-        "routes": [route("a", &plugins), in_shop],
+        "routes": [route("a", json!({"plugins": plugins})), in_shop],
     });
     ask(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
     for host in ["other.test", "shop.test"] {
@@ -93,8 +91,8 @@ async fn routes_with_equal_plugins_have_the_secrets_of_their_namespace_and_their
     }
 
     let invalid = json!([{"name": "mock", "config": {"status": 1}}]);
-    let bundle = json!({"routes": [route("b", &invalid), route("c", &invalid)]});
-    let problem = told(gateway.admin_addr(), "POST", "apply", Some(bundle))
+    let bundle = json!({"routes": [route("b", json!({"plugins": invalid})), route("c", json!({"plugins": invalid}))]});
+    let problem = call_api(gateway.admin_addr(), "POST", "apply", Some(bundle))
         .await
         .json();
     assert_eq!(

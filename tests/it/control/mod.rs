@@ -23,8 +23,10 @@ mod upgrade;
 
 use std::net::SocketAddr;
 
-use dgate_tests::client::Reply;
-use dgate_tests::gateway::call;
+use dgate::config::Node;
+use dgate::control::ChangeSet;
+use dgate::resource::read_bundle;
+use dgate_tests::gateway::{call, call_api};
 use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
 
@@ -56,16 +58,12 @@ async fn ask(
     body: Option<Value>,
     status: u16,
 ) -> Value {
-    let answer = told(admin, method, path, body).await;
+    let answer = call_api(admin, method, path, body).await;
     assert_eq!(answer.status, status, "{method} {path}: {}", answer.text());
     match answer.text().as_str() {
         "" => Value::Null,
         _ => answer.json(),
     }
-}
-
-async fn told(admin: SocketAddr, method: &str, path: &str, body: Option<Value>) -> Reply {
-    call(admin, method, &format!("/api/v1/{path}"), &[], body).await
 }
 
 async fn state_hash(admin: SocketAddr) -> String {
@@ -82,4 +80,9 @@ fn pointers(problem: &Value) -> Vec<&str> {
         .iter()
         .map(|e| e["pointer"].as_str().unwrap())
         .collect()
+}
+
+/// Parses a JSON bundle into a change set.
+fn change_set(bundle: Value) -> ChangeSet {
+    ChangeSet::bundle(read_bundle(&Node::from_json(&bundle)).unwrap())
 }

@@ -1,8 +1,9 @@
 //! Tests after restarts and after `kill -9`: exactly the acknowledged changes must exist.
 
 use dgate_tests::client::get;
+use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::TestGateway;
-use dgate_tests::process::PATIENCE;
+use dgate_tests::process::PROCESS_TIMEOUT;
 use serde_json::{Value, json};
 
 use super::{again, ask, configured, state_hash, stored};
@@ -16,8 +17,8 @@ export async function requestHandler() {
     return { token: await get("token"), n: seen?.data.n ?? 0 };
 }"#;
 
-fn bundle() -> Value {
-    json!({
+fn persisted_bundle() -> Value {
+    bundle(json!({
         "namespaces": [{"name": "default", "tags": ["a"]}],
         "services": [{"name": "svc", "urls": ["http://127.0.0.1:9"]}],
         "collections": [{"name": "hits"}],
@@ -26,12 +27,12 @@ fn bundle() -> Value {
         "modules": [{"name": "m", "source": TELLS, "permissions": {"secrets": ["token"]}}],
         "routes": [{"name": "m", "paths": ["/m"], "modules": ["m"]}],
         "documents": [{"collection": "hits", "id": "other", "data": [1, "ü", null, 1.5]}],
-    })
+    }))
 }
 
 #[tokio::test]
 async fn everything_exists_after_a_restart() {
-    let mut process = stored(bundle());
+    let mut process = stored(persisted_bundle());
     let admin = process.admin_addr();
     for n in 0..3 {
         let told = get(process.addr(), "/m").await;
@@ -69,7 +70,12 @@ async fn everything_exists_after_a_restart() {
     };
     let before = read(admin).await;
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
+    assert_eq!(
+        process.wait(PROCESS_TIMEOUT),
+        Some(0),
+        "{}",
+        process.output()
+    );
 
     // The configuration file is unchanged, so changes through the Admin API stay.
     let process = again(process.kill());
@@ -159,7 +165,7 @@ async fn acknowledged_changes_survive_an_immediate_kill() {
 
 #[tokio::test]
 async fn an_export_creates_the_same_state_in_another_gateway() {
-    let mut bundle = bundle();
+    let mut bundle = persisted_bundle();
     // Exports contain no sensitive fields, and each gateway has its own key for their digests.
     for kind in ["secrets", "consumers"] {
         bundle.as_object_mut().unwrap().remove(kind);
@@ -241,7 +247,12 @@ async fn revoked_keys_stay_revoked_if_the_next_file_is_invalid() {
         ask(process.admin_addr(), "DELETE", &path, None, 204).await;
     }
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
+    assert_eq!(
+        process.wait(PROCESS_TIMEOUT),
+        Some(0),
+        "{}",
+        process.output()
+    );
     let place = process.kill();
     let file = place.path().join("dgate.yaml");
     let mut config: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
@@ -271,13 +282,13 @@ async fn demo_does_not_change_the_storage() {
     )
     .await;
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     let mut demo = process.kill().serve(&["--demo"]);
     demo.wait_for_line("the storage is not used");
     assert_eq!(get(demo.addr(), "/users/7").await.status, 200);
     ask(demo.admin_addr(), "GET", "namespace/kept", None, 404).await;
     demo.signal("TERM");
-    assert_eq!(demo.wait(PATIENCE), Some(0));
+    assert_eq!(demo.wait(PROCESS_TIMEOUT), Some(0));
     let process = again(demo.kill());
     assert_eq!(get(process.addr(), "/shop").await.text(), "the shop");
     ask(process.admin_addr(), "GET", "namespace/kept", None, 200).await;

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Response, Setup, plugin};
 use dgate_tests::client::get;
-use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
+use dgate_tests::gateway::{TestGateway, call_api, loaded, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 
-use super::{again, ask, stored, told};
+use super::{again, ask, stored};
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -169,7 +169,7 @@ async fn reports_errors_in_secrets_without_their_values() {
         "hush x".into(),
         "hushhush \\ x".into(),
     ] {
-        let refused = told(
+        let refused = call_api(
             admin,
             "PUT",
             "secret/default/s",
@@ -261,7 +261,7 @@ async fn tls_keys_of_services_may_be_secrets() {
         refused["referrers"],
         json!([{"kind": "service", "key": "default/s"}])
     );
-    let wrong = told(
+    let wrong = call_api(
         admin,
         "PUT",
         "secret/default/key",
@@ -363,15 +363,15 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
     let process = stored(json!({"namespaces": [{"name": "default"}]}));
     let admin = process.admin_addr();
     let mut answers = Vec::new();
-    answers.push(told(admin, "POST", "apply", Some(bundle.clone())).await);
+    answers.push(call_api(admin, "POST", "apply", Some(bundle.clone())).await);
     for kind in [
         "secret/default/s",
         "consumer/default/c",
         "domain/default/d",
         "service/default/s",
     ] {
-        answers.push(told(admin, "GET", kind, None).await);
-        answers.push(told(admin, "PATCH", kind, Some(json!({"tags": ["x"]}))).await);
+        answers.push(call_api(admin, "GET", kind, None).await);
+        answers.push(call_api(admin, "PATCH", kind, Some(json!({"tags": ["x"]}))).await);
     }
     ask(
         admin,
@@ -389,7 +389,7 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
     wrong["consumers"][0]["credentials"][1]["basic"]["usernam"] = json!("u");
     wrong["domains"][0]["patterns"] = json!(["a b"]);
     wrong["services"][0]["urls"] = json!(["nope"]);
-    let refused = told(admin, "POST", "apply", Some(wrong)).await;
+    let refused = call_api(admin, "POST", "apply", Some(wrong)).await;
     assert_eq!(refused.status, 422);
     answers.push(refused);
     for path in [
@@ -401,11 +401,11 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
         "revision/8",
         "logs",
     ] {
-        answers.push(told(admin, "GET", path, None).await);
+        answers.push(call_api(admin, "GET", path, None).await);
     }
     let process = again(process.kill());
     let admin = process.admin_addr();
-    answers.push(told(admin, "POST", "rollback", Some(json!({"to": 2}))).await);
+    answers.push(call_api(admin, "POST", "rollback", Some(json!({"to": 2}))).await);
     assert_eq!(
         answers.last().unwrap().status,
         200,
@@ -464,7 +464,7 @@ async fn dry_runs_of_read_only_clients_reveal_no_secrets() {
             let bundle =
                 json!({"routes": [{"name": "r", "paths": ["/r"], "plugins": [plugin, mock]}]});
             let admin = process.admin_addr();
-            let told = told(admin, "POST", "apply?dry_run=true", Some(bundle)).await;
+            let told = call_api(admin, "POST", "apply?dry_run=true", Some(bundle)).await;
             assert_eq!(told.status, 422, "{}", told.text());
             assert!(!told.text().contains(secret), "{}", told.text());
         }

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use dgate::config::Node;
 use dgate::control::{ChangeSet, Codec, Control, Ledger, Options};
-use dgate::resource::{Key, Kind, read_bundle};
+use dgate::resource::{Key, Kind};
 use dgate::snapshot::{Compiler, Globals};
 use dgate::store::MemoryStore;
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Registry, Request, Response, Setup, plugin};
 use dgate_tests::client::get;
+use dgate_tests::fixtures::{route, route_bundle};
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
 use super::ask;
+use crate::control::change_set;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 struct NoConfig {}
@@ -51,10 +52,6 @@ impl Plugin for Other {
     }
 }
 
-fn bundle(bundle: Value) -> ChangeSet {
-    ChangeSet::bundle(read_bundle(&Node::from_json(&bundle)).unwrap())
-}
-
 fn compiler(known: bool) -> Compiler {
     let mut registry = Registry::default();
     if known {
@@ -68,12 +65,13 @@ fn open(store: &Arc<MemoryStore>, known: bool) -> Control {
     Control::open(compiler(known), Arc::new(ledger)).unwrap()
 }
 
-fn route(plugins: Value) -> Value {
-    json!({"routes": [{"name": "r", "paths": ["/**"], "service": "s", "plugins": plugins}]})
+fn plugin_route_bundle(plugins: Value) -> Value {
+    let fields = json!({"paths": ["/**"], "service": "s", "plugins": plugins});
+    route_bundle(route("r", fields))
 }
 
 fn whole(url: &str) -> Value {
-    let mut whole = route(json!([]));
+    let mut whole = plugin_route_bundle(json!([]));
     whole["namespaces"] = json!([{"name": "default"}]);
     whole["services"] = json!([{"name": "s", "urls": [url]}]);
     whole
@@ -84,11 +82,13 @@ fn serves_the_last_valid_revision_until_the_state_is_fixed() {
     let store = Arc::new(MemoryStore::new());
     let control = open(&store, true);
     let options = Options::default();
-    control.apply(bundle(whole("http://a")), &options).unwrap();
-    let plugged = route(json!([{"name": "passing", "config": {}}]));
-    control.apply(bundle(plugged), &options).unwrap();
+    control
+        .apply(change_set(whole("http://a")), &options)
+        .unwrap();
+    let plugged = plugin_route_bundle(json!([{"name": "passing", "config": {}}]));
+    control.apply(change_set(plugged), &options).unwrap();
     let tagged = json!({"services": [{"name": "s", "urls": ["http://b"]}]});
-    control.apply(bundle(tagged), &options).unwrap();
+    control.apply(change_set(tagged), &options).unwrap();
     assert!(control.stale().is_none());
     let hash = control.state().hash();
 
@@ -106,10 +106,12 @@ fn serves_the_last_valid_revision_until_the_state_is_fixed() {
         (3, hash)
     );
     let other = json!({"services": [{"name": "other", "urls": ["http://c"]}]});
-    let refused = control.apply(bundle(other), &options).unwrap_err();
+    let refused = control.apply(change_set(other), &options).unwrap_err();
     assert!(refused.to_string().contains("passing"), "{refused}");
     assert!(control.stale().is_some());
-    control.apply(bundle(route(json!([]))), &options).unwrap();
+    control
+        .apply(change_set(plugin_route_bundle(json!([]))), &options)
+        .unwrap();
     assert!(control.stale().is_none());
     assert_eq!(control.snapshot().load().revision(), 4);
     assert!(open(&store, false).stale().is_none());
@@ -135,8 +137,10 @@ fn older_revisions_do_not_use_deleted_secrets() {
     first["routes"][0]["plugins"] = json!([{"name": "other", "config": {"key": "${secret:s}"}}]);
     let control = open(true);
     for change in [
-        bundle(first),
-        bundle(route(json!([{"name": "passing", "config": {}}]))),
+        change_set(first),
+        change_set(plugin_route_bundle(
+            json!([{"name": "passing", "config": {}}]),
+        )),
         ChangeSet::delete(Key::new(Kind::Secret, "default", "s")),
     ] {
         control.apply(change, &Options::default()).unwrap();
@@ -150,7 +154,7 @@ fn serves_the_whole_state_after_the_plugin_is_back() {
     let mut bad = whole("http://a");
     bad["routes"][0]["plugins"] = json!([{"name": "passing", "config": {}}]);
     open(&store, true)
-        .apply(bundle(bad), &Options::default())
+        .apply(change_set(bad), &Options::default())
         .unwrap();
     let control = open(&store, false);
     // Not even the first revision compiles, so nothing is served, and the state can be fixed through the Admin API.
@@ -172,11 +176,13 @@ fn serves_the_empty_revision_if_no_other_compiles() {
     let control = Control::open(compiler(true), Arc::new(kept())).unwrap();
     let mut bad = whole("http://a");
     bad["routes"][0]["plugins"] = json!([{"name": "passing", "config": {}}]);
-    control.apply(bundle(bad), &Options::default()).unwrap();
+    control.apply(change_set(bad), &Options::default()).unwrap();
     for n in 0..60 {
         let tagged =
             json!({"services": [{"name": "s", "urls": ["http://b"], "tags": [n.to_string()]}]});
-        control.apply(bundle(tagged), &Options::default()).unwrap();
+        control
+            .apply(change_set(tagged), &Options::default())
+            .unwrap();
     }
     let control = Control::open(compiler(false), Arc::new(kept())).unwrap();
     let stale = control.stale().unwrap();
@@ -269,10 +275,13 @@ fn reports_the_reason_without_secrets() {
     second.add::<Second>();
     let control = open(first);
     let options = Options::default();
-    control.apply(bundle(whole("http://a")), &options).unwrap();
-    let mut plugged = route(json!([{"name": "released", "config": {"what": "${secret:s}"}}]));
+    control
+        .apply(change_set(whole("http://a")), &options)
+        .unwrap();
+    let mut plugged =
+        plugin_route_bundle(json!([{"name": "released", "config": {"what": "${secret:s}"}}]));
     plugged["secrets"] = json!([{"name": "s", "data": "hush".repeat(30)}]);
-    control.apply(bundle(plugged), &options).unwrap();
+    control.apply(change_set(plugged), &options).unwrap();
 
     let stale = open(second).stale().unwrap();
     assert!(stale.reason.contains("`what`"), "{stale}");
@@ -294,7 +303,9 @@ fn invalid_global_plugins_do_not_activate_old_revisions() {
     };
     let control = open(json!([])).unwrap();
     let options = Options::default();
-    control.apply(bundle(whole("http://a")), &options).unwrap();
+    control
+        .apply(change_set(whole("http://a")), &options)
+        .unwrap();
     // These errors affect every revision with a route, but not the empty one.
     for plugins in [
         json!([{"name": "released", "config": {"what": 1}}]),
@@ -362,9 +373,12 @@ async fn notifications_go_on_while_an_older_revision_is_used() {
     let first = TestGateway::serving(DGate::builder().plugin::<Passing>().loaded(config()));
     first.apply(whole(&receiver.url())).await;
     first
-        .apply(route(json!([{"name": "passing", "config": {}}])))
+        .apply(plugin_route_bundle(
+            json!([{"name": "passing", "config": {}}]),
+        ))
         .await;
-    let start = json!({"changes": route(json!([])), "notify": {"url": receiver.url()}});
+    let start =
+        json!({"changes": plugin_route_bundle(json!([])), "notify": {"url": receiver.url()}});
     assert_eq!(
         first
             .admin("POST", "/api/v1/rollout", Some(start))

@@ -1,4 +1,4 @@
-//! A server that is absent, hangs, loses its data or refuses.
+//! Tests with a Redis server that is unavailable, hangs, loses its data or rejects commands.
 
 use super::redis::{PASSWORD, Redis};
 use super::*;

@@ -6,8 +6,8 @@ use crate::plugins::quotas::edits::{
     expect_a_short_wait_after_lowering, expect_counts_to_follow_their_entry,
 };
 use crate::plugins::quotas::{
-    consumer, expect, expect_remaining, expect_returned_token, expect_usage, long_limits, monthly,
-    paid_api, reset, restart, send, window_before_node_limit,
+    consumer, expect, expect_remaining, expect_returned_token, expect_usage, get_as_consumer,
+    long_limits, monthly, paid_api, reset, restart, window_before_node_limit,
 };
 
 fn pod(redis: &Redis, limit: &Value) -> Process {
@@ -125,7 +125,7 @@ async fn the_evicted_usage_of_idle_consumers_is_restored() {
     bundle["consumers"] = names.iter().map(|name| consumer(name)).collect();
     let gateway = Process::start(json!({"counters": redis.counters(), "resources": bundle}));
     for name in &names {
-        assert_eq!(send(gateway.addr(), name).await.status, 200);
+        assert_eq!(get_as_consumer(gateway.addr(), name).await.status, 200);
     }
     expect_usage(gateway.admin_addr(), "", 20).await;
     let keys = redis.command("keys dgate:[cu]*");

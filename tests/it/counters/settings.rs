@@ -1,4 +1,4 @@
-//! How the section is read and checked.
+//! Tests of parsing and validating the `counters` section.
 
 use dgate_tests::process::{Place, Reserved};
 

@@ -1,4 +1,4 @@
-//! Limits and budgets while the server works.
+//! Tests of shared limits and budgets with a healthy Redis server.
 
 use super::redis::{PASSWORD, Redis};
 use super::*;

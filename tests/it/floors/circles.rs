@@ -1,5 +1,4 @@
-//! Checks that sibling files and folders do not use each other in a circle, and that a module with children is
-//! `name/mod.rs`.
+//! Checks that sibling files and folders have no dependency cycles, and that a module with children is `name/mod.rs`.
 //!
 //! A folder counts as one sibling with all its files. A child may use the items that its parent's `mod.rs` defines.
 //! Items that the parent only re-exports count for the file that defines them.

@@ -7,7 +7,7 @@ use super::paths::{blanked, without_tests};
 
 const READINGS: [&str; 3] = ["SystemTime::now", "now_utc", "UNIX_EPOCH.elapsed"];
 
-/// The starts of their paths.
+/// The path prefixes of the files that may read the system clock.
 const READERS: &[&str] = &[
     // The clock of the gateway, and the report about the system clock.
     "dgate/core/src/sharing/clock/steady.rs",

@@ -1,4 +1,4 @@
-//! Checks the rules for the packages of the product that cargo does not know.
+//! Checks the workspace's package conventions that Cargo cannot enforce.
 
 use super::paths::{blanked, without_tests};
 use super::{assert_none, inside, root, sources, text_of};

@@ -1,6 +1,7 @@
 //! Tests of what existing applications need: large uploads, redirects, prefixes, HTTP/2 and the case of header names.
 
 use dgate_tests::client::{Conn, Reply, ask, get};
+use dgate_tests::fixtures::proxy_with;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
@@ -8,17 +9,6 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 const MIB: usize = 1024 * 1024;
-
-/// A bundle with additional fields for its service and its route.
-fn bundle(url: String, service: Value, route: Value) -> Value {
-    let mut bundle = proxy_to(url);
-    for (kind, fields) in [("services", service), ("routes", route)] {
-        for (name, value) in fields.as_object().unwrap() {
-            bundle[kind][0][name] = value.clone();
-        }
-    }
-    bundle
-}
 
 fn below_app() -> Value {
     json!({"paths": ["/app/**"], "strip_path": true})
@@ -85,7 +75,7 @@ async fn streamed_and_buffered_bodies_have_separate_limits() {
         (&small, &json!({"max_body": "none"}), 101, None),
         (&nothing, &small, 101, Some("`max_body` of the route")),
     ] {
-        let mut bundle = bundle(upstream.url(), json!({}), route.clone());
+        let mut bundle = proxy_with(upstream.url(), json!({}), route.clone());
         let module = |name: &str, code: &str| {
             let source = format!("export async function requestModifier(ctx) {{ {code} }}");
             json!({"name": name, "source": source, "limits": {"cpu": "10s", "memory": "128MiB"}})
@@ -114,7 +104,7 @@ fn routes_keep_max_body_none() {
 #[tokio::test]
 async fn the_log_names_the_setting_that_helps() {
     let upstream = obedient();
-    let resources = bundle(upstream.url(), json!({}), json!({"max_body": 100}));
+    let resources = proxy_with(upstream.url(), json!({}), json!({"max_body": 100}));
     let process = Process::start(json!({"resources": resources}));
     for (origin, status) in [("other", 400), ("shop", 404), ("shop", 403), ("shop", 400)] {
         let lines = format!("Origin: http://{origin}.test\r\nX-Status: {status}\r\n");
@@ -139,7 +129,7 @@ async fn the_log_names_the_settings_behind_redirect_loops_and_timeouts() {
         }
         conn.hold().await
     });
-    let mut resources = bundle(
+    let mut resources = proxy_with(
         upstream.url(),
         json!({"timeouts": {"idle": "50ms"}}),
         json!({}),
@@ -168,7 +158,7 @@ async fn a_replaced_request_id_is_in_the_log() {
     for name in ["x-request-id", "x-correlation-id"] {
         let plugin =
             json!({"name": "request-id", "config": {"header_name": name, "trust_incoming": false}});
-        let resources = bundle(upstream.url(), json!({}), json!({"plugins": [plugin]}));
+        let resources = proxy_with(upstream.url(), json!({}), json!({"plugins": [plugin]}));
         let process = Process::start(json!({"resources": resources}));
         for lines in [
             "",
@@ -192,7 +182,7 @@ async fn a_request_id_does_not_choose_the_backend_of_a_split() {
     let first = TestUpstream::echo();
     let second = TestUpstream::echo();
     let split = json!({"name": "traffic-split", "config": {"rules": [{"backends": [{"service": "svc"}, {"service": "second"}]}]}});
-    let mut resources = bundle(first.url(), json!({}), json!({"plugins": [split]}));
+    let mut resources = proxy_with(first.url(), json!({}), json!({"plugins": [split]}));
     resources["services"]
         .as_array_mut()
         .unwrap()
@@ -208,7 +198,7 @@ async fn a_request_id_does_not_choose_the_backend_of_a_split() {
 async fn urls_of_the_endpoint_become_those_of_the_client() {
     let upstream = obedient();
     let start = |service: Value| {
-        TestGateway::start(bundle(
+        TestGateway::start(proxy_with(
             format!("{}/base", upstream.url()),
             service,
             below_app(),
@@ -253,7 +243,7 @@ async fn a_client_of_https_stays_on_https_for_its_own_host() {
     let upstream = obedient();
     let start = |service: Value| {
         let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
-        TestGateway::configured(bundle(upstream.url(), service, below_app()), config)
+        TestGateway::configured(proxy_with(upstream.url(), service, below_app()), config)
     };
     let on = start(json!({}));
     let off = start(json!({"rewrite_location": false}));
@@ -294,7 +284,7 @@ async fn only_trusted_proxies_change_address_and_prefix() {
         let upstream = obedient();
         let config = json!({"proxy": {"trusted_proxies": trusted}});
         let gateway =
-            TestGateway::configured(bundle(upstream.url(), json!({}), below_app()), config);
+            TestGateway::configured(proxy_with(upstream.url(), json!({}), below_app()), config);
         let lines = format!(
             "X-Forwarded-Proto: https\r\nX-Forwarded-Host: edge.test\r\nX-Forwarded-Prefix: /outer/\r\n\
              X-Reply: location: {}/a\r\n",
@@ -349,7 +339,7 @@ async fn the_prefix_of_a_plugin_stays() {
     let mut route = below_app();
     let config = json!({"add": {"headers": {"X-Forwarded-Prefix": "/own"}}});
     route["plugins"] = json!([{"name": "request-transform", "config": config}]);
-    let gateway = TestGateway::start(bundle(upstream.url(), json!({}), route));
+    let gateway = TestGateway::start(proxy_with(upstream.url(), json!({}), route));
     visit(gateway.addr(), "").await;
     assert_eq!(
         upstream.requests()[0].header("x-forwarded-prefix"),
@@ -360,7 +350,7 @@ async fn the_prefix_of_a_plugin_stays() {
 #[tokio::test]
 async fn loops_are_detected_without_via() {
     let upstream = obedient();
-    let hidden = |url: String| bundle(url, json!({"hide_dgate_headers": true}), json!({}));
+    let hidden = |url: String| proxy_with(url, json!({"hide_dgate_headers": true}), json!({}));
     let gateway =
         TestGateway::configured(hidden(upstream.url()), json!({"proxy": {"via": "edge"}}));
     for (hops, status) in [("edge-2", 200), ("other, edge; a=1", 508)] {
@@ -430,7 +420,7 @@ async fn header_names_can_be_in_title_case() {
     };
     for (case, line) in [("lower", "\nx-api-key: 1"), ("title", "\nX-Api-Key: 1")] {
         gateway
-            .apply(bundle(
+            .apply(proxy_with(
                 upstream.url(),
                 json!({"header_case": case}),
                 json!({}),

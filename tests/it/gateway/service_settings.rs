@@ -2,6 +2,7 @@
 //! limits, their state across changes, and their statistics.
 
 use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::fixtures::{bundle, with_fields};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -24,17 +25,16 @@ fn breaker(more: Value) -> Value {
 }
 
 /// A bundle with one route to `svc`, which has these fields besides its URLs.
-fn bundle(namespace: &str, urls: &[String], fields: Value) -> Value {
-    let mut service =
+fn namespaced_proxy(namespace: &str, urls: &[String], fields: Value) -> Value {
+    let defaults =
         json!({"namespace": namespace, "name": "svc", "urls": urls, "retry": {"attempts": 0}});
-    let fields = fields.as_object().unwrap().clone();
-    service.as_object_mut().unwrap().extend(fields);
-    json!({
+    let service = with_fields(defaults, &fields);
+    bundle(json!({
         "namespaces": [{"name": namespace}],
         "domains": [{"namespace": namespace, "name": "d", "patterns": ["*"]}],
         "services": [service],
         "routes": [{"namespace": namespace, "name": "all", "paths": ["/**"], "service": "svc"}],
-    })
+    }))
 }
 
 async fn statuses(gateway: &TestGateway, count: usize) -> Vec<u16> {
@@ -48,7 +48,7 @@ async fn statuses(gateway: &TestGateway, count: usize) -> Vec<u16> {
 #[tokio::test]
 async fn open_circuits_survive_unrelated_changes() {
     let origin = failing();
-    let declared = bundle(
+    let declared = namespaced_proxy(
         "default",
         &[origin.url()],
         json!({"circuit_breaker": breaker(json!({}))}),
@@ -79,7 +79,7 @@ async fn ejected_endpoints_stay_ejected_after_changes() {
     let bad = failing();
     let well = TestUpstream::echo();
     let fields = json!({"health_check": {"passive": {"failures": 2, "eject_for": "60s"}}});
-    let declared = bundle("default", &[bad.url(), well.url()], fields);
+    let declared = namespaced_proxy("default", &[bad.url(), well.url()], fields);
     let gateway = TestGateway::start(declared.clone());
     statuses(&gateway, 6).await;
     let mut tagged = declared;
@@ -92,7 +92,7 @@ async fn ejected_endpoints_stay_ejected_after_changes() {
 #[tokio::test]
 async fn error_handlers_see_open_circuits() {
     let origin = failing();
-    let mut declared = bundle(
+    let mut declared = namespaced_proxy(
         "default",
         &[origin.url()],
         json!({"circuit_breaker": breaker(json!({}))}),
@@ -115,7 +115,7 @@ async fn fallback_services_take_over_and_can_change() {
     let one = TestUpstream::named("one");
     let two = TestUpstream::named("two");
     let guarded = json!({"circuit_breaker": breaker(json!({"fallback": {"service": "spare"}}))});
-    let mut declared = bundle("default", &[origin.url()], guarded);
+    let mut declared = namespaced_proxy("default", &[origin.url()], guarded);
     let spare = |url: String| json!({"name": "spare", "urls": [url]});
     declared["services"]
         .as_array_mut()
@@ -146,7 +146,7 @@ async fn stats_and_metrics_show_the_state_of_endpoints() {
         "load_balancer": {"policy": "least_request"},
     });
     // Unique labels, because the recorder belongs to the process.
-    let gateway = TestGateway::start(bundle("shown", &[bad.url(), well.url()], fields));
+    let gateway = TestGateway::start(namespaced_proxy("shown", &[bad.url(), well.url()], fields));
     // The policy chooses at random between idle endpoints.
     poll_until(DEADLINE, "two failures", async || {
         statuses(&gateway, 12).await;
@@ -201,7 +201,7 @@ async fn stats_and_metrics_show_the_state_of_endpoints() {
     );
 
     // Deleted objects are no longer shown, and do not cause alerts.
-    let mut other = bundle("shown", &[well.url()], json!({}));
+    let mut other = namespaced_proxy("shown", &[well.url()], json!({}));
     other["services"][0]["retry"] = json!(null);
     gateway.apply(other).await;
     poll_until(DEADLINE, "no series", async || {
@@ -218,7 +218,7 @@ async fn counts_bodies_too_large_for_a_retry() {
         answer.body(axum_core::body::Body::empty()).unwrap()
     });
     let retry = json!({"retry": {"attempts": 2, "max_body": 10}});
-    let gateway = TestGateway::start(bundle("too-large", &[origin.url()], retry));
+    let gateway = TestGateway::start(namespaced_proxy("too-large", &[origin.url()], retry));
     let put = format!(
         "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 11\r\n\r\n{}",
         "x".repeat(11)
@@ -232,7 +232,7 @@ async fn counts_bodies_too_large_for_a_retry() {
 
 #[tokio::test]
 async fn rejects_invalid_settings_with_pointers() {
-    let gateway = TestGateway::start(bundle(
+    let gateway = TestGateway::start(namespaced_proxy(
         "default",
         &["http://127.0.0.1:9".to_owned()],
         json!({}),
@@ -316,7 +316,7 @@ async fn rejects_invalid_settings_with_pointers() {
 
 #[tokio::test]
 async fn services_without_urls_have_no_endpoint() {
-    let gateway = TestGateway::start(bundle("default", &[], json!({})));
+    let gateway = TestGateway::start(namespaced_proxy("default", &[], json!({})));
     let answer = get(gateway.addr(), "/").await;
     assert_eq!(
         (answer.status, &answer.json()["code"]),

@@ -1,6 +1,6 @@
-//! The values `json`, `module` and `unsupported` of `env`.
+//! Tests of the `json`, `module` and `unsupported` bindings in `env`.
 
-use super::{bundle, gateway};
+use super::{gateway, modules_bundle};
 use dgate_tests::client::{Conn, ask, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
@@ -28,7 +28,7 @@ fn evaluates(body: &str) -> String {
 /// The value of `body` in a module whose `env.NEXT` is a module with this source and these fields.
 async fn value_with_callee(body: &str, callee: &str, fields: Value) -> Value {
     let caller = evaluates(body);
-    let mut bundle = bundle(&[("a", &caller, binds("b")), ("b", callee, fields)], None);
+    let mut bundle = modules_bundle(&[("a", &caller, binds("b")), ("b", callee, fields)], None);
     bundle["routes"].as_array_mut().unwrap().truncate(1);
     let gateway = TestGateway::start(bundle);
     get(gateway.addr(), "/a/").await.json()
@@ -241,7 +241,7 @@ fn chain(plugins: Value) -> TestGateway {
         ("b", PASSES_ON, binds("c")),
         ("c", last, json!({})),
     ];
-    let mut bundle = bundle(&modules, None);
+    let mut bundle = modules_bundle(&modules, None);
     bundle["routes"] =
         json!([{"name": "a", "paths": ["/**"], "modules": ["a"], "plugins": plugins}]);
     TestGateway::configured(bundle, json!({"proxy": {"workers": 1}}))

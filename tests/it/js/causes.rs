@@ -1,6 +1,6 @@
-//! Tests that an error keeps its reason: the errors inside it, and the place of a failed operation.
+//! Tests that a module error preserves its causes and the source location of the failed operation.
 
-use super::{bundle, gateway};
+use super::{gateway, modules_bundle};
 use dgate_tests::client::get;
 use dgate_tests::process::{Place, Process};
 use dgate_tests::upstream::TestUpstream;
@@ -41,7 +41,7 @@ async fn logged(process: &Process, how: &str, name: &str) -> String {
 #[tokio::test]
 async fn the_log_has_the_errors_inside_an_error() {
     let fields = json!({"limits": {"cpu": "5s"}, "env": {"KEY": {"secret": "key"}}});
-    let mut resources = bundle(&[("m", ERRORS, fields)], None);
+    let mut resources = modules_bundle(&[("m", ERRORS, fields)], None);
     resources["secrets"] = json!([{"name": "key", "data": "tiger-tiger-burning-bright"}]);
     let process = Process::start(json!({"resources": resources}));
     for how in ["throw", "reject", "later", "timer", "console"] {

@@ -1,6 +1,7 @@
 //! Tests of `ctx.next(request, {service})`.
 
 use crate::tables::send;
+use dgate_tests::fixtures::{bundle, plugin};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
@@ -30,11 +31,7 @@ fn last(upstream: &TestUpstream) -> RecordedRequest {
     upstream.requests().pop().unwrap()
 }
 
-fn plugin(name: &str, config: Value) -> Value {
-    json!({"name": name, "config": config})
-}
-
-/// With `remove`, it moves behind a login of the route that reads the same header.
+/// A transform that adds fields. With `remove`, it runs after a route's authentication plugin that reads the same header.
 fn adds(fields: Value) -> Value {
     plugin(
         "request-transform",
@@ -47,9 +44,8 @@ fn login() -> Value {
 }
 
 /// The services `a` and `b` with these plugins, and a route without a service.
-fn bundle(a: &TestUpstream, b: &TestUpstream, plugins: [Value; 2]) -> Value {
-    json!({
-        "namespaces": [{"name": "default"}],
+fn two_service_bundle(a: &TestUpstream, b: &TestUpstream, plugins: [Value; 2]) -> Value {
+    bundle(json!({
         "consumers": [{"name": "ann", "credentials": [{"key": KEY}]}],
         "services": [
             {"name": "a", "urls": [a.url()], "plugins": plugins[0], "retry": {"attempts": 0}},
@@ -57,7 +53,7 @@ fn bundle(a: &TestUpstream, b: &TestUpstream, plugins: [Value; 2]) -> Value {
         ],
         "modules": [{"name": "choose", "source": FALLBACK}],
         "routes": [{"name": "all", "paths": ["/**"], "modules": ["choose"]}],
-    })
+    }))
 }
 
 fn keys() -> [Value; 2] {
@@ -73,7 +69,7 @@ fn keys() -> [Value; 2] {
 async fn the_second_service_gets_the_whole_body_and_nothing_of_the_first() {
     for own in [Value::Null, json!("a"), json!("b")] {
         let (a, b) = (failing(), TestUpstream::echo());
-        let mut bundle = bundle(&a, &b, keys());
+        let mut bundle = two_service_bundle(&a, &b, keys());
         let limit = plugin("rate-limit", json!({"limit": 1, "window": "1h"}));
         bundle["routes"][0]["plugins"] = json!([login(), limit]);
         if !own.is_null() {
@@ -98,7 +94,7 @@ async fn the_second_service_gets_the_whole_body_and_nothing_of_the_first() {
 async fn a_service_without_a_key_does_not_get_that_of_the_own_service() {
     let (a, b) = (failing(), TestUpstream::echo());
     let [key_of_a, _] = keys();
-    let mut bundle = bundle(&a, &b, [key_of_a, json!([])]);
+    let mut bundle = two_service_bundle(&a, &b, [key_of_a, json!([])]);
     bundle["routes"][0]["service"] = "a".into();
     send(&TestGateway::start(bundle), "GET /?to=a,b").await;
     assert_eq!(last(&a).header("authorization"), Some("key-a"));
@@ -109,7 +105,7 @@ async fn a_service_without_a_key_does_not_get_that_of_the_own_service() {
 async fn a_body_that_the_own_service_has_changed_reaches_no_other() {
     let (a, b) = (failing(), TestUpstream::echo());
     let plugins = [json!([adds(json!({"json": {"/key": "key-a"}}))]), json!([])];
-    let mut bundle = bundle(&a, &b, plugins);
+    let mut bundle = two_service_bundle(&a, &b, plugins);
     bundle["routes"][0]["service"] = "a".into();
     let request = "POST /?to=a,b\nContent-Type: application/json\n\n{}";
     assert_eq!(send(&TestGateway::start(bundle), request).await.status, 500);
@@ -124,7 +120,7 @@ async fn logins_on_both_services_hide_the_key_of_the_client() {
         json!({"add": {"headers": {"Authorization": "key-b"}}}),
     );
     let plugins = [json!([login()]), json!([login(), key])];
-    let gateway = TestGateway::start(bundle(&a, &b, plugins));
+    let gateway = TestGateway::start(two_service_bundle(&a, &b, plugins));
     assert_eq!(send(&gateway, "GET /?to=a,b").await.status, 401);
     let request = format!("GET /?to=a,b\nAuthorization: Bearer {KEY}");
     assert_eq!(send(&gateway, &request).await.status, 200);
@@ -135,7 +131,7 @@ async fn logins_on_both_services_hide_the_key_of_the_client() {
 async fn a_limit_on_a_service_leads_to_the_next_one() {
     let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
     let limit = plugin("rate-limit", json!({"limit": 1, "window": "1h"}));
-    let gateway = TestGateway::start(bundle(&a, &b, [json!([limit]), json!([])]));
+    let gateway = TestGateway::start(two_service_bundle(&a, &b, [json!([limit]), json!([])]));
     for _ in 0..3 {
         assert_eq!(send(&gateway, "GET /?to=a,b").await.status, 200);
     }
@@ -145,7 +141,7 @@ async fn a_limit_on_a_service_leads_to_the_next_one() {
 #[tokio::test]
 async fn new_changed_and_deleted_services_are_seen_at_once() {
     let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
-    let gateway = TestGateway::start(bundle(&a, &b, keys()));
+    let gateway = TestGateway::start(two_service_bundle(&a, &b, keys()));
     let unknown = send(&gateway, "GET /?to=c").await.text();
     assert!(
         unknown.contains("`c`: it does not exist in namespace `default`"),
@@ -176,7 +172,7 @@ async fn new_changed_and_deleted_services_are_seen_at_once() {
 #[tokio::test]
 async fn a_later_module_keeps_the_choice_and_does_not_see_the_key() {
     let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
-    let mut bundle = bundle(&a, &b, keys());
+    let mut bundle = two_service_bundle(&a, &b, keys());
     let source = r#"export const requestHandler = (ctx: Context) =>
       ctx.next(ctx.request, { headers: { "x-seen": String(ctx.request.headers.get("authorization")) } });"#;
     let modules = bundle["modules"].as_array_mut().unwrap();
@@ -200,7 +196,7 @@ async fn a_cache_keeps_services_apart_and_never_skips_their_plugins() {
         (json!([]), json!([cache]), [200, 200, 200]),
         (json!([cache]), json!([limit, cache]), [200, 200, 429]),
     ] {
-        let mut bundle = bundle(&a, &b, [json!([]), of_b]);
+        let mut bundle = two_service_bundle(&a, &b, [json!([]), of_b]);
         bundle["routes"][0]["plugins"] = of_route;
         bundle["modules"][0]["source"] = r#"export const requestHandler = (ctx: Context) =>
           ctx.next("http://a.test/same", { service: ctx.url.pathname.slice(1) });"#
@@ -219,7 +215,7 @@ async fn a_cache_keeps_services_apart_and_never_skips_their_plugins() {
 async fn the_handler_of_one_service_does_not_answer_for_another() {
     let (a, b) = (TestUpstream::echo(), TestUpstream::echo());
     let mock = plugin("mock", json!({"status": 418}));
-    let mut bundle = bundle(&a, &b, [json!([mock]), json!([])]);
+    let mut bundle = two_service_bundle(&a, &b, [json!([mock]), json!([])]);
     bundle["modules"][0]["source"] = r#"export async function requestHandler(ctx: Context) {
       const all = await Promise.all(["a", "b", "a"].map((service) => ctx.next(ctx.request.url, { service })));
       return Response.json(all.map((response) => response.status));
@@ -231,7 +227,7 @@ async fn the_handler_of_one_service_does_not_answer_for_another() {
 #[tokio::test]
 async fn the_access_log_names_the_last_service() {
     let (a, b) = (failing(), TestUpstream::echo());
-    let resources = bundle(&a, &b, keys());
+    let resources = two_service_bundle(&a, &b, keys());
     let process = Process::start(json!({"log": {"format": "json"}, "resources": resources}));
     dgate_tests::client::get(process.addr(), "/?to=a,b").await;
     let record: Value = serde_json::from_str(&process.wait_for_line("answered")).unwrap();

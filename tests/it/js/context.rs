@@ -1,6 +1,6 @@
 //! Tests of `ctx`, and of the log output of modules.
 
-use super::{bundle, gateway, problem};
+use super::{gateway, modules_bundle, problem};
 use dgate_tests::client::{ask, get};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
@@ -18,7 +18,7 @@ async fn context_describes_the_request() {
             };
             return Response.json(seen, { headers: { 'x-id': ctx.id } });
         };";
-    let mut config = bundle(&[("m", source, json!({}))], Some(&upstream.url()));
+    let mut config = modules_bundle(&[("m", source, json!({}))], Some(&upstream.url()));
     config["routes"][0]["paths"] = json!(["/m/{part}/**"]);
     config["routes"][0]["tags"] = json!(["t"]);
     let gateway = dgate_tests::gateway::TestGateway::start(config);
@@ -96,7 +96,7 @@ async fn logs_module_output_with_positions() {
             }
             return ctx.id;
         };";
-    let resources = bundle(&[("talking", source, json!({}))], None);
+    let resources = modules_bundle(&[("talking", source, json!({}))], None);
     let process = Process::start(json!({"resources": resources}));
     let id = get(process.addr(), "/talking/").await.text();
     let line = process.wait_for_line("a word of");
@@ -126,7 +126,7 @@ async fn the_last_page_of_a_collection_has_no_cursor() {
             } while (cursor !== null && sizes.length < 5);
             return sizes;
         };";
-    let mut all = super::bundle(&[("m", source, json!({}))], None);
+    let mut all = super::modules_bundle(&[("m", source, json!({}))], None);
     all["collections"] = json!([{"name": "c"}]);
     let gateway = dgate_tests::gateway::TestGateway::start(all);
     let answer = get(gateway.addr(), "/m/").await;

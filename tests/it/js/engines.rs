@@ -1,6 +1,6 @@
 //! Tests of long computations, of the language's globals, and of modules without hooks.
 
-use super::{bundle, gateway, problem};
+use super::{gateway, modules_bundle, problem};
 use dgate_tests::client::{Conn, get};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -14,7 +14,7 @@ async fn cpu_limit_holds_between_native_calls() {
             "const text = ['', 'x'.repeat(1024).repeat(4096), ''].join('\"');
             export const requestHandler = () => {{ for (let i = 0; i < 2000; i++) {call}; return 'all'; }};"
         );
-        let resources = bundle(&[("m", &source, json!({"limits": {"cpu": "50ms"}}))], None);
+        let resources = modules_bundle(&[("m", &source, json!({"limits": {"cpu": "50ms"}}))], None);
         // A process, so that `just check-arm64` can emulate it.
         let gateway = Process::start(json!({"resources": resources}));
         problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
@@ -143,6 +143,6 @@ async fn admin_api_rejects_a_module_without_hooks_on_a_route() {
 
 #[test]
 fn a_file_with_a_module_without_hooks_gets_a_warning() {
-    let resources = bundle(&[("m", MISSPELT, json!({}))], Some("http://127.0.0.1:1"));
+    let resources = modules_bundle(&[("m", MISSPELT, json!({}))], Some("http://127.0.0.1:1"));
     Process::start(json!({"resources": resources})).wait_for_line("exports no hook");
 }

@@ -564,7 +564,7 @@ async fn errors_do_not_contain_paths_of_urls() {
     let service = TestUpstream::echo();
     let process = dgate_tests::process::Process::start(json!({
         "proxy": {"workers": 1, "expose_module_errors": true}, "log": {"level": "debug"},
-        "resources": super::bundle(&modules, Some(&service.url())),
+        "resources": super::modules_bundle(&modules, Some(&service.url())),
     }));
     for (name, ..) in &modules {
         let answer = get(process.addr(), &format!("/{name}/")).await;

@@ -1,6 +1,6 @@
 //! Tests of what modules see of built-in objects: their log output, stacks, the time and the query.
 
-use super::{bundle, gateway};
+use super::{gateway, modules_bundle};
 use dgate_tests::client::{ask, get};
 use dgate_tests::process::{Place, Process};
 use serde_json::json;
@@ -16,7 +16,7 @@ async fn logs_the_contents_of_built_in_objects() {
             return await ctx.request.text();
         }";
     let module = ("m", source, json!({"limits": {"cpu": "2s"}}));
-    let process = Process::start(json!({"resources": bundle(&[module], None)}));
+    let process = Process::start(json!({"resources": modules_bundle(&[module], None)}));
     let request = "POST /m/x HTTP/1.1\r\nHost: a.test\r\nX-Tenant: shop\r\nCookie: id=7\r\nContent-Length: 4\r\n\r\nbody";
     assert_eq!(ask(process.addr(), request).await.text(), "body");
     for shown in [
@@ -90,7 +90,8 @@ async fn stacks_have_the_lines_of_the_source() {
             error.stack = `${error.stack}`;
             console.error(error);
         }";
-    let process = Process::start(json!({"resources": bundle(&[("m", source, json!({}))], None)}));
+    let process =
+        Process::start(json!({"resources": modules_bundle(&[("m", source, json!({}))], None)}));
     let stacks = get(process.addr(), "/m/").await.json();
     for (at, line) in [7, 9, 10, 11, 12, 13, 14].into_iter().enumerate() {
         let stack = stacks[at].as_str().unwrap();

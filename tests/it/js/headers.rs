@@ -1,6 +1,6 @@
 //! Tests of the headers that modules set: their bytes, and limits that count by them.
 
-use super::{bundle, gateway};
+use super::{gateway, modules_bundle};
 use dgate_tests::client::{exchange, get};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -66,7 +66,7 @@ async fn a_limit_by_the_header_of_a_module_warns_once_and_works_on_a_chosen_serv
         ("chooser", &*handler("{ service: 'limited' }"), json!({})),
     ];
     let limit = |limit: u32| json!([{"name": "rate-limit", "config": {"limit": limit, "window": "1h", "by": "header:X-Tenant"}}]);
-    let mut resources = bundle(&modules, Some(&upstream.url()));
+    let mut resources = modules_bundle(&modules, Some(&upstream.url()));
     resources["services"] = json!([
         {"name": "svc", "urls": [upstream.url()], "plugins": limit(100)},
         {"name": "limited", "urls": [upstream.url()], "plugins": limit(1)},

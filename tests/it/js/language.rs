@@ -156,7 +156,7 @@ async fn recursion_is_deep_in_every_isolation() {
         export const requestHandler = (ctx) => [early, depth(ctx.query.has('endless') ? -1 : 5000)];";
     for isolation in ["shared", "request", "thread"] {
         let fields = json!({"isolation": isolation, "limits": {"cpu": "10s"}});
-        let resources = super::bundle(&[("m", source, fields)], None);
+        let resources = super::modules_bundle(&[("m", source, fields)], None);
         // A process, so that `just check-arm64` can emulate it.
         let gateway = Process::start(json!({"resources": resources}));
         problem(

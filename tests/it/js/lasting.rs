@@ -1,8 +1,8 @@
 //! Tests of the timers and sockets that belong to an engine, and of how such an engine ends. `tcp` tests the sockets themselves.
 
-use super::lifetimes::{one_worker, regions, says, send};
+use super::lifetimes::{one_worker, regions, says};
 use super::{metric, problem};
-use dgate_tests::client::{get, poll_until};
+use dgate_tests::client::{get, poll_until, start_get};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -90,7 +90,7 @@ async fn a_hook_whose_client_leaves_runs_to_its_end() {
     let code = format!("{code} {TRANSACTION} actions.left = () => signal.aborted;");
     let mut module = Connected::start(&code, json!({})).await;
     let addr = module.gateway.addr();
-    let client = send(addr, "/north/?commit").await;
+    let client = start_get(addr, "/north/?commit").await;
     module.expect("begin").await;
     client.reset();
     says(addr, "/north/?left", "true").await;
@@ -105,7 +105,7 @@ async fn an_exceeded_limit_closes_the_sockets() {
         ("commit", json!({"wall": "300ms"})),
     ] {
         let mut module = Connected::start(TRANSACTION, limits).await;
-        let mut client = send(module.gateway.addr(), &format!("/north/?{action}")).await;
+        let mut client = start_get(module.gateway.addr(), &format!("/north/?{action}")).await;
         module.expect("begin").await;
         if action == "spin" {
             module.answer().await;
@@ -120,7 +120,7 @@ async fn a_change_closes_the_sockets_after_the_last_request() {
     // The exchange of such a module refers to the module, and so to the engine.
     let keeps = "export const requestModifier = (ctx) => { globalThis.kept = ctx; }, errorHandler = () => {};";
     let mut module = Connected::start(&format!("{TRANSACTION} {keeps}"), json!({})).await;
-    let mut client = send(module.gateway.addr(), "/south/?commit").await;
+    let mut client = start_get(module.gateway.addr(), "/south/?commit").await;
     module.expect("begin").await;
     let mut changed = module.bundle.clone();
     changed["modules"][0]["source"] = "export const requestHandler = () => 'new';".into();
@@ -138,7 +138,7 @@ async fn an_interrupted_callback_closes_its_socket_while_a_request_runs() {
         socket.on('data', () => { for (;;); });
         const actions = { wait: () => new Promise(() => waiting++), waiting: () => waiting };";
     let mut module = Connected::start(code, json!({"cpu": "100ms"})).await;
-    let _client = send(module.gateway.addr(), "/north/?wait").await;
+    let _client = start_get(module.gateway.addr(), "/north/?wait").await;
     says(module.gateway.addr(), "/north/?waiting", "1").await;
     module.answer().await;
     module.expect_end().await;
@@ -226,7 +226,7 @@ async fn a_stream_for_a_client_that_has_left_is_cancelled() {
             return new Response(new ReadableStream({ cancel: () => socket.write('rollback\\n') }));
         }";
     let mut module = Connected::start(code, json!({"cpu": "10s"})).await;
-    let client = send(module.gateway.addr(), "/north/?export").await;
+    let client = start_get(module.gateway.addr(), "/north/?export").await;
     module.expect("begin").await;
     client.reset();
     says(module.gateway.addr(), "/north/?left", "true").await;
@@ -243,7 +243,7 @@ async fn an_event_stream_does_not_keep_the_idle_sockets_of_an_old_version() {
             return new Response(new ReadableStream({ start(out) { setInterval(() => out.enqueue(new Uint8Array(1)), 50); } }));
         }";
     let mut module = Connected::start(code, json!({"cpu": "10s", "wall": "2s"})).await;
-    let _client = send(module.gateway.addr(), "/north/?events").await;
+    let _client = start_get(module.gateway.addr(), "/north/?events").await;
     module.expect("listening").await;
     assert!(metric(&module.gateway, "dgate_module_open_sockets", &[]).await >= 1.0);
     let mut changed = module.bundle.clone();
@@ -261,7 +261,7 @@ async fn heartbeats_do_not_keep_the_sockets_of_an_old_version() {
             return new Response(new ReadableStream({ start(out) { beat(out); setInterval(beat, 50, out); } }));
         }";
     let mut module = Connected::start(code, json!({"cpu": "10s", "wall": "500ms"})).await;
-    let _client = send(module.gateway.addr(), "/north/?events").await;
+    let _client = start_get(module.gateway.addr(), "/north/?events").await;
     module.expect("ping").await;
     let mut changed = module.bundle.clone();
     changed["modules"][0]["source"] = "export const requestHandler = () => 'new';".into();

@@ -1,7 +1,7 @@
 //! Tests of who owns the code after an `await`, and of how long the work of a hook lives.
 
-use super::{bundle, gateway, local, problem};
-use dgate_tests::client::{Conn, get, poll_until};
+use super::{gateway, local, modules_bundle, problem};
+use dgate_tests::client::{get, poll_until, start_get};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -27,14 +27,6 @@ pub(super) fn one_worker(bundle: Value) -> TestGateway {
     TestGateway::configured(bundle, json!({"proxy": {"workers": 1}}))
 }
 
-/// Sends a request, and does not wait for its response.
-pub(super) async fn send(addr: SocketAddr, path: &str) -> Conn {
-    let mut conn = Conn::open(addr).await;
-    conn.send(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"))
-        .await;
-    conn
-}
-
 pub(super) async fn says(addr: SocketAddr, path: &str, wanted: &str) {
     poll_until(PATIENCE, path, async || {
         get(addr, path).await.text() == wanted
@@ -42,8 +34,7 @@ pub(super) async fn says(addr: SocketAddr, path: &str, wanted: &str) {
     .await;
 }
 
-/// `/north/?NAME` runs `ways.NAME`, which waits until a request of `/south` calls `release`. That one goes on in several ways,
-/// and says as whom.
+/// `/north/?NAME` runs `ways.NAME`, which waits until a request to `/south` calls `release`. The `/south` request then continues in several ways and reports which request it runs as.
 const WAITING: &str = "let release;
     const region = () => process.env.REGION;
     const later = () => new Promise((resolve) => { release = resolve; });
@@ -72,7 +63,7 @@ async fn each_way_continues_as_its_request(ways: &[(&str, &str)]) {
     );
     let gateway = one_worker(regions(&source, json!({})));
     for (name, _) in ways {
-        let mut north = send(gateway.addr(), &format!("/north/?{name}")).await;
+        let mut north = start_get(gateway.addr(), &format!("/north/?{name}")).await;
         says(gateway.addr(), "/south/", "south,south,south").await;
         assert_eq!(north.read_response().await.text(), "north", "{name}");
     }
@@ -140,7 +131,7 @@ async fn a_waiter_pays_for_its_own_fetches() {
     let module = json!({"permissions": {"net": ["127.0.0.1"]}, "limits": {"fetches": 1}});
     let gateway = one_worker(regions(&source, module));
     let up = upstream.url();
-    let mut north = send(gateway.addr(), &format!("/north/?up={up}")).await;
+    let mut north = start_get(gateway.addr(), &format!("/north/?up={up}")).await;
     says(gateway.addr(), &format!("/south/?up={up}"), "released").await;
     assert_eq!(north.read_response().await.text(), "x");
 }
@@ -154,7 +145,7 @@ async fn an_endless_loop_fails_only_the_request_that_waited() {
     ] {
         let module = json!({"limits": {"cpu": "100ms"}});
         let gateway = one_worker(regions(&released(after), module));
-        let mut north = send(gateway.addr(), "/north/").await;
+        let mut north = start_get(gateway.addr(), "/north/").await;
         says(gateway.addr(), "/south/", "released").await;
         problem(&north.read_response().await, 500, "module_limit");
     }
@@ -173,9 +164,9 @@ async fn a_waiter_continues_after_the_endless_loops_of_another() {
         }";
     let gateway = one_worker(regions(source, json!({"limits": {"cpu": "100ms"}})));
     let addr = gateway.addr();
-    let mut spinning = send(addr, "/south/?spin").await;
+    let mut spinning = start_get(addr, "/south/?spin").await;
     says(addr, "/south/?waiting", "1").await;
-    let mut waiting = send(addr, "/north/").await;
+    let mut waiting = start_get(addr, "/north/").await;
     says(addr, "/south/?waiting", "2").await;
     assert_eq!(get(addr, "/south/?open").await.text(), "opened");
     problem(&spinning.read_response().await, 500, "module_limit");
@@ -195,7 +186,7 @@ async fn a_finished_hook_keeps_its_callback_while_the_request_runs() {
         }";
     for extra in ["", "export const query = { then() {} };"] {
         let gateway = one_worker(regions(&format!("{source} {extra}"), json!({})));
-        let mut north = send(gateway.addr(), "/north/").await;
+        let mut north = start_get(gateway.addr(), "/north/").await;
         says(gateway.addr(), "/south/", "function").await;
         assert_eq!(north.read_response().await.text(), "north", "{extra}");
     }
@@ -224,7 +215,7 @@ async fn a_listener_gets_exactly_the_lost_rejections_as_their_request() {
         return seen.join();";
     let module = json!({"permissions": {"net": []}});
     let gateway = one_worker(regions(&released(after), module));
-    let mut north = send(gateway.addr(), "/north/").await;
+    let mut north = start_get(gateway.addr(), "/north/").await;
     says(gateway.addr(), "/south/", "released").await;
     assert_eq!(
         north.read_response().await.text(),
@@ -256,7 +247,7 @@ async fn log_lines_and_lost_rejections_name_the_request_that_waited() {
     for extra in ["", "export const query = { then() {} };"] {
         let resources = regions(&(released(after) + extra), json!({}));
         let process = Process::start(json!({"resources": resources, "proxy": {"workers": 1}}));
-        let mut north = send(process.addr(), "/north/").await;
+        let mut north = start_get(process.addr(), "/north/").await;
         says(process.addr(), "/south/", "released").await;
         assert_eq!(north.read_response().await.text(), "done");
         for text in ["went on", "was lost"] {
@@ -328,10 +319,10 @@ async fn unfinished_work_ends_with_its_request_and_says_why() {
         ("short", source, json!({"limits": {"wall": "50ms"}})),
         ("m", source, json!({})),
     ];
-    let gateway = one_worker(bundle(&modules, Some(&upstream.url())));
+    let gateway = one_worker(modules_bundle(&modules, Some(&upstream.url())));
     let addr = gateway.addr();
-    let mut waiting = send(addr, "/m/").await;
-    let _short = send(addr, "/short/").await;
+    let mut waiting = start_get(addr, "/m/").await;
+    let _short = start_get(addr, "/short/").await;
     let exceeded = "the hook that started this operation has exceeded its limit `wall`";
     says(addr, "/short/?ended", exceeded).await;
     assert_eq!(get(addr, "/m/?ended").await.text(), "runs");

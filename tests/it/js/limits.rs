@@ -530,7 +530,7 @@ async fn stored_requests_do_not_hold_their_body() {
     let limits = json!({"limits": {"memory": "16MiB", "cpu": "5s"}});
     let process = Process::start(json!({
         "proxy": {"workers": 1},
-        "resources": super::bundle(&[("m", HOARDS, limits)], None),
+        "resources": super::modules_bundle(&[("m", HOARDS, limits)], None),
     }));
     let body = "x".repeat(2 << 20);
     let post = async || {

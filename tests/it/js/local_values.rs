@@ -1,6 +1,6 @@
-//! Tests of values that depend on the machine's time zone or on a locale. The expected ones are those of Node.
+//! Tests of values that depend on the time zone or locale. The expected values match Node.js.
 
-use super::bundle;
+use super::modules_bundle;
 use dgate_tests::client::get;
 use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ fn serve(zone: &str, source: &str) -> Process {
         "proxy": {"listen": "127.0.0.1:0", "workers": 2},
         "admin": {"listen": "127.0.0.1:0"},
         "log": {"format": "json"},
-        "resources": bundle(&[("m", source, json!({"limits": {"cpu": "5s"}}))], None),
+        "resources": modules_bundle(&[("m", source, json!({"limits": {"cpu": "5s"}}))], None),
     });
     let place = Place::new().variable("TZ", zone);
     place.file("dgate.yaml", &config.to_string()).serve(&[])
@@ -23,7 +23,7 @@ async fn value_in(zone: &str, body: &str) -> Value {
     get(serve(zone, &source).addr(), "/m/").await.json()
 }
 
-/// The rules of New York, which need no files of zones.
+/// New York's rules in POSIX format, which needs no time zone database.
 const EASTERN: &str = "EST5EDT,M3.2.0,M11.1.0";
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn intl_has_the_zone_of_date() {
         let found = value_in(zone, body).await;
         assert_eq!(found["intl"], found["date"], "{zone}");
         assert_eq!(found["named"], found["date"], "{zone}");
-        // Without the files of zones, the C library stays in UTC.
+        // Without a time zone database, the C library uses UTC.
         let is_missing = name == "Europe/Zurich"
             && !std::path::Path::new("/usr/share/zoneinfo/Europe/Zurich").exists();
         let expected = if is_missing {

@@ -1,6 +1,6 @@
 //! Tests of requests and responses that modules make from other ones.
 
-use super::{bundle, gateway, local, problem};
+use super::{gateway, local, modules_bundle, problem};
 use dgate_tests::client::{Conn, Reply, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
@@ -36,7 +36,7 @@ async fn begin(gateway: &TestGateway, method: &str, module: usize, headers: &str
     conn
 }
 
-pub(super) async fn send(
+pub(super) async fn send_to_module(
     gateway: &TestGateway,
     method: &str,
     module: usize,
@@ -103,7 +103,7 @@ async fn read_bodies_are_passed_on_with_their_length() {
         let length = length.to_string();
         for (n, hook) in hooks.iter().enumerate() {
             let before = upstream.requests().len();
-            let answer = send(&gateway, "POST", n, "", &body).await;
+            let answer = send_to_module(&gateway, "POST", n, "", &body).await;
             assert!(answer.body == body, "{hook:?}: {}", answer.status);
             assert_eq!(answer.header("content-length"), Some(&*length), "{hook:?}");
             for seen in &upstream.requests()[before..] {
@@ -128,7 +128,7 @@ async fn lost_bodies_fail_without_naming_the_module() {
     ];
     let gateway = gateway_of(&hooks, &upstream.url());
     for n in 0..hooks.len() {
-        let answer = send(&gateway, "POST", n, "", b"hello").await;
+        let answer = send_to_module(&gateway, "POST", n, "", b"hello").await;
         problem(&answer, 500, "module_error");
         assert_eq!(answer.json()["detail"], "A module failed");
     }
@@ -203,7 +203,7 @@ async fn changed_pages_are_validated_by_their_new_body() {
     ];
     let gateway = gateway_of(&hooks, &upstream.url());
     let reload = async |n, tag: &str| {
-        send(
+        send_to_module(
             &gateway,
             "GET",
             n,
@@ -220,7 +220,7 @@ async fn changed_pages_are_validated_by_their_new_body() {
         tag = answer.header("etag").unwrap().to_owned();
         assert_eq!(reload(n, &tag).await.status, 304);
         assert_eq!(reload(n, "\"v1\"").await.status, 304);
-        send(&gateway, "PUT", n, &format!("If-Match: {tag}\r\n"), b"").await;
+        send_to_module(&gateway, "PUT", n, &format!("If-Match: {tag}\r\n"), b"").await;
         assert_eq!(
             upstream.requests().last().unwrap().header("if-match"),
             Some("\"v1\"")
@@ -262,7 +262,7 @@ async fn responses_without_a_body_have_the_right_length_or_none() {
     ];
     let gateway = gateway_of(&cases.map(|case| (case.2, case.3)), &upstream.url());
     for (n, (method, length, _, code)) in cases.into_iter().enumerate() {
-        let answer = send(&gateway, method, n, "", b"").await;
+        let answer = send_to_module(&gateway, method, n, "", b"").await;
         assert_eq!(answer.header("content-length"), length, "{code}");
     }
 }
@@ -276,7 +276,7 @@ async fn redirects_of_a_passed_request_reach_the_client() {
         &[("requestHandler", "return fetch(new Request(url, req))")],
         &upstream.url(),
     );
-    let answer = send(&gateway, "POST", 0, "", b"").await;
+    let answer = send_to_module(&gateway, "POST", 0, "", b"").await;
     assert_eq!(
         (answer.status, answer.header("set-cookie")),
         (303, Some("a=1"))
@@ -288,7 +288,7 @@ async fn headers_of_fetch_upstream_apply_to_one_attempt() {
     let upstream =
         TestUpstream::with(|_| async { http::Response::builder().status(502).body("").unwrap() });
     let source = "export function fetchUpstream(ctx) { if (ctx.attempt !== 1) ctx.request.headers.append('x-key', `${ctx.attempt}`); }";
-    let mut bundle = bundle(&[("m", source, json!({}))], Some(&upstream.url()));
+    let mut bundle = modules_bundle(&[("m", source, json!({}))], Some(&upstream.url()));
     bundle["services"][0]["retry"] = json!({"attempts": 2});
     let gateway = TestGateway::start(bundle);
     get(gateway.addr(), "/m/").await;
@@ -308,7 +308,7 @@ async fn malformed_json_is_a_syntax_error() {
     );
     for body in [&b""[..], b"{", b"1\0", b"\xff", &[b'['; 100_000]] {
         assert_eq!(
-            send(&gateway, "POST", 0, "", body).await.text(),
+            send_to_module(&gateway, "POST", 0, "", body).await.text(),
             "SyntaxError"
         );
     }
@@ -318,9 +318,10 @@ async fn malformed_json_is_a_syntax_error() {
 async fn the_url_is_https_behind_a_proxy_that_says_wss() {
     let source = "export const requestHandler = (ctx) => ctx.url.protocol;";
     let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1/32"]}});
-    let gateway = TestGateway::configured(bundle(&[("m0", source, json!({}))], None), config);
+    let gateway =
+        TestGateway::configured(modules_bundle(&[("m0", source, json!({}))], None), config);
     assert_eq!(
-        send(&gateway, "GET", 0, "X-Forwarded-Proto: wss\r\n", b"")
+        send_to_module(&gateway, "GET", 0, "X-Forwarded-Proto: wss\r\n", b"")
             .await
             .text(),
         "https:"
@@ -374,7 +375,7 @@ async fn the_idle_timeout_of_the_route_ends_a_fetched_body() {
         "export const requestHandler = () => fetch('{}');",
         upstream.url()
     );
-    let mut bundle = bundle(&[("m0", &source, local())], None);
+    let mut bundle = modules_bundle(&[("m0", &source, local())], None);
     bundle["routes"][0]["timeouts"] = json!({"idle": "50ms"});
     let gateway = TestGateway::start(bundle);
     begin(&gateway, "GET", 0, "").await.read_to_close().await;
@@ -400,7 +401,10 @@ async fn unfinished_uploads_share_the_memory_limit() {
     );
     // A stream can be larger than the limit.
     let body = vec![0; 9_000_000];
-    assert_eq!(send(&gateway, "PUT", 0, "", &body).await.text(), "9000000");
+    assert_eq!(
+        send_to_module(&gateway, "PUT", 0, "", &body).await.text(),
+        "9000000"
+    );
     let mut uploads = Vec::new();
     for _ in 0..3 {
         let mut conn = begin(&gateway, "POST", 0, "Content-Length: 3000001\r\n").await;
@@ -429,13 +433,16 @@ async fn later_hooks_cannot_send_an_upload_without_its_body() {
     let gateway = gateway_of(&hooks, &upstream.url());
     for n in 0..hooks.len() {
         problem(
-            &send(&gateway, "POST", n, "", b"order").await,
+            &send_to_module(&gateway, "POST", n, "", b"order").await,
             500,
             "module_error",
         );
     }
     assert!(upstream.requests().iter().all(|seen| !seen.body.is_empty()));
-    assert_eq!(send(&gateway, "POST", 0, "", b"").await.status, 200);
+    assert_eq!(
+        send_to_module(&gateway, "POST", 0, "", b"").await.status,
+        200
+    );
 }
 
 #[tokio::test]
@@ -447,7 +454,12 @@ async fn passes_on_the_body_of_a_get_request() {
     ];
     let gateway = gateway_of(&hooks, &upstream.url());
     for n in 0..hooks.len() {
-        assert_eq!(send(&gateway, "GET", n, "", b"query").await.text(), "query");
+        assert_eq!(
+            send_to_module(&gateway, "GET", n, "", b"query")
+                .await
+                .text(),
+            "query"
+        );
     }
 }
 

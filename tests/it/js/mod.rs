@@ -40,11 +40,12 @@ mod text;
 mod workers_api;
 
 use dgate_tests::client::{Reply, get};
+use dgate_tests::fixtures::{bundle, with_fields};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
 /// A bundle that serves each module under `/NAME`. `service` is the upstream URL for all modules.
-fn bundle(modules: &[(&str, &str, Value)], service: Option<&str>) -> Value {
+fn modules_bundle(modules: &[(&str, &str, Value)], service: Option<&str>) -> Value {
     let routes = modules.iter().map(|(name, _, _)| {
         let mut route = json!({"name": name, "paths": [format!("/{name}/**")], "modules": [name]});
         if service.is_some() {
@@ -52,25 +53,24 @@ fn bundle(modules: &[(&str, &str, Value)], service: Option<&str>) -> Value {
         }
         route
     });
-    let sources = modules.iter().map(|(name, source, fields)| {
-        let mut module = json!({"name": name, "source": source});
-        for (key, value) in fields.as_object().unwrap() {
-            module[key] = value.clone();
-        }
-        module
-    });
+    let sources = modules
+        .iter()
+        .map(|(name, source, fields)| with_fields(json!({"name": name, "source": source}), fields));
     let services = service.map(|url| json!({"name": "svc", "urls": [url]}));
-    json!({
+    bundle(json!({
         "namespaces": [{"name": "default", "tags": ["main"]}],
         "services": Vec::from_iter(services),
         "modules": Vec::from_iter(sources),
         "routes": Vec::from_iter(routes),
-    })
+    }))
 }
 
 /// A gateway with one worker, so that all requests of a module share a slot.
 fn gateway(modules: &[(&str, &str, Value)], service: Option<&str>) -> TestGateway {
-    TestGateway::configured(bundle(modules, service), json!({"proxy": {"workers": 1}}))
+    TestGateway::configured(
+        modules_bundle(modules, service),
+        json!({"proxy": {"workers": 1}}),
+    )
 }
 
 /// Permissions for the upstreams of the test.

@@ -1,6 +1,6 @@
 //! Tests of `AsyncLocalStorage`, `node:stream` and `scrypt` with real requests. `tests/modules` has their details.
 
-use super::{bundle, gateway, problem};
+use super::{gateway, modules_bundle, problem};
 use dgate_tests::client::{ask, get};
 use dgate_tests::process::Process;
 use futures_util::future::join_all;
@@ -92,7 +92,7 @@ async fn unhandled_rejections_are_still_logged() {
             return 'ok';
         }});"
     );
-    let resources = bundle(&[("m", &source, generous())], None);
+    let resources = modules_bundle(&[("m", &source, generous())], None);
     let process = Process::start(json!({"resources": resources}));
     assert_eq!(get(process.addr(), "/m").await.text(), "ok");
     process.wait_for_line("was lost");

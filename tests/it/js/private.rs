@@ -1,6 +1,6 @@
 //! Modules with `private: true`.
 
-use super::{bundle, gateway};
+use super::{gateway, modules_bundle};
 use dgate_tests::client::{Reply, get};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
@@ -140,7 +140,7 @@ async fn modules_of_one_route_share_no_engine() {
     for isolation in ["shared", "request", "thread"] {
         let fields = json!({"private": true, "isolation": isolation});
         let modules = [("first", first, fields.clone()), ("second", second, fields)];
-        let mut bundle = bundle(&modules, None);
+        let mut bundle = modules_bundle(&modules, None);
         bundle["routes"] =
             json!([{"name": "both", "paths": ["/"], "modules": ["first", "second"]}]);
         let gateway = TestGateway::start(bundle);
@@ -180,7 +180,7 @@ async fn the_cache_survives_a_change_of_its_module_but_not_its_deletion() {
         let path = format!("/api/v1/{kind}/default/a");
         assert!(gateway.admin("DELETE", &path, None).await.status < 300);
     }
-    gateway.apply(bundle(&modules, None)).await;
+    gateway.apply(modules_bundle(&modules, None)).await;
     assert_eq!(entries(&gateway, "/a/").await, json!([null, null]));
 }
 

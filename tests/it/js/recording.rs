@@ -1,6 +1,6 @@
 //! Tests of `dgate/metrics` and `ctx.log`.
 
-use super::{bundle, gateway, metric};
+use super::{gateway, metric, modules_bundle};
 use dgate_tests::client::get;
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ async fn a_module_keeps_its_series_after_a_change_and_has_at_most_a_thousand() {
     let limits = json!({"limits": {"cpu": "10s"}});
     let gateway = gateway(&[("counting", &source(0), limits.clone())], None);
     assert_eq!(get(gateway.addr(), "/counting/").await.text(), "ok");
-    let changed = bundle(&[("counting", &source(600), limits)], None);
+    let changed = modules_bundle(&[("counting", &source(600), limits)], None);
     gateway.apply(changed).await;
     assert_eq!(get(gateway.addr(), "/counting/").await.text(), "ok");
     let name = "dgate_function_limited_total";
@@ -66,7 +66,7 @@ async fn gauges_survive_a_change_and_new_buckets_restart_a_histogram() {
     assert_eq!(samples().await, expected);
 
     // Within one revision, the first call chooses the buckets.
-    let changed = bundle(&[("carts", &source("[value + 1]"), json!({}))], None);
+    let changed = modules_bundle(&[("carts", &source("[value + 1]"), json!({}))], None);
     gateway.apply(changed).await;
     let expected = [
         "current_cart{…} -3",
@@ -77,7 +77,7 @@ async fn gauges_survive_a_change_and_new_buckets_restart_a_histogram() {
     ];
     assert_eq!(samples().await, expected);
 
-    let candidate = bundle(&[("carts", &source("[200]"), json!({}))], None);
+    let candidate = modules_bundle(&[("carts", &source("[200]"), json!({}))], None);
     let rollout = json!({"namespace": "default", "changes": {"modules": candidate["modules"]}, "steps": ["99%"], "interval": "10m"});
     let started = gateway
         .admin("POST", "/api/v1/rollout", Some(rollout))
@@ -116,7 +116,7 @@ async fn a_stream_adds_fields_to_the_access_log_without_secrets() {
             ctx.log.keys = [`Bearer ${ctx.env.KEY}`];
         })());";
     let env = json!({"env": {"KEY": {"secret": "key"}}});
-    let mut resources = bundle(&[("m", source, env)], None);
+    let mut resources = modules_bundle(&[("m", source, env)], None);
     resources["secrets"] = json!([{"name": "key", "data": "very-secret"}]);
     let process = Process::start(json!({"resources": resources, "log": {"format": "json"}}));
     get(process.addr(), "/m/").await;

@@ -1,7 +1,7 @@
 //! Tests that the binary has the faster matcher for regular expressions, and that the limits apply to it. A gateway in
 //! this process keeps the engine's matcher. A debug build compares both matchers in each call.
 
-use super::{bundle, problem};
+use super::{modules_bundle, problem};
 use dgate_tests::client::{Conn, get};
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ fn serve(modules: &[(&str, &str, Value)]) -> Process {
         "version": 1,
         "log": {"level": "debug"},
         "proxy": {"workers": 1},
-        "resources": bundle(modules, None),
+        "resources": modules_bundle(modules, None),
     }))
 }
 

@@ -1,6 +1,6 @@
 //! Tests of replacing a module under load.
 
-use super::bundle;
+use super::modules_bundle;
 use dgate_tests::client::{Conn, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
@@ -21,7 +21,7 @@ fn source(n: usize) -> String {
 #[tokio::test]
 async fn updates_under_load_fail_no_request_and_leak_no_memory() {
     let process =
-        Process::start(json!({"resources": bundle(&[("m", &source(0), json!({}))], None)}));
+        Process::start(json!({"resources": modules_bundle(&[("m", &source(0), json!({}))], None)}));
     let addr = process.addr();
     let stop = Arc::new(AtomicBool::new(false));
     let answered = Arc::new(AtomicUsize::new(0));
@@ -89,7 +89,7 @@ async fn requests_in_flight_finish_with_their_original_code() {
             export const responseModifier = (ctx) => {{ ctx.response.headers.set('x-n', '{n}'); }};"
         )
     };
-    let start = |n| bundle(&[("m", &source(n), super::local())], None);
+    let start = |n| modules_bundle(&[("m", &source(n), super::local())], None);
     let gateway = TestGateway::start(start(1));
     let mut old = Conn::open(gateway.addr()).await;
     old.send(format!(

@@ -1,6 +1,6 @@
-//! Tests of text that ends in half of an emoji, wherever it leaves the engine.
+//! Tests of strings that end in a lone surrogate, wherever they leave the engine.
 
-use super::{bundle, local, problem};
+use super::{local, modules_bundle, problem};
 use dgate_tests::client::get;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
@@ -12,7 +12,7 @@ const CUT: &str = "const cut = 'Yo 😀'.slice(0, 4);\n";
 /// The JSON response of a handler with this body, which can use `cut`.
 async fn result(imports: &str, body: &str) -> Value {
     let source = format!("{imports}\n{CUT}export async function requestHandler(ctx) {{ {body} }}");
-    let mut all = bundle(&[("m", &source, local())], None);
+    let mut all = modules_bundle(&[("m", &source, local())], None);
     all["collections"] = json!([{"name": "c"}]);
     let gateway = TestGateway::start(all);
     let answer = get(gateway.addr(), "/m/").await;
@@ -95,7 +95,8 @@ async fn half_an_emoji_passes_the_log_the_state_and_errors() {
             return ctx.state;
         }}"
     );
-    let process = Process::start(json!({"resources": bundle(&[("m", &source, json!({}))], None)}));
+    let process =
+        Process::start(json!({"resources": modules_bundle(&[("m", &source, json!({}))], None)}));
     let answer = get(process.addr(), "/m/").await;
     assert_eq!(answer.json(), json!({"Yo \u{fffd}": "Yo \u{fffd}"}));
     process.wait_for_line("logged Yo \u{fffd}");

@@ -1,6 +1,6 @@
-//! What code for Workers expects of the runtime: the modules `cloudflare:*`, `Headers`, `scheduler`, the log, and clients that leave.
+//! Tests of Cloudflare Workers compatibility: the `cloudflare:*` modules, `Headers`, `scheduler`, logging and client disconnects.
 
-use super::{bundle, gateway, local};
+use super::{gateway, local, modules_bundle};
 use dgate_tests::client::{Conn, ask, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
@@ -47,7 +47,7 @@ async fn imported_env_and_wait_until_follow_the_request() {
             const later = await import('cloudflare:workers');
             return Response.json([loaded, { ...env }, 'REGION' in env, later.env.REGION]);
         } };";
-    let mut bundle = bundle(&[("m", source, json!({"env": {"REGION": "us"}}))], None);
+    let mut bundle = modules_bundle(&[("m", source, json!({"env": {"REGION": "us"}}))], None);
     bundle["routes"][0]["modules"] = json!([{"name": "m", "env": {"REGION": "eu"}}]);
     let gateway = TestGateway::configured(bundle, json!({"proxy": {"workers": 1}}));
     assert_eq!(
@@ -161,7 +161,7 @@ async fn the_log_hides_the_secrets_of_env() {
             throw new Error(`thrown ${env.TOKEN}`);
         } };";
     let env = json!({"PIN": {"secret": "pin"}, "REGION": "north", "TOKEN": {"secret": "token"}});
-    let mut bundle = bundle(
+    let mut bundle = modules_bundle(
         &[("m", source, json!({"env": env, "limits": {"cpu": "2s"}}))],
         None,
     );
@@ -231,7 +231,7 @@ async fn finally_runs_after_the_client_has_left() {
 #[tokio::test]
 async fn old_modules_get_the_wildcard_of_their_path() {
     let source = "function requestHandler(ctx) { ctx.response().json([ctx.pathParam('*'), ctx.pathParams()['*'] ?? null]); }";
-    let mut bundle = bundle(&[("m", source, json!({"api": "v1"}))], None);
+    let mut bundle = modules_bundle(&[("m", source, json!({"api": "v1"}))], None);
     bundle["routes"][0]["paths"] =
         json!(["/files/**", "/users/{id}/**", "/st{_rest}/**", "/exact"]);
     let gateway = TestGateway::start(bundle);

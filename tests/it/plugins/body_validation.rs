@@ -1,8 +1,9 @@
 //! Tests of `body-validation`.
 
-use super::{Site, bundle, obedient};
+use super::{Site, obedient};
 use crate::tables::{diagnoses, responds, send};
 use dgate_tests::client::ask;
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
@@ -66,7 +67,7 @@ async fn large_and_chunked_bodies_are_checked_whole_up_to_the_limit() {
         .unwrap()
         .push(json!({"name": "request-transform", "config": {"add": {"json": {"/more": 1}}}}));
     let gateway = TestGateway::configured(
-        bundle(upstream.url(), plugins),
+        proxy_with_plugins(upstream.url(), plugins),
         json!({"proxy": {"limits": {"max_buffered_body": "200KiB"}}}),
     );
     let body = |size: usize, name: &str| {

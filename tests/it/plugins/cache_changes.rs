@@ -2,6 +2,7 @@
 
 use super::{Site, obedient};
 use crate::tables::send;
+use dgate_tests::fixtures::plugin;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
@@ -9,10 +10,6 @@ const ROUTE: &str = "route/default/all";
 const SERVICE: &str = "service/default/svc";
 const NAMESPACE: &str = "namespace/default";
 const PAGE: &str = "GET /page\nSay-Cache-Control: public, max-age=600";
-
-fn plugin(name: &str, config: Value) -> Value {
-    json!({"name": name, "config": config})
-}
 
 fn weighted(upstream: &TestUpstream, weight: u32) -> Value {
     json!({"url": upstream.url(), "weight": weight})
@@ -33,7 +30,7 @@ async fn is_hit(site: &Site, request: &str) -> bool {
     reply.header("cache-status") == Some("dgate; hit")
 }
 
-/// Each row has what becomes of the stored response, a resource, and a patch for it. The patches add up.
+/// Each row contains the expected effect on the cached response, a resource, and a patch for it. Patches are cumulative.
 async fn check(site: &Site, request: &str, rows: Value) {
     for row in rows.as_array().unwrap() {
         is_hit(site, request).await;

@@ -1,16 +1,17 @@
-//! `per_consumer`: each consumer gets its own responses, and never those of another one.
+//! Tests of the cache's `per_consumer` setting: a consumer never receives another consumer's response.
 
 #![allow(
     deprecated,
     reason = "the layers that defer their handlers must keep working"
 )]
 
-use super::{Site, bundle, obedient};
+use super::{Site, obedient};
 use dgate_core::exchange::Identity;
 use dgate_core::{
     Body, BoxError, Exchange, Flow, ModuleLayer, Next, Pipeline, Plugin, Request, Response, Setup,
 };
 use dgate_plugin_cache::Cache;
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
@@ -27,7 +28,7 @@ fn site() -> Site {
         {"name": "cache", "config": {"ttl": "1h", "per_consumer": true, "ignore_headers": ["say-cache-control", "say-set-cookie"]}},
         {"name": "key-auth", "config": {"anonymous": "guest"}},
     ]);
-    let mut bundle = bundle(upstream.url(), plugins);
+    let mut bundle = proxy_with_plugins(upstream.url(), plugins);
     bundle["consumers"] = json!(["ann", "bob", "guest"].map(consumer));
     let gateway = TestGateway::start(bundle);
     Site { gateway, upstream }

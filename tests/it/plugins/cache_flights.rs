@@ -1,8 +1,8 @@
 //! Concurrent misses, slow clients, and upstreams that break.
 
-use super::bundle;
 use crate::tables::send;
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use futures_util::future::join_all;
@@ -15,7 +15,7 @@ const GET: &str = "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n";
 const HEAD: &str = "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nConnection: close\r\n";
 
 fn cached(upstream: String) -> TestGateway {
-    TestGateway::start(bundle(
+    TestGateway::start(proxy_with_plugins(
         upstream,
         json!([{"name": "cache", "config": {"max_body": "16MiB", "max_wait": "10m"}}]),
     ))
@@ -201,7 +201,7 @@ async fn a_body_that_outgrows_the_limit_and_trailers_reach_the_client() {
         "5\r\nhello\r\n".repeat(30_000)
     );
     let upstream = RawUpstream::answering(chunks);
-    let gateway = TestGateway::start(bundle(
+    let gateway = TestGateway::start(proxy_with_plugins(
         upstream.url(),
         json!([{"name": "cache", "config": {"max_body": "100KiB"}}]),
     ));

@@ -1,9 +1,10 @@
-//! The cache beside logins in modules and in the handlers of plugins.
+//! Tests of the cache combined with authentication in modules and in plugin request handlers.
 
-use super::{Site, bundle};
+use super::Site;
 use crate::tables::{responds, send};
 use dgate::{Body, BoxError, Exchange, Flow, Interrupt, Next, Plugin, Request, Response, Setup};
 use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::process::Place;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
@@ -15,7 +16,7 @@ const HIT: &str = "dgate; hit";
 const MISS: &str = "dgate; fwd=miss";
 const STORED: &str = "dgate; fwd=miss; stored";
 
-/// Refuses strangers, answers `/own` itself, and passes the rest on.
+/// Rejects unauthenticated clients, responds to `/own` itself, and forwards other requests.
 const WORKER: &str = "export default { fetch(request) {
     const user = request.headers.get('x-key') ?? request.headers.get('cookie') ?? request.headers.get('authorization');
     const headers = { 'cache-control': 'public, max-age=600' };
@@ -49,7 +50,7 @@ fn upstream() -> TestUpstream {
 }
 
 fn resources(upstream: &TestUpstream, plugins: Value, sources: &[&str]) -> Value {
-    let mut bundle = bundle(upstream.url(), plugins);
+    let mut bundle = proxy_with_plugins(upstream.url(), plugins);
     let names = &["first", "second"][..sources.len()];
     bundle["modules"] = names
         .iter()
@@ -66,7 +67,7 @@ fn site(plugins: Value, sources: &[&str]) -> Site {
     Site { gateway, upstream }
 }
 
-/// What holds for any login by `X-Key`.
+/// The expectations that apply to any authentication by `X-Key`.
 fn rows_of_a_login() -> Value {
     json!([
         ["GET /", 401],
@@ -165,7 +166,9 @@ async fn a_login_in_a_native_handler_works_on_both_sides_of_the_cache() {
     for plugins in [json!([cache(), "login"]), json!(["login", cache()])] {
         let builder = dgate::DGate::builder().loaded(loaded(json!({}), json!({})));
         let gateway = TestGateway::serving(builder.plugin::<NativeLogin>());
-        gateway.apply(bundle(upstream.url(), plugins)).await;
+        gateway
+            .apply(proxy_with_plugins(upstream.url(), plugins))
+            .await;
         responds(&gateway, rows_of_a_login()).await;
         let personal = json!(["GET /own\nX-Key: ann", 200, {"age": null}]);
         responds(&gateway, json!([personal, personal])).await;
@@ -467,7 +470,7 @@ async fn a_page_of_the_handler_varies_by_the_headers_that_it_reads() {
 
 #[tokio::test]
 async fn a_login_that_throws_ends_the_stale_page() {
-    // Only the second request has a condition, which is that of the cache.
+    // Only the second request is conditional, because the cache revalidates.
     let source = worker(
         "if (request.headers.has('if-none-match')) throw new Error('revoked');
         return new Response('page', { headers: { etag: '\"1\"', 'cache-control': 'max-age=0, stale-if-error=600' } })",

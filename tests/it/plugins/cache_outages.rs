@@ -1,12 +1,13 @@
 //! The cache in front of an upstream that fails, hangs, or has an open circuit.
 
-use super::{bundle, obedient};
+use super::obedient;
 use crate::tables::responds;
 use dgate_core::layer::TimeoutLayer;
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, HookLayer, Pipeline, Plugin, Request, Response, Setup,
 };
 use dgate_plugin_cache::Cache;
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use futures_util::future::join_all;
@@ -98,7 +99,7 @@ async fn each_timeout_gives_the_expired_response() {
             }
             page(61)
         });
-        let mut bundle = bundle(upstream.url(), plugins);
+        let mut bundle = proxy_with_plugins(upstream.url(), plugins);
         bundle["services"][0]["timeouts"] = timeouts;
         let rows = json!([
             ["GET /", 200],
@@ -119,7 +120,7 @@ async fn a_fallback_is_not_stored_and_yields_to_the_expired_response() {
         (json!({"service": "spare"}), &miss),
     ] {
         let upstream = obedient();
-        let mut bundle = bundle(
+        let mut bundle = proxy_with_plugins(
             upstream.url(),
             json!([{"name": "cache", "config": {"ttl": "1h"}}]),
         );

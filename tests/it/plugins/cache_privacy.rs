@@ -1,7 +1,8 @@
 //! A private response never reaches another client.
 
-use super::{Site, bundle, obedient};
+use super::{Site, obedient};
 use crate::tables::responds;
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
@@ -56,7 +57,7 @@ async fn named_cookies_and_headers_go_past_the_cache() {
 #[tokio::test]
 async fn authentication_applies_wherever_it_is_listed() {
     let upstream = obedient();
-    let mut bundle = bundle(upstream.url(), json!(["cache", "key-auth"]));
+    let mut bundle = proxy_with_plugins(upstream.url(), json!(["cache", "key-auth"]));
     let consumer = |name: &str| json!({"name": name, "credentials": [{"key": format!("the-long-key-of-{name}")}]});
     bundle["consumers"] = json!([consumer("ann"), consumer("bob")]);
     let ann = "apikey: the-long-key-of-ann";
@@ -163,7 +164,8 @@ async fn a_hook_that_chooses_the_upstream_needs_vary_headers() {
         (json!({"ttl": "1h", "vary_headers": ["x-tenant"]}), 2),
     ] {
         let upstream = obedient();
-        let mut bundle = bundle(upstream.url(), json!([{"name": "cache", "config": config}]));
+        let mut bundle =
+            proxy_with_plugins(upstream.url(), json!([{"name": "cache", "config": config}]));
         bundle["modules"] =
             json!([{"name": "pick", "source": "export function fetchUpstream() {}"}]);
         bundle["routes"][0]["modules"] = json!(["pick"]);

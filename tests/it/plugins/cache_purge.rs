@@ -1,8 +1,9 @@
 //! Purges over the Admin API and the command line, also in a cluster.
 
-use super::{Site, bundle, obedient};
+use super::{Site, obedient};
 use crate::tables::send;
 use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::process::{Process, Reserved};
 use serde_json::json;
 
@@ -81,7 +82,7 @@ async fn a_purge_reaches_every_node() {
     let upstream = obedient();
     let ports = [(); 2].map(|()| Reserved::any());
     let addresses = ports.each_ref().map(Reserved::addr);
-    let resources = bundle(
+    let resources = proxy_with_plugins(
         upstream.url(),
         json!([{"name": "cache", "config": {"ttl": "1h"}}]),
     );

@@ -1,8 +1,9 @@
-//! What the cache stores, how it confirms it, and how it answers conditions and ranges.
+//! Tests of what the cache stores, how it revalidates, and how it handles conditional and range requests.
 
-use super::{Site, bundle, metrics};
+use super::{Site, metrics};
 use crate::tables::{diagnoses, send};
 use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use http::Response;
@@ -166,7 +167,7 @@ async fn a_response_that_another_request_has_stored_is_not_fetched_in_the_backgr
             head.body("a".to_owned()).unwrap()
         }
     });
-    let gateway = TestGateway::start(bundle(upstream.url(), json!(["cache"])));
+    let gateway = TestGateway::start(proxy_with_plugins(upstream.url(), json!(["cache"])));
     let (partial, ()) = tokio::join!(send(&gateway, "GET /\nRange: bytes=0-0"), async {
         barrier.wait().await;
         assert_eq!(send(&gateway, "GET /").await.text(), "abc");

@@ -1,8 +1,9 @@
 //! `force_ttl`, removed query parameters, precompressed files, the access log and the warnings of the cache.
 
-use super::{Site, bundle, obedient};
+use super::{Site, obedient};
 use crate::tables::{diagnoses, responds, send};
 use dgate_tests::client::get;
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use serde_json::json;
@@ -64,7 +65,7 @@ async fn a_removed_parameter_leaves_the_key_unless_its_value_is_passed_on() {
         ),
     ] {
         let upstream = obedient();
-        let mut bundle = bundle(
+        let mut bundle = proxy_with_plugins(
             upstream.url(),
             json!([{"name": "request-transform", "config": config}]),
         );
@@ -117,7 +118,7 @@ async fn a_large_script_is_stored_as_its_precompressed_file() {
 #[tokio::test]
 async fn each_log_format_has_the_result() {
     let upstream = obedient();
-    let resources = bundle(
+    let resources = proxy_with_plugins(
         upstream.url(),
         json!([{"name": "cache", "config": {"ttl": "1h"}}]),
     );

@@ -1,8 +1,9 @@
 //! The validators and ranges of bodies that plugins and modules change.
 
-use super::{Site, bundle};
+use super::Site;
 use crate::tables::send;
 use dgate_core::content::cut_to_range;
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::{Response, StatusCode};
@@ -49,7 +50,7 @@ fn site(plugins: Value) -> Site {
         cut_to_range(&req.headers, &mut head.status, &mut head.headers, &mut body);
         Response::from_parts(head, body)
     });
-    let gateway = TestGateway::start(bundle(upstream.url(), plugins));
+    let gateway = TestGateway::start(proxy_with_plugins(upstream.url(), plugins));
     Site { gateway, upstream }
 }
 
@@ -190,7 +191,7 @@ async fn a_range_beyond_the_original_gets_the_longer_body_of_a_module() {
         return new Response((await response.text()).replace('tea', 'green tea'), response);
     }";
     let upstream = site(json!([])).upstream;
-    let mut resources = bundle(upstream.url(), json!([]));
+    let mut resources = proxy_with_plugins(upstream.url(), json!([]));
     resources["modules"] = json!([{"name": "longer", "source": source}]);
     resources["routes"][0]["modules"] = json!(["longer"]);
     let gateway = TestGateway::start(resources);

@@ -1,8 +1,9 @@
-//! Random sets of plugins on all four levels, and of modules, in random order. Each set has a login.
+//! Tests random combinations of modules and plugins on all four levels, in random order. Each combination includes authentication.
 //!
-//! A set without a warning must serve members their own pages, and strangers none. `DGATE_TEST_SEEDS` runs more of them.
+//! A combination without a warning must serve members their own pages, and unauthenticated clients none. `DGATE_TEST_SEEDS` sets the number of seeds.
 
 use crate::tables::send;
+use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use fastrand::Rng;
@@ -18,7 +19,7 @@ const PATHS: [&str; 4] = ["/plain", "/fresh", "/public", "/own"];
 const MODULE_LOGINS: [&str; 4] = ["modifier", "personal", "handler", "worker"];
 const OTHER_MODULES: [&str; 4] = ["stamp", "pass", "page", "rewrite"];
 
-/// The member that a request names, as a login has left it.
+/// Returns the member that authentication has identified in a forwarded request.
 fn member(req: &RecordedRequest) -> Option<&str> {
     let named = req.header("x-consumer-username").or(req.header("x-user"));
     named.or_else(|| req.header("x-token")?.strip_prefix("token-of-"))
@@ -70,10 +71,6 @@ fn source(module: &str) -> String {
     }
 }
 
-fn plugin(name: &str, config: Value) -> Value {
-    json!({"name": name, "config": config})
-}
-
 fn random_cache(rng: &mut Rng, has_consumers: bool) -> Value {
     let mut configs = vec![
         json!({}),
@@ -88,7 +85,7 @@ fn random_cache(rng: &mut Rng, has_consumers: bool) -> Value {
     plugin("cache", rng.choice(configs).unwrap())
 }
 
-/// The plugins of one level, without the login.
+/// The plugins of one level, without authentication.
 fn random_plugins(rng: &mut Rng, has_consumers: bool, is_global: bool) -> Vec<Value> {
     let mut plugins = vec![
         json!("compress"),
@@ -132,7 +129,7 @@ fn insert_anywhere<T>(rng: &mut Rng, list: &mut Vec<T>, item: T) {
     list.insert(rng.usize(..=list.len()), item);
 }
 
-/// Where the sets of a seed have their login.
+/// Where a seed's combinations perform authentication.
 #[derive(Clone, Copy, PartialEq)]
 enum Login {
     GlobalKey,
@@ -190,7 +187,7 @@ fn random_bundle(rng: &mut Rng, login: Login, url: &str) -> Value {
     bundle
 }
 
-/// Checks the response for a member or a stranger. Returns whether it was a hit.
+/// Checks the response for a member or an unauthenticated client. Returns whether it was a cache hit.
 async fn visit(
     gateway: &TestGateway,
     login: Login,
@@ -240,7 +237,7 @@ async fn visit_all(rng: &mut Rng, gateway: &TestGateway, login: Login, set: &str
     has_hit
 }
 
-/// Such a warning says that less is stored, which excuses no wrong response.
+/// A cache warning only means that fewer responses are stored, so it does not excuse a wrong response.
 fn is_about_the_cache(warning: &Value) -> bool {
     warning["detail"]
         .as_str()

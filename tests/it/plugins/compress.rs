@@ -1,8 +1,9 @@
 //! Tests of `compress`, alone and with `cache`.
 
-use super::{Site, bundle, obedient};
+use super::{Site, obedient};
 use crate::tables::{diagnoses, send};
 use dgate_tests::client::{Conn, Reply};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::RawUpstream;
 use serde_json::json;
@@ -131,7 +132,7 @@ async fn pausing(
     });
     let plugin =
         json!([{"name": "compress", "config": {"content_types": ["*/*"], "min_bytes": 3}}]);
-    let gateway = TestGateway::start(bundle(upstream.url(), plugin));
+    let gateway = TestGateway::start(proxy_with_plugins(upstream.url(), plugin));
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send(format!(
         "GET / HTTP/1.1\r\nHost: a\r\nTE: trailers\r\nAccept-Encoding: {encoding}\r\n\r\n"
@@ -187,7 +188,7 @@ async fn trailers_and_errors_follow_the_data() {
 #[tokio::test]
 async fn plugins_see_the_plain_body_and_a_route_can_turn_compression_off() {
     let upstream = obedient();
-    let mut bundle = bundle(
+    let mut bundle = proxy_with_plugins(
         upstream.url(),
         json!([{"name": "compress", "config": {"encodings": []}}]),
     );

@@ -1,6 +1,6 @@
 //! Tests of `cors` in a whole gateway: the active policy, and preflights.
 
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_head};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -13,9 +13,9 @@ fn cors(origin: &str) -> Value {
     json!({"name": "cors", "config": config})
 }
 
-async fn send(gateway: &TestGateway, method: &str, path: &str, lines: &str) -> Reply {
-    let head = format!("{method} {path} HTTP/1.1\r\nHost: h\r\nOrigin: {APP}\r\n{lines}\r\n");
-    ask(gateway.addr(), head).await
+async fn send_cross_origin(gateway: &TestGateway, method: &str, path: &str, lines: &str) -> Reply {
+    let headers = format!("Host: h\r\nOrigin: {APP}\r\n{lines}");
+    send_head(gateway.addr(), method, path, &headers).await
 }
 
 /// The allowed origin in the response to a preflight.
@@ -23,7 +23,7 @@ async fn preflight(gateway: &TestGateway, path: &str, method: &str, headers: &st
     let lines = format!(
         "Access-Control-Request-Method: {method}\r\nAccess-Control-Request-Headers: {headers}\r\n"
     );
-    send(gateway, "OPTIONS", path, &lines).await
+    send_cross_origin(gateway, "OPTIONS", path, &lines).await
 }
 
 fn allowed(answer: &Reply) -> Option<&str> {
@@ -51,9 +51,9 @@ async fn answers_preflights_before_authentication() {
         let answer = preflight(&gateway, "/", "GET", "apikey").await;
         assert_eq!((answer.status, allowed(&answer)), (200, Some(APP)));
         // A page can read the reason for the rejection.
-        let refused = send(&gateway, "GET", "/", "").await;
+        let refused = send_cross_origin(&gateway, "GET", "/", "").await;
         assert_eq!((refused.status, allowed(&refused)), (401, Some(APP)));
-        let answer = send(&gateway, "GET", "/", "apikey: k1\r\n").await;
+        let answer = send_cross_origin(&gateway, "GET", "/", "apikey: k1\r\n").await;
         assert_eq!((answer.status, allowed(&answer)), (200, Some(APP)));
     }
 }
@@ -74,7 +74,7 @@ async fn uses_only_the_most_specific_policy() {
     }));
     for (path, expected) in [("/own", Some(APP)), ("/inherited", None)] {
         for answer in [
-            send(&gateway, "GET", path, "").await,
+            send_cross_origin(&gateway, "GET", path, "").await,
             preflight(&gateway, path, "PUT", "x").await,
         ] {
             assert_eq!(allowed(&answer), expected, "{path}");
@@ -107,7 +107,12 @@ async fn preflights_use_the_route_of_the_request() {
         let answer = preflight(&gateway, path, method, headers).await;
         assert_eq!(allowed(&answer), expected, "{method} {path} {headers}");
     }
-    assert_eq!(send(&gateway, "OPTIONS", "/items", "").await.status, 405);
+    assert_eq!(
+        send_cross_origin(&gateway, "OPTIONS", "/items", "")
+            .await
+            .status,
+        405
+    );
 }
 
 #[tokio::test]
@@ -127,7 +132,7 @@ async fn errors_without_a_route_have_cors_headers() {
         ("GET", "/none", "", 404),
         ("GET", "/x/..;/y", "", 400),
     ] {
-        let answer = send(&gateway, method, path, lines).await;
+        let answer = send_cross_origin(&gateway, method, path, lines).await;
         assert_eq!(
             (answer.status, allowed(&answer)),
             (status, Some(APP)),

@@ -4,6 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use data_encoding::BASE64;
 use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::process::Place;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
@@ -210,7 +211,7 @@ async fn messages_about_users_in_a_secret_are_clear_and_quote_nothing() {
             "either `users` or `users_file`",
         ),
     ] {
-        let mut bundle = super::bundle(
+        let mut bundle = proxy_with_plugins(
             upstream.url(),
             json!([{"name": "basic-auth", "config": config}]),
         );

@@ -4,6 +4,7 @@ use crate::tables::{diagnoses, responds, send};
 use dgate::{Body, DGate, Error, ErrorKind, Pipeline, Plugin, Request, Response, Setup};
 use dgate_plugin_error_pages::{ErrorPagesConfig, ErrorPagesLayer, Page};
 use dgate_tests::client::{DEADLINE, ask, get, poll_until};
+use dgate_tests::fixtures::route;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use serde_json::{Value, json};
@@ -48,8 +49,9 @@ fn failing(namespace: Value, more: Value) -> (TestGateway, (TestUpstream, Closed
     (gateway, (upstream, closed))
 }
 
-fn route(name: &str, plugins: Value) -> Value {
-    json!({"name": name, "paths": [format!("/{name}/**")], "service": "up", "plugins": plugins})
+fn prefix_route(name: &str, plugins: Value) -> Value {
+    let fields = json!({"paths": [format!("/{name}/**")], "service": "up", "plugins": plugins});
+    route(name, fields)
 }
 
 fn pages(pages: Value) -> Value {
@@ -107,9 +109,9 @@ async fn pages_cover_plugins_in_any_order_and_keep_their_headers() {
     let cors = json!({"name": "cors", "config": {"allow_origins": ["https://app.test"]}});
     let limit = json!({"name": "rate-limit", "config": {"limit": 1, "window": "24h"}});
     let routes = json!([
-        route("first", json!([one_page(), cors, auth])),
-        route("last", json!([cors, auth, one_page()])),
-        route("limit", json!([limit, one_page()])),
+        prefix_route("first", json!([one_page(), cors, auth])),
+        prefix_route("last", json!([cors, auth, one_page()])),
+        prefix_route("limit", json!([limit, one_page()])),
     ]);
     let (gateway, _upstreams) = failing(json!([]), routes);
     let kept = json!({
@@ -249,7 +251,7 @@ fn transform(errors: bool) -> Value {
 async fn response_transform_changes_errors_once_and_only_with_errors() {
     let folder = tempfile::tempdir().unwrap();
     let routes = json!([
-        route("closed", json!([{"name": "key-auth"}])),
+        prefix_route("closed", json!([{"name": "key-auth"}])),
         {"name": "files", "paths": ["/files/**"], "plugins": [{"name": "files", "config": {"root": folder.path()}}]},
     ]);
     let changed = json!({"strict-transport-security": "max-age=600", "x-hop": "edge"});
@@ -279,7 +281,7 @@ async fn response_transform_changes_errors_once_and_only_with_errors() {
 #[tokio::test]
 async fn response_transform_covers_the_errors_of_earlier_plugins() {
     let plugins = json!([{"name": "key-auth"}, transform(true)]);
-    let (gateway, _upstreams) = failing(json!([]), json!([route("closed", plugins)]));
+    let (gateway, _upstreams) = failing(json!([]), json!([prefix_route("closed", plugins)]));
     let rows = json!([
         ["GET /closed", 401, {"code": "unauthorized", "x-hop": "edge"}],
         ["GET /none", 404, {"x-hop": null}],

@@ -2,7 +2,8 @@
 
 use crate::tables::{diagnoses, responds, send};
 use dgate_tests::client::ask;
-use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use http::Response;
 use serde_json::{Value, json};
@@ -31,10 +32,11 @@ fn service() -> TestUpstream {
     })
 }
 
-fn bundle(upstream: String, config: Value) -> Value {
-    let mut bundle = proxy_to(upstream);
-    bundle["routes"][0]["plugins"] = json!([{"name": "forward-auth", "config": config}]);
-    bundle
+fn forward_auth_proxy(upstream: String, config: Value) -> Value {
+    proxy_with_plugins(
+        upstream,
+        json!([{"name": "forward-auth", "config": config}]),
+    )
 }
 
 fn start(mut config: Value) -> (TestGateway, TestUpstream, TestUpstream) {
@@ -49,7 +51,7 @@ fn start(mut config: Value) -> (TestGateway, TestUpstream, TestUpstream) {
     config["address"] = format!("{}/check?rd=x", service.url()).into();
     config["timeout"] = "60s".into();
     (
-        TestGateway::start(bundle(upstream.url(), config)),
+        TestGateway::start(forward_auth_proxy(upstream.url(), config)),
         upstream,
         service,
     )
@@ -145,7 +147,7 @@ async fn the_service_gets_a_plain_get_that_describes_the_request() {
 async fn behind_a_proxy_the_service_judges_the_routed_host_and_path() {
     let upstream = TestUpstream::echo();
     let service = service();
-    let mut bundle = bundle(
+    let mut bundle = forward_auth_proxy(
         upstream.url(),
         json!({"address": service.url(), "timeout": "60s"}),
     );
@@ -226,7 +228,10 @@ async fn a_renewed_session_reaches_the_client_if_the_upstream_is_down() {
     let closed = ClosedPort::new();
     let service = service();
     let config = json!({"address": service.url(), "timeout": "60s"});
-    let gateway = TestGateway::start(bundle(format!("http://{}", closed.addr()), config));
+    let gateway = TestGateway::start(forward_auth_proxy(
+        format!("http://{}", closed.addr()),
+        config,
+    ));
     responds(
         &gateway,
         json!([["GET /\nCookie: session=ann", 502, {"set-cookie": "session=new, second=1"}]]),
@@ -241,13 +246,15 @@ async fn without_a_response_requests_pass_only_with_fail_open() {
     let silent = RawUpstream::silent();
     for address in [format!("http://{}", closed.addr()), silent.url()] {
         let config = |open| json!({"address": address, "timeout": "50ms", "fail_open": open});
-        let gateway = TestGateway::start(bundle(upstream.url(), config(false)));
+        let gateway = TestGateway::start(forward_auth_proxy(upstream.url(), config(false)));
         responds(
             &gateway,
             json!([["GET /", 503, {"code": "auth_unavailable"}]]),
         )
         .await;
-        gateway.apply(bundle(upstream.url(), config(true))).await;
+        gateway
+            .apply(forward_auth_proxy(upstream.url(), config(true)))
+            .await;
         responds(&gateway, json!([["GET /\nRemote-User: root", 200]])).await;
         received(&upstream, json!({"remote-user": null}));
     }
@@ -264,7 +271,7 @@ async fn the_service_can_be_behind_the_same_gateway_but_not_behind_the_plugin() 
     );
     for (path, status) in [("/check", 200), ("/protected", 508)] {
         let config = json!({"address": gateway.url() + path, "timeout": "60s", "request_headers": ["Cookie"], "fail_open": true});
-        let mut bundle = bundle(upstream.url(), config);
+        let mut bundle = forward_auth_proxy(upstream.url(), config);
         bundle["services"]
             .as_array_mut()
             .unwrap()
@@ -319,7 +326,7 @@ async fn auth_request_knows_only_two_refusals() {
     let upstream = TestUpstream::echo();
     let service = super::obedient();
     let config = json!({"address": service.url(), "style": "auth_request", "fail_open": true});
-    let gateway = TestGateway::start(bundle(upstream.url(), config));
+    let gateway = TestGateway::start(forward_auth_proxy(upstream.url(), config));
     let rows = json!([
         ["GET /\nStatus: 204", 200],
         ["GET /\nStatus: 401\nSay-WWW-Authenticate: Basic\nSay-WWW-Authenticate: Bearer", 401, {"code": "unauthorized", "www-authenticate": "Basic, Bearer"}],
@@ -330,7 +337,9 @@ async fn auth_request_knows_only_two_refusals() {
     responds(&gateway, rows).await;
     let closed = ClosedPort::new();
     let config = json!({"address": format!("http://{}", closed.addr()), "style": "auth_request"});
-    gateway.apply(bundle(upstream.url(), config)).await;
+    gateway
+        .apply(forward_auth_proxy(upstream.url(), config))
+        .await;
     responds(
         &gateway,
         json!([["GET /", 500, {"code": "auth_unavailable"}]]),
@@ -353,7 +362,7 @@ async fn sign_in_gets_the_original_url_and_a_page_can_read_the_redirect() {
             {"name": "forward-auth", "config": {"address": service.url(), "style": style, "sign_in": sign_in}},
             {"name": "cors", "config": {"allow_origins": ["https://app.test"]}},
         ]);
-        let gateway = TestGateway::start(super::bundle(upstream.url(), plugins));
+        let gateway = TestGateway::start(proxy_with_plugins(upstream.url(), plugins));
         let request = "GET /a%2Fb%20c?d=1+2&e=%26 HTTP/1.1\r\nHost: a.test:8080\r\nOrigin: https://app.test\r\nStatus: 401\r\nSay-Set-Cookie: state=1\r\n\r\n";
         let reply = ask(gateway.addr(), request).await;
         let location = format!(

@@ -85,7 +85,7 @@ async fn requests_in_flight_stay_counted_during_unrelated_changes() {
     assert_eq!(get(addr, "/").await.status, 503);
     gate.add_permits(2);
     assert_eq!(held.await.unwrap(), 200);
-    // The place is free after the body has ended, which the client may see slightly earlier.
+    // The permit is released after the body has ended, which the client may see slightly earlier.
     let free = async || get(addr, "/").await.status == 200;
     poll_until(DEADLINE, "the place is free", free).await;
 }

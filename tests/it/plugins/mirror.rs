@@ -1,8 +1,9 @@
 //! Tests of `mirror`.
 
-use super::{bundle, metrics};
+use super::metrics;
 use crate::tables::{diagnoses, responds, send};
 use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ fn mirrored(main: &TestUpstream, mirror: String, mut config: Value) -> Value {
     config["service"] = "copy".into();
     let changes =
         json!({"name": "request-transform", "config": {"add": {"headers": {"x-added": "1"}}}});
-    let mut bundle = bundle(
+    let mut bundle = proxy_with_plugins(
         main.url(),
         json!([{"name": "mirror", "config": config}, changes]),
     );

@@ -41,7 +41,8 @@ mod warnings;
 mod zones;
 
 use crate::tables::responds;
-use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::Response;
 use serde_json::Value;
@@ -53,17 +54,11 @@ struct Site {
     upstream: TestUpstream,
 }
 
-fn bundle(upstream: String, plugins: Value) -> Value {
-    let mut bundle = proxy_to(upstream);
-    bundle["routes"][0]["plugins"] = plugins;
-    bundle
-}
-
 impl Site {
     fn with(plugins: Value) -> Self {
         let upstream = obedient();
         Self {
-            gateway: TestGateway::start(bundle(upstream.url(), plugins)),
+            gateway: TestGateway::start(proxy_with_plugins(upstream.url(), plugins)),
             upstream,
         }
     }

@@ -1,14 +1,15 @@
 //! Tests of `traffic-split`.
 
-use super::{bundle, obedient};
+use super::obedient;
 use crate::tables::{diagnoses, responds, send};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use serde_json::{Value, json};
 
 /// The services `svc` and `next`.
 fn split(upstreams: &[TestUpstream; 2], config: Value) -> Value {
-    let mut bundle = bundle(
+    let mut bundle = proxy_with_plugins(
         upstreams[0].url(),
         json!([{"name": "traffic-split", "config": config}]),
     );
@@ -156,7 +157,7 @@ async fn the_share_of_a_status_gets_it_after_the_login_and_despite_a_cache() {
         {"name": "traffic-split", "config": {"rules": [{"match": {"headers": {"x-beta": "1"}}, "backends": backends}]}},
         {"name": "key-auth"},
     ]);
-    let mut bundle = bundle(upstream.url(), plugins);
+    let mut bundle = proxy_with_plugins(upstream.url(), plugins);
     bundle["consumers"] = json!([{"name": "ann", "credentials": [{"key": "k1"}]}]);
     let gateway = TestGateway::start(bundle);
     let usual = "GET /\nApikey: k1\nSay-Cache-Control: public, max-age=600";

@@ -1,7 +1,8 @@
 //! `set` of the transforms, and the other ways in which the operator's value wins over the client's.
 
-use super::{Site, bundle};
+use super::Site;
 use crate::tables::{diagnoses, send};
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::RecordedRequest;
 use serde_json::{Value, json};
@@ -13,7 +14,7 @@ fn transform(config: Value) -> Value {
 }
 
 fn with_ann(upstream: String, plugins: Value) -> Value {
-    let mut bundle = bundle(upstream, plugins);
+    let mut bundle = proxy_with_plugins(upstream, plugins);
     bundle["consumers"] = json!([
         {"name": "ann", "metadata": {"email": "ann@a.test"}, "credentials": [{"key": KEY}]},
     ]);
@@ -185,7 +186,7 @@ async fn set_removes_the_fields_that_differ_only_in_case() {
 async fn a_body_in_which_set_cannot_write_gets_400() {
     let upstream = super::obedient();
     let set = transform(json!({"set": {"json": {"/user/role": "guest"}}}));
-    let gateway = TestGateway::start(bundle(upstream.url(), json!([set])));
+    let gateway = TestGateway::start(proxy_with_plugins(upstream.url(), json!([set])));
     for body in [
         json!({"user": [{"role": "admin"}]}),
         json!({"user": "admin"}),

@@ -1,6 +1,7 @@
 //! Tests of `zone` in `rate-limit`.
 
 use crate::tables::responds;
+use dgate_tests::fixtures::route;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
@@ -9,9 +10,9 @@ fn limit(zone: &str, limit: u32) -> Value {
 }
 
 /// A route for the path `/NAME`.
-fn route(name: &str, limit: &Value) -> Value {
+fn rate_limited_route(name: &str, limit: &Value) -> Value {
     let plugins = json!([{"name": "rate-limit", "config": limit}, {"name": "mock"}]);
-    json!({"name": name, "paths": [format!("/{name}")], "plugins": plugins})
+    route(name, json!({"plugins": plugins}))
 }
 
 #[tokio::test]
@@ -24,10 +25,10 @@ async fn routes_share_a_zone_also_after_they_are_replaced() {
     for config in [fixed, budget, in_cluster] {
         let gateway = TestGateway::start(json!({}));
         gateway
-            .apply(json!({"routes": [route("a", &config), route("b", &config)]}))
+            .apply(json!({"routes": [rate_limited_route("a", &config), rate_limited_route("b", &config)]}))
             .await;
         responds(&gateway, json!([["GET /a", 200], ["GET /b", 200]])).await;
-        let replacement = json!({"routes": [route("c", &config)]});
+        let replacement = json!({"routes": [rate_limited_route("c", &config)]});
         gateway
             .admin("POST", "/api/v1/apply?prune=true", Some(replacement))
             .await;
@@ -41,7 +42,7 @@ async fn routes_share_a_zone_also_after_they_are_replaced() {
 
 #[tokio::test]
 async fn another_zone_limit_or_namespace_has_its_own_count() {
-    let mut foreign = route("d", &limit("shop", 1));
+    let mut foreign = rate_limited_route("d", &limit("shop", 1));
     foreign["namespace"] = "other".into();
     let gateway = TestGateway::start(json!({
         "namespaces": [{"name": "default"}, {"name": "other"}],
@@ -49,7 +50,7 @@ async fn another_zone_limit_or_namespace_has_its_own_count() {
             {"name": "a", "patterns": ["a.test"]},
             {"name": "b", "namespace": "other", "patterns": ["b.test"]},
         ],
-        "routes": [route("a", &limit("shop", 1)), route("b", &limit("blog", 1)), route("c", &limit("shop", 2)), foreign],
+        "routes": [rate_limited_route("a", &limit("shop", 1)), rate_limited_route("b", &limit("blog", 1)), rate_limited_route("c", &limit("shop", 2)), foreign],
     }));
     let rows = json!([
         ["GET /a", 200],
@@ -67,10 +68,9 @@ async fn another_zone_limit_or_namespace_has_its_own_count() {
 #[tokio::test]
 async fn the_candidate_of_a_rollout_counts_in_the_same_zone() {
     let config = limit("shop", 2);
-    let gateway = TestGateway::start(json!({"routes": [route("a", &config)]}));
+    let gateway = TestGateway::start(json!({"routes": [rate_limited_route("a", &config)]}));
     responds(&gateway, json!([["GET /a", 200]])).await;
-    let rollout =
-        json!({"changes": {"routes": [route("b", &config)]}, "steps": ["100%"], "interval": "1h"});
+    let rollout = json!({"changes": {"routes": [rate_limited_route("b", &config)]}, "steps": ["100%"], "interval": "1h"});
     let started = gateway
         .admin("POST", "/api/v1/rollout", Some(rollout))
         .await;
@@ -86,7 +86,10 @@ async fn the_candidate_of_a_rollout_counts_in_the_same_zone() {
 async fn an_entry_leaves_its_reserve_and_names_its_own_wait() {
     let mut modest = limit("shop", 2);
     modest["reserve"] = 1.into();
-    let routes = [route("a", &modest), route("b", &limit("shop", 2))];
+    let routes = [
+        rate_limited_route("a", &modest),
+        rate_limited_route("b", &limit("shop", 2)),
+    ];
     let gateway = TestGateway::start(json!({"routes": routes}));
     let rows = json!([
         ["GET /a", 200, {"ratelimit": "\"client_ip\";r=0;t=18000"}],

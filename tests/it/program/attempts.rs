@@ -1,6 +1,6 @@
 //! Layers around each attempt at an upstream.
 
-use super::{around, request, send};
+use super::{around, build_and_call, request};
 use dgate::layer::RetryConfig;
 use dgate::upstream::Protocol;
 use dgate::{DGate, Request, Upstream};
@@ -37,7 +37,9 @@ async fn each_attempt_is_sent_as_the_layer_leaves_it() {
         let mut req = request("PUT", "/x?y", "body");
         req.headers_mut().insert("te", "trailers".parse().unwrap());
         assert_eq!(
-            send(around(upstream.build().unwrap()), req).await.status(),
+            build_and_call(around(upstream.build().unwrap()), req)
+                .await
+                .status(),
             503
         );
         for endpoint in &endpoints {

@@ -2,7 +2,7 @@
 
 use crate::client::ends;
 use dgate_tests::client::{get, poll_until};
-use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use dgate_tests::upstream::TestUpstream;
 use std::fs;
 use std::net::SocketAddr;
@@ -108,7 +108,7 @@ async fn a_folder_without_a_file_has_the_settings_of_the_environment_and_a_log()
     let long = format!("/{}", "a".repeat(2000));
     assert_eq!(get(process.addr(), &long).await.status, 414);
     let admin = format!("http://{}", process.admin_addr());
-    poll_until(PATIENCE, "the request in the log", async || {
+    poll_until(PROCESS_TIMEOUT, "the request in the log", async || {
         let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
         log.contains("GET localhost/aaa")
     })
@@ -152,7 +152,7 @@ fn config(file: &str) -> String {
 }
 
 async fn serves(addr: SocketAddr, text: &str) {
-    poll_until(PATIENCE, text, async || {
+    poll_until(PROCESS_TIMEOUT, text, async || {
         get(addr, "/app").await.text() == text
     })
     .await;

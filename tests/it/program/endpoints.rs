@@ -1,6 +1,6 @@
 //! Service discovery, custom load balancing and monitoring of upstreams that are built in code.
 
-use super::{around, fetch, request, send};
+use super::{around, build_and_call, fetch, request};
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 use dgate::hook::{RequestModifierLayer, ResponseModifierLayer};
@@ -238,7 +238,9 @@ async fn a_policy_sees_available_endpoints_and_fails_over_beyond_the_retry_limit
     let mut req = request("GET", "/", "");
     req.headers_mut().insert("x-zone", 1.into());
     assert_eq!(
-        send(around(builder.build().unwrap()), req).await.body(),
+        build_and_call(around(builder.build().unwrap()), req)
+            .await
+            .body(),
         "backup"
     );
     let expected = [
@@ -280,7 +282,7 @@ async fn a_policy_that_insists_is_limited_and_a_sticky_cookie_precedes_it() {
     assert_eq!(ask(&upstream).await, "b");
     let mut req = request("GET", "/", "");
     req.headers_mut().insert("cookie", cookie.parse().unwrap());
-    assert_eq!(send(around(upstream), req).await.body(), "a");
+    assert_eq!(build_and_call(around(upstream), req).await.body(), "a");
 }
 
 #[tokio::test]
@@ -391,7 +393,8 @@ async fn a_post_that_a_layer_has_read_fails_over_only_if_it_is_small_and_unsent(
     ] {
         let builder = retrying().endpoint(primary).backup(backup.url(), 1);
         let upstream = builder.layer(read.clone()).build().unwrap();
-        let response = send(around(upstream), request("POST", "/", "x".repeat(size))).await;
+        let response =
+            build_and_call(around(upstream), request("POST", "/", "x".repeat(size))).await;
         assert_eq!(response.status(), status);
     }
     let bodies: Vec<_> = backup.requests().into_iter().map(|req| req.body).collect();
@@ -406,7 +409,7 @@ async fn a_connection_error_in_a_layer_does_not_repeat_a_delivered_post() {
     });
     let upstream = retrying().endpoint(a.url()).layer(fail).build().unwrap();
     assert_eq!(
-        send(around(upstream), request("POST", "/", "order"))
+        build_and_call(around(upstream), request("POST", "/", "order"))
             .await
             .status(),
         502

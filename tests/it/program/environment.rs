@@ -1,4 +1,4 @@
-//! A gateway in a container: settings from variables and their files, the health check, and errors of the start.
+//! Tests of a gateway in a container: settings from environment variables and files, the health check, and startup errors.
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::call;
@@ -20,7 +20,7 @@ fn with(variables: &[(&str, &str)]) -> Place {
     })
 }
 
-fn client(process: &Process, place: Place) -> dgate_tests::process::Done {
+fn client(process: &Process, place: Place) -> dgate_tests::process::CommandOutput {
     let admin = process.admin_addr().to_string();
     place.run(&["list", "routes", "--admin", &admin])
 }

@@ -1,6 +1,6 @@
-//! Errors and panics between the gateway and the layers of others.
+//! Tests of errors and panics that pass between the gateway and third-party layers.
 
-use super::{around, end, fetch, request, send};
+use super::{around, build_and_call, end, fetch, request};
 use dgate::hook::ErrorHandlerLayer;
 use dgate::layer::{BodyLimitLayer, RetryConfig, RetryLayer};
 use dgate::{Body, BoxError, DGate, Error, ErrorKind, Exchange, Pipeline, Request, Response};
@@ -84,7 +84,7 @@ async fn body_limits_work_around_upstreams_and_routers() {
     let builder = DGate::builder().layer(limit).proxy("/", upstream.url());
     for method in ["POST", "PUT"] {
         assert_eq!(
-            send(builder.clone(), request(method, "/", streamed()))
+            build_and_call(builder.clone(), request(method, "/", streamed()))
                 .await
                 .status(),
             413,
@@ -93,7 +93,7 @@ async fn body_limits_work_around_upstreams_and_routers() {
     }
     let app = BodyLimitLayer::new(4).layer(axum::Router::<()>::new());
     assert_eq!(
-        send(around(app), request("POST", "/", "12345"))
+        build_and_call(around(app), request("POST", "/", "12345"))
             .await
             .status(),
         413
@@ -130,7 +130,7 @@ async fn retry_if_decides_on_unknown_errors() {
             std::future::ready(Err::<Response, BoxError>(message.into()))
         });
         let config = RetryConfig::default().retry_if(|error| error.to_string() == "busy");
-        send(
+        build_and_call(
             around(failing).layer(RetryLayer::new(config)),
             request(method, "/", ""),
         )

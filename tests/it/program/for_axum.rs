@@ -25,7 +25,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tower::ServiceExt;
 
-/// A login with a path of its own. Its configuration can name a service.
+/// An authentication plugin that serves its own path. Its configuration can name a service.
 struct Doorman;
 
 #[plugin]

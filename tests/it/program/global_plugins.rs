@@ -1,4 +1,4 @@
-//! The routes of a program, inside and outside the plugins of the configuration.
+//! Tests of routes defined in code, with and without the configuration's global plugins.
 
 use super::end;
 use axum::extract::Path;

@@ -114,7 +114,7 @@ impl Service<Request> for Site {
     }
 }
 
-/// A function that has captured a value. The name of its type contains that of the value.
+/// A closure that captures a value, so that its type name contains the value's type name.
 fn holding<T: Clone + Send + Sync + 'static>(
     value: T,
 ) -> impl Service<Request, Response = &'static str, Error = Infallible, Future = Answered>
@@ -187,7 +187,7 @@ async fn request_handlers_run_whatever_state_axum_has() {
     assert_handler_runs(Layer::layer(&on_response, inner)).await;
 }
 
-/// Puts a foreign layer between a handler and a service. It may be a login, so it must run first.
+/// Puts a third-party layer between a handler and a service. The layer may perform authentication, so it must run first.
 async fn assert_layer_runs_first<S: Inner>(service: S) {
     let stack = ServiceBuilder::new().layer(hook()).map_request(note);
     let response = fetch(around(stack.service(service)), "/").await;

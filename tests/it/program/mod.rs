@@ -35,7 +35,7 @@ fn request(method: &str, path: &str, body: impl Into<Body>) -> Request {
         .unwrap()
 }
 
-async fn send(builder: Builder, request: Request) -> http::Response<String> {
+async fn build_and_call(builder: Builder, request: Request) -> http::Response<String> {
     let Ok(response) = builder.build().await.unwrap().oneshot(request).await;
     let (head, body) = response.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
@@ -43,7 +43,7 @@ async fn send(builder: Builder, request: Request) -> http::Response<String> {
 }
 
 async fn fetch(builder: Builder, path: &str) -> http::Response<String> {
-    send(builder, request("GET", path, "")).await
+    build_and_call(builder, request("GET", path, "")).await
 }
 
 /// A gateway with one route for all paths.

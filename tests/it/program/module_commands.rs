@@ -2,7 +2,7 @@
 
 use super::dev::replace_file;
 use dgate_tests::client::{get, poll_until};
-use dgate_tests::process::{Done, PATIENCE, Place, Process};
+use dgate_tests::process::{CommandOutput, PROCESS_TIMEOUT, Place, Process};
 use std::path::Path;
 
 const HELLO: &str = r#"import type { Context } from "dgate";
@@ -24,7 +24,7 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 #[track_caller]
-fn ended(done: &Done, code: i32) {
+fn ended(done: &CommandOutput, code: i32) {
     assert_eq!(done.code, Some(code), "{}\n{}", done.stdout, done.stderr);
 }
 
@@ -380,7 +380,7 @@ test("values are compared by their structure", () => {
 }
 
 async fn answers(process: &Process, path: &str, text: &str) {
-    poll_until(PATIENCE, text, async || {
+    poll_until(PROCESS_TIMEOUT, text, async || {
         get(process.addr(), path).await.text() == text
     })
     .await;
@@ -420,14 +420,18 @@ async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
     );
     let folder = process.place().path();
     std::fs::rename(folder.join("m.ts~"), folder.join("m.ts")).unwrap();
-    poll_until(PATIENCE, "the error, which clients are told", async || {
-        let answer = get(process.addr(), "/m").await;
-        answer.status == 500 && answer.text().contains("Error: told")
-    })
+    poll_until(
+        PROCESS_TIMEOUT,
+        "the error, which clients are told",
+        async || {
+            let answer = get(process.addr(), "/m").await;
+            answer.status == 500 && answer.text().contains("Error: told")
+        },
+    )
     .await;
     process.wait_for_line("m.ts:2:13: requestHandler: Error: told");
     std::fs::remove_file(folder.join("m.ts")).unwrap();
-    poll_until(PATIENCE, "the route to go", async || {
+    poll_until(PROCESS_TIMEOUT, "the route to go", async || {
         get(process.addr(), "/m").await.status == 404
     })
     .await;

@@ -5,7 +5,7 @@
     reason = "the layers that defer their handlers must keep working"
 )]
 
-use super::{around, end, fetch, request, send};
+use super::{around, build_and_call, end, fetch, request};
 use dgate::hook::{Handlers, RequestModifierLayer, ResponseModifierLayer};
 use dgate::layer::{RetryConfig, RetryLayer};
 use dgate::{
@@ -134,7 +134,10 @@ async fn a_handler_can_read_the_body_and_pass_it_on() {
     let stack = reads.layer(Upstream::builder().endpoint(origin.url()).build().unwrap());
     let mut req = request("POST", "/", "text");
     req.headers_mut().insert("content-length", 4.into());
-    assert_eq!(send(around(stack), req).await.body(), "text and more");
+    assert_eq!(
+        build_and_call(around(stack), req).await.body(),
+        "text and more"
+    );
 }
 
 #[tokio::test]

@@ -233,7 +233,7 @@ async fn a_plugin_that_runs_first_cannot_read_beyond_the_body_limit() {
             .plugin::<Reads>()
             .loaded(loaded(json!({"routes": [route]}), json!({})));
         assert_eq!(
-            super::send(builder, super::request("POST", "/", body(text)))
+            super::build_and_call(builder, super::request("POST", "/", body(text)))
                 .await
                 .body(),
             is_read

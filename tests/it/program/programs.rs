@@ -1,4 +1,4 @@
-//! Programs that do what the binary does, with listeners and plugins of their own.
+//! Tests of applications that replicate the binary, with their own listeners and plugins.
 
 // The source of `dgate serve`, which can use only the public API here.
 #[path = "../../../dgate/assemble/program/src/cli/serve.rs"]

@@ -1,8 +1,8 @@
-//! The end of a gateway behind a load balancer, and the listener for probes.
+//! Tests of graceful shutdown behind a load balancer, and of the status listener for probes.
 
 use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{PATIENCE, Place, Process, Reserved};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process, Reserved};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ fn with_status(mut config: Value) -> Process {
     place.begin(&[])
 }
 
-/// Asks for long enough to count as a load balancer.
+/// Polls for long enough to be recognized as a load balancer.
 async fn poll(address: SocketAddr) {
     let mut first = None;
     poll_until(DEADLINE, "two responses", async || {
@@ -59,7 +59,7 @@ async fn accepts_connections_until_the_load_balancer_has_seen_the_503() {
         assert_eq!(get(process.addr(), "/").await.status, 200);
         assert!(!process.output().contains("draining"));
         assert_eq!(get(probed, "/readyz").await.status, 503);
-        assert_eq!(process.wait(PATIENCE), Some(0));
+        assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
         process.wait_for_line("stopped");
         assert!(!process.output().contains("before all clients"));
     }
@@ -97,7 +97,7 @@ async fn drain_delay_outlasts_a_short_timeout_and_a_second_sigterm() {
     assert_eq!(answer.status, 200);
     assert_eq!(answer.header("connection"), Some("close"));
     process.signal("INT");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn a_second_sigint_cuts_off_requests_and_logs_their_number() {
     process.signal("INT");
     process.wait_for_line("draining");
     process.signal("INT");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     let line = process.wait_for_line("closing unfinished connections");
     assert!(line.contains("\"connections\":2"), "{line}");
     assert!(process.wait_for_line("\"/held\"").contains("shutdown"));
@@ -155,7 +155,7 @@ async fn a_successor_ends_the_delay_and_takes_over_the_status_port() {
     old.signal("TERM");
     old.wait_for_line(WAITS);
     let _new = place().serve(&[]);
-    assert_eq!(old.wait(PATIENCE), Some(0));
+    assert_eq!(old.wait(PROCESS_TIMEOUT), Some(0));
     assert_eq!(get(port.addr(), "/readyz").await.status, 200);
 }
 
@@ -288,7 +288,7 @@ async fn waits_for_the_work_of_wait_until() {
         Process::start(json!({"resources": {"modules": [module], "routes": [route]}}));
     assert_eq!(get(process.addr(), "/").await.status, 200);
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     assert_eq!(upstream.requests().len(), 1);
 }
 
@@ -316,6 +316,6 @@ async fn waits_for_work_that_starts_after_the_client_disconnects() {
     drop(client);
     process.wait_for_line("client left");
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     assert_eq!(upstream.requests().len(), 1);
 }

@@ -1,4 +1,4 @@
-//! The streams that a program adds with its builder.
+//! Tests of TCP streams that an application adds with the builder.
 
 use dgate::DGate;
 use dgate::resource::{Key, Kind};

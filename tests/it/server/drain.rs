@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{PATIENCE, Place, Process, Reserved};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process, Reserved};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use http_body_util::BodyExt;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -77,7 +77,7 @@ async fn requests_in_flight_finish_and_new_connections_are_refused() {
     assert_eq!((answer.status, answer.text().as_str()), (200, "finished"));
     assert_eq!(answer.header("connection"), Some("close"));
     assert_eq!(conn.read_to_close().await, b"");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn waits_at_most_for_shutdown_timeout() {
     in_flight(&upstream, 1).await;
     let begun = Instant::now();
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     assert!(begun.elapsed() >= Duration::from_millis(300));
     assert!(conn.try_response().await.is_err());
 }
@@ -170,7 +170,7 @@ async fn connections_accepted_before_the_shutdown_get_a_response() {
     );
     gate.add_permits(1);
     assert_eq!(held.read_response().await.status, 200);
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]
@@ -209,7 +209,7 @@ async fn http2_gets_goaway_and_its_streams_finish() {
         );
     }
     driver.await.unwrap().unwrap();
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]
@@ -263,7 +263,10 @@ async fn tunnels_of_stalled_clients_end_with_shutdown_timeout() {
     conn.send("GET / HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
         .await;
     assert_eq!(conn.read_head().await.status, 101);
-    tokio::time::timeout(PATIENCE, full).await.unwrap().unwrap();
+    tokio::time::timeout(PROCESS_TIMEOUT, full)
+        .await
+        .unwrap()
+        .unwrap();
     process.signal("TERM");
     // It takes about five seconds, and more on a busy machine. Without a forced end, it would take a minute.
     assert_eq!(process.wait(Duration::from_secs(8)), Some(0));
@@ -326,7 +329,7 @@ async fn a_new_process_serves_while_the_old_one_finishes_a_stream() {
     assert_eq!(stream.read_exact(event.len()).await, event);
     drop(stream);
     next.add_permits(10);
-    assert_eq!(old.wait(PATIENCE), Some(0));
+    assert_eq!(old.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]
@@ -357,5 +360,5 @@ async fn the_next_request_of_a_kept_connection_gets_a_response() {
             (200, Some("close"))
         );
     }
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }

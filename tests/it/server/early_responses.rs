@@ -4,7 +4,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use dgate_tests::client::{Conn, DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{PATIENCE, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process};
 use dgate_tests::upstream::RawUpstream;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
@@ -52,7 +52,7 @@ async fn outlasts_a_shutdown(begin: &str, end: &str) {
     sleep(PAUSE).await;
     conn.send(end).await;
     arrives(&upstream, end).await;
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn an_http2_connection_with_an_accepted_upload_is_not_idle() {
     feed.send(Ok("last".into())).unwrap();
     drop(feed);
     arrives(&upstream, "firstlast").await;
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Trailers with fields that belong to one connection. `http3/exchanges.rs` has the case for HTTP/3.
+//! Tests of trailers that contain hop-by-hop fields. The HTTP/3 case is in `http3/exchanges.rs`.
 
 use dgate::{Body, DGate, Request};
 use dgate_tests::client::{DEADLINE, ask};

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -188,7 +188,12 @@ async fn through(socket: &Path, headers: &str) -> String {
 
 fn stop(mut process: Process) -> Process {
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
+    assert_eq!(
+        process.wait(PROCESS_TIMEOUT),
+        Some(0),
+        "{}",
+        process.output()
+    );
     process
 }
 

@@ -1,9 +1,8 @@
 //! The client address from `proxy.client_ip_headers`, and its country and network from `proxy.geoip_file`.
 
-use super::hosts::send;
 use crate::client::ends;
 use axum::extract::ConnectInfo;
-use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::client::{DEADLINE, poll_until, send_to_url};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::process::{Place, Process};
 use dgate_tests::upstream::TestUpstream;
@@ -22,7 +21,7 @@ fn config(mut proxy: Value) -> Value {
 }
 
 async fn seen(addr: SocketAddr, headers: &str) -> String {
-    let answer = send(addr, "/", &format!("{headers}\r\n")).await;
+    let answer = send_to_url(addr, "/", &format!("{headers}\r\n")).await;
     answer.header("x-seen").unwrap().to_owned()
 }
 
@@ -134,7 +133,7 @@ async fn limits_restrictions_the_log_and_the_upstream_use_the_same_address() {
     ] {
         let headers = format!("X-Client: {ip}\r\nX-Forwarded-For: 198.51.100.1\r\n");
         assert_eq!(
-            send(gateway.addr(), path, &headers).await.status,
+            send_to_url(gateway.addr(), path, &headers).await.status,
             status,
             "{path}"
         );
@@ -324,7 +323,7 @@ async fn the_country_restriction_module_reads_the_database() {
     settings["resources"] = json!({"modules": [module], "routes": routes});
     let gateway = Process::start(settings);
     for (path, status) in [("/allow", 200), ("/deny", 403)] {
-        let response = send(gateway.addr(), path, "X-Forwarded-For: 192.0.2.1\r\n").await;
+        let response = send_to_url(gateway.addr(), path, "X-Forwarded-For: 192.0.2.1\r\n").await;
         assert_eq!(response.status, status, "{path}");
     }
 }

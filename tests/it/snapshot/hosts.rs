@@ -3,22 +3,13 @@
 use super::Table;
 use crate::client::{client, does, fails, json_of};
 use dgate_core::Body;
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_to_url};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
-
-/// Sends a request such as `POST a.test/x?y`. The default method is GET, and the default host is `any.test`.
-pub(super) async fn send(addr: SocketAddr, request: &str, headers: &str) -> Reply {
-    let (method, url) = request.split_once(' ').unwrap_or(("GET", request));
-    let (host, target) = url.split_at(url.find('/').unwrap());
-    let host = if host.is_empty() { "any.test" } else { host };
-    let head = format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
-    ask(addr, head).await
-}
 
 /// Sends a request over HTTP/2 and returns the head of the response.
 pub(super) async fn send_http2(
@@ -33,13 +24,13 @@ pub(super) async fn send_http2(
     response.await.unwrap().into_parts().0
 }
 
-/// Applies each table of routes and [sends](send) each request. It expects a route's name, a status, or `308 LOCATION`.
+/// Applies each table of routes and sends each request with `send_to_url`. Expects a route's name, a status, or `308 LOCATION`.
 pub(super) async fn routed(cases: Value) {
     let table = Table::new();
     for case in cases.as_array().unwrap() {
         table.set(&case[0]).await;
         for (request, expected) in case[1].as_object().unwrap() {
-            let answer = send(table.gateway.addr(), request, "").await;
+            let answer = send_to_url(table.gateway.addr(), request, "").await;
             let found: Value = match answer.status {
                 200 => {
                     let seen = table.upstream.requests().pop().unwrap();
@@ -146,7 +137,7 @@ async fn allow_lists_only_the_methods_of_matching_hosts() {
     let route = |host: &str, method: &str| json!({"hosts": [host], "methods": [method]});
     let routes = json!({"a": route("a.test", "PUT"), "b": route("b.test", "PATCH"), "wild": route("*.test", "DELETE")});
     table.set(&routes).await;
-    let answer = send(table.gateway.addr(), "POST a.test/", "").await;
+    let answer = send_to_url(table.gateway.addr(), "POST a.test/", "").await;
     let mut allow: Vec<_> = answer.header("allow").unwrap().split(", ").collect();
     allow.sort_unstable();
     assert_eq!((answer.status, allow), (405, vec!["DELETE", "PUT"]));
@@ -196,7 +187,7 @@ async fn a_host_needs_a_domain_outside_the_default_namespace() {
         "routes": [{"namespace": "shop", "name": "r", "hosts": ["shop.test"], "paths": ["/cart"], "plugins": [{"name": "mock"}]}],
     });
     let is_not_found = async |request: &str| {
-        let answer = send(gateway.addr(), request, "").await;
+        let answer = send_to_url(gateway.addr(), request, "").await;
         assert_eq!(answer.json()["code"], "no_route");
     };
     let applied = gateway.apply(bundle.clone()).await;
@@ -211,7 +202,12 @@ async fn a_host_needs_a_domain_outside_the_default_namespace() {
 
     bundle["domains"] = json!([{"namespace": "shop", "name": "d", "patterns": ["*.test"]}]);
     assert_eq!(gateway.apply(bundle).await["warnings"], Value::Null);
-    assert_eq!(send(gateway.addr(), "shop.test/cart", "").await.status, 200);
+    assert_eq!(
+        send_to_url(gateway.addr(), "shop.test/cart", "")
+            .await
+            .status,
+        200
+    );
     is_not_found("blog.test/cart").await;
 
     // The domain comes first, so it also takes the hosts of routes in `default`.
@@ -231,7 +227,7 @@ async fn the_access_log_names_the_namespace_of_a_404() {
     }}));
     for (host, namespace) in [("shop.test", "shop"), ("else.test", "default")] {
         let path = format!("/missing-in-{namespace}");
-        let answer = send(gateway.addr(), &format!("{host}{path}"), "").await;
+        let answer = send_to_url(gateway.addr(), &format!("{host}{path}"), "").await;
         let record: Value = serde_json::from_str(&gateway.wait_for_line(&path)).unwrap();
         assert_eq!(answer.status, 404);
         assert_eq!(record["namespace"], namespace, "{record}");
@@ -257,11 +253,14 @@ async fn two_commands_put_an_application_on_its_hosts() {
         ("shop.test", &shop),
         ("www.shop.test", &shop),
     ] {
-        send(gateway.addr(), &format!("{host}/a/b"), "").await;
+        send_to_url(gateway.addr(), &format!("{host}/a/b"), "").await;
         let seen = upstream.requests().pop().unwrap();
         assert_eq!((seen.header("host"), seen.path()), (Some(host), "/a/b"));
     }
-    assert_eq!(send(gateway.addr(), "else.test/", "").await.status, 404);
+    assert_eq!(
+        send_to_url(gateway.addr(), "else.test/", "").await.status,
+        404
+    );
     let list = does(&place, &["list", "routes"]);
     assert!(list.contains("shop.test, www.shop.test"), "{list}");
 }

@@ -3,7 +3,8 @@
 use crate::tables::{responds, send};
 use dgate::plugin::Fact;
 use dgate::{BoxError, DGate, Exchange, Flow, Guard, Plugin, Request, Setup, plugin};
-use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -119,7 +120,7 @@ fn plugin_for(word: &str, url: &str) -> Value {
 }
 
 /// A bundle for `PLUGINS OF THE SERVICE | PLUGINS OF THE ROUTE`.
-fn bundle(upstream: &TestUpstream, layout: &str) -> Value {
+fn layout_bundle(upstream: &TestUpstream, layout: &str) -> Value {
     let url = upstream.url();
     let list = |words: &str| -> Value {
         words
@@ -128,12 +129,11 @@ fn bundle(upstream: &TestUpstream, layout: &str) -> Value {
             .collect()
     };
     let (service, route) = layout.split_once('|').unwrap();
-    let mut bundle = proxy_to(&url);
+    let mut bundle = proxy_with_plugins(url.clone(), list(route));
     bundle["services"] = json!([
         {"name": "svc", "urls": [url], "plugins": list(service)},
         {"name": "members", "urls": [url], "plugins": ["key-auth"]},
     ]);
-    bundle["routes"][0]["plugins"] = list(route);
     bundle["consumers"] = json!([
         {"name": "ann", "groups": ["staff"], "credentials": [{"key": "the-key-of-ann"}]},
         {"name": "bob", "credentials": [{"key": "the-key-of-bob"}]},
@@ -142,7 +142,7 @@ fn bundle(upstream: &TestUpstream, layout: &str) -> Value {
     bundle
 }
 
-/// The plugins as they run. Those with the reason for a move have a `*`.
+/// Returns the plugins in execution order. A `*` marks each plugin that was moved.
 async fn real_order(gateway: &TestGateway) -> String {
     let request = json!({"url": "/"});
     let report = gateway
@@ -227,7 +227,7 @@ async fn a_plugin_moves_only_if_it_cannot_work_where_it_is_listed() {
         ("ttl-each | key-auth", "cache key-auth"),
         ("ttl | key?", "cache key-auth"),
     ] {
-        assert_warning(&gateway, bundle(&upstream, layout), "").await;
+        assert_warning(&gateway, layout_bundle(&upstream, layout), "").await;
         assert_eq!(real_order(&gateway).await, expected, "{layout}");
     }
 }
@@ -252,9 +252,9 @@ async fn what_no_move_repairs_gets_a_warning() {
         ("ttl | key-auth", "per_consumer"),
         ("| acl mock key-auth", "responds before `key-auth`"),
     ] {
-        assert_warning(&gateway, bundle(&upstream, layout), expected).await;
+        assert_warning(&gateway, layout_bundle(&upstream, layout), expected).await;
     }
-    // Behind `mock`, the `acl` of the last row would let everybody in.
+    // If it ran after `mock`, the last row's `acl` would allow every request.
     responds(&gateway, json!([["GET /", 403]])).await;
 }
 
@@ -262,7 +262,12 @@ async fn what_no_move_repairs_gets_a_warning() {
 async fn an_error_in_front_of_a_login_gets_no_warning() {
     let upstream = upstream();
     let gateway = TestGateway::start(json!({}));
-    assert_warning(&gateway, bundle(&upstream, "| closed key-auth acl"), "").await;
+    assert_warning(
+        &gateway,
+        layout_bundle(&upstream, "| closed key-auth acl"),
+        "",
+    )
+    .await;
     responds(&gateway, json!([["GET /", 500]])).await;
 }
 
@@ -277,7 +282,7 @@ async fn a_response_transform_after_a_responder_gets_a_warning() {
         ("label | moved", "", Some("a")),
         ("| closed label", "", None),
     ] {
-        assert_warning(&gateway, bundle(&upstream, layout), warning).await;
+        assert_warning(&gateway, layout_bundle(&upstream, layout), warning).await;
         let response = send(&gateway, "GET /").await;
         assert_eq!(response.header("x-label"), label, "{layout}");
     }
@@ -287,7 +292,7 @@ async fn a_response_transform_after_a_responder_gets_a_warning() {
 async fn a_transform_stays_if_the_route_works_that_way() {
     let upstream = upstream();
     let gateway = TestGateway::start(json!({}));
-    gateway.apply(bundle(&upstream, "|")).await;
+    gateway.apply(layout_bundle(&upstream, "|")).await;
     let user = json!({"name": "cy", "credentials": [{"basic": {"username": "cy", "password": "a-long-password"}}]});
     gateway.apply(json!({"consumers": [user]})).await;
     for (layout, warning) in [
@@ -304,7 +309,7 @@ async fn a_transform_stays_if_the_route_works_that_way() {
         ("as-user | basic-auth", "everybody may pass"),
         ("as-issuer | jwks", "everybody may pass"),
     ] {
-        assert_warning(&gateway, bundle(&upstream, layout), warning).await;
+        assert_warning(&gateway, layout_bundle(&upstream, layout), warning).await;
         assert!(!real_order(&gateway).await.contains('*'), "{layout}");
     }
 }
@@ -312,7 +317,7 @@ async fn a_transform_stays_if_the_route_works_that_way() {
 #[tokio::test]
 async fn a_constant_is_for_the_login_as_long_as_a_consumer_has_it() {
     let upstream = upstream();
-    let gateway = TestGateway::start(bundle(&upstream, "as-eve | key-auth"));
+    let gateway = TestGateway::start(layout_bundle(&upstream, "as-eve | key-auth"));
     let eve = |key: &str| json!({"consumers": [{"name": "eve", "credentials": [{"key": key}]}]});
     responds(&gateway, json!([["GET /", 401]])).await;
     assert_warning(&gateway, eve("the-key-of-eve"), "everybody may pass").await;
@@ -325,7 +330,7 @@ async fn a_constant_is_for_the_login_as_long_as_a_consumer_has_it() {
 #[tokio::test]
 async fn the_first_supplied_credential_decides_who_reaches_the_admin_api() {
     let gateway = TestGateway::start(json!({}));
-    let mut change = bundle(&upstream(), "|");
+    let mut change = layout_bundle(&upstream(), "|");
     change["services"][0]["urls"] = json!([format!("http://{}", gateway.admin_addr())]);
     for (first, second, status) in [("ann", "bob", 422), ("bob", "ann", 200)] {
         let keys = json!({"apikey": format!("the-key-of-{first}"), "x-key": format!("the-key-of-{second}")});
@@ -358,9 +363,9 @@ async fn a_split_needs_checks_as_strict_as_those_of_its_target() {
         ("| forward-user split", "forward-user |", ""),
         ("| bearer acl split", "key-auth wide-acl |", ""),
     ] {
-        let mut change = bundle(&upstream, layout);
+        let mut change = layout_bundle(&upstream, layout);
         change["services"][1]["plugins"] =
-            bundle(&upstream, target)["services"][0]["plugins"].take();
+            layout_bundle(&upstream, target)["services"][0]["plugins"].take();
         assert_warning(&gateway, change, warning).await;
     }
 }
@@ -373,7 +378,7 @@ async fn a_login_that_its_service_refuses_with_500_counts_as_failed() {
             .body(String::new())
             .unwrap()
     });
-    let gateway = TestGateway::start(bundle(&service, "limit-user | forward"));
+    let gateway = TestGateway::start(layout_bundle(&service, "limit-user | forward"));
     responds(&gateway, json!([[WRONG, 500], [WRONG, 500], [WRONG, 429]])).await;
 }
 
@@ -382,13 +387,13 @@ async fn warnings_follow_the_changes_of_other_resources() {
     let upstream = upstream();
     let gateway = TestGateway::start(json!({}));
     let members = |plugins: Value| json!({"services": [{"name": "members", "urls": [upstream.url()], "plugins": plugins}]});
-    gateway.apply(bundle(&upstream, "| split")).await;
+    gateway.apply(layout_bundle(&upstream, "| split")).await;
     assert_warning(&gateway, members(json!([])), "").await;
     assert_warning(&gateway, members(json!(["jwt"])), "without the `jwt`").await;
 
     let other = |plugins: Value| json!({"routes": [{"name": "other", "paths": ["/other"], "service": "svc", "plugins": plugins}]});
     gateway
-        .apply(bundle(&upstream, "ttl limit | key-auth"))
+        .apply(layout_bundle(&upstream, "ttl limit | key-auth"))
         .await;
     // Each of the two plugins works on one of the routes.
     assert_warning(&gateway, other(json!([])), "").await;
@@ -398,7 +403,7 @@ async fn warnings_follow_the_changes_of_other_resources() {
 #[tokio::test]
 async fn a_moved_limit_counts_consumers_and_their_refusals_leave_the_address_alone() {
     let upstream = upstream();
-    let gateway = TestGateway::start(bundle(&upstream, "limit acl | key-auth"));
+    let gateway = TestGateway::start(layout_bundle(&upstream, "limit acl | key-auth"));
     responds(
         &gateway,
         json!([
@@ -423,7 +428,7 @@ async fn too_many_failed_logins_block_the_address_even_for_a_valid_key() {
         "limit limit | jwt? key?",
         "plan limit-plan | key-auth",
     ] {
-        let gateway = TestGateway::configured(bundle(&upstream, layout), config.clone());
+        let gateway = TestGateway::configured(layout_bundle(&upstream, layout), config.clone());
         let elsewhere = format!("{ANN}\nX-Forwarded-For: 203.0.113.1");
         responds(
             &gateway,
@@ -459,7 +464,7 @@ async fn a_slow_login_is_refused_if_parallel_ones_have_used_up_the_limit() {
                 .unwrap()
         }
     });
-    let gateway = TestGateway::start(bundle(&service, "limit-user | forward mock"));
+    let gateway = TestGateway::start(layout_bundle(&service, "limit-user | forward mock"));
     let failures = async {
         arrived.notified().await;
         responds(&gateway, json!([[WRONG, 401], [WRONG, 401]])).await;
@@ -472,7 +477,7 @@ async fn a_slow_login_is_refused_if_parallel_ones_have_used_up_the_limit() {
 #[tokio::test]
 async fn the_upstream_gets_the_key_of_the_provider() {
     let upstream = upstream();
-    let gateway = TestGateway::start(bundle(&upstream, "swap | bearer"));
+    let gateway = TestGateway::start(layout_bundle(&upstream, "swap | bearer"));
     responds(
         &gateway,
         json!([
@@ -491,9 +496,11 @@ async fn the_upstream_gets_the_key_of_the_provider() {
 async fn a_rollout_by_consumer_keeps_the_moves_and_the_failed_logins() {
     let upstream = upstream();
     let gateway = TestGateway::start(json!({}));
-    gateway.apply(bundle(&upstream, "limit | key-auth")).await;
+    gateway
+        .apply(layout_bundle(&upstream, "limit | key-auth"))
+        .await;
     responds(&gateway, json!([[WRONG, 401]])).await;
-    let changes = json!({"routes": bundle(&upstream, "| acl key-auth")["routes"]});
+    let changes = json!({"routes": layout_bundle(&upstream, "| acl key-auth")["routes"]});
     let rollout =
         json!({"changes": changes, "sticky": "consumer", "steps": ["100%"], "interval": "1h"});
     let reply = gateway
@@ -507,7 +514,7 @@ async fn a_rollout_by_consumer_keeps_the_moves_and_the_failed_logins() {
     .await;
 }
 
-/// A plugin of a program, which declares its need or nothing.
+/// A custom plugin that optionally declares its requirement.
 struct Billing<const DECLARES: bool>;
 
 #[plugin]
@@ -541,7 +548,7 @@ async fn plugins_of_a_program_take_part_as_far_as_they_declare() {
             "too early",
         ),
     ] {
-        assert_warning(&gateway, bundle(&upstream, layout), warning).await;
+        assert_warning(&gateway, layout_bundle(&upstream, layout), warning).await;
         assert_eq!(real_order(&gateway).await, expected, "{layout}");
     }
 }

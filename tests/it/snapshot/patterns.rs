@@ -1,8 +1,9 @@
 //! Regular expressions in paths, their precedence, trailing slashes and HEAD requests.
 
-use super::hosts::{offer, refuses, routed, send};
+use super::hosts::{offer, refuses, routed};
 use super::{Table, telling};
 use crate::client::ends;
+use dgate_tests::client::send_to_url;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Place;
 use serde_json::{Value, json};
@@ -59,7 +60,7 @@ async fn plugins_get_named_groups_as_parameters() {
         ("/u/ann", json!([["name", "ann"]])),
     ] {
         assert_eq!(
-            send(gateway.addr(), target, "").await.json()[1],
+            send_to_url(gateway.addr(), target, "").await.json()[1],
             params,
             "{target}"
         );

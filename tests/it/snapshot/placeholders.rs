@@ -1,8 +1,8 @@
 //! Placeholders in the texts of plugins and of `proxy.response_headers`: their values, escaping, errors and warnings.
 
 use super::Table;
-use super::hosts::{offer, refuses, send, send_http2};
-use dgate_tests::client::Reply;
+use super::hosts::{offer, refuses, send_http2};
+use dgate_tests::client::{Reply, send_to_url};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ fn filled(name: &str, mut config: Value) -> Value {
 async fn through(table: &Table, plugins: Value, request: &str, headers: &str) -> Reply {
     let route = json!({"paths": ["/users/{name}", "/files/{*path}", "/**"], "plugins": plugins});
     table.set(&json!({"r": route})).await;
-    send(table.gateway.addr(), request, headers).await
+    send_to_url(table.gateway.addr(), request, headers).await
 }
 
 #[tokio::test]
@@ -87,14 +87,14 @@ async fn scheme_host_and_port_are_those_that_the_client_asked_for() {
         ("X-Forwarded-Port: 8443\r\n", "https://any.test", "8443"),
     ] {
         let headers = format!("X-Forwarded-Proto: https\r\n{more}");
-        let answer = send(behind.addr(), "/", &headers).await;
+        let answer = send_to_url(behind.addr(), "/", &headers).await;
         assert_eq!(answer.header("x-url").unwrap(), format!("{origin}:{port}"));
         let seen = upstream.requests().pop().unwrap();
         assert_eq!(seen.header("x-forwarded-port"), Some(port));
-        let answer = send(direct.addr(), "/", &headers).await;
+        let answer = send_to_url(direct.addr(), "/", &headers).await;
         assert_eq!(answer.header("x-url"), Some("http://any.test:80"));
     }
-    let answer = send(direct.addr(), "[::1]:81/", "").await;
+    let answer = send_to_url(direct.addr(), "[::1]:81/", "").await;
     assert_eq!(answer.header("x-url"), Some("http://[::1]:81"));
 }
 
@@ -131,7 +131,9 @@ async fn the_consumer_is_known_after_the_authentication() {
     }]);
     let gateway = TestGateway::start(bundle);
     assert_eq!(
-        send(gateway.addr(), "/", "apikey: s3cret\r\n").await.status,
+        send_to_url(gateway.addr(), "/", "apikey: s3cret\r\n")
+            .await
+            .status,
         200
     );
     let seen = upstream.requests().pop().unwrap();
@@ -290,7 +292,7 @@ async fn responses_and_errors_have_the_values_from_before_any_change() {
     let gateway = TestGateway::configured(bundle, config);
     for (path, status) in [("/open", 200), ("/closed", 401), ("/none", 404)] {
         let cookie = format!("Cookie: a={status}\r\n");
-        let answer = send(gateway.addr(), &format!("{path}?q=x"), &cookie).await;
+        let answer = send_to_url(gateway.addr(), &format!("{path}?q=x"), &cookie).await;
         let value = format!("{status} x");
         assert_eq!(
             (answer.status, answer.header("x-proxy")),
@@ -319,8 +321,11 @@ async fn texts_stay_literal_without_the_setting() {
     ]);
     let config = json!({"proxy": {"response_headers": {"X-Proxy": text}}});
     let gateway = TestGateway::configured(bundle, config);
-    assert_eq!(send(gateway.addr(), "/mock/ann", "").await.text(), text);
-    let answer = send(gateway.addr(), "/ann", "").await;
+    assert_eq!(
+        send_to_url(gateway.addr(), "/mock/ann", "").await.text(),
+        text
+    );
+    let answer = send_to_url(gateway.addr(), "/ann", "").await;
     let seen = upstream.requests().pop().unwrap();
     let found = [
         answer.header("x-text"),

@@ -1,8 +1,7 @@
 //! The fields `ports` and `clients` of a route.
 
-use super::hosts::send;
 use dgate::{Body, DGate, Exchange, Pipeline, RouteMatch};
-use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, ask, poll_until, send_to_url};
 use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -109,7 +108,10 @@ async fn the_forwarded_address_chooses_the_route_for_each_request() {
     assert_eq!(report["other_routes"][0]["reason"], "client");
 
     let direct = TestGateway::start(json!({"namespaces": [{"name": "default"}], "routes": routes}));
-    assert_eq!(send(direct.addr(), "/", FROM_OFFICE).await.status, 401);
+    assert_eq!(
+        send_to_url(direct.addr(), "/", FROM_OFFICE).await.status,
+        401
+    );
 }
 
 #[tokio::test]
@@ -164,9 +166,9 @@ async fn other_clients_learn_nothing_of_a_route() {
         ("PUT /form", "", 308),
         ("OPTIONS /form/", preflight, 200),
     ] {
-        let reply = send(gateway.addr(), request, &format!("{FROM_OFFICE}{headers}")).await;
+        let reply = send_to_url(gateway.addr(), request, &format!("{FROM_OFFICE}{headers}")).await;
         assert_eq!(reply.status, status, "{request}");
-        let reply = send(gateway.addr(), request, &format!("{FROM_AWAY}{headers}")).await;
+        let reply = send_to_url(gateway.addr(), request, &format!("{FROM_AWAY}{headers}")).await;
         assert_eq!(reply.status, 404, "{request}");
     }
 }
@@ -181,10 +183,13 @@ async fn ambiguous_paths_are_checked_against_the_routes_of_their_client() {
             json!({"paths": ["/admin/**"], "clients": [OFFICE]})
         ),
     ]));
-    let reply = send(gateway.addr(), "/admin/a%2Fb", FROM_OFFICE).await;
+    let reply = send_to_url(gateway.addr(), "/admin/a%2Fb", FROM_OFFICE).await;
     assert_eq!(reply.text(), "office");
     for path in ["/admin%2Fx", "/admin;v=1/x"] {
-        assert_eq!(send(gateway.addr(), path, FROM_AWAY).await.status, 400);
+        assert_eq!(
+            send_to_url(gateway.addr(), path, FROM_AWAY).await.status,
+            400
+        );
     }
 }
 
@@ -201,7 +206,7 @@ async fn two_routes_share_no_stored_response() {
     ]);
     gateway.apply(bundle).await;
     for (client, fetched) in [(FROM_OFFICE, 1), (FROM_OFFICE, 1), (FROM_AWAY, 2)] {
-        assert_eq!(send(gateway.addr(), "/", client).await.status, 200);
+        assert_eq!(send_to_url(gateway.addr(), "/", client).await.status, 200);
         assert_eq!(upstream.requests().len(), fetched);
     }
 }
@@ -219,7 +224,10 @@ async fn a_shadow_copy_has_the_port_and_the_client_of_its_original() {
         .admin("POST", "/api/v1/rollout", Some(rollout))
         .await;
     assert_eq!(reply.status, 201, "{}", reply.text());
-    assert_eq!(send(gateway.addr(), "/", FROM_OFFICE).await.text(), "site");
+    assert_eq!(
+        send_to_url(gateway.addr(), "/", FROM_OFFICE).await.text(),
+        "site"
+    );
     poll_until(DEADLINE, "the copy", async || {
         upstream.requests().len() == 1
     })
@@ -239,7 +247,7 @@ async fn a_request_without_a_listener_has_no_port_and_no_client() {
         builder = builder.route_matching(matching, handler);
     }
     let gateway = TestGateway::serving(builder);
-    let reply = send(gateway.addr(), "/", "").await;
+    let reply = send_to_url(gateway.addr(), "/", "").await;
     assert_eq!(reply.header("x-route"), Some("local"));
     let request = http::Request::get("http://localhost:80/").body(Body::empty());
     let response = gateway.gateway().clone().oneshot(request.unwrap()).await;

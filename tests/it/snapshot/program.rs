@@ -1,11 +1,10 @@
-//! Routing in programs: `RouteMatch`, `UpstreamPathLayer`, and placeholders in stacks that are built by hand.
+//! Tests of routing in applications: `RouteMatch`, `UpstreamPathLayer`, and placeholders in manually built stacks.
 
 #![allow(
     deprecated,
     reason = "the layers that defer their handlers must keep working"
 )]
 
-use super::hosts::send;
 use dgate::layer::UpstreamPathLayer;
 use dgate::placeholder::{Escape, Template};
 use dgate::resource::TrailingSlash;
@@ -13,6 +12,7 @@ use dgate::{
     Body, BoxError, DGate, Exchange, Flow, ModuleLayer, Pipeline, Plugin, Request, Response,
     RouteMatch, Setup, Upstream, plugin,
 };
+use dgate_tests::client::send_to_url;
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use http::Method;
@@ -64,7 +64,7 @@ async fn conditions_mean_the_same_as_in_the_configuration() {
         ("other/app/", "app"),
         ("other/doc/", "doc"),
     ] {
-        let answer = send(gateway.addr(), request, "").await;
+        let answer = send_to_url(gateway.addr(), request, "").await;
         let found = match answer.status {
             200 => answer.text(),
             308 => answer.header("location").unwrap().to_owned(),
@@ -103,11 +103,16 @@ async fn the_layer_has_the_parameters_of_the_route() {
         ("/api/a%20b/c", "/v1/a%20b/c"),
     ] {
         assert_eq!(
-            send(gateway.addr(), target, "").await.json()["path"],
+            send_to_url(gateway.addr(), target, "").await.json()["path"],
             expected
         );
     }
-    assert_eq!(send(gateway.addr(), "/users/..%2Fx", "").await.status, 400);
+    assert_eq!(
+        send_to_url(gateway.addr(), "/users/..%2Fx", "")
+            .await
+            .status,
+        400
+    );
 }
 
 #[tokio::test]
@@ -179,7 +184,7 @@ async fn a_plugin_has_placeholders_in_a_bare_stack_a_program_and_a_configuration
             .loaded(loaded(bundle, json!({}))),
     ] {
         let gateway = TestGateway::serving(builder);
-        let answer = send(gateway.addr(), "a.test/u/7?x=1", "X-Team: red\r\n").await;
+        let answer = send_to_url(gateway.addr(), "a.test/u/7?x=1", "X-Team: red\r\n").await;
         assert_eq!(
             answer.header("x-stamp"),
             Some("a.test /u/7?x=1 red <7> <127.0.0.1>")

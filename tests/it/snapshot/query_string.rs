@@ -1,24 +1,22 @@
 //! The field `query_string` of a route.
 
 use crate::tables::responds;
+use dgate_tests::fixtures::{mock_route_at, with_fields};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
 /// A route that responds with its name.
-fn route(name: &str, mut conditions: Value) -> Value {
-    conditions["name"] = name.into();
-    conditions["paths"] = json!(["/"]);
-    conditions["plugins"] = json!([{"name": "mock", "config": {"body": name}}]);
-    conditions
+fn conditional_route(name: &str, conditions: Value) -> Value {
+    with_fields(mock_route_at(name, "/", name), &conditions)
 }
 
 #[tokio::test]
 async fn it_tests_the_whole_query_and_a_question_mark_stays_a_parameter() {
     let gateway = TestGateway::start(json!({"routes": [
-        route("any", json!({})),
-        route("empty", json!({"query_string": ""})),
-        route("encoded", json!({"query_string": "/^a=%20&b/"})),
-        route("parameter", json!({"query": {"?": "1"}})),
+        conditional_route("any", json!({})),
+        conditional_route("empty", json!({"query_string": ""})),
+        conditional_route("encoded", json!({"query_string": "/^a=%20&b/"})),
+        conditional_route("parameter", json!({"query": {"?": "1"}})),
     ]}));
     let rows = json!([
         ["GET /", 200, {"body": "empty"}],
@@ -30,7 +28,8 @@ async fn it_tests_the_whole_query_and_a_question_mark_stays_a_parameter() {
     responds(&gateway, rows).await;
 
     for (condition, expected) in [("/(/", "/routes/0/query_string"), ("", "the same requests")] {
-        let bundle = json!({"routes": [route("new", json!({"query_string": condition}))]});
+        let bundle =
+            json!({"routes": [conditional_route("new", json!({"query_string": condition}))]});
         let reply = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
         assert!(reply.text().contains(expected), "{}", reply.text());
     }

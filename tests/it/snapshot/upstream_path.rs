@@ -1,10 +1,12 @@
 //! `upstream_path`: the path that the upstream gets, who sees it, and its errors.
 
 use super::Table;
-use super::hosts::{refuses, send};
+use super::hosts::refuses;
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Response, Setup, plugin};
 use dgate_core::Body;
-use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
+use dgate_tests::client::send_to_url;
+use dgate_tests::fixtures::proxy_with;
+use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 
@@ -14,9 +16,11 @@ async fn rewrites(cases: Value) {
     let gateway = TestGateway::start(json!({}));
     for case in cases.as_array().unwrap() {
         let route = json!({"paths": case[0], "upstream_path": case[1]});
-        gateway.apply(bundle(upstream.url(), route)).await;
+        gateway
+            .apply(proxy_with(upstream.url(), json!({}), route))
+            .await;
         for (request, expected) in case[2].as_object().unwrap() {
-            let answer = send(gateway.addr(), request, "X-User: a b/c?d#e\r\n").await;
+            let answer = send_to_url(gateway.addr(), request, "X-User: a b/c?d#e\r\n").await;
             let found = match answer.status {
                 200 => answer.json()["path"].clone(),
                 status => status.into(),
@@ -24,15 +28,6 @@ async fn rewrites(cases: Value) {
             assert_eq!(found, *expected, "{request} with {}", case[1]);
         }
     }
-}
-
-/// A bundle with one route that has these fields and goes to `url`.
-fn bundle(url: String, mut route: Value) -> Value {
-    let mut bundle = proxy_to(url);
-    route["name"] = "all".into();
-    route["service"] = "svc".into();
-    bundle["routes"][0] = route;
-    bundle
 }
 
 #[tokio::test]
@@ -95,8 +90,10 @@ async fn the_path_of_the_endpoint_comes_first_with_one_slash() {
     let upstream = TestUpstream::echo();
     for base in ["/base", "/base/"] {
         let route = json!({"paths": ["/u/{id}"], "upstream_path": "/users/{id}"});
-        let gateway = TestGateway::start(bundle(upstream.url() + base, route));
-        let seen = send(gateway.addr(), "/u/7?next=//a", "").await.json();
+        let gateway = TestGateway::start(proxy_with(upstream.url() + base, json!({}), route));
+        let seen = send_to_url(gateway.addr(), "/u/7?next=//a", "")
+            .await
+            .json();
         assert_eq!(seen["path"], "/base/users/7?next=//a", "{base}");
     }
 }
@@ -126,8 +123,8 @@ async fn no_prefix_is_sent_and_redirects_keep_their_path() {
     let moved = "HTTP/1.1 302 Found\r\nLocation: /v2/login\r\nContent-Length: 0\r\n\r\n";
     let upstream = RawUpstream::answering(moved);
     let route = json!({"paths": ["/app/{*path}"], "upstream_path": "/v2/{*path}"});
-    let gateway = TestGateway::start(bundle(upstream.url(), route));
-    let answer = send(gateway.addr(), "/app/a", "").await;
+    let gateway = TestGateway::start(proxy_with(upstream.url(), json!({}), route));
+    let answer = send_to_url(gateway.addr(), "/app/a", "").await;
     assert_eq!(answer.header("location"), Some("/v2/login"));
     let head = String::from_utf8(upstream.received(0))
         .unwrap()
@@ -164,7 +161,7 @@ async fn modifiers_see_the_path_of_the_client_and_handlers_the_new_one() {
     let bundle = json!({"namespaces": [{"name": "default"}], "routes": [route]});
     let builder = DGate::builder().plugin::<Targets>();
     let gateway = TestGateway::serving(builder.loaded(loaded(bundle, json!({}))));
-    let answer = send(gateway.addr(), "/u/7?x=1", "").await;
+    let answer = send_to_url(gateway.addr(), "/u/7?x=1", "").await;
     assert_eq!(answer.text(), "/u/7?x=1 /users/7?x=1");
 }
 
@@ -172,13 +169,13 @@ async fn modifiers_see_the_path_of_the_client_and_handlers_the_new_one() {
 async fn fetch_upstream_sees_the_new_path() {
     let upstream = TestUpstream::echo();
     let route = json!({"paths": ["/u/{id}"], "upstream_path": "/users/{id}", "modules": ["m"]});
-    let mut bundle = bundle(upstream.url(), route);
+    let mut bundle = proxy_with(upstream.url(), json!({}), route);
     let source = r#"export function fetchUpstream(ctx) {
         ctx.request.headers.set("x-seen", new URL(ctx.request.url).pathname);
     }"#;
     bundle["modules"] = json!([{"name": "m", "type": "javascript", "source": source}]);
     let gateway = TestGateway::start(bundle);
-    send(gateway.addr(), "/u/7", "").await;
+    send_to_url(gateway.addr(), "/u/7", "").await;
     assert_eq!(upstream.requests()[0].header("x-seen"), Some("/users/7"));
 }
 

@@ -2,8 +2,8 @@
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
 use dgate_tests::disk::Disk;
-use dgate_tests::gateway::call;
-use dgate_tests::process::{PATIENCE, Place, Process, Reserved};
+use dgate_tests::fixtures::{mock_route_at, route_bundle};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process, Reserved};
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::path::Path;
@@ -27,20 +27,9 @@ fn storage_on(disk: &Disk) -> Value {
     json!({"path": disk.path().join("data")})
 }
 
-async fn ask(process: &Process, method: &str, path: &str, body: Option<Value>) -> Reply {
-    call(
-        process.admin_addr(),
-        method,
-        &format!("/api/v1/{path}"),
-        &[],
-        body,
-    )
-    .await
-}
-
 /// Repeats a request until it succeeds. Elections, and the removal of deleted documents, take a moment.
 async fn insist(process: &Process, method: &str, path: &str, body: Option<Value>) {
-    let succeeds = async || ask(process, method, path, body.clone()).await.status < 300;
+    let succeeds = async || process.call_api(method, path, body.clone()).await.status < 300;
     poll_until(4 * DEADLINE, &format!("{method} {path}"), succeeds).await;
 }
 
@@ -52,23 +41,23 @@ async fn ask_across_elections(
     body: Option<Value>,
 ) -> Reply {
     for _ in 0..5 {
-        let reply = ask(process, method, path, body.clone()).await;
+        let reply = process.call_api(method, path, body.clone()).await;
         if reply.status != 503 {
             return reply;
         }
         insist(process, "GET", "namespace?consistent=true", None).await;
     }
-    ask(process, method, path, body).await
+    process.call_api(method, path, body).await
 }
 
 async fn put(process: &Process, path: &str, data: Value) -> Reply {
-    ask(
-        process,
-        "PUT",
-        &format!("document/default/{path}"),
-        Some(json!({"data": data})),
-    )
-    .await
+    process
+        .call_api(
+            "PUT",
+            &format!("document/default/{path}"),
+            Some(json!({"data": data})),
+        )
+        .await
 }
 
 /// Creates the collections `sessions` and `kept`, and a document in the second one.
@@ -148,7 +137,9 @@ async fn accepts_documents(process: &Process, id: &str) {
         Some(body),
     )
     .await;
-    let kept = ask(process, "GET", "document/default/kept/counter", None).await;
+    let kept = process
+        .call_api("GET", "document/default/kept/counter", None)
+        .await;
     assert_eq!(kept.json()["data"], 7);
 }
 
@@ -161,7 +152,7 @@ async fn metric(process: &Process, name: &str) -> f64 {
 
 fn stop(mut process: Process) -> Place {
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     process.kill()
 }
 
@@ -211,14 +202,15 @@ async fn deleting_single_documents_empties_the_volume() {
     let count = fill(&process, 10 * LARGE).await;
     // The configuration can still be changed.
     assert_eq!(
-        ask(&process, "PUT", "namespace/other", Some(json!({})))
+        process
+            .call_api("PUT", "namespace/other", Some(json!({})))
             .await
             .status,
         201
     );
     for number in 0..count {
         let path = format!("document/default/sessions/{}", id(number));
-        let reply = ask(&process, "DELETE", &path, None).await;
+        let reply = process.call_api("DELETE", &path, None).await;
         assert!(reply.status < 300, "{}", reply.text());
     }
     accepts_sessions_again(&process, count, 10 * LARGE).await;
@@ -275,18 +267,19 @@ async fn compact_works_on_a_volume_without_a_free_byte() {
     for number in 0..count {
         let path = format!("document/default/sessions/{}", id(number));
         let wanted = if number < count / 2 { 200 } else { 404 };
-        assert_eq!(ask(&process, "GET", &path, None).await.status, wanted);
+        assert_eq!(process.call_api("GET", &path, None).await.status, wanted);
     }
 }
 
-fn route(body: &str) -> Value {
-    let mock = json!({"name": "mock", "config": {"body": body}});
-    json!({"routes": [{"name": "all", "paths": ["/**"], "plugins": [mock]}]})
-}
-
 async fn start_rollout(process: &Process) {
-    insist(process, "POST", "apply", Some(route("right"))).await;
-    let rollout = json!({"changes": route("wrong"), "steps": ["50%"], "sticky": "none"});
+    insist(
+        process,
+        "POST",
+        "apply",
+        Some(route_bundle(mock_route_at("all", "/**", "right"))),
+    )
+    .await;
+    let rollout = json!({"changes": route_bundle(mock_route_at("all", "/**", "wrong")), "steps": ["50%"], "sticky": "none"});
     insist(process, "POST", "rollout", Some(rollout)).await;
 }
 
@@ -316,7 +309,8 @@ async fn aborts_and_deletes_after_another_program_has_filled_the_disk() {
         }
         assert_eq!(put(&process, "kept/new", json!(1)).await.status, 507);
         assert_eq!(
-            ask(&process, "PUT", "namespace/new", Some(json!({})))
+            process
+                .call_api("PUT", "namespace/new", Some(json!({})))
                 .await
                 .status,
             507
@@ -325,13 +319,14 @@ async fn aborts_and_deletes_after_another_program_has_filled_the_disk() {
             ("POST", "rollout/1/abort"),
             ("DELETE", "document/default/kept/counter"),
         ] {
-            let reply = ask(&process, method, path, None).await;
+            let reply = process.call_api(method, path, None).await;
             assert!(reply.status < 300, "{path}: {}", reply.text());
         }
         let process = process.kill().serve(&[]);
         serves_no_candidate(&process).await;
         assert_eq!(
-            ask(&process, "GET", "document/default/kept/counter", None)
+            process
+                .call_api("GET", "document/default/kept/counter", None)
                 .await
                 .status,
             404
@@ -354,7 +349,7 @@ async fn the_quota_refuses_only_new_and_growing_documents() {
     let batch = BATCH_BYTES / LARGE;
     for first in (written..(17 << 20) / LARGE).step_by(batch) {
         let documents = sessions(first..first + batch, LARGE);
-        let reply = ask(&process, "POST", "apply", Some(documents)).await;
+        let reply = process.call_api("POST", "apply", Some(documents)).await;
         assert_eq!(reply.status, 200, "{}", reply.text());
     }
 
@@ -372,7 +367,12 @@ async fn the_quota_refuses_only_new_and_growing_documents() {
     }
     assert_eq!(put(&process, "kept/counter", json!(7)).await.status, 200);
     assert_eq!(
-        ask(&process, "POST", "apply", Some(route("hi")))
+        process
+            .call_api(
+                "POST",
+                "apply",
+                Some(route_bundle(mock_route_at("all", "/**", "hi")))
+            )
             .await
             .status,
         200
@@ -413,7 +413,7 @@ async fn cluster_on(disks: &[Disk; 3], ports: &[Reserved; 3]) -> Vec<Process> {
         nodes.push(place(storage_on(disk), Some(cluster)).serve(&[]));
     }
     let has_formed = async || {
-        let status = ask(&nodes[0], "GET", "cluster", None).await.text();
+        let status = nodes[0].call_api("GET", "cluster", None).await.text();
         status.matches(r#""role":"follower""#).count() >= 2
     };
     poll_until(4 * DEADLINE, "three voters", has_formed).await;
@@ -455,7 +455,7 @@ async fn a_cluster_aborts_after_another_program_has_filled_all_its_disks() {
     for node in &nodes {
         assert_eq!(put(node, "kept/new", json!(1)).await.status, 507);
         assert_eq!(
-            ask(node, "PUT", "namespace/new", Some(json!({})))
+            node.call_api("PUT", "namespace/new", Some(json!({})))
                 .await
                 .status,
             507

@@ -1,4 +1,4 @@
-//! What a start reads, and what it repairs: after a clean shutdown, after a crash, and without its table of pages.
+//! Tests of what the store reads and repairs at startup: after a clean shutdown, after a crash, and without its page table.
 
 use super::{PATIENCE, open};
 use dgate::store::{Batch, SledStore, Store, StoreError};
@@ -79,7 +79,7 @@ fn a_lost_table_does_not_hide_a_damaged_log() {
     assert!(matches!(opened, Err(StoreError::Damaged { .. })));
 }
 
-/// Changes every copy of a value as a failing disk does, which leaves the time of the file as it is.
+/// Corrupts every copy of a value without changing the file's modification time, like a failing disk.
 fn rot(storage: &Path, number: usize) {
     let path = storage.join("state/db");
     let log = File::options().write(true).open(&path).unwrap();

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-pub use reply::{Broken, Cause, Reply};
+pub use reply::{Cause, Reply, ResponseError};
 use reply::{Parsed, head, lossy, response};
 
 /// The default timeout. It is much longer than a busy machine with two cores needs, and much shorter than the limit of
@@ -46,7 +46,7 @@ pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
     let _ = conn.try_send(request).await;
     match conn.try_response_to(method_of(request)).await {
         Ok(reply) => reply.raw,
-        Err(Broken {
+        Err(ResponseError {
             cause: Cause::Deadline,
             raw,
             ..
@@ -78,6 +78,40 @@ pub async fn get(addr: SocketAddr, path: &str) -> Reply {
         format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"),
     )
     .await
+}
+
+/// Sends a request without a body. `headers` must include `Host`, and each line must end with CRLF.
+pub async fn send_head(addr: SocketAddr, method: &str, target: &str, headers: &str) -> Reply {
+    ask(addr, format!("{method} {target} HTTP/1.1\r\n{headers}\r\n")).await
+}
+
+/// Sends a request such as `POST a.test/x?y`. The default method is GET, and the default host is `any.test`. Each line in `headers` must end with CRLF.
+pub async fn send_to_url(addr: SocketAddr, request: &str, headers: &str) -> Reply {
+    let (method, url) = request.split_once(' ').unwrap_or(("GET", request));
+    let (host, target) = url.split_at(url.find('/').expect("the URL has a path"));
+    let host = if host.is_empty() { "any.test" } else { host };
+    send_head(addr, method, target, &format!("Host: {host}\r\n{headers}")).await
+}
+
+/// Sends a request such as `GET /a\nAccept: */*`, in which a body can follow an empty line. `base_headers` precede the request's own headers, and each must end with CRLF.
+pub async fn send_lines(addr: SocketAddr, base_headers: &str, request: &str) -> Reply {
+    let (head, body) = request.split_once("\n\n").unwrap_or((request, ""));
+    let mut lines = head.lines();
+    let request_line = lines.next().expect("the request has a method and a target");
+    let mut raw = format!("{request_line} HTTP/1.1\r\n{base_headers}");
+    if !body.is_empty() {
+        raw += &format!("Content-Length: {}\r\n", body.len());
+    }
+    raw.extend(lines.flat_map(|line| [line, "\r\n"]));
+    ask(addr, raw + "\r\n" + body).await
+}
+
+/// Sends a GET request and returns its connection without waiting for the response.
+pub async fn start_get(addr: SocketAddr, path: &str) -> Conn {
+    let mut conn = Conn::open(addr).await;
+    conn.send(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"))
+        .await;
+    conn
 }
 
 /// Calls `done` until it returns true, at intervals that grow from 5 to 50 ms.
@@ -186,12 +220,12 @@ impl Conn {
     }
 
     /// Like [`read_response`](Self::read_response), but returns errors.
-    pub async fn try_response(&mut self) -> Result<Reply, Broken> {
+    pub async fn try_response(&mut self) -> Result<Reply, ResponseError> {
         self.try_response_to("GET").await
     }
 
     /// Like [`read_response_to`](Self::read_response_to), but returns errors.
-    pub async fn try_response_to(&mut self, method: &str) -> Result<Reply, Broken> {
+    pub async fn try_response_to(&mut self, method: &str) -> Result<Reply, ResponseError> {
         self.try_until(|bytes, ended| response(bytes, method, ended))
             .await
     }
@@ -232,7 +266,7 @@ impl Conn {
     /// If the peer does not close in time.
     pub async fn read_to_close(&mut self) -> Vec<u8> {
         match self.try_until(|_, _| Ok(None)).await {
-            Err(Broken {
+            Err(ResponseError {
                 cause: Cause::Closed | Cause::Reset,
                 raw,
                 ..
@@ -243,7 +277,7 @@ impl Conn {
     }
 
     /// Reads until `parse` returns a result for the bytes. `parse` also gets whether the connection has ended.
-    async fn try_until<P>(&mut self, mut parse: P) -> Result<Reply, Broken>
+    async fn try_until<P>(&mut self, mut parse: P) -> Result<Reply, ResponseError>
     where
         P: FnMut(&[u8], bool) -> Parsed<Reply>,
     {
@@ -259,7 +293,7 @@ impl Conn {
                 Err(why) => ended = Some(Cause::Malformed(why)),
             }
             if let Some(cause) = ended {
-                return Err(Broken {
+                return Err(ResponseError {
                     cause,
                     raw: std::mem::take(&mut self.buffer),
                 });

@@ -1,4 +1,4 @@
-//! A strict HTTP/1.1 response parser (RFC 9112). It produces a [`Reply`], or a [`Broken`] for a malformed or incomplete response.
+//! A strict HTTP/1.1 response parser (RFC 9112). It produces a [`Reply`], or a [`ResponseError`] for a malformed or incomplete response.
 
 use std::fmt;
 
@@ -54,21 +54,21 @@ impl Reply {
 /// A malformed or incomplete response.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Broken {
+pub struct ResponseError {
     /// The reason.
     pub cause: Cause,
     /// The received bytes.
     pub raw: Vec<u8>,
 }
 
-impl Broken {
+impl ResponseError {
     /// Returns the first response head if it was received completely. It may belong to an interim response.
     pub fn head(&self) -> Option<Reply> {
         head(&self.raw).ok().flatten().map(|(reply, _)| reply)
     }
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for ResponseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = &self.raw[..self.raw.len().min(2000)];
         write!(
@@ -81,7 +81,7 @@ impl fmt::Display for Broken {
     }
 }
 
-/// The cause of a [`Broken`].
+/// The cause of a [`ResponseError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn reads_the_body_by_its_framing() {
-        for (answer, method, body) in [
+        for (raw_response, method, body) in [
             (
                 "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhixx",
                 "GET",
@@ -267,7 +267,11 @@ mod tests {
             ("HTTP/1.1 101 Switching Protocols\r\n\r\nraw", "GET", ""),
             ("HTTP/1.1 200 OK\r\n\r\nraw", "CONNECT", ""),
         ] {
-            assert_eq!(parsed(answer, method).text(), body, "{answer:?}");
+            assert_eq!(
+                parsed(raw_response, method).text(),
+                body,
+                "{raw_response:?}"
+            );
         }
     }
 
@@ -284,7 +288,7 @@ mod tests {
 
     #[test]
     fn rejects_malformed_responses() {
-        for answer in [
+        for raw_response in [
             "HTTP/1.0 200 OK\r\n\r\n",
             "HTTP/1.1 2000 OK\r\n\r\n",
             "HTTP/1.1 20x OK\r\n\r\n",
@@ -299,8 +303,8 @@ mod tests {
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nhi\r\n0\r\n\r\n",
         ] {
             assert!(
-                response(answer.as_bytes(), "GET", true).is_err(),
-                "{answer:?}"
+                response(raw_response.as_bytes(), "GET", true).is_err(),
+                "{raw_response:?}"
             );
         }
     }

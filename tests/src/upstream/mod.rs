@@ -40,7 +40,7 @@ pub use raw::{RawConn, RawUpstream};
 
 /// An HTTP server on a free loopback port, for HTTP/1.1 and HTTP/2 with prior knowledge. It stops on drop.
 pub struct TestUpstream {
-    origin: Origin,
+    origin: ServerThread,
     log: Arc<Mutex<Log>>,
 }
 
@@ -55,7 +55,7 @@ impl TestUpstream {
     pub fn named(server: &str) -> Self {
         let server = server.to_owned();
         Self::with(move |req| {
-            let response = echo_of(&server, &req);
+            let response = echo_response(&server, &req);
             async move { response }
         })
     }
@@ -67,30 +67,30 @@ impl TestUpstream {
     pub fn echo_at(addr: SocketAddr) -> Self {
         Self::start(
             addr,
-            Arc::new(|req| Box::pin(async move { echo_of("echo", &req) })),
+            Arc::new(|req| Box::pin(async move { echo_response("echo", &req) })),
         )
     }
 
-    /// Responds with the result of `answer`, which is called after the whole request body was read. Response bodies may
+    /// Responds with the result of `responder`, which is called after the whole request body was read. Response bodies may
     /// stream (`Body::from_stream`, `Body::new`). It must not block the thread, because all connections share it.
-    pub fn with<F, Fut, B>(answer: F) -> Self
+    pub fn with<F, Fut, B>(responder: F) -> Self
     where
         F: Fn(RecordedRequest) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Response<B>> + Send + 'static,
         B: Into<Body>,
     {
-        let answer: Answer = Arc::new(move |req| {
-            let response = answer(req);
+        let responder: Responder = Arc::new(move |req| {
+            let response = responder(req);
             Box::pin(async move { response.await.map(Into::into) })
         });
-        Self::start(FREE_PORT, answer)
+        Self::start(FREE_PORT, responder)
     }
 
-    fn start(addr: SocketAddr, answer: Answer) -> Self {
+    fn start(addr: SocketAddr, responder: Responder) -> Self {
         let log = Arc::new(Mutex::new(Log::default()));
-        let origin = Origin::start(addr, {
+        let origin = ServerThread::start(addr, {
             let log = log.clone();
-            move |listener| serve(listener, answer, log)
+            move |listener| serve(listener, responder, log)
         });
         Self { origin, log }
     }
@@ -187,8 +187,8 @@ impl Default for ClosedPort {
     }
 }
 
-type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
-type Answer = Arc<dyn Fn(RecordedRequest) -> Answering + Send + Sync>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+type Responder = Arc<dyn Fn(RecordedRequest) -> ResponseFuture + Send + Sync>;
 
 const FREE_PORT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
@@ -199,19 +199,19 @@ struct Log {
     connections: usize,
 }
 
-async fn serve(listener: TcpListener, answer: Answer, log: Arc<Mutex<Log>>) {
+async fn serve(listener: TcpListener, responder: Responder, log: Arc<Mutex<Log>>) {
     while let Ok((stream, _)) = listener.accept().await {
         let connection = {
             let mut log = locked(&log);
             log.connections += 1;
             log.connections - 1
         };
-        let answer = answer.clone();
+        let responder = responder.clone();
         let log = log.clone();
         tokio::spawn(async move {
             let _ = stream.set_nodelay(true);
             let service = service_fn(|req: Request<Incoming>| {
-                let answer = answer.clone();
+                let responder = responder.clone();
                 let log = log.clone();
                 async move {
                     // In a task, because hyper drops the service when the connection fails, and incomplete requests
@@ -222,7 +222,7 @@ async fn serve(listener: TcpListener, answer: Answer, log: Arc<Mutex<Log>>) {
                     if !recorded.complete {
                         return Err(std::io::Error::other("the request is incomplete"));
                     }
-                    Ok(answer(recorded).await)
+                    Ok(responder(recorded).await)
                 }
             });
             // Many tests expect connection errors here.
@@ -257,14 +257,14 @@ async fn read(req: Request<Incoming>, connection: usize) -> RecordedRequest {
     }
 }
 
-fn echo_of(server: &str, req: &RecordedRequest) -> Response<Body> {
+fn echo_response(server: &str, req: &RecordedRequest) -> Response<Body> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let headers: Vec<[String; 2]> = req
         .headers
         .iter()
         .map(|(name, value)| [name.to_string(), text(value.as_bytes())])
         .collect();
-    let seen = serde_json::json!({
+    let echo = serde_json::json!({
         "server": server,
         "version": format!("{:?}", req.version),
         "method": req.method.as_str(),
@@ -272,7 +272,7 @@ fn echo_of(server: &str, req: &RecordedRequest) -> Response<Body> {
         "headers": headers,
         "body": text(&req.body),
     });
-    let mut response = Response::new(Body::from(seen.to_string()));
+    let mut response = Response::new(Body::from(echo.to_string()));
     let json = http::HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
@@ -285,13 +285,13 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A listener with its own thread and runtime. Dropping it stops the thread and closes all connections.
-struct Origin {
+struct ServerThread {
     addr: SocketAddr,
     stop: Option<oneshot::Sender<Infallible>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Origin {
+impl ServerThread {
     fn start<F, Fut>(addr: SocketAddr, serve: F) -> Self
     where
         F: FnOnce(TcpListener) -> Fut + Send + 'static,
@@ -333,7 +333,7 @@ impl Origin {
     }
 }
 
-impl Drop for Origin {
+impl Drop for ServerThread {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
@@ -354,14 +354,14 @@ mod tests {
     async fn echoes_and_records_a_request() {
         let upstream = TestUpstream::named("a");
         let request = "POST /p?q=1 HTTP/1.1\r\nHost: h\r\nX-Two: 1\r\nx-two: 2\r\nContent-Length: 4\r\n\r\nbody";
-        let seen = client::ask(upstream.addr(), request).await.json();
-        assert_eq!(seen["server"], "a");
-        assert_eq!(seen["version"], "HTTP/1.1");
-        assert_eq!(seen["method"], "POST");
-        assert_eq!(seen["path"], "/p?q=1");
-        assert_eq!(seen["body"], "body");
-        assert_eq!(seen["headers"][1], serde_json::json!(["x-two", "1"]));
-        assert_eq!(seen["headers"][2], serde_json::json!(["x-two", "2"]));
+        let echo = client::ask(upstream.addr(), request).await.json();
+        assert_eq!(echo["server"], "a");
+        assert_eq!(echo["version"], "HTTP/1.1");
+        assert_eq!(echo["method"], "POST");
+        assert_eq!(echo["path"], "/p?q=1");
+        assert_eq!(echo["body"], "body");
+        assert_eq!(echo["headers"][1], serde_json::json!(["x-two", "1"]));
+        assert_eq!(echo["headers"][2], serde_json::json!(["x-two", "2"]));
         let requests = upstream.requests();
         assert_eq!(requests.len(), 1);
         assert_eq!(requests[0].header("host"), Some("h"));

@@ -30,11 +30,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{FREE_PORT, Origin, locked};
+use super::{FREE_PORT, ServerThread, locked};
 
 /// Runs a script for each connection to a free loopback port. Dropping it closes all connections.
 pub struct RawUpstream {
-    origin: Origin,
+    origin: ServerThread,
     log: Arc<Mutex<Vec<Record>>>,
 }
 
@@ -55,7 +55,7 @@ impl RawUpstream {
     /// Not generic, so that the thread, runtime and task code is compiled once for all scripts.
     fn start_boxed(script: Box<dyn Fn(RawConn) -> RunningScript + Send>) -> Self {
         let log = Arc::new(Mutex::new(Vec::<Record>::new()));
-        let origin = Origin::start(FREE_PORT, {
+        let origin = ServerThread::start(FREE_PORT, {
             let log = log.clone();
             async move |listener: tokio::net::TcpListener| {
                 while let Ok((stream, _)) = listener.accept().await {
@@ -84,13 +84,13 @@ impl RawUpstream {
     }
 
     /// Reads one request head, sends a fixed response, and closes the connection.
-    pub fn answering(answer: impl Into<Vec<u8>>) -> Self {
-        let answer: Arc<[u8]> = answer.into().into();
+    pub fn answering(response: impl Into<Vec<u8>>) -> Self {
+        let response: Arc<[u8]> = response.into().into();
         Self::start(move |mut conn| {
-            let answer = answer.clone();
+            let response = response.clone();
             async move {
                 conn.read_head().await?;
-                conn.write(answer).await?;
+                conn.write(response).await?;
                 conn.close().await
             }
         })
@@ -250,7 +250,7 @@ struct Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{self, Broken, Cause, Conn, poll_until};
+    use crate::client::{self, Cause, Conn, ResponseError, poll_until};
 
     const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
 
@@ -290,7 +290,7 @@ mod tests {
             .await
             .within(Duration::from_millis(50));
         conn.send(GET).await;
-        let Broken { cause, raw, .. } = conn.try_response().await.expect_err("no answer");
+        let ResponseError { cause, raw, .. } = conn.try_response().await.expect_err("no answer");
         assert_eq!((cause, raw.len()), (Cause::Deadline, 0));
         poll_until(client::DEADLINE, "the request", async || {
             upstream.received(0) == GET.as_bytes()

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use dgate_tests::client::{DEADLINE, Reply};
+use dgate_tests::fixtures::route;
 use dgate_tests::gateway::call;
-use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use serde_json::{Value, json};
 
 use crate::client::{client, does, ends, fails, json_of};
@@ -166,18 +167,17 @@ fn service(namespace: &str, name: &str, tag: &str) -> Value {
     json!({"namespace": namespace, "name": name, "urls": ["http://a"], "tags": [tag]})
 }
 
-fn route(name: &str, service: &str) -> Value {
-    json!({"namespace": "shop", "name": name, "paths": [format!("/{name}")], "service": service})
-}
-
 #[tokio::test]
 async fn undo_reverts_creations_updates_and_deletions_and_keeps_later_changes() {
     let site = Site::start();
-    site.post("apply", json!({"routes": [route("old", "api")]}))
-        .await;
+    site.post(
+        "apply",
+        json!({"routes": [route("old", json!({"namespace": "shop", "service": "api"}))]}),
+    )
+    .await;
     let before = site.read(OPS, "export?namespace=shop").await;
     let services = [service("shop", "api", "bad"), service("shop", "new", "bad")];
-    let bad = json!({"services": services, "routes": [route("new", "new")]});
+    let bad = json!({"services": services, "routes": [route("new", json!({"namespace": "shop", "service": "new"}))]});
     site.post("apply?prune=true", bad).await;
     site.tag("blog", "theirs").await;
 
@@ -225,8 +225,11 @@ async fn undo_breaks_no_references_and_deletes_no_documents() {
         json!({"collections": [{"namespace": "shop", "name": "carts"}]}),
     )
     .await;
-    site.post("apply", json!({"routes": [route("later", "new")]}))
-        .await;
+    site.post(
+        "apply",
+        json!({"routes": [route("later", json!({"namespace": "shop", "service": "new"}))]}),
+    )
+    .await;
     ok(site
         .ask(
             OPS,

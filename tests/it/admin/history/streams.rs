@@ -71,7 +71,7 @@ async fn followers_are_limited_and_do_not_hold_up_a_shutdown() {
     dgate_tests::client::poll_until(DEADLINE, "a free place", is_free).await;
     site.0.signal("TERM");
     assert_eq!(all[0].next(), None);
-    assert_eq!(site.0.wait(PATIENCE), Some(0));
+    assert_eq!(site.0.wait(PROCESS_TIMEOUT), Some(0));
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use super::{Gateway, URL, changes, listed};
 use dgate_tests::client::get;
+use dgate_tests::fixtures::route_to;
 use dgate_tests::gateway::call;
 use serde_json::{Value, json};
 
@@ -9,10 +10,6 @@ const CHANGES: &str = "owner=k8s&part=changes";
 
 fn service(name: &str) -> Value {
     json!({"name": name, "urls": [URL]})
-}
-
-fn route(name: &str, service: &str) -> Value {
-    json!({"name": name, "paths": [format!("/{name}")], "service": service})
 }
 
 /// A bundle that deletes resources such as `route old`.
@@ -43,11 +40,11 @@ async fn only_listed_resources_of_the_owner_are_deleted() {
     let all = json!({
         "secrets": [{"name": "token", "data": "a"}],
         "services": [service("a"), service("b"), service("shared")],
-        "routes": [route("a", "a"), route("b", "b")],
+        "routes": [route_to("a", "a"), route_to("b", "b")],
     });
     gateway.apply(CHANGES, &all).await;
     gateway
-        .put("route/default/manual", route("manual", "shared"))
+        .put("route/default/manual", route_to("manual", "shared"))
         .await;
     let foreign = json!({"services": [service("foreign")]});
     let revision = gateway.apply("owner=other", &foreign).await["revision"].take();
@@ -65,7 +62,7 @@ async fn only_listed_resources_of_the_owner_are_deleted() {
         "service foreign",
         "route manual",
     ]);
-    bundle["routes"] = json!([route("c", "b")]);
+    bundle["routes"] = json!([route_to("c", "b")]);
     for bundle in [&bundle, &json!({})] {
         let outdated = format!("{CHANGES}&expected_revision=1");
         gateway.refuse(&outdated, bundle, "revision_mismatch").await;
@@ -96,7 +93,7 @@ async fn only_listed_resources_of_the_owner_are_deleted() {
 async fn the_newest_revision_is_the_same_with_and_without_a_filter() {
     let gateway = Gateway::new();
     for name in ["a", "b"] {
-        let bundle = json!({"services": [service(name)], "routes": [route(name, name)]});
+        let bundle = json!({"services": [service(name)], "routes": [route_to(name, name)]});
         gateway
             .apply(&format!("{CHANGES}&message=%22{name}"), &bundle)
             .await;
@@ -182,13 +179,13 @@ async fn a_refusal_points_to_the_item_that_causes_it() {
     let secret = json!({"name": "mock", "config": {"body": "${secret:missing}"}});
     let mut cases = vec![
         ("invalid", "routes", json!({"name": "x", "paths": 1})),
-        ("invalid", "routes", route("x", "missing")),
+        ("invalid", "routes", route_to("x", "missing")),
         (
             "invalid",
             "routes",
             json!({"name": "x", "paths": ["/"], "plugins": [secret]}),
         ),
-        ("owned", "routes", route("m", "own")),
+        ("owned", "routes", route_to("m", "own")),
         ("invalid", "modules", module("x", "export {")),
         ("invalid", "modules", module("x", "throw new Error('no');")),
         (
@@ -230,7 +227,7 @@ async fn a_refusal_points_to_the_item_that_causes_it() {
     }
     for (code, kind, item) in cases {
         let mut bundle = json!({
-            "routes": [route("good", "good")],
+            "routes": [route_to("good", "good")],
             "services": [service("good")],
             "modules": [module("good", hook)],
             "domains": [{"name": "good", "patterns": ["good.test"]}],
@@ -248,6 +245,6 @@ async fn a_refusal_points_to_the_item_that_causes_it() {
         gateway.refusal(CHANGES, &needed).await,
         "invalid /x-delete/0"
     );
-    let taken = json!({"routes": [route("m", "own")]});
+    let taken = json!({"routes": [route_to("m", "own")]});
     assert_eq!(gateway.refusal("owner=new", &taken).await, "owned");
 }

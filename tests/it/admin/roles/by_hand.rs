@@ -2,24 +2,20 @@
 
 use super::*;
 use crate::client::{client, does, ends, json_of};
+use dgate_tests::fixtures::{route, with_fields};
 use dgate_tests::process::Place;
 
 const RUN: [&str; 4] = ["-f", "web.json", "--owner", "web"];
 const FIX: [&str; 5] = ["plugin", "add", "route", "shop/export", "key-auth"];
 
-fn route(fields: Value) -> Value {
-    let mut route =
-        json!({"namespace": "shop", "name": "export", "paths": ["/export"], "modules": ["app"]});
-    route
-        .as_object_mut()
-        .unwrap()
-        .extend(fields.as_object().unwrap().clone());
-    route
+fn export_route(fields: Value) -> Value {
+    let defaults = route("export", json!({"namespace": "shop", "modules": ["app"]}));
+    with_fields(defaults, &fields)
 }
 
 fn files(route_fields: Value, key: &str) -> Value {
     let consumer = json!({"namespace": "shop", "name": "ann", "credentials": [{"key": key}]});
-    json!({"routes": [route(route_fields)], "consumers": [consumer]})
+    json!({"routes": [export_route(route_fields)], "consumers": [consumer]})
 }
 
 fn first_files() -> Value {
@@ -113,7 +109,7 @@ fn each_fix_is_named_among_other_changes_after_a_restart_and_without_its_revisio
 async fn an_unchanged_resource_and_an_adopted_fix_are_not_reported() {
     let teams = Teams::after_a_run(json!({}));
     let saved = teams
-        .allowed("ops", "PUT route/shop/export", route(json!({})))
+        .allowed("ops", "PUT route/shop/export", export_route(json!({})))
         .await;
     assert!(!saved.contains("warnings"), "{saved}");
     teams.by_hand(&FIX);
@@ -165,7 +161,7 @@ fn a_deletion_by_hand_is_warned_of_and_named_but_not_one_of_the_owner() {
 #[tokio::test]
 async fn each_way_to_write_warns_of_the_owner() {
     let teams = Teams::after_a_run(json!({}));
-    let tagged = |tag: &str| route(json!({"tags": [tag]}));
+    let tagged = |tag: &str| export_route(json!({"tags": [tag]}));
     for (request, body) in [
         ("PUT route/shop/export", tagged("put")),
         ("PATCH route/shop/export", json!({"tags": ["patch"]})),
@@ -204,7 +200,7 @@ async fn the_configuration_file_and_a_controller_are_owners_like_others() {
     assert!(reload.contains(r#""author":"ops""#), "{reload}");
 
     teams.by_hand(&FIX);
-    let part = json!({"routes": [route(json!({}))]});
+    let part = json!({"routes": [export_route(json!({}))]});
     let run = teams
         .allowed("shop", "POST apply?owner=web&part=changes", part)
         .await;

@@ -3,7 +3,7 @@
 use super::{Teams, config, key, keys};
 use data_encoding::BASE64URL_NOPAD;
 use dgate_tests::client::{Conn, DEADLINE, Reply, ask, poll_until};
-use dgate_tests::process::{Done, Place, Process};
+use dgate_tests::process::{CommandOutput, Place, Process};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ fn jwt(url: &str) -> Value {
     json!({"name": "jwt", "config": {"jwks_uri": url, "issuer": "us"}})
 }
 
-async fn logs_at(admin: SocketAddr, args: &[&str]) -> Done {
+async fn logs_at(admin: SocketAddr, args: &[&str]) -> CommandOutput {
     let place = Place::new()
         .variable("DGATE_ADMIN_API", &format!("http://{admin}"))
         .variable("DGATE_ADMIN_KEY", &key("ops"));
@@ -70,7 +70,7 @@ impl Teams {
         self.read(who, "logs").await
     }
 
-    async fn logs(&self, args: &[&str]) -> Done {
+    async fn logs(&self, args: &[&str]) -> CommandOutput {
         logs_at(self.0.admin_addr(), args).await
     }
 

@@ -5,7 +5,7 @@ use super::*;
 const CONSUMER: &str = "consumer/default/ann";
 const CREDENTIALS: &str = "consumer/default/ann/credential";
 
-fn bundle() -> Value {
+fn credentials_bundle() -> Value {
     json!({
         "consumers": [{"name": "ann", "credentials": [
             {"key": "the-leaked-key-of-ann"},
@@ -18,7 +18,7 @@ fn bundle() -> Value {
 }
 
 async fn ids(gateway: &Process) -> Vec<String> {
-    let page = send(gateway, "GET", CREDENTIALS, Value::Null).await;
+    let page = admin_ok(gateway, "GET", CREDENTIALS, Value::Null).await;
     let items = page["items"].as_array().unwrap().iter();
     items
         .map(|item| item["id"].as_str().unwrap().to_owned())
@@ -28,7 +28,7 @@ async fn ids(gateway: &Process) -> Vec<String> {
 async fn revoke_all(gateway: &Process) -> Vec<String> {
     let revoked = ids(gateway).await;
     for id in &revoked {
-        send(
+        admin_ok(
             gateway,
             "DELETE",
             &format!("{CREDENTIALS}/{id}"),
@@ -56,11 +56,11 @@ fn assert_names(output: &str, ids: &[String], outcome: &str) {
 #[tokio::test]
 async fn revoked_credentials_of_every_type_stay_out() {
     let gateway = Process::start(json!({}));
-    apply(&gateway, bundle()).await;
+    apply(&gateway, credentials_bundle()).await;
     let place = operator(&gateway).file("backup", &back_up(&gateway));
     let revoked = revoke_all(&gateway).await;
     let successor = json!({"basic": {"username": "user", "password": "new"}});
-    send(&gateway, "POST", CREDENTIALS, successor).await;
+    admin_ok(&gateway, "POST", CREDENTIALS, successor).await;
     for command in ["diff -f backup", "apply -f backup", "restore backup"] {
         let arguments: Vec<_> = command.split(' ').collect();
         let output = ends(place.run(&arguments), 0).stderr;
@@ -84,12 +84,12 @@ async fn revoked_credentials_of_every_type_stay_out() {
 #[tokio::test]
 async fn a_deleted_consumer_gets_its_credentials_back_with_a_warning() {
     let gateway = Process::start(json!({}));
-    apply(&gateway, bundle()).await;
+    apply(&gateway, credentials_bundle()).await;
     // These revocations are outdated by the time of the backup.
     let all = revoke_all(&gateway).await;
-    apply(&gateway, bundle()).await;
+    apply(&gateway, credentials_bundle()).await;
     let backup = back_up(&gateway);
-    send(&gateway, "DELETE", CONSUMER, Value::Null).await;
+    admin_ok(&gateway, "DELETE", CONSUMER, Value::Null).await;
     assert_names(&restore(&gateway, &backup), &all, "adds it again");
     assert_eq!(ids(&gateway).await, all);
     for target in [gateway, Process::start(json!({}))] {
@@ -101,10 +101,10 @@ async fn a_deleted_consumer_gets_its_credentials_back_with_a_warning() {
 #[tokio::test]
 async fn revocations_that_have_left_the_history_are_named() {
     let gateway = Process::start(json!({"storage": {"path": "data", "history": 1}}));
-    apply(&gateway, bundle()).await;
+    apply(&gateway, credentials_bundle()).await;
     let backup = back_up(&gateway);
     let revoked = revoke_all(&gateway).await;
-    send(&gateway, "DELETE", CONSUMER, Value::Null).await;
+    admin_ok(&gateway, "DELETE", CONSUMER, Value::Null).await;
     assert_names(
         &restore(&gateway, &backup),
         &revoked,
@@ -115,7 +115,7 @@ async fn revocations_that_have_left_the_history_are_named() {
 #[tokio::test]
 async fn a_rotated_secret_and_a_lost_expiry_are_named() {
     let gateway = Process::start(json!({}));
-    let mut bundle = bundle();
+    let mut bundle = credentials_bundle();
     apply(&gateway, bundle.clone()).await;
     let backup = back_up(&gateway);
     let credentials = &mut bundle["consumers"][0]["credentials"];
@@ -132,15 +132,15 @@ async fn a_rotated_secret_and_a_lost_expiry_are_named() {
 #[tokio::test]
 async fn a_bundle_names_the_revoked_credentials_that_it_adds() {
     let gateway = Process::start(json!({}));
-    send(&gateway, "POST", "apply?owner=shop", bundle()).await;
+    admin_ok(&gateway, "POST", "apply?owner=shop", credentials_bundle()).await;
     let revoked = revoke_all(&gateway).await;
     // An owner's unchanged credentials are not written again.
-    let response = send(&gateway, "POST", "apply?owner=shop", bundle()).await;
+    let response = admin_ok(&gateway, "POST", "apply?owner=shop", credentials_bundle()).await;
     assert!(
         !response.to_string().contains("adds it again"),
         "{response}"
     );
-    let place = client(&gateway).file("bundle.json", &bundle().to_string());
+    let place = client(&gateway).file("bundle.json", &credentials_bundle().to_string());
     for command in ["diff", "apply"] {
         let output = ends(place.run(&[command, "-f", "bundle.json"]), 0).stderr;
         assert_names(&output, &revoked, "adds it again");

@@ -27,15 +27,15 @@ fn shop(with_old_route: bool) -> Value {
 
 async fn rotate(gateway: &Process) {
     let ann = json!({"credentials": [{"key": NEW_KEY}]});
-    send(gateway, "PUT", "consumer/default/ann", ann).await;
-    send(
+    admin_ok(gateway, "PUT", "consumer/default/ann", ann).await;
+    admin_ok(
         gateway,
         "PUT",
         "secret/default/token",
         json!({"data": "second"}),
     )
     .await;
-    send(
+    admin_ok(
         gateway,
         "POST",
         "document/default/notes/orders/increment",
@@ -48,7 +48,7 @@ async fn assert_rotated(gateway: &Process, case: &str) {
     let enter = async |key| call(gateway.addr(), "GET", "/in", &[("apikey", key)], None).await;
     assert_eq!(enter(OLD_KEY).await.status, 401, "{case}");
     assert_eq!(enter(NEW_KEY).await.text(), "second", "{case}");
-    let counter = send(gateway, "GET", "document/default/notes/orders", Value::Null).await;
+    let counter = admin_ok(gateway, "GET", "document/default/notes/orders", Value::Null).await;
     assert_eq!(counter["data"], 41, "{case}");
 }
 
@@ -59,7 +59,7 @@ async fn status(gateway: &Process, path: &str) -> u16 {
 #[tokio::test]
 async fn a_pipeline_goes_on_after_a_restore() {
     let old = Process::start(json!({}));
-    send(&old, "POST", "apply?owner=shop", shop(true)).await;
+    admin_ok(&old, "POST", "apply?owner=shop", shop(true)).await;
     rotate(&old).await;
     let ballast =
         |id: usize| json!({"collection": "notes", "id": id.to_string(), "data": "x".repeat(1000)});
@@ -93,14 +93,14 @@ async fn a_pipeline_goes_on_after_a_restore() {
         ("in parts", &in_parts),
         ("second hand", &second_hand),
     ] {
-        let again = send(gateway, "POST", "apply?owner=shop", shop(true)).await;
+        let again = admin_ok(gateway, "POST", "apply?owner=shop", shop(true)).await;
         assert_eq!(again["changes"], json!([]), "{case}");
-        send(gateway, "POST", "apply?owner=shop", shop(false)).await;
+        admin_ok(gateway, "POST", "apply?owner=shop", shop(false)).await;
         assert_rotated(gateway, case).await;
         assert_eq!(status(gateway, "/old").await, 404, "{case}");
         let mut edited = shop(false);
         edited["documents"][0]["data"] = 7.into();
-        let changed = send(gateway, "POST", "apply?owner=shop", edited).await;
+        let changed = admin_ok(gateway, "POST", "apply?owner=shop", edited).await;
         assert_eq!(
             changed["changes"][0]["key"], "default/notes/orders",
             "{case}"
@@ -115,8 +115,8 @@ async fn a_configuration_file_goes_on_after_a_restore() {
     file["routes"][0]["plugins"][1]["config"]["body"] = "$${secret:token}".into();
     let old = Process::start(config(file.clone()));
     rotate(&old).await;
-    send(&old, "DELETE", "route/default/old", Value::Null).await;
-    send(&old, "DELETE", "document/default/notes/sample", Value::Null).await;
+    admin_ok(&old, "DELETE", "route/default/old", Value::Null).await;
+    admin_ok(&old, "DELETE", "document/default/notes/sample", Value::Null).await;
     let backup = back_up(&old);
     let mut in_parts = config(file.clone());
     in_parts["admin"] = json!({"max_body": "1KiB"});
@@ -134,11 +134,11 @@ async fn a_configuration_file_goes_on_after_a_restore() {
         edited["consumers"][0]["groups"] = json!(["gold"]);
         new.reload(config(edited));
         let new = new.kill().serve(&[]);
-        let ann = send(&new, "GET", "consumer/default/ann", Value::Null).await;
+        let ann = admin_ok(&new, "GET", "consumer/default/ann", Value::Null).await;
         assert_eq!(ann["groups"], json!(["gold"]), "{case}");
         assert_rotated(&new, case).await;
         assert_eq!(status(&new, "/old").await, 404, "{case}");
-        let notes = send(&new, "GET", "document?namespace=default", Value::Null).await;
+        let notes = admin_ok(&new, "GET", "document?namespace=default", Value::Null).await;
         assert_eq!(notes["items"].as_array().unwrap().len(), 1, "{case}");
     }
 }
@@ -147,7 +147,7 @@ async fn a_configuration_file_goes_on_after_a_restore() {
 async fn a_gateway_with_documents_is_in_use_although_only_its_file_has_changed_its_resources() {
     let start = || Process::start(json!({"resources": shop(true)}));
     let staging = start();
-    send(&staging, "DELETE", "route/default/old", Value::Null).await;
+    admin_ok(&staging, "DELETE", "route/default/old", Value::Null).await;
     let backup = back_up(&staging);
     for (method, path, body) in [
         ("PUT", "document/default/notes/new", json!({"data": 1})),
@@ -158,7 +158,7 @@ async fn a_gateway_with_documents_is_in_use_although_only_its_file_has_changed_i
         ),
     ] {
         let production = start();
-        send(&production, method, path, body).await;
+        admin_ok(&production, method, path, body).await;
         assert!(
             restore(&production, &backup).contains("keeps its own"),
             "{path}"
@@ -224,7 +224,7 @@ async fn a_new_gateway_takes_the_key_and_one_in_use_keeps_its_own() {
 #[tokio::test]
 async fn only_an_admin_reads_or_sets_the_key_and_the_owners() {
     let old = Process::start(json!({}));
-    send(&old, "POST", "apply?owner=shop", shop(true)).await;
+    admin_ok(&old, "POST", "apply?owner=shop", shop(true)).await;
     let backup = back_up(&old);
     let plain = open_with_passphrase(PASSPHRASE.as_bytes(), &backup).unwrap();
     let plain = String::from_utf8_lossy(&plain);
@@ -292,7 +292,7 @@ async fn rejects_an_invalid_identity_without_repeating_it() {
 #[tokio::test]
 async fn earlier_releases_find_only_a_bundle_in_a_backup() {
     let old = Process::start(json!({}));
-    send(&old, "POST", "apply?owner=shop", shop(true)).await;
+    admin_ok(&old, "POST", "apply?owner=shop", shop(true)).await;
     let plain = open_with_passphrase(PASSPHRASE.as_bytes(), &back_up(&old)).unwrap();
     let mut bundle: Value = serde_json::from_slice(&plain).unwrap();
     assert!(bundle.as_object().unwrap().values().all(Value::is_array));
@@ -308,7 +308,7 @@ async fn earlier_releases_find_only_a_bundle_in_a_backup() {
         does(&client(&new), &["export"]),
         does(&client(&old), &["export"])
     );
-    let records = send(
+    let records = admin_ok(
         &new,
         "GET",
         "document?namespace=plugins.dgate.internal",

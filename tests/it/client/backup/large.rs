@@ -59,7 +59,7 @@ async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     )
     .await;
     let owned = json!({"documents": [{"collection": "links", "id": "owned", "data": 0}]});
-    send(&from, "POST", "apply?owner=shop", owned).await;
+    admin_ok(&from, "POST", "apply?owner=shop", owned).await;
     let place = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     does(&place, &["export", "--with-secrets", "b.dgate"]);
     let sealed = fs::read(place.path().join("b.dgate")).unwrap();
@@ -89,9 +89,9 @@ async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     };
     let restored = export(&to).await;
     assert_eq!(restored["documents"].as_array().unwrap().len(), 21);
-    let owned = send(&to, "GET", "document/default/links/owned", Value::Null).await;
+    let owned = admin_ok(&to, "GET", "document/default/links/owned", Value::Null).await;
     assert_eq!(owned["owner"], "shop");
-    let before = send(&from, "GET", "document/default/links/owned", Value::Null).await;
+    let before = admin_ok(&from, "GET", "document/default/links/owned", Value::Null).await;
     assert_eq!(owned["updated_at"], before["updated_at"]);
     assert!(restored == export(&from).await);
 
@@ -210,7 +210,7 @@ async fn routes_above_max_body_arrive_together_and_after_their_documents() {
     )
     .await;
     // On its own, this route would serve the other routes' paths without authentication.
-    send(
+    admin_ok(
         &from,
         "PUT",
         "route/default/all",
@@ -219,7 +219,7 @@ async fn routes_above_max_body_arrive_together_and_after_their_documents() {
     .await;
     for id in 0..20 {
         let route = json!({"paths": [format!("/{id}")], "plugins": ["key-auth", "mock"]});
-        send(&from, "PUT", &format!("route/default/r{id}"), route).await;
+        admin_ok(&from, "PUT", &format!("route/default/r{id}"), route).await;
     }
     let to = limited("1KiB");
     let place = operator(&to).file("b", &back_up(&from));
@@ -229,7 +229,7 @@ async fn routes_above_max_body_arrive_together_and_after_their_documents() {
         listed.rfind("+ document").unwrap() < listed.find("+ route").unwrap(),
         "{listed}"
     );
-    let last = send(&to, "GET", "revision/2", Value::Null).await;
+    let last = admin_ok(&to, "GET", "revision/2", Value::Null).await;
     assert_eq!(last["change_count"], 21);
 }
 
@@ -279,7 +279,7 @@ async fn the_configuration_file_has_its_logins_after_a_restore_that_was_cut_off(
     assert!(has(&new, "collection/default/big").await, "{failed:?}");
     assert!(!has(&new, "route/default/all").await);
     new.reload(file);
-    dgate_tests::client::poll_until(PATIENCE, "the route", async || {
+    dgate_tests::client::poll_until(PROCESS_TIMEOUT, "the route", async || {
         has(&new, "route/default/all").await
     })
     .await;

@@ -8,7 +8,7 @@ mod rollouts;
 
 use super::*;
 use dgate_tests::gateway::call;
-use dgate_tests::process::PATIENCE;
+use dgate_tests::process::PROCESS_TIMEOUT;
 use rcgen::{CertificateParams, KeyPair};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -80,10 +80,9 @@ fn restore(gateway: &Process, backup: &str) -> String {
 }
 
 /// Sends a request to the Admin API that must succeed.
-async fn send(gateway: &Process, method: &str, path: &str, body: Value) -> Value {
-    let path = format!("/api/v1/{path}");
+async fn admin_ok(gateway: &Process, method: &str, path: &str, body: Value) -> Value {
     let body = Some(body).filter(|body| !body.is_null());
-    let answer = call(gateway.admin_addr(), method, &path, &[], body).await;
+    let answer = gateway.call_api(method, path, body).await;
     assert!(answer.status < 300, "{path}: {}", answer.text());
     serde_json::from_str(&answer.text()).unwrap_or_default()
 }
@@ -293,7 +292,12 @@ fn stored(dir: &Path) -> Value {
 
 fn stop(mut gateway: Process) {
     gateway.signal("TERM");
-    assert_eq!(gateway.wait(PATIENCE), Some(0), "{}", gateway.output());
+    assert_eq!(
+        gateway.wait(PROCESS_TIMEOUT),
+        Some(0),
+        "{}",
+        gateway.output()
+    );
 }
 
 fn holds(dir: &Path, what: &str) -> bool {

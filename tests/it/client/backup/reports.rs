@@ -42,16 +42,16 @@ async fn a_restore_keeps_what_other_systems_have_lost() {
         "consumers": [{"name": "ann", "groups": ["gold"], "credentials": [{"basic": {"username": "ann", "password": "her password"}}]}],
         "routes": [{"name": "r", "paths": ["/"], "plugins": [{"name": "basic-auth"}, {"name": "mock"}]}],
     });
-    send(&old, "POST", "apply?owner=shop", files).await;
+    admin_ok(&old, "POST", "apply?owner=shop", files).await;
     let by = json!({"by": 9_007_199_254_740_i64});
-    send(&old, "POST", "document/default/c/counter/increment", by).await;
+    admin_ok(&old, "POST", "document/default/c/counter/increment", by).await;
     let new = Process::start(json!({}));
     // The second restore shows that a hash of a password is not hashed again.
     restore(&new, &back_up(&old));
     restore(&new, &back_up(&new));
     for (case, path, pointer) in SAME {
-        let before = send(&old, "GET", path, Value::Null).await;
-        let after = send(&new, "GET", path, Value::Null).await;
+        let before = admin_ok(&old, "GET", path, Value::Null).await;
+        let after = admin_ok(&new, "GET", path, Value::Null).await;
         assert!(before.pointer(pointer).is_some(), "{case}");
         assert_eq!(after.pointer(pointer), before.pointer(pointer), "{case}");
     }
@@ -77,8 +77,8 @@ async fn revisions_and_versions_do_not_go_back_in_a_restore_in_place() {
     let backup = back_up(&gateway);
     apply(&gateway, bundle(2)).await;
     restore(&gateway, &backup);
-    let collection = send(&gateway, "GET", "collection/default/c", Value::Null).await;
-    let document = send(&gateway, "GET", "document/default/c/a", Value::Null).await;
+    let collection = admin_ok(&gateway, "GET", "collection/default/c", Value::Null).await;
+    let document = admin_ok(&gateway, "GET", "document/default/c/a", Value::Null).await;
     assert_eq!(
         json!([
             collection["revision"],

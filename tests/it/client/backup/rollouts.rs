@@ -2,18 +2,15 @@
 
 use super::*;
 use dgate_tests::client::poll_until;
-
-fn route(name: &str, text: &str) -> Value {
-    json!({"name": name, "paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": text}}]})
-}
+use dgate_tests::fixtures::mock_route;
 
 fn says(text: &str) -> Value {
-    json!({"routes": [route("a", text)]})
+    json!({"routes": [mock_route("a", text)]})
 }
 
 async fn roll_out(gateway: &Process, changes: &Value) {
     let rollout = json!({"changes": changes, "steps": ["50%", "hold"]});
-    send(gateway, "POST", "rollout", rollout).await;
+    admin_ok(gateway, "POST", "rollout", rollout).await;
 }
 
 #[tokio::test]
@@ -42,11 +39,11 @@ async fn each_change_that_ends_a_rollout_says_so() {
 #[tokio::test]
 async fn a_change_of_the_file_that_has_not_passed_its_rollout_stays_away() {
     let config = |resources: &Value| json!({"storage": {"path": "data"}, "resources": resources});
-    let file = json!({"routes": [route("a", "bad"), route("added", "bad")]});
+    let file = json!({"routes": [mock_route("a", "bad"), mock_route("added", "bad")]});
     let old = Process::start(config(&says("good")));
     roll_out(&old, &file).await;
     let running = back_up(&old);
-    send(&old, "POST", "rollout/1/abort", Value::Null).await;
+    admin_ok(&old, "POST", "rollout/1/abort", Value::Null).await;
     let aborted = back_up(&old);
     for (case, backup, first_file) in [
         ("running", &running, json!({})),
@@ -71,7 +68,7 @@ async fn a_change_of_the_file_that_has_not_passed_its_rollout_stays_away() {
         assert_eq!(get("/a").await.text(), "good", "{case}");
         assert_eq!(get("/added").await.status, 404, "{case}");
         new.reload(config(&says("corrected")));
-        poll_until(PATIENCE, case, async || {
+        poll_until(PROCESS_TIMEOUT, case, async || {
             get("/a").await.text() == "corrected"
         })
         .await;

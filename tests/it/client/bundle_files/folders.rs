@@ -8,7 +8,7 @@ fn a_folder_is_one_change_without_the_files_of_other_tools() {
     let gateway = gateway();
     let place = client(&gateway)
         .file("shop.yaml", SHOP)
-        .file("teams/deep/a.YML", &route("a"))
+        .file("teams/deep/a.YML", &cart_route_yaml("a"))
         .file("code/m.yml", "modules: [{namespace: shop, name: m, source_file: m.ts}]")
         .file("code/m.ts", "export function requestHandler() { return `${1 + 1}` }")
         .file("code/tsconfig.json", "{}")
@@ -32,7 +32,7 @@ fn a_mounted_config_map_is_read_once() {
     let gateway = gateway();
     let place = client(&gateway)
         .file("map/..2026_01/shop.yaml", SHOP)
-        .file("map/..2026_01/routes/a.yaml", &route("a"))
+        .file("map/..2026_01/routes/a.yaml", &cart_route_yaml("a"))
         .file("map/..2025_12/shop.yaml", SHOP);
     for (link, target) in [
         ("..data", "..2026_01"),
@@ -58,7 +58,10 @@ fn links_bring_each_file_once_and_a_broken_one_is_an_error() {
             "repo/z/m.js",
             "export function requestHandler() { return 'x' }",
         )
-        .file("shared/a.yaml", &route("a").replace("cart", "ghost"))
+        .file(
+            "shared/a.yaml",
+            &cart_route_yaml("a").replace("cart", "ghost"),
+        )
         .file("beside.yaml", "no: bundle");
     let link = |name: &str, target| symlink(target, place.path().join("repo").join(name)).unwrap();
     link("a.yaml", "z/shop.yaml");
@@ -103,7 +106,7 @@ fn all_yaml_documents_count_and_empty_ones_are_skipped() {
     let gateway = gateway();
     let text = format!(
         "# a header\n---\n# only a comment\n---\n{SHOP}---\n---\n{}...\n---\n",
-        route("a")
+        cart_route_yaml("a")
     );
     let place = client(&gateway).file("all.yaml", &text);
     does(&place, &["check", "all.yaml"]);
@@ -118,15 +121,22 @@ fn errors_name_the_file_the_line_and_the_column() {
     let gateway = gateway();
     let place = client(&gateway)
         .file("r/a.yaml", &SHOP.replace('\n', "\r\n"))
-        .file("r/c.yaml", &route("c"));
+        .file("r/c.yaml", &cart_route_yaml("c"));
     let documents = "collections: [{namespace: shop, name: c, schema: {properties: {n: {type: integer}}}}]\n\
         documents:\n  - {namespace: shop, collection: c, id: a, data: {z: [1], n: text}}\n";
     for (text, says) in [
         (
-            format!("{}---\n{}", route("a"), route("b").replace("cart", "ghost")),
+            format!(
+                "{}---\n{}",
+                cart_route_yaml("a"),
+                cart_route_yaml("b").replace("cart", "ghost")
+            ),
             &["r/b.yaml:5:54: ", "ghost"][..],
         ),
-        (route("c"), &["r/c.yaml:2:5: ", "first at r/b.yaml:2:5"]),
+        (
+            cart_route_yaml("c"),
+            &["r/c.yaml:2:5: ", "first at r/b.yaml:2:5"],
+        ),
         (
             "---\n---\nrutes: []".into(),
             &["r/b.yaml:3:1: unknown field `rutes`"],

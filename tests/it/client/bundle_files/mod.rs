@@ -25,7 +25,7 @@ fn gateway() -> Process {
 }
 
 /// A bundle with one route to the service of [`SHOP`].
-fn route(name: &str) -> String {
+fn cart_route_yaml(name: &str) -> String {
     format!("routes:\n  - {{namespace: shop, name: {name}, paths: [/{name}], service: cart}}\n")
 }
 

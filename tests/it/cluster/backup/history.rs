@@ -3,6 +3,7 @@
 use super::*;
 use data_encoding::{BASE64, HEXLOWER};
 use dgate::resource::Kind;
+use dgate_tests::fixtures::mock_route;
 use fastrand::Rng;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -48,10 +49,6 @@ async fn request(process: &Process, user: &str, line: &str, body: Value) -> Repl
     .await
 }
 
-fn route(name: &str, body: u32) -> Value {
-    json!({"name": name, "paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": body.to_string()}}]})
-}
-
 fn pipeline_files() -> Value {
     json!({
         "namespaces": [{"name": "default"}, {"name": "shop"}],
@@ -60,7 +57,7 @@ fn pipeline_files() -> Value {
         "secrets": [{"name": "token", "data": "first"}],
         "consumers": [{"name": "app", "credentials": [{"key": "the-first-key-of-the-app"}]}],
         "services": [{"name": "db", "urls": ["tcp://127.0.0.1:9"]}],
-        "routes": [route("owned", 0), route("rolled", 0)],
+        "routes": [mock_route("owned", 0), mock_route("rolled", 0)],
     })
 }
 
@@ -95,12 +92,15 @@ fn writes(random: &mut Rng, round: usize) -> Vec<(String, Value)> {
             format!("PUT module/shop/m{id}"),
             json!({"source": source, "assets": assets}),
         ),
-        (format!("PUT route/shop/r{id}"), route(&format!("r{id}"), n)),
+        (
+            format!("PUT route/shop/r{id}"),
+            mock_route(&format!("r{id}"), n),
+        ),
         (
             format!("DELETE route/shop/r{}", random.u8(..3)),
             Value::Null,
         ),
-        ("PUT route/default/owned".into(), route("owned", n)),
+        ("PUT route/default/owned".into(), mock_route("owned", n)),
         ("PUT secret/default/token".into(), json!({"data": text})),
         (
             "POST consumer/default/app/credential".into(),
@@ -133,7 +133,7 @@ fn writes(random: &mut Rng, round: usize) -> Vec<(String, Value)> {
         ),
         (
             "POST rollout".into(),
-            json!({"changes": {"routes": [route("rolled", n)]}, "steps": ["50%", "hold"], "sticky": "none"}),
+            json!({"changes": {"routes": [mock_route("rolled", n)]}, "steps": ["50%", "hold"], "sticky": "none"}),
         ),
         (
             format!("POST rollout/{}/{ending}", round.max(1)),

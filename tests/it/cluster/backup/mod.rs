@@ -16,7 +16,7 @@ fn operator(process: &Process) -> Place {
 
 async fn back_up(process: &Process) -> String {
     let body = json!({"passphrase": PASSPHRASE});
-    let answer = ask(process, "POST", "backup", Some(body)).await;
+    let answer = process.call_api("POST", "backup", Some(body)).await;
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(answer.header("x-dgate-warning"), None);
     answer.text()
@@ -37,7 +37,7 @@ async fn succeeds(process: &Process, method: &str, path: &str, body: Option<Valu
 async fn state_hash(process: &Process) -> Value {
     let current = insist(process, "GET", "namespace?consistent=true", None).await;
     let path = format!("revision/{}", current.header("x-dgate-revision").unwrap());
-    ask(process, "GET", &path, None).await.json()["state_hash"].take()
+    process.call_api("GET", &path, None).await.json()["state_hash"].take()
 }
 
 async fn voters<const N: usize>() -> [Process; N] {

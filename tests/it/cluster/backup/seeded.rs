@@ -1,6 +1,7 @@
 //! Backs up a cluster under random writes of every kind. Each restore must have a state that the cluster had.
 
 use super::*;
+use dgate_tests::fixtures::mock_route;
 use fastrand::Rng;
 use std::cell::Cell;
 
@@ -24,10 +25,6 @@ fn first_state() -> Value {
     })
 }
 
-fn route(name: &str, body: u32) -> Value {
-    json!({"name": name, "paths": [format!("/{name}")], "plugins": [{"name": "mock", "config": {"body": body.to_string()}}]})
-}
-
 /// One request for each kind of write. Some are rejected in some states.
 fn writes(random: &mut Rng) -> Vec<(&'static str, String, Value)> {
     let n = random.u32(..);
@@ -36,9 +33,8 @@ fn writes(random: &mut Rng) -> Vec<(&'static str, String, Value)> {
     let source = format!("export const requestHandler = () => new Response('{n}');");
     let transfer = json!({"documents": [document("default", "c"), document("zone", "c")]});
     let filled = json!({"collections": [{"namespace": "zone", "name": "brief"}], "documents": [document("default", "c"), document("zone", "brief")]});
-    let files = json!({"routes": [route("kept", 0), route(&format!("r{id}"), n)], "documents": [document("zone", "c")]});
-    let rollout =
-        json!({"changes": {"routes": [route("rolled", n)]}, "steps": ["50%"], "sticky": "none"});
+    let files = json!({"routes": [mock_route("kept", 0), mock_route(&format!("r{id}"), n)], "documents": [document("zone", "c")]});
+    let rollout = json!({"changes": {"routes": [mock_route("rolled", n)]}, "steps": ["50%"], "sticky": "none"});
     let expiring = json!({"data": n, "expires_at": "2099-01-01T00:00:00Z"});
     let mut all = vec![("POST", "apply".to_owned(), transfer); 6];
     all.extend([
@@ -87,7 +83,7 @@ async fn observe(process: &Process) -> Value {
         "document?namespace=default",
         "document?namespace=zone",
     ] {
-        let page = ask(process, "GET", list, None).await.json();
+        let page = process.call_api("GET", list, None).await.json();
         for item in page["items"].as_array().unwrap() {
             let fields = [
                 "namespace",
@@ -122,7 +118,7 @@ async fn a_backup_under_writes_restores_a_state_that_the_cluster_had() {
             for (method, path, body) in round {
                 let node = &nodes[random.usize(..nodes.len())];
                 let body = Some(body).filter(|body| !body.is_null());
-                let answer = ask(node, method, &path, body).await;
+                let answer = node.call_api(method, &path, body).await;
                 let is_mistake = [400, 405, 422, 500].contains(&answer.status);
                 assert!(!is_mistake, "{path}: {}", answer.text());
                 states.push(observe(node).await);

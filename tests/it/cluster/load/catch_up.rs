@@ -1,6 +1,6 @@
 //! Tests that a node catches up over a slow, stalled or broken link while writes continue.
 
-use crate::cluster::{ask, change, free_address, members, node};
+use crate::cluster::{change, free_address, members, node};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
@@ -76,7 +76,7 @@ async fn write(leader: &Process, id: &str, bytes: usize) {
 async fn wait_for(node: &Process, id: &str) {
     let path = format!("document/default/c/{id}");
     poll_until(3 * DEADLINE, &path, async || {
-        ask(node, "GET", &path, None).await.status == 200
+        node.call_api("GET", &path, None).await.status == 200
     })
     .await;
 }

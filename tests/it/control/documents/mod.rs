@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use dgate_tests::client::Reply;
-use dgate_tests::gateway::{TestGateway, call};
+use dgate_tests::gateway::{TestGateway, call, call_api};
 use serde_json::{Value, json};
 
 use super::{ask, pointers, stored};
@@ -102,7 +102,7 @@ async fn rejects_data_that_does_not_match_the_schema() {
 /// Repeats the request until the response has this status.
 async fn until(admin: SocketAddr, path: &str, status: u16) {
     let deadline = Instant::now() + Duration::from_secs(30);
-    while super::told(admin, "GET", path, None).await.status != status {
+    while call_api(admin, "GET", path, None).await.status != status {
         assert!(Instant::now() < deadline, "{path} never answers {status}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use dgate_ledger::{Entry, RolloutCommand};
+use dgate_tests::fixtures::route;
 
 impl Follower {
     /// Returns whether the changes give a candidate that serves requests. Otherwise nothing has changed.
@@ -78,11 +79,9 @@ fn service(name: &str, port: u16) -> ChangeSet {
     )
 }
 
-fn route(name: &str, service: &str, modules: &[&str]) -> ChangeSet {
-    put(
-        Kind::Route,
-        json!({"name": name, "paths": [format!("/{name}")], "service": service, "modules": modules}),
-    )
+fn put_route(name: &str, service: &str, modules: &[&str]) -> ChangeSet {
+    let fields = json!({"service": service, "modules": modules});
+    put(Kind::Route, route(name, fields))
 }
 
 #[tokio::test]
@@ -105,15 +104,15 @@ async fn random_changes_give_the_candidates_of_a_full_compilation() {
 #[tokio::test]
 async fn an_unrelated_change_compiles_no_route_of_the_candidate() {
     let mut follower = Follower::new(Vec::new()).await;
-    assert!(follower.change(route("a", "s0", &[])));
+    assert!(follower.change(put_route("a", "s0", &[])));
     assert!(follower.start_rollout(service("s0", 2)));
     let before = candidate_route(&follower.snapshot, "a.test", "/a").unwrap();
     assert_eq!(before.info.service_urls, ["http://127.0.0.1:2"]);
     for change in [
         service("s1", 1),
-        route("b", "s1", &[]),
+        put_route("b", "s1", &[]),
         service("s1", 3),
-        route("b", "s0", &[]),
+        put_route("b", "s0", &[]),
         delete(Kind::Route, "b"),
         put(Kind::Consumer, json!({"name": "ann"})),
         put(Kind::Secret, json!({"name": "x", "data": "one"})),
@@ -137,8 +136,12 @@ async fn both_versions_share_a_route_whose_module_chooses_services_and_has_a_sec
     let module = json!({"name": "m", "source": source, "env": {"X": {"secret": "x"}}});
     assert!(follower.change(secret("one")));
     assert!(follower.change(put(Kind::Module, module)));
-    assert!(follower.start_rollout(route("a", "s0", &["m"])));
-    for change in [route("b", "s0", &["m"]), service("s1", 1), secret("two")] {
+    assert!(follower.start_rollout(put_route("a", "s0", &["m"])));
+    for change in [
+        put_route("b", "s0", &["m"]),
+        service("s1", 1),
+        secret("two"),
+    ] {
         assert!(follower.change(change));
         let candidate = candidate_route(&follower.snapshot, "a.test", "/b").unwrap();
         assert!(is_same(

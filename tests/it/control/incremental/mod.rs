@@ -7,11 +7,13 @@ use std::time::SystemTime;
 
 use dgate::config::{Node, PluginUse};
 use dgate::control::{ChangeSet, Ledger, Options};
-use dgate::resource::{Key, Kind, Spec, State, read_bundle};
+use dgate::resource::{Key, Kind, Spec, State};
 use dgate::snapshot::{Compiler, Globals, Problem, Route, Routed, Snapshot};
 use dgate::{Body, DGate};
 use fastrand::Rng;
 use serde_json::{Value, json};
+
+use crate::control::change_set;
 
 const HOSTS: [&str; 4] = ["a.test", "x.b.test", "other.test", "shop.test"];
 const PATHS: [&str; 9] = [
@@ -47,7 +49,7 @@ impl Follower {
             ledger,
             snapshot: Snapshot::default(),
         };
-        assert!(follower.change(bundle(json!({
+        assert!(follower.change(change_set(json!({
             "namespaces": [{"name": "default"}, {"name": "shop"}],
             "services": [{"name": "s0", "urls": ["http://127.0.0.1:1"]}],
         }))));
@@ -115,10 +117,6 @@ impl Follower {
             _ => None,
         }
     }
-}
-
-fn bundle(bundle: Value) -> ChangeSet {
-    ChangeSet::bundle(read_bundle(&Node::from_json(&bundle)).unwrap())
 }
 
 fn put(kind: Kind, json: Value) -> ChangeSet {
@@ -388,7 +386,7 @@ async fn replaced_and_deleted_keys_stop_working() {
         // A replaced key is invalid, and free for others.
         (one("ann", &["k1"], "c"), None),
         (one("bob", &["k0"], "d"), Some("bob d")),
-        (bundle(swap), Some("ann e")),
+        (change_set(swap), Some("ann e")),
     ];
     for (at, (change, expected)) in steps.into_iter().enumerate() {
         assert!(follower.change(change), "step {at}");
@@ -415,7 +413,7 @@ async fn a_change_compiles_only_the_routes_that_depend_on_it() {
     routes[7]["service"] = "s1".into();
     routes[150]["plugins"] = json!(["key-auth"]);
     routes[200]["plugins"] = json!([{"name": "traffic-split", "config": {"rules": [{"backends": [{"service": "s1"}]}]}}]);
-    assert!(follower.change(bundle(
+    assert!(follower.change(change_set(
         json!({"services": [service("s1", 1)], "routes": routes})
     )));
     let changes: [(_, &[usize]); _] = [
@@ -525,7 +523,7 @@ async fn the_longest_path_can_be_added_and_deleted() {
 #[tokio::test]
 async fn a_route_that_a_program_keeps_still_watches_its_endpoints() {
     let mut follower = Follower::new(Vec::new()).await;
-    assert!(follower.change(bundle(json!({
+    assert!(follower.change(change_set(json!({
         "services": [{"name": "lent", "urls": ["http://127.0.0.1:1"], "health_check": {"passive": {}}}],
         "routes": [{"name": "r", "paths": ["/a"], "service": "lent"}],
     }))));

@@ -2,15 +2,15 @@
 
 use super::{MODULE, apply, errors};
 use dgate_tests::client::get;
+use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
 const SHOWS: &str = "const early = process.env.A; export default { fetch: (_, env) => Response.json([early, env.A, env.KEY]) };";
 
-fn bundle() -> Value {
-    json!({
-        "namespaces": [{"name": "default"}],
+fn env_bundle() -> Value {
+    bundle(json!({
         "secrets": [{"name": "one", "data": "1"}, {"name": "two", "data": "2"}],
         "collections": [{"name": "kv"}],
         "modules": [{"name": "fn", "source": SHOWS, "env": {"A": "a", "KEY": {"secret": "one"}, "KV": {"collection": "kv"}}}],
@@ -18,12 +18,12 @@ fn bundle() -> Value {
             {"name": "plain", "paths": ["/plain"], "modules": [{"name": "fn"}]},
             {"name": "own", "paths": ["/own"], "modules": [{"name": "fn", "env": {"A": "b", "KEY": {"secret": "two"}}}]},
         ],
-    })
+    }))
 }
 
 #[tokio::test]
 async fn a_changed_secret_reaches_modules_and_routes() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(env_bundle());
     let shown = async |path| get(gateway.addr(), path).await.json();
     assert_eq!(shown("/plain").await, json!(["a", "a", "1"]));
     assert_eq!(shown("/own").await, json!(["a", "b", "2"]));
@@ -37,7 +37,7 @@ async fn a_changed_secret_reaches_modules_and_routes() {
 
 #[tokio::test]
 async fn the_values_of_a_route_survive_a_patch_and_an_export() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(env_bundle());
     let patched = gateway
         .admin(
             "PATCH",
@@ -45,7 +45,7 @@ async fn the_values_of_a_route_survive_a_patch_and_an_export() {
             Some(json!({"priority": 1})),
         )
         .await;
-    let own = &bundle()["routes"][1]["modules"];
+    let own = &env_bundle()["routes"][1]["modules"];
     assert_eq!(&patched.json()["modules"], own);
     let export = gateway.admin("GET", "/api/v1/export", None).await.json();
     assert_eq!(&export["routes"][0]["modules"], own);
@@ -54,7 +54,7 @@ async fn the_values_of_a_route_survive_a_patch_and_an_export() {
 
 #[tokio::test]
 async fn what_env_names_must_exist_and_stay() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(env_bundle());
     for key in [
         "secret/default/one",
         "secret/default/two",

@@ -1,7 +1,7 @@
 //! Tests of sources in files: `source_file`, `dgate check` and SIGHUP.
 
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Done, Place};
+use dgate_tests::process::{CommandOutput, Place};
 
 use super::{BROKEN, HANDLER};
 
@@ -14,7 +14,7 @@ fn config(module: &str) -> String {
     format!("{CONFIG}    - name: fn\n{module}")
 }
 
-fn said(done: &Done, code: i32, parts: &[&str]) {
+fn said(done: &CommandOutput, code: i32, parts: &[&str]) {
     assert_eq!(done.code, Some(code), "{done:?}");
     for part in parts {
         assert!(done.stderr.contains(part), "{part} in {}", done.stderr);

@@ -10,6 +10,7 @@ use dgate::snapshot::Routed;
 use dgate::{BoxError, DGate, Exchange, Interrupt, Pipeline, Request};
 use dgate_core::Body;
 use dgate_tests::client::Reply;
+use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::{TestGateway, loaded};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -21,12 +22,11 @@ const HANDLER: &str = "export const requestHandler = () => 'x';\n";
 const BROKEN: &str = "export function requestHandler(ctx) {\n  const = 1\n}\n";
 const MODULE: &str = "/api/v1/module/default/fn";
 
-fn bundle() -> Value {
-    json!({
-        "namespaces": [{"name": "default"}],
+fn handler_bundle() -> Value {
+    bundle(json!({
         "modules": [{"name": "fn", "source": HANDLER}, {"name": "library", "source": "export const a = 1;\n"}],
         "routes": [{"name": "r", "paths": ["/fn"], "modules": ["fn"]}],
-    })
+    }))
 }
 
 async fn apply(gateway: &TestGateway, bundle: Value) -> Reply {
@@ -46,7 +46,7 @@ fn errors(answer: &Reply) -> Vec<(String, String)> {
 
 #[tokio::test]
 async fn modules_are_normal_resources() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let stored = gateway.admin("GET", MODULE, None).await;
     assert!(stored.header("etag").unwrap().starts_with("\"1-"));
     assert_eq!(stored.json()["source"], HANDLER);
@@ -82,7 +82,7 @@ async fn modules_are_normal_resources() {
 
 #[tokio::test]
 async fn rejects_invalid_fields_of_modules_with_pointers() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     for (fields, pointer, word) in [
         (json!({"source": "", "sorce": ""}), "/sorce", "`source`"),
         (json!({}), "/source", "source"),
@@ -153,7 +153,7 @@ async fn rejects_invalid_fields_of_modules_with_pointers() {
 
 #[tokio::test]
 async fn routes_list_existing_modules_once() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let route = |modules: Value| json!({"paths": ["/other"], "modules": modules});
     let put = async |modules: Value| {
         let path = "/api/v1/route/default/other";
@@ -175,7 +175,7 @@ async fn routes_list_existing_modules_once() {
 
 #[tokio::test]
 async fn modules_used_by_routes_cannot_be_deleted() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let refused = gateway.admin("DELETE", MODULE, None).await;
     assert_eq!(
         (refused.status, &refused.json()["code"]),
@@ -198,8 +198,8 @@ async fn modules_used_by_routes_cannot_be_deleted() {
 
 #[tokio::test]
 async fn modules_are_deleted_with_their_namespace_and_by_prune() {
-    let gateway = TestGateway::start(bundle());
-    let mut other = bundle();
+    let gateway = TestGateway::start(handler_bundle());
+    let mut other = handler_bundle();
     other["namespaces"] = json!([{"name": "other"}]);
     for kind in ["modules", "routes"] {
         for item in other[kind].as_array_mut().unwrap() {
@@ -211,7 +211,7 @@ async fn modules_are_deleted_with_their_namespace_and_by_prune() {
         .admin("DELETE", "/api/v1/namespace/other?cascade=true", None)
         .await;
     assert_eq!(gone.status, 204, "{}", gone.text());
-    let mut pruned = bundle();
+    let mut pruned = handler_bundle();
     pruned["modules"].as_array_mut().unwrap().pop();
     let answer = gateway
         .admin("POST", "/api/v1/apply?prune=true", Some(pruned))
@@ -221,7 +221,7 @@ async fn modules_are_deleted_with_their_namespace_and_by_prune() {
         json!([{"op": "delete", "kind": "module", "key": "default/library"}])
     );
     // Pruning a module that a route lists is rejected, and nothing changes.
-    let route = json!({"namespaces": [{"name": "default"}], "routes": bundle()["routes"]});
+    let route = json!({"namespaces": [{"name": "default"}], "routes": handler_bundle()["routes"]});
     let answer = gateway
         .admin("POST", "/api/v1/apply?prune=true", Some(route))
         .await;
@@ -231,7 +231,7 @@ async fn modules_are_deleted_with_their_namespace_and_by_prune() {
 
 #[tokio::test]
 async fn rejects_modules_with_syntax_errors_with_positions() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let put = gateway
         .admin("PUT", MODULE, Some(json!({"source": BROKEN})))
         .await;
@@ -253,7 +253,7 @@ async fn rejects_modules_with_syntax_errors_with_positions() {
 
 #[tokio::test]
 async fn imported_modules_cannot_be_deleted() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let user = json!({"source": "import { a } from './library';\nexport const requestHandler = () => a;\n"});
     assert_eq!(gateway.admin("PUT", MODULE, Some(user)).await.status, 200);
     let refused = gateway
@@ -268,7 +268,7 @@ async fn imported_modules_cannot_be_deleted() {
 
 #[tokio::test]
 async fn warns_about_misspelt_hooks() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let source = "export const requestHandlr = () => 'x';\n";
     let path = "/api/v1/module/default/typo";
     let put = gateway
@@ -308,7 +308,7 @@ async fn warns_about_misspelt_hooks() {
 
 #[tokio::test]
 async fn routes_are_recompiled_only_if_their_modules_change() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let route = || {
         let mut req = Request::new(Body::empty());
         *req.uri_mut() = "/fn".parse().unwrap();

@@ -2,6 +2,7 @@
 
 use super::{MODULE, errors};
 use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::{Place, Process, Reserved};
 use dgate_tests::upstream::TestUpstream;
@@ -12,13 +13,15 @@ const EVERY_SECOND: &str = "* * * * * *";
 const RARELY: &str = "0 0 29 2 *";
 
 /// A module whose function has this body. `tell(text)` sends a request to the upstream.
-fn bundle(upstream: &TestUpstream, schedule: &[&str], body: &str) -> Value {
+fn scheduled_bundle(upstream: &TestUpstream, schedule: &[&str], body: &str) -> Value {
     let source = format!(
         "const tell = (text) => fetch(`${{process.env.URL}}/${{text}}`), pause = (ms) => new Promise((go) => setTimeout(go, ms));
          export default {{ async scheduled(event, env, ctx) {{ {body} }} }};"
     );
-    json!({"namespaces": [{"name": "default"}], "modules": [{"name": "fn", "source": source, "schedule": schedule,
-        "env": {"URL": upstream.url()}, "permissions": {"net": [upstream.addr()]}, "limits": {"cpu": "5s"}}]})
+    bundle(
+        json!({"modules": [{"name": "fn", "source": source, "schedule": schedule,
+        "env": {"URL": upstream.url()}, "permissions": {"net": [upstream.addr()]}, "limits": {"cpu": "5s"}}]}),
+    )
 }
 
 fn told(upstream: &TestUpstream) -> Vec<String> {
@@ -49,7 +52,11 @@ fn assert_distinct(times: &[String]) {
 async fn each_time_runs_once_although_the_module_changes() {
     let upstream = TestUpstream::echo();
     let body = "await tell(event.scheduledTime)";
-    let gateway = TestGateway::start(bundle(&upstream, &[EVERY_SECOND, EVERY_SECOND], body));
+    let gateway = TestGateway::start(scheduled_bundle(
+        &upstream,
+        &[EVERY_SECOND, EVERY_SECOND],
+        body,
+    ));
     for tag in ["a", "b"] {
         more_runs(&upstream, 1).await;
         gateway
@@ -64,7 +71,7 @@ async fn each_time_runs_once_although_the_module_changes() {
 async fn a_requested_run_ends_with_its_background_work() {
     let upstream = TestUpstream::echo();
     let body = "ctx.waitUntil(pause(50).then(() => tell(event.cron.replaceAll(' ', '_'))))";
-    let gateway = TestGateway::start(bundle(&upstream, &[RARELY], body));
+    let gateway = TestGateway::start(scheduled_bundle(&upstream, &[RARELY], body));
     let path = format!("{MODULE}/run");
     let run = async || gateway.admin("POST", &path, None).await;
     assert_eq!(run().await.status, 204);
@@ -89,7 +96,7 @@ async fn a_requested_run_ends_with_its_background_work() {
             "limits.wall",
         ),
     ] {
-        let mut bundle = bundle(&upstream, &[], body);
+        let mut bundle = scheduled_bundle(&upstream, &[], body);
         bundle["modules"][0]["limits"] = limits;
         gateway.apply(bundle).await;
         let failed = run().await;
@@ -103,7 +110,7 @@ async fn a_requested_run_ends_with_its_background_work() {
 
 #[tokio::test]
 async fn a_schedule_needs_its_function_and_a_time_that_exists() {
-    let gateway = TestGateway::start(super::bundle());
+    let gateway = TestGateway::start(super::handler_bundle());
     let patch = async |schedule| {
         errors(
             &gateway
@@ -144,7 +151,7 @@ fn config(resources: Value) -> Value {
 #[tokio::test]
 async fn runs_that_do_not_end_are_limited() {
     let upstream = TestUpstream::echo();
-    let process = Process::start(config(bundle(
+    let process = Process::start(config(scheduled_bundle(
         &upstream,
         &[EVERY_SECOND],
         "await new Promise(() => {})",
@@ -160,7 +167,7 @@ async fn runs_that_do_not_end_are_limited() {
 async fn a_shutdown_waits_for_a_run() {
     let upstream = TestUpstream::echo();
     let body = "await tell('begun'); await pause(700); await tell('ended')";
-    let mut process = Process::start(config(bundle(&upstream, &[EVERY_SECOND], body)));
+    let mut process = Process::start(config(scheduled_bundle(&upstream, &[EVERY_SECOND], body)));
     more_runs(&upstream, 1).await;
     process.signal("TERM");
     assert_eq!(process.wait(DEADLINE), Some(0));
@@ -171,7 +178,7 @@ async fn a_shutdown_waits_for_a_run() {
 #[tokio::test]
 async fn the_command_line_runs_a_function_only_if_it_is_asked_to() {
     let upstream = TestUpstream::echo();
-    let bundle = bundle(&upstream, &[EVERY_SECOND], "await tell(env.WORD)");
+    let bundle = scheduled_bundle(&upstream, &[EVERY_SECOND], "await tell(env.WORD)");
     let place = Place::new().file("job.js", bundle["modules"][0]["source"].as_str().unwrap());
     place.write("dgate.yaml", &config(bundle).to_string());
     assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(0));
@@ -211,7 +218,7 @@ async fn one_node_of_a_cluster_does_each_run_also_after_the_leader_has_died() {
     };
     let leader = node(
         0,
-        bundle(
+        scheduled_bundle(
             &upstream,
             &[EVERY_SECOND],
             "await tell(event.scheduledTime)",

@@ -1,6 +1,6 @@
 //! Tests that the code at the top level of a module delays only its own change.
 
-use super::{HANDLER, apply, bundle, errors};
+use super::{HANDLER, apply, errors, handler_bundle};
 use dgate::config::Node;
 use dgate::control::{ChangeSet, Control, Ledger, Options};
 use dgate::resource::read_bundle;
@@ -32,7 +32,7 @@ async fn begin(process: &Process, method: &str, path: &str, body: Value) -> Conn
 // The thread of the test waits for the process.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_changes_are_applied_while_top_levels_run() {
-    let mut resources = bundle();
+    let mut resources = handler_bundle();
     let reads_secret = "import { env } from 'cloudflare:workers';
         if (env.MODE === 'endless') { console.log('the secret has begun'); for (;;); }";
     let reader = json!({"name": "reader", "source": reads_secret, "env": {"MODE": {"secret": "mode"}}, "limits": {"cpu": "1m"}});
@@ -93,7 +93,7 @@ async fn other_changes_are_applied_while_top_levels_run() {
 
 #[tokio::test]
 async fn a_change_ends_at_its_first_endless_module() {
-    let gateway = TestGateway::start(bundle());
+    let gateway = TestGateway::start(handler_bundle());
     let module = |namespace: &str, name: &str| json!({"namespace": namespace, "name": name, "source": "for (;;) await 0;", "limits": {"cpu": "50ms"}});
     let modules = [
         module("default", "a"),
@@ -127,7 +127,7 @@ async fn a_stored_endless_module_runs_only_once() {
     let ledger = Ledger::in_memory().unwrap();
     let options = Options::default();
     for resources in [
-        bundle(),
+        handler_bundle(),
         json!({"modules": [module]}),
         service("one"),
         service("two"),

@@ -13,7 +13,7 @@ async fn starts_with_the_defaults_and_without_a_revision() {
         "guard": {"min_requests": 200, "error_ratio": "1%", "latency_p99": "20%", "module_limits": 0},
         "changes": [{"op": "update", "kind": "route", "key": "default/all"}],
         "base_revision": before, "revision": null, "reason": null});
-    assert_eq!(rollout, with(rollout.clone(), &wanted));
+    assert_eq!(rollout, with_fields(rollout.clone(), &wanted));
     assert_eq!(site.revision().await, before);
 }
 
@@ -86,7 +86,7 @@ async fn lists_the_newest_first_in_pages() {
 async fn rejects_invalid_input_with_a_pointer() {
     let site = Site::new().await;
     site.apply(json!({"namespaces": [{"name": "shop"}]})).await;
-    let and = |more: Value| json!({"changes": with(responds(200, "next"), &more)});
+    let and = |more: Value| json!({"changes": with_fields(responds(200, "next"), &more)});
     for (fields, pointer) in [
         (json!({"steps": []}), "/steps"),
         (json!({"steps": ["10%", "10%"]}), "/steps"),

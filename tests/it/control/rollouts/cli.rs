@@ -24,7 +24,7 @@ async fn starts_shows_and_controls_the_only_rollout() {
     let rollout = json_of(&place, &["rollout", "status"]);
     let wanted = json!({"id": id, "steps": ["0%", "50%"], "interval": "1h", "sticky": "cookie:sid", "on_failure": "pause",
         "message": "why", "guard": {"min_requests": 5, "error_ratio": "2%", "latency_p99": "none", "module_limits": 0}});
-    assert_eq!(rollout, with(rollout.clone(), &wanted));
+    assert_eq!(rollout, with_fields(rollout.clone(), &wanted));
     let status = run("rollout status");
     for part in ["~ route default/all\n", "] 0%, ", "\ncandidate  0 "] {
         assert!(status.contains(part), "{status}");
@@ -68,7 +68,7 @@ async fn apply_uses_the_namespace_of_the_files_and_several_rollouts_need_an_id()
     let site = Site::new().await;
     let namespaces = json!({"namespaces": [{"name": "shop"}]});
     site.apply(namespaces.clone()).await;
-    let mut shop = with(route("cart"), &namespaces);
+    let mut shop = with_fields(named_route_bundle("cart"), &namespaces);
     shop["routes"][0]["namespace"] = "shop".into();
     let place = place(&site).file("shop.json", &shop.to_string());
     let text = does(&place, &words("apply --rollout -f next.json"));
@@ -173,7 +173,7 @@ async fn status_lists_the_worst_routes_first() {
     let names: Vec<_> = (10..22).map(|n| format!("r{n}")).collect();
     let mut routes: Vec<_> = names
         .iter()
-        .map(|n| route(n)["routes"][0].clone())
+        .map(|n| named_route_bundle(n)["routes"][0].clone())
         .collect();
     routes[11]["plugins"][0]["config"]["status"] = 500.into();
     let id = site
@@ -220,7 +220,7 @@ async fn a_repeated_start_with_watch_finds_nothing_to_do() {
     let unused = json!({"services": [{"name": "unused", "urls": ["http://127.0.0.1:9"]}]});
     let place = place(&site)
         .file("unused.json", &unused.to_string())
-        .file("cart.json", &route("cart").to_string())
+        .file("cart.json", &named_route_bundle("cart").to_string())
         .file("empty.yaml", "");
     for files in ["next.json", "cart.json --namespace shop"] {
         does(&place, &words(&format!("rollout start -f {files}")));

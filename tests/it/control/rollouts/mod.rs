@@ -20,6 +20,7 @@ mod split;
 mod traffic;
 
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
+use dgate_tests::fixtures::{mock_route, route_bundle, with_fields};
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Process, Reserved};
 use serde_json::{Value, json};
@@ -34,17 +35,8 @@ fn responds(status: u16, body: &str) -> Value {
 }
 
 /// A bundle with a route at `/NAME` that responds with its name.
-fn route(name: &str) -> Value {
-    let mock = json!({"name": "mock", "config": {"body": name}});
-    json!({"routes": [{"name": name, "paths": [format!("/{name}")], "plugins": [mock]}]})
-}
-
-/// Replaces fields of an object.
-fn with(mut object: Value, fields: &Value) -> Value {
-    for (name, value) in fields.as_object().unwrap() {
-        object[name] = value.clone();
-    }
-    object
+fn named_route_bundle(name: &str) -> Value {
+    route_bundle(mock_route(name, name))
 }
 
 #[track_caller]
@@ -76,14 +68,7 @@ impl Site {
     }
 
     async fn admin(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
-        call(
-            self.0.admin_addr(),
-            method,
-            &format!("/api/v1/{path}"),
-            &[],
-            body,
-        )
-        .await
+        self.0.call_api(method, path, body).await
     }
 
     async fn read(&self, path: &str) -> Value {
@@ -102,7 +87,7 @@ impl Site {
     async fn post(&self, fields: Value) -> Reply {
         let usual = json!({"changes": responds(200, "next"), "steps": ["50%"], "interval": "1h",
             "sticky": "header:x-user", "guard": {"min_requests": 20, "latency_p99": "none"}});
-        self.admin("POST", "rollout", Some(with(usual, &fields)))
+        self.admin("POST", "rollout", Some(with_fields(usual, &fields)))
             .await
     }
 

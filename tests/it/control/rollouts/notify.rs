@@ -149,7 +149,10 @@ async fn each_change_of_state_is_posted_once_with_a_signature() {
         format!("{title} completed: revision {revision}")
     );
     let wanted = json!({"id": id, "sequence": 6, "status": "completed", "revision": revision, "share": "100%", "message": message});
-    assert_eq!(events[5]["data"], with(events[5]["data"].clone(), &wanted));
+    assert_eq!(
+        events[5]["data"],
+        with_fields(events[5]["data"].clone(), &wanted)
+    );
     assert!(!events[0].to_string().contains(PREVIEW.1));
 }
 

@@ -175,7 +175,7 @@ async fn the_live_files_abort_the_rollout_and_change_nothing() {
 #[tokio::test]
 async fn files_without_its_resources_name_the_rollout_and_prune_aborts_it() {
     let site = Site::new().await;
-    let place = repository(&site).file("new.json", &route("new").to_string());
+    let place = repository(&site).file("new.json", &named_route_bundle("new").to_string());
     apply(&place, "live.json new.json");
     let done = ends(place.run(&words("apply --rollout -f live.json")), 0);
     assert!(done.stderr.contains("rollout 1 goes on"), "{done:?}");
@@ -187,10 +187,10 @@ async fn files_without_its_resources_name_the_rollout_and_prune_aborts_it() {
 #[tokio::test]
 async fn the_same_change_follows_its_rollout() {
     let site = Site::new().await;
-    let place = repository(&site).file("new.json", &route("new").to_string());
+    let place = repository(&site).file("new.json", &named_route_bundle("new").to_string());
     apply(&place, "next.json new.json");
     let before = site.act(1, "next").await;
-    site.apply(route("unrelated")).await;
+    site.apply(named_route_bundle("unrelated")).await;
     let line = "apply --rollout -f new.json next.json --steps 5% -o json";
     let done = ends(place.run(&words(line)), 0);
     assert!(done.stderr.contains("keeps its steps"), "{done:?}");
@@ -231,7 +231,7 @@ async fn what_cannot_be_rolled_out_is_applied_first() {
     let place = repository(&site)
         .file(
             "all.json",
-            &with(responds(200, "${secret:word}"), &shared).to_string(),
+            &with_fields(responds(200, "${secret:word}"), &shared).to_string(),
         )
         .file("unused.json", &unused.to_string());
     let text = apply(&place, "all.json");
@@ -339,7 +339,7 @@ async fn a_rollout_that_is_too_large_stops_all_other_changes() {
     let before = site.revision().await;
     let text = "x".repeat(60_000);
     let large = |at: usize| {
-        let mut route = route(&format!("r{at}"))["routes"][0].take();
+        let mut route = named_route_bundle(&format!("r{at}"))["routes"][0].take();
         route["plugins"][0]["config"]["body"] = text.as_str().into();
         route
     };

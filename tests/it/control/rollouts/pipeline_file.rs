@@ -16,7 +16,9 @@ fn served(resources: &Value) -> Site {
 /// A bundle with the route `all` and more routes.
 fn and(text: &str, names: &[&str]) -> Value {
     let mut bundle = responds(200, text);
-    let more = names.iter().map(|name| route(name)["routes"][0].clone());
+    let more = names
+        .iter()
+        .map(|name| named_route_bundle(name)["routes"][0].clone());
     bundle["routes"].as_array_mut().unwrap().extend(more);
     bundle
 }
@@ -174,7 +176,7 @@ async fn a_pruning_that_was_undone_stays_withheld_until_the_file_writes_the_reso
         site.edit(&and("live", &[]));
         site.with_file(ROLL_OUT);
         site.act(1, end).await;
-        let mut edited = route("old");
+        let mut edited = named_route_bundle("old");
         edited["routes"][0]["paths"] = json!(["/old", "/older"]);
         if end == "abort" {
             site.apply(edited).await;

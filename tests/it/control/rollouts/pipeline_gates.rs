@@ -155,7 +155,7 @@ async fn pauses_repetitions_and_restarts_do_not_move_the_deadline() {
 async fn the_deadline_of_an_ended_rollout_has_no_effect() {
     let site = Site::new().await;
     site.apply(json!({"namespaces": [{"name": "clock"}]})).await;
-    let place = repository(&site).file("new.json", &route("new").to_string());
+    let place = repository(&site).file("new.json", &named_route_bundle("new").to_string());
     does(&place, &words("apply --rollout -f next.json --deadline 5s"));
     site.act(1, "promote").await;
     does(

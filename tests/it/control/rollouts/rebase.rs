@@ -13,7 +13,7 @@ async fn another_change_reaches_both_versions_and_outlasts_the_commit() {
     let site = Site::new().await;
     let id = site.start(json!({})).await;
     let versions = site.versions("/").await;
-    site.apply(route("more")).await;
+    site.apply(named_route_bundle("more")).await;
     assert_eq!(site.versions("/more").await, ["more"; USERS]);
     assert_eq!(site.versions("/").await, versions);
     site.act(id, "promote").await;

@@ -33,7 +33,7 @@ async fn continues_in_the_same_step_after_a_crash() {
 pub(super) fn membership(address: &str, more: &Value) -> Value {
     let usual = json!({"listen": address, "secret": "a secret of the test cluster",
         "heartbeat": "400ms", "election_timeout": ["3s", "4s"]});
-    with(usual, more)
+    with_fields(usual, more)
 }
 
 pub(super) fn node(id: usize, address: &str, more: &Value) -> Site {
@@ -57,12 +57,12 @@ async fn cluster() -> (Vec<Site>, usize) {
     let quick = json!({"heartbeat": "100ms", "election_timeout": ["500ms", "1s"]});
     // The ports stay reserved, so that the remaining nodes do not reach another test at the address of a killed one.
     let ports = [(); 3].map(|()| std::mem::ManuallyDrop::new(Reserved::any()));
-    let seeds = with(json!({"seeds": [ports[0].addr().to_string()]}), &quick);
+    let seeds = with_fields(json!({"seeds": [ports[0].addr().to_string()]}), &quick);
     let nodes = vec![
         node(
             1,
             &ports[0].addr().to_string(),
-            &with(json!({"bootstrap": true}), &quick),
+            &with_fields(json!({"bootstrap": true}), &quick),
         ),
         node(2, &ports[1].addr().to_string(), &seeds),
         node(3, &ports[2].addr().to_string(), &seeds),

@@ -14,11 +14,11 @@ pub(super) const MARK: &str = "x-dgate-shadow";
 
 /// A bundle with the route `all` to this upstream.
 pub(super) fn proxy(upstream: &TestUpstream, route: Value, service: Value) -> Value {
-    let route = with(
+    let route = with_fields(
         json!({"name": "all", "paths": ["/**"], "service": "s"}),
         &route,
     );
-    let service = with(json!({"name": "s", "urls": [upstream.url()]}), &service);
+    let service = with_fields(json!({"name": "s", "urls": [upstream.url()]}), &service);
     json!({"routes": [route], "services": [service]})
 }
 
@@ -82,7 +82,7 @@ impl Site {
 #[track_caller]
 pub(super) fn assert_same(route: &Value) {
     let none = json!({"statuses": [], "headers": [], "paths": [], "other_bodies": 0, "bodies_not_compared": 0});
-    assert_eq!(*route, with(route.clone(), &none));
+    assert_eq!(*route, with_fields(route.clone(), &none));
 }
 
 #[tokio::test]
@@ -104,7 +104,7 @@ async fn copies_are_the_evidence_of_the_step_and_the_diff_outlasts_it() {
     };
     assert!(differing().await >= USERS as u64 - 1);
     site.act(id, "abort").await;
-    site.apply(route("other")).await;
+    site.apply(named_route_bundle("other")).await;
     assert!(differing().await >= USERS as u64 - 1);
 }
 

@@ -138,7 +138,7 @@ async fn a_candidate_that_drops_connections_changes_no_live_response() {
     let next = RawUpstream::start(|conn| conn.close());
     let service = json!({"circuit_breaker": {"consecutive_failures": 2}});
     site.apply(proxy(&live, json!({}), service.clone())).await;
-    let service = with(service, &json!({"urls": [next.url()]}));
+    let service = with_fields(service, &json!({"urls": [next.url()]}));
     let id = site.shadow(proxy(&live, json!({}), service)).await;
     for reply in join_all((0..50).map(|_| site.get("/", &[]))).await {
         assert_eq!(reply.text(), "exactly this");

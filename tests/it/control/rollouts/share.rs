@@ -12,13 +12,13 @@ const NEXT: &[(&str, &str)] = &[PREVIEW];
 
 /// A route and its service, with additional fields.
 fn proxy(upstream: &TestUpstream, route: Value, service: Value) -> Value {
-    json!({"routes": [with(json!({"name": "all", "paths": ["/**"], "service": "up"}), &route)],
-        "services": [with(json!({"name": "up", "urls": [upstream.url()]}), &service)]})
+    json!({"routes": [with_fields(json!({"name": "all", "paths": ["/**"], "service": "up"}), &route)],
+        "services": [with_fields(json!({"name": "up", "urls": [upstream.url()]}), &service)]})
 }
 
 /// The field `plugins` with global rate limits that refill too slowly to matter.
 fn rates(configs: &[Value]) -> Value {
-    let plugin = |config| json!({"name": "rate-limit", "config": with(json!({"window": "24h", "by": "global"}), config)});
+    let plugin = |config| json!({"name": "rate-limit", "config": with_fields(json!({"window": "24h", "by": "global"}), config)});
     json!({"plugins": configs.iter().map(plugin).collect::<Vec<_>>()})
 }
 
@@ -80,7 +80,8 @@ async fn a_changed_rate_limit_goes_on_with_the_count_of_the_live_one() {
         if left > 0 {
             assert_eq!(admitted(&site, LIVE, 5).await, 0, "{case}");
         }
-        site.apply(route(&format!("other{case}"))).await;
+        site.apply(named_route_bundle(&format!("other{case}")))
+            .await;
         site.act(id, "pause").await;
         site.act(id, "resume").await;
         assert_eq!(admitted(&site, NEXT, 5).await, 0, "{case}");
@@ -125,7 +126,7 @@ async fn the_versions_of_a_rate_limit_share_the_count_of_a_cluster() {
     let version = |limit: u32| proxy(&upstream, rates(&[config(limit)]), json!({}));
     insist(&nodes[0], "apply", version(8)).await;
     assert_eq!(admitted(&nodes[0], LIVE, 3).await, 3);
-    let fields = with(previewed(version(9)), &json!({"interval": "1h"}));
+    let fields = with_fields(previewed(version(9)), &json!({"interval": "1h"}));
     insist(&nodes[1], "rollout", fields).await;
     for node in &nodes {
         poll_until(DEADLINE, "the rollout", async || {

@@ -184,7 +184,7 @@ async fn users_of_the_candidate_keep_it_as_the_share_grows() {
 #[tokio::test]
 async fn only_previews_of_changed_routes_get_the_candidate_at_zero_percent() {
     let site = Site::new().await;
-    site.apply(route("same")).await;
+    site.apply(named_route_bundle("same")).await;
     let id = site
         .start(json!({"steps": ["0%"], "preview": preview()}))
         .await;
@@ -217,7 +217,8 @@ async fn only_previews_of_changed_routes_get_the_candidate_at_zero_percent() {
 #[tokio::test]
 async fn a_new_route_exists_only_in_the_candidate() {
     let site = Site::new().await;
-    site.start(json!({"changes": route("next")})).await;
+    site.start(json!({"changes": named_route_bundle("next")}))
+        .await;
     has_both(&site.versions("/next").await);
     assert_eq!(site.versions("/").await, ["live"; USERS]);
 }

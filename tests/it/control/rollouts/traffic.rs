@@ -390,7 +390,7 @@ async fn the_comparison_of_a_step_of_100_percent_survives_a_crash() {
 async fn an_idle_route_is_deleted_without_requests_and_a_busy_one_pauses_the_rollout() {
     for (is_busy, status) in [(false, "completed"), (true, "paused")] {
         let site = Site::new().await;
-        site.apply(route("old")).await;
+        site.apply(named_route_bundle("old")).await;
         let mut files = responds(200, "live");
         files["routes"][0]["paths"] = json!(["/"]);
         site.apply(files.clone()).await;

@@ -3,6 +3,7 @@
 use super::dns::{Dns, Zone};
 use super::sticky::Browser;
 use super::*;
+use dgate_tests::fixtures::proxy_to_service;
 use dgate_tests::process::Reserved;
 use dgate_tests::upstream::RawUpstream;
 use tokio::io::AsyncReadExt;
@@ -17,7 +18,7 @@ fn url_of(port: &ClosedPort) -> String {
 }
 
 fn serve(service: Value) -> TestGateway {
-    TestGateway::start(bundle(service))
+    TestGateway::start(proxy_to_service(service))
 }
 
 #[tokio::test]
@@ -198,7 +199,7 @@ async fn a_backup_comes_after_all_that_dns_knows_about_the_primaries() {
     ] {
         let standby = backup(format!("http://two.test:{}", b.port()));
         let service = json!({"urls": [primary, standby]});
-        let gateway = TestGateway::configured(bundle(service), dns.config());
+        let gateway = TestGateway::configured(proxy_to_service(service), dns.config());
         assert_eq!(spread(gateway.addr(), 4).await, expected, "{primary}");
     }
 }
@@ -286,7 +287,7 @@ async fn a_module_sees_the_backups_separately_and_may_choose_them() {
         (json!([a.url(), backup(c.url()), backup(a.url())]), "a", "c"),
         (json!([backup(a.url())]), "a", "a"),
     ] {
-        let mut resources = bundle(json!({"urls": urls}));
+        let mut resources = proxy_to_service(json!({"urls": urls}));
         resources["modules"] = json!([{"name": "last", "source": source}]);
         resources["routes"][0]["modules"] = json!(["last"]);
         let gateway = TestGateway::start(resources);

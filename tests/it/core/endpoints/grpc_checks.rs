@@ -2,6 +2,7 @@
 
 use super::*;
 use bytes::Bytes;
+use dgate_tests::fixtures::proxy_to_service;
 use std::sync::Mutex;
 use tokio::net::TcpListener;
 
@@ -147,7 +148,7 @@ fn checked(urls: &[String], mut active: Value) -> Value {
 }
 
 fn gateway_for(urls: &[String], active: Value) -> TestGateway {
-    TestGateway::configured(bundle(checked(urls, active)), json!({}))
+    TestGateway::configured(proxy_to_service(checked(urls, active)), json!({}))
 }
 
 /// Checks each server's health. An empty string expects a healthy server, and any other string is part of the expected failure reason.
@@ -269,7 +270,7 @@ async fn a_server_gets_requests_only_while_it_is_serving() {
         &[starting.url(), ready.url()],
         json!({"grpc": {"service": "shop.Orders"}}),
     );
-    let process = Process::start(json!({"resources": bundle(service)}));
+    let process = Process::start(json!({"resources": proxy_to_service(service)}));
     let line = tokio::task::block_in_place(|| process.wait_for_line("endpoint gets no requests"));
     assert!(
         line.contains("gRPC health check: the server reports NOT_SERVING"),
@@ -301,7 +302,7 @@ async fn a_server_gets_requests_only_while_it_is_serving() {
 #[tokio::test]
 async fn settings_that_rule_out_a_grpc_check_are_refused() {
     let closed = ClosedPort::new();
-    let gateway = TestGateway::configured(bundle(json!({"urls": []})), json!({}));
+    let gateway = TestGateway::configured(proxy_to_service(json!({"urls": []})), json!({}));
     for (scheme, protocol, active, expected) in [
         ("http", "auto", json!({"grpc": {}}), "speaks HTTP/2"),
         ("https", "http1", json!({"grpc": {}}), "speaks HTTP/2"),

@@ -66,16 +66,6 @@ fn urls(servers: &[Server]) -> Vec<String> {
     servers.iter().map(Server::url).collect()
 }
 
-/// A bundle whose only route leads to a service with these fields.
-fn bundle(mut service: Value) -> Value {
-    service["name"] = "svc".into();
-    json!({
-        "namespaces": [{"name": "default"}],
-        "services": [service],
-        "routes": [{"name": "all", "paths": ["/**"], "service": "svc"}],
-    })
-}
-
 fn quick_checks() -> Value {
     json!({"active": {"path": "/health", "interval": "20ms", "timeout": "5s", "healthy": 1, "unhealthy": 1}})
 }

@@ -2,6 +2,7 @@
 
 use super::sticky::Browser;
 use super::*;
+use dgate_tests::fixtures::proxy_to_service;
 use dgate_tests::upstream::RecordedRequest;
 
 /// A healthy server whose path `/report` always asks for a pause.
@@ -19,7 +20,7 @@ fn busy_on_one_path(name: &'static str, seconds: u32) -> TestUpstream {
 async fn one_request_pauses_one_endpoint() {
     let all = ["a", "b", "c", "d"].map(|name| busy_on_one_path(name, 60));
     let urls: Vec<_> = all.iter().map(TestUpstream::url).collect();
-    let gateway = TestGateway::start(bundle(json!({"urls": urls})));
+    let gateway = TestGateway::start(proxy_to_service(json!({"urls": urls})));
     assert_eq!(get(gateway.addr(), "/report").await.status, 503);
     let tried = all.iter().filter(|server| !server.requests().is_empty());
     assert_eq!(tried.count(), 3);
@@ -30,7 +31,9 @@ async fn one_request_pauses_one_endpoint() {
 async fn repeated_requests_for_one_path_leave_half_of_the_endpoints() {
     let all = ["a", "b", "c", "d"].map(|name| busy_on_one_path(name, 60));
     let urls: Vec<_> = all.iter().map(TestUpstream::url).collect();
-    let gateway = TestGateway::start(bundle(json!({"urls": urls, "retry": {"attempts": 0}})));
+    let gateway = TestGateway::start(proxy_to_service(
+        json!({"urls": urls, "retry": {"attempts": 0}}),
+    ));
     for _ in 0..24 {
         assert_eq!(get(gateway.addr(), "/report").await.status, 503);
         assert!(counts(gateway.addr(), 4).await.len() >= 2);
@@ -43,7 +46,9 @@ async fn endpoints_that_are_always_busy_are_all_paused() {
     let healthy = Server::new("d");
     let mut urls: Vec<_> = busy.iter().map(TestUpstream::url).collect();
     urls.push(healthy.url());
-    let gateway = TestGateway::start(bundle(json!({"urls": urls, "retry": {"attempts": 0}})));
+    let gateway = TestGateway::start(proxy_to_service(
+        json!({"urls": urls, "retry": {"attempts": 0}}),
+    ));
     for _ in 0..40 {
         get(gateway.addr(), "/report").await;
     }
@@ -57,7 +62,7 @@ async fn a_sticky_client_returns_after_a_pause() {
     let home = busy_on_one_path("a", 1);
     let other = Server::new("b");
     let service = json!({"urls": [home.url(), other.url()], "load_balancer": {"sticky": "at"}});
-    let gateway = TestGateway::start(bundle(service));
+    let gateway = TestGateway::start(proxy_to_service(service));
     let mut browser = Browser::at(gateway.addr(), "a").await;
     assert_eq!(browser.get(gateway.addr(), "/report").await, "b");
     poll_until(DEADLINE, "the end of the pause", async || {
@@ -78,7 +83,7 @@ async fn a_failover_is_logged_with_its_cause() {
         busy.url(), format!("http://{}", closed.addr()), failing.url(),
         {"url": drained.url(), "weight": 0}, {"url": backup.url(), "backup": true},
     ]);
-    let process = Process::start(json!({"resources": bundle(json!({"urls": urls}))}));
+    let process = Process::start(json!({"resources": proxy_to_service(json!({"urls": urls}))}));
     assert_eq!(server_of(&get(process.addr(), "/report").await), "backup");
     let line = process.wait_for_line("failing over to a backup endpoint");
     for part in [

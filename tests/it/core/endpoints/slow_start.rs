@@ -1,5 +1,7 @@
 //! `load_balancer.slow_start`. The time is an hour, so an endpoint in its slow start has a tenth of its weight.
 
+use dgate_tests::fixtures::proxy_to_service;
+
 use super::dns::{Dns, Zone};
 use super::*;
 
@@ -25,7 +27,7 @@ async fn a_new_endpoint_gets_a_small_share_with_each_policy() {
             service["load_balancer"]["policy"] = policy.into();
             service
         };
-        let gateway = TestGateway::start(bundle(with(&all[..2])));
+        let gateway = TestGateway::start(proxy_to_service(with(&all[..2])));
         change(&gateway, with(&all)).await;
         // About 7 are expected, and 50 without a slow start. `peak_ewma` may prefer the new endpoint, which then gets 10.
         let new = counts(gateway.addr(), 150).await.remove("c").unwrap_or(0);
@@ -55,7 +57,7 @@ async fn a_new_endpoint_gets_a_small_share_although_the_other_one_is_busy() {
             service["load_balancer"]["policy"] = policy.into();
             service
         };
-        let gateway = TestGateway::start(bundle(with(&[busy.url()])));
+        let gateway = TestGateway::start(proxy_to_service(with(&[busy.url()])));
         let mut held = Conn::open(gateway.addr()).await;
         held.send("GET /hold HTTP/1.1\r\nHost: localhost\r\n\r\n")
             .await;
@@ -72,7 +74,7 @@ async fn a_new_endpoint_gets_a_small_share_although_the_other_one_is_busy() {
 #[tokio::test]
 async fn the_endpoint_reaches_its_full_share() {
     let all = servers();
-    let gateway = TestGateway::start(bundle(json!({"urls": [all[0].url()]})));
+    let gateway = TestGateway::start(proxy_to_service(json!({"urls": [all[0].url()]})));
     let service = json!({"urls": urls(&all), "load_balancer": {"slow_start": "200ms"}});
     change(&gateway, service).await;
     until_spread(gateway.addr(), 30, "a=10 b=10 c=10").await;
@@ -83,7 +85,7 @@ async fn the_first_endpoints_do_not_start_slowly_but_later_records_do() {
     let [a, b, c] = servers();
     let dns = Dns::start(Zone::with_records(vec![(1, 1, b.port(), "node.test")])).await;
     let service = slow([a.url(), "http://_web._tcp.warm.test".to_owned()]);
-    let gateway = TestGateway::configured(bundle(service), dns.config());
+    let gateway = TestGateway::configured(proxy_to_service(service), dns.config());
     until_spread(gateway.addr(), 20, "a=10 b=10").await;
     assert_eq!(starting(&gateway).await, [false, false]);
     dns.edit(|zone| zone.srv.push((2, 1, c.port(), "node.test")));
@@ -96,7 +98,7 @@ async fn the_first_endpoints_do_not_start_slowly_but_later_records_do() {
 #[tokio::test]
 async fn other_changes_neither_begin_nor_end_a_slow_start() {
     let all = servers();
-    let gateway = TestGateway::start(bundle(json!({"urls": urls(&all[..2])})));
+    let gateway = TestGateway::start(proxy_to_service(json!({"urls": urls(&all[..2])})));
     change(&gateway, slow(urls(&all[..2]))).await;
     assert_eq!(starting(&gateway).await, [false, false]);
     change(&gateway, slow(urls(&all))).await;
@@ -116,7 +118,7 @@ async fn a_recovered_endpoint_starts_slowly() {
     let all = servers();
     let mut service = slow(urls(&all[..2]));
     service["health_check"] = quick_checks();
-    let gateway = TestGateway::start(bundle(service));
+    let gateway = TestGateway::start(proxy_to_service(service));
     // No request notices the first outage.
     for (at, expected) in [(0, [true, false]), (1, [true, true])] {
         all[at].respond(500);
@@ -133,7 +135,7 @@ async fn a_recovered_endpoint_starts_slowly() {
 async fn an_endpoint_starts_slowly_after_maintenance() {
     let [a, b, _] = servers();
     let draining = json!([{"url": a.url(), "weight": 0}, b.url()]);
-    let gateway = TestGateway::start(bundle(slow(draining)));
+    let gateway = TestGateway::start(proxy_to_service(slow(draining)));
     change(&gateway, slow([a.url(), b.url()])).await;
     assert_eq!(starting(&gateway).await, [true, false]);
 }
@@ -141,7 +143,7 @@ async fn an_endpoint_starts_slowly_after_maintenance() {
 #[tokio::test]
 async fn new_endpoints_take_all_requests_if_there_is_no_other() {
     let [a, b, c] = servers();
-    let gateway = TestGateway::start(bundle(slow([a.url()])));
+    let gateway = TestGateway::start(proxy_to_service(slow([a.url()])));
     change(&gateway, slow([b.url(), c.url()])).await;
     let counts = counts(gateway.addr(), 40).await;
     assert!(
@@ -153,7 +155,7 @@ async fn new_endpoints_take_all_requests_if_there_is_no_other() {
 #[tokio::test]
 async fn it_has_no_effect_with_hash() {
     let all = servers();
-    let gateway = TestGateway::start(bundle(slow([all[0].url()])));
+    let gateway = TestGateway::start(proxy_to_service(slow([all[0].url()])));
     let mut service = slow(urls(&all));
     service["load_balancer"]["policy"] = "hash".into();
     let changed = change(&gateway, service).await;

@@ -1,5 +1,7 @@
 //! Endpoints from SRV records, and the DNS servers of a gateway.
 
+use dgate_tests::fixtures::proxy_to_service;
+
 use super::dns::{A, Dns, SRV, Srv, Zone};
 use super::*;
 
@@ -9,7 +11,7 @@ const NODE: &str = "node.test";
 
 async fn serve(zone: Zone, service: Value) -> (Dns, TestGateway) {
     let dns = Dns::start(zone).await;
-    let gateway = TestGateway::configured(bundle(service), dns.config());
+    let gateway = TestGateway::configured(proxy_to_service(service), dns.config());
     (dns, gateway)
 }
 
@@ -166,7 +168,7 @@ async fn a_loop_of_aliases_is_reported_and_keeps_the_last_endpoints() {
     let a = Server::new("a");
     let dns = Dns::start(Zone::with_records(vec![(1, 1, a.port(), NODE)])).await;
     let mut config = dns.config();
-    config["resources"] = bundle(json!({"urls": [URL]}));
+    config["resources"] = proxy_to_service(json!({"urls": [URL]}));
     let gateway = Process::start(config);
     until_spread(gateway.addr(), 1, "a=1").await;
     dns.edit(|zone| {
@@ -351,7 +353,7 @@ async fn the_next_server_is_asked_after_a_failure_and_a_reload_changes_them() {
     broken.edit(|zone| zone.error = 2);
     let first = Dns::start(Zone::with_records(vec![(1, 1, a.port(), NODE)])).await;
     let second = Dns::start(Zone::with_records(vec![(1, 1, b.port(), NODE)])).await;
-    let config = |servers: &[SocketAddr]| json!({"proxy": {"resolvers": servers}, "resources": bundle(json!({"urls": [URL]}))});
+    let config = |servers: &[SocketAddr]| json!({"proxy": {"resolvers": servers}, "resources": proxy_to_service(json!({"urls": [URL]}))});
     let gateway = Process::start(config(&[broken.addr, first.addr]));
     until_spread(gateway.addr(), 2, "a=2").await;
     gateway.reload(config(&[second.addr]));
@@ -365,7 +367,7 @@ async fn a_try_of_a_module_asks_the_servers_only_with_network() {
     // Only the test run uses this name, so its lookups cannot be confused with the live service's.
     let url = format!("http://{NODE}:{}", server.port());
     let source = format!("export const fetchUpstream = () => '{url}';");
-    let mut resources = bundle(json!({"urls": [server.url()]}));
+    let mut resources = proxy_to_service(json!({"urls": [server.url()]}));
     resources["modules"] = json!([{"name": "m", "source": "export function requestModifier() {}"}]);
     resources["routes"][0]["modules"] = json!(["m"]);
     let gateway = TestGateway::configured(resources, dns.config());

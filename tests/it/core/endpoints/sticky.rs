@@ -1,6 +1,7 @@
 //! The cookie of `load_balancer.sticky`.
 
 use super::*;
+use dgate_tests::fixtures::proxy_to_service;
 use dgate_tests::upstream::RawUpstream;
 
 fn sticky(urls: impl serde::Serialize) -> Value {
@@ -61,7 +62,7 @@ async fn a_client_stays_on_its_endpoint_with_each_policy() {
     for policy in ["round_robin", "random", "least_request", "peak_ewma"] {
         let mut service = sticky(urls(&all));
         service["load_balancer"]["policy"] = policy.into();
-        let gateway = TestGateway::start(bundle(service));
+        let gateway = TestGateway::start(proxy_to_service(service));
         let mut browser = Browser::default();
         let first = browser.get(gateway.addr(), "/deep/page").await;
         let home = first.strip_suffix('+').unwrap();
@@ -76,7 +77,7 @@ async fn the_cookie_is_for_the_whole_host_and_secure_over_https() {
     let mut service = sticky([a.url()]);
     service["cookie_path"] = json!({"/": "/app"});
     let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1/32"]}});
-    let gateway = TestGateway::configured(bundle(service), config);
+    let gateway = TestGateway::configured(proxy_to_service(service), config);
     for (headers, end) in [("", ""), ("X-Forwarded-Proto: https\r\n", "; Secure")] {
         let reply = visit(gateway.addr(), "/deep/page", headers).await;
         let (_, attributes) = reply.header("set-cookie").unwrap().split_once(';').unwrap();
@@ -87,7 +88,7 @@ async fn the_cookie_is_for_the_whole_host_and_secure_over_https() {
 #[tokio::test]
 async fn invalid_cookies_are_replaced_and_upstreams_see_none() {
     let a = Server::new("a");
-    let gateway = TestGateway::start(bundle(sticky([a.url()])));
+    let gateway = TestGateway::start(proxy_to_service(sticky([a.url()])));
     let good = Browser::at(gateway.addr(), "a").await.cookie;
     let many: Vec<_> = (0..200).map(|n| format!("{n:016x}")).collect();
     for (sent, is_replaced, rest) in [
@@ -116,7 +117,7 @@ async fn a_client_leaves_an_unhealthy_endpoint_and_does_not_return() {
     let all = servers();
     let mut service = sticky(urls(&all[..2]));
     service["health_check"] = quick_checks();
-    let gateway = TestGateway::start(bundle(service));
+    let gateway = TestGateway::start(proxy_to_service(service));
     let mut browser = Browser::at(gateway.addr(), "a").await;
     all[0].respond(500);
     until_health(&gateway, 0, "unhealthy").await;
@@ -129,7 +130,7 @@ async fn a_client_leaves_an_unhealthy_endpoint_and_does_not_return() {
 #[tokio::test]
 async fn a_retry_moves_a_client_only_if_its_endpoint_is_down() {
     let [a, b, _] = servers();
-    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let gateway = TestGateway::start(proxy_to_service(sticky([a.url(), b.url()])));
     let mut browser = Browser::at(gateway.addr(), "a").await;
     a.respond(502);
     assert_eq!(browser.get(gateway.addr(), "/").await, "b");
@@ -145,7 +146,7 @@ async fn a_retry_moves_a_client_only_if_its_endpoint_is_down() {
 #[tokio::test]
 async fn changes_move_only_the_clients_of_removed_endpoints() {
     let [a, b, c] = servers();
-    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let gateway = TestGateway::start(proxy_to_service(sticky([a.url(), b.url()])));
     let mut browser = Browser::at(gateway.addr(), "a").await;
     change(&gateway, sticky([c.url(), b.url(), a.url()])).await;
     browser.assert_stays(gateway.addr(), "a").await;
@@ -162,7 +163,7 @@ async fn changes_move_only_the_clients_of_removed_endpoints() {
 #[tokio::test]
 async fn two_services_of_one_host_share_a_cookie_name() {
     let all = servers();
-    let mut resources = bundle(sticky(urls(&all)));
+    let mut resources = proxy_to_service(sticky(urls(&all)));
     let mut other = sticky(urls(&all));
     other["name"] = "other".into();
     resources["services"].as_array_mut().unwrap().push(other);
@@ -182,9 +183,9 @@ async fn two_services_of_one_host_share_a_cookie_name() {
 async fn a_client_has_one_endpoint_in_each_version_of_a_rollout() {
     let [a, b, c] = servers();
     let d = Server::new("d");
-    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let gateway = TestGateway::start(proxy_to_service(sticky([a.url(), b.url()])));
     let mut browser = Browser::at(gateway.addr(), "a").await;
-    let changes = bundle(sticky([c.url(), d.url()]));
+    let changes = proxy_to_service(sticky([c.url(), d.url()]));
     let rollout = json!({"changes": changes, "steps": ["50%"], "interval": "1h", "sticky": "none"});
     let started = gateway
         .admin("POST", "/api/v1/rollout", Some(rollout))
@@ -210,7 +211,7 @@ async fn the_addresses_of_one_name_keep_their_clients_after_a_restart() {
     let dns = Dns::start(zone).await;
     let mut config = dns.config();
     config["storage"] = json!({"path": "data"});
-    config["resources"] = bundle(sticky([format!("http://pods.test:{}", a.port())]));
+    config["resources"] = proxy_to_service(sticky([format!("http://pods.test:{}", a.port())]));
     let gateway = Process::start(config.clone());
     let mut first = Browser::at(gateway.addr(), "a").await;
     let mut second = Browser::at(gateway.addr(), "200").await;
@@ -231,7 +232,7 @@ async fn a_websocket_handshake_sets_the_cookie_and_follows_it() {
     };
     let a = switching("a");
     let b = switching("b");
-    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let gateway = TestGateway::start(proxy_to_service(sticky([a.url(), b.url()])));
     let handshake = async |cookie: &str| {
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send(format!(
@@ -255,7 +256,7 @@ async fn a_websocket_handshake_sets_the_cookie_and_follows_it() {
 #[tokio::test]
 async fn the_cache_stores_responses_without_the_cookie() {
     let a = Server::new("a");
-    let mut resources = bundle(sticky([a.url()]));
+    let mut resources = proxy_to_service(sticky([a.url()]));
     resources["routes"][0]["plugins"] = json!([{"name": "cache", "config": {"ttl": "1h"}}]);
     let gateway = TestGateway::start(resources);
     let mut browser = Browser::default();
@@ -282,7 +283,7 @@ async fn only_the_response_with_the_cookie_is_private() {
             .unwrap()
     });
     for plugins in [json!([]), json!([{"name": "cache"}])] {
-        let mut resources = bundle(sticky([upstream.url()]));
+        let mut resources = proxy_to_service(sticky([upstream.url()]));
         resources["routes"][0]["plugins"] = plugins;
         let gateway = TestGateway::start(resources);
         let first = get(gateway.addr(), "/").await;
@@ -303,8 +304,8 @@ async fn separate_gateways_with_the_same_key_understand_one_cookie() {
         service["load_balancer"]["sticky_key"] = key.into();
         service
     };
-    let first = TestGateway::start(bundle(with_key("one")));
-    let second = TestGateway::start(bundle(with_key("one")));
+    let first = TestGateway::start(proxy_to_service(with_key("one")));
+    let second = TestGateway::start(proxy_to_service(with_key("one")));
     let mut browser = Browser::at(first.addr(), "b").await;
     browser.assert_stays(second.addr(), "b").await;
     change(&second, with_key("two")).await;
@@ -314,7 +315,7 @@ async fn separate_gateways_with_the_same_key_understand_one_cookie() {
 #[tokio::test]
 async fn invalid_settings_are_rejected() {
     let a = Server::new("a");
-    let gateway = TestGateway::start(bundle(sticky([a.url()])));
+    let gateway = TestGateway::start(proxy_to_service(sticky([a.url()])));
     for (balancing, expected) in [
         (json!({"sticky": "at", "policy": "hash"}), "`policy: hash`"),
         (json!({"sticky_key": "a"}), "needs `sticky`"),

@@ -17,7 +17,7 @@ fn abort(abort: Value) -> Value {
 #[tokio::test]
 async fn http_statuses_have_their_grpc_status() {
     let down = ClosedPort::new();
-    let gateway = TestGateway::start(bundle(down.addr()));
+    let gateway = TestGateway::start(grpc_web_proxy(down.addr()));
     for (status, code) in [
         (400, 3),
         (401, 16),
@@ -36,7 +36,7 @@ async fn http_statuses_have_their_grpc_status() {
     ] {
         let plugins = abort(json!({"status": status}));
         gateway
-            .apply(with_plugins(bundle(down.addr()), plugins))
+            .apply(with_plugins(grpc_web_proxy(down.addr()), plugins))
             .await;
         let mut reply = call(&gateway, NATIVE, &[]).reply().await;
         assert_eq!(reply.status().await, code, "{status}");
@@ -62,7 +62,7 @@ async fn errors_end_calls_in_the_variant_of_the_client() {
         [{"plugins": abort(json!({"status": 409, "grpc_status": 10}))}, 10, "The gateway has injected a fault"],
     ]);
     for row in rows.as_array().unwrap() {
-        let mut bundle = bundle(down.addr());
+        let mut bundle = grpc_web_proxy(down.addr());
         let route = bundle["routes"][0].as_object_mut().unwrap();
         route.extend(row[0].as_object().unwrap().clone());
         let gateway = TestGateway::start(bundle);
@@ -83,7 +83,7 @@ async fn errors_end_calls_in_the_variant_of_the_client() {
 async fn only_calls_get_a_grpc_status() {
     let plugins = abort(json!({"status": 409, "grpc_status": 10}));
     let down = ClosedPort::new();
-    let gateway = TestGateway::start(with_plugins(bundle(down.addr()), plugins));
+    let gateway = TestGateway::start(with_plugins(grpc_web_proxy(down.addr()), plugins));
     for (method, media_type, status) in [
         ("POST", "Application/GRPC+json; charset=utf-8", 200),
         ("POST", "application/grpc-web+proto, application/grpc", 200),
@@ -102,7 +102,7 @@ async fn only_calls_get_a_grpc_status() {
 async fn a_head_that_is_too_large_is_an_invalid_argument() {
     let down = ClosedPort::new();
     let limits = json!({"proxy": {"limits": {"max_header_bytes": "8KiB"}}});
-    let gateway = TestGateway::configured(bundle(down.addr()), limits);
+    let gateway = TestGateway::configured(grpc_web_proxy(down.addr()), limits);
     let large = "x".repeat(9000);
     let mut reply = call(&gateway, NATIVE, &[("x-a", &large)]).reply().await;
     assert_eq!(reply.status().await, 3);
@@ -111,7 +111,7 @@ async fn a_head_that_is_too_large_is_an_invalid_argument() {
 #[tokio::test]
 async fn the_fallback_of_an_open_circuit_is_unavailable() {
     let down = ClosedPort::new();
-    let mut bundle = bundle(down.addr());
+    let mut bundle = grpc_web_proxy(down.addr());
     let breaker = json!({"consecutive_failures": 1, "fallback": {"body": "later"}});
     bundle["services"][0]["circuit_breaker"] = breaker;
     let gateway = TestGateway::start(bundle);
@@ -188,7 +188,7 @@ async fn logs_and_metrics_have_the_http_status_and_the_error() {
             ("x-locked", locked),
             ("grpc-timeout", "1H"),
         ];
-        let call = send(process.addr(), client, &pairs, message("ping").into());
+        let call = start_call(process.addr(), client, &pairs, message("ping").into());
         if id == "locked" {
             call.reply().await.end().await;
         } else {
@@ -230,7 +230,7 @@ async fn logs_and_metrics_have_the_http_status_and_the_error() {
 #[tokio::test]
 async fn an_error_names_the_format_of_the_request() {
     let down = ClosedPort::new();
-    let gateway = TestGateway::start(bundle(down.addr()));
+    let gateway = TestGateway::start(grpc_web_proxy(down.addr()));
     for media_type in ["application/grpc-web+proto", "application/grpc+json"] {
         let reply = call(&gateway, (media_type, Version::HTTP_2), &[])
             .reply()

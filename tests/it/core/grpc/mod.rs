@@ -8,6 +8,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use dgate_core::Body;
 use dgate_tests::client::DEADLINE;
+use dgate_tests::fixtures::proxy_with;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
@@ -112,7 +113,7 @@ impl Server {
 
     /// A bundle with one route to this server, with `grpc_web`.
     fn bundle(&self) -> Value {
-        bundle(self.addr)
+        grpc_web_proxy(self.addr)
     }
 
     async fn next(&mut self) -> Served {
@@ -120,11 +121,9 @@ impl Server {
     }
 }
 
-fn bundle(server: SocketAddr) -> Value {
-    let mut bundle = proxy_to(format!("h2c://{server}"));
-    bundle["services"][0]["grpc_web"] = true.into();
-    bundle["services"][0]["retry"] = json!({"attempts": 0});
-    bundle
+fn grpc_web_proxy(server: SocketAddr) -> Value {
+    let service = json!({"grpc_web": true, "retry": {"attempts": 0}});
+    proxy_with(format!("h2c://{server}"), service, json!({}))
 }
 
 impl Served {
@@ -171,7 +170,7 @@ impl Served {
 }
 
 /// Sends a request with this body.
-fn send(
+fn start_call(
     gateway: SocketAddr,
     (media_type, version): Client,
     pairs: &[(&str, &str)],
@@ -207,7 +206,7 @@ fn call(gateway: &TestGateway, client: Client, pairs: &[(&str, &str)]) -> Call {
     } else {
         Body::from(message("ping"))
     };
-    send(gateway.addr(), client, pairs, body)
+    start_call(gateway.addr(), client, pairs, body)
 }
 
 /// Returns a streaming request body and the sender that feeds it.

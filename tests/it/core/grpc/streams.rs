@@ -107,7 +107,7 @@ async fn an_open_stream_that_waits_for_its_head_exceeds_its_deadline() {
     gateway.apply(bundle).await;
     let (parts, body) = upload();
     parts.send(message("subscribe")).unwrap();
-    let call = send(gateway.addr(), NATIVE, &[], body);
+    let call = start_call(gateway.addr(), NATIVE, &[], body);
     let _served = server.next().await;
     assert_eq!(call.reply().await.status().await, 4);
 }
@@ -193,7 +193,7 @@ async fn an_upload_above_the_limit_is_no_failure_of_the_upstream() {
     let gateway = TestGateway::start(bundle);
     let (parts, body) = upload();
     parts.send(message("ping")).unwrap();
-    let call = send(gateway.addr(), NATIVE, &[], body);
+    let call = start_call(gateway.addr(), NATIVE, &[], body);
     let mut served = server.next().await;
     served.send(message("pong"));
     let mut reply = call.reply().await;

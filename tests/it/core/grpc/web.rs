@@ -168,7 +168,7 @@ async fn text_is_decoded_however_it_is_cut_and_padded() {
             parts.send(part.to_vec()).unwrap();
         }
         drop(parts);
-        let call = send(gateway.addr(), BROWSERS[3], &[], body);
+        let call = start_call(gateway.addr(), BROWSERS[3], &[], body);
         let mut served = server.next().await;
         assert_eq!(served.read_all().await, messages.concat());
         served.end(&[("grpc-status", "0")]);
@@ -182,7 +182,7 @@ async fn invalid_text_is_an_invalid_argument() {
     let gateway = TestGateway::start(server.bundle());
     for client in [BROWSERS[2], BROWSERS[3]] {
         for text in ["****", "AAAAAAA", "A===", "AA=A"] {
-            let call = send(gateway.addr(), client, &[], text.into());
+            let call = start_call(gateway.addr(), client, &[], text.into());
             assert_eq!(call.reply().await.status().await, 3, "{text}");
         }
     }
@@ -229,7 +229,7 @@ async fn cors_exposes_the_status_also_for_errors_of_the_gateway() {
     let down = ClosedPort::new();
     let names = "grpc-status,grpc-message,grpc-status-details-bin";
     for (path, listed, code) in [("/**", json!([]), 14), ("/other", json!(["x-a"]), 12)] {
-        let mut bundle = bundle(down.addr());
+        let mut bundle = grpc_web_proxy(down.addr());
         let config = json!({"allow_origins": ["https://app.test"], "expose_headers": listed});
         bundle["namespaces"][0]["plugins"] = json!([{"name": "cors", "config": config}]);
         bundle["routes"][0]["paths"] = json!([path]);

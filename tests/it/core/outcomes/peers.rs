@@ -185,7 +185,12 @@ async fn respond(
 }
 
 /// Sends a request to `path` and drains the response, ignoring errors.
-pub(super) async fn send(gateway: SocketAddr, client: Client, protocol: Protocol, path: &str) {
+pub(super) async fn run_client(
+    gateway: SocketAddr,
+    client: Client,
+    protocol: Protocol,
+    path: &str,
+) {
     let mut request = Request::post(path).header("host", "shop.test");
     if protocol != Protocol::Http1 {
         request = Request::post(format!("http://shop.test{path}"));
@@ -227,7 +232,7 @@ pub(super) async fn send_all(
 ) {
     let requests = paths
         .iter()
-        .map(|path| send(gateway, client, protocol, path));
+        .map(|path| run_client(gateway, client, protocol, path));
     let requests = futures_util::future::join_all(requests);
     if !matches!(client, Client::Leaves) {
         requests.await;

@@ -5,7 +5,8 @@ use crate::tables::{responds, send};
 use dgate::plugin::{Behavior, CacheRole, Fact};
 use dgate::units::Size;
 use dgate::{BoxError, Exchange, Flow, Plugin, Request, Setup, plugin};
-use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
@@ -89,10 +90,9 @@ fn transform(config: Value) -> Value {
     json!({"name": "request-transform", "config": config})
 }
 
-fn bundle(upstream: &TestUpstream, plugins: &Value) -> Value {
-    let mut bundle = proxy_to(upstream.url());
+fn proxy_with_secret(upstream: &TestUpstream, plugins: &Value) -> Value {
+    let mut bundle = proxy_with_plugins(upstream.url(), plugins.clone());
     bundle["secrets"] = json!([{"name": "key", "data": "the-key-of-the-provider"}]);
-    bundle["routes"][0]["plugins"] = plugins.clone();
     bundle
 }
 
@@ -158,7 +158,7 @@ async fn a_setting_that_the_route_overrules_gets_a_warning() {
     let upstream = upstream();
     let gateway = empty_gateway();
     for case in cases.as_array().unwrap() {
-        let mut bundle = bundle(&upstream, &case[0]);
+        let mut bundle = proxy_with_secret(&upstream, &case[0]);
         bundle["routes"][0]["max_body"] = "1KiB".into();
         let warnings = gateway.apply(bundle).await["warnings"].to_string();
         match case[1].as_str() {
@@ -187,7 +187,7 @@ async fn the_key_of_a_provider_is_not_forwarded_to_another_service() {
         ),
         (foreign("nothing"), mirror, None),
     ] {
-        let mut bundle = bundle(&upstream, &json!([of_route]));
+        let mut bundle = proxy_with_secret(&upstream, &json!([of_route]));
         bundle["services"][0]["hide_client"] = true.into();
         bundle["services"][0]["plugins"] = json!([of_service]);
         let reply = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
@@ -206,7 +206,7 @@ async fn a_body_for_one_service_does_not_reach_another() {
         "export default { fetch: (request, env, ctx) => ctx.next(request, { service: 'other' }) };";
     let upstream = upstream();
     for (does, status) in [("write-body", 500), ("write", 200)] {
-        let mut bundle = bundle(&upstream, &json!([]));
+        let mut bundle = proxy_with_secret(&upstream, &json!([]));
         bundle["modules"] = json!([{"name": "choose", "source": source}]);
         bundle["routes"][0]["modules"] = json!(["choose"]);
         bundle["services"] = json!([
@@ -230,7 +230,7 @@ async fn a_dropped_parameter_leaves_the_key_of_a_cache_unless_a_plugin_copies_it
         (json!([cache, save, remove]), 2),
     ] {
         let upstream = upstream();
-        let gateway = with_plugin::<Foreign>(bundle(&upstream, &plugins));
+        let gateway = with_plugin::<Foreign>(proxy_with_secret(&upstream, &plugins));
         responds(
             &gateway,
             json!([["GET /?utm=a", 200], ["GET /?utm=b", 200]]),
@@ -247,7 +247,7 @@ async fn a_preflight_is_routed_as_options_if_the_plugin_ignores_it() {
     for (ignores, expected) in [(false, "put"), (true, "options")] {
         let plugin = json!({"name": "outermost", "config": {"ignores": ignores}});
         let answer = |body: &str| json!({"name": "mock", "config": {"body": body}});
-        let mut bundle = bundle(&upstream, &json!([]));
+        let mut bundle = proxy_with_secret(&upstream, &json!([]));
         bundle["routes"] = json!([
             {"name": "put", "paths": ["/"], "methods": ["PUT"], "plugins": [plugin, answer("put")]},
             {"name": "options", "paths": ["/**"], "methods": ["OPTIONS"], "plugins": [answer("options")]},

@@ -37,7 +37,7 @@ async fn answer(req: http::Request<Bytes>) -> Result<String, BoxError> {
 }
 
 fn probed() -> TestGateway {
-    with_plugin::<Probe>(json!({"routes": [route("a", vec![json!({"name": "probe"})])]}))
+    with_plugin::<Probe>(json!({"routes": [hello_route("a", vec![json!({"name": "probe"})])]}))
 }
 
 #[tokio::test]
@@ -48,7 +48,9 @@ async fn a_plugin_gets_its_requests_while_it_is_configured() {
     assert_eq!(answer.text(), "POST /plugin/a%2Fb/c/d/e?tag=x 3");
     let other = gateway.admin("GET", "/api/v1/plugin/mock/a", None).await;
     assert_eq!(other.status, 404);
-    gateway.apply(json!({"routes": [route("a", vec![])]})).await;
+    gateway
+        .apply(json!({"routes": [hello_route("a", vec![])]}))
+        .await;
     assert_eq!(gateway.admin("POST", path, None).await.status, 404);
 }
 

@@ -10,16 +10,17 @@ mod references;
 
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Response, Setup, plugin};
 use dgate_tests::client::get;
+use dgate_tests::fixtures::route;
 use dgate_tests::gateway::{TestGateway, loaded};
 use serde_json::{Value, json};
 
 /// A route `/NAME` with only these plugins.
 fn bare_route(name: &str, plugins: Vec<Value>) -> Value {
-    json!({"name": name, "paths": [format!("/{name}")], "plugins": plugins})
+    route(name, json!({"plugins": plugins}))
 }
 
 /// A route at `/NAME` with these plugins and `mock`, which responds with `hello` before any request handler.
-fn route(name: &str, mut plugins: Vec<Value>) -> Value {
+fn hello_route(name: &str, mut plugins: Vec<Value>) -> Value {
     plugins.push(json!({"name": "mock", "config": {"body": "hello"}}));
     bare_route(name, plugins)
 }

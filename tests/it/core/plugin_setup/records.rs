@@ -13,7 +13,7 @@ const LIST: &str = "/api/v1/plugin/blocklist/address";
 const LOCAL: &str = "/api/v1/plugin/blocklist/address/127.0.0.1";
 
 fn guarded(names: &[&str]) -> Value {
-    let guarded = |name: &&str| route(name, vec![json!({"name": "blocklist"})]);
+    let guarded = |name: &&str| hello_route(name, vec![json!({"name": "blocklist"})]);
     json!({"routes": names.iter().map(guarded).collect::<Vec<_>>()})
 }
 
@@ -25,7 +25,7 @@ async fn all_instances_follow_writes_and_deletions_at_once() {
     assert_eq!([status("/a").await, status("/b").await], [403, 403]);
 
     // The records outlast all instances, and `prune`.
-    let without = json!({"routes": [route("a", vec![])]});
+    let without = json!({"routes": [hello_route("a", vec![])]});
     let path = "/api/v1/apply?prune=true";
     assert_eq!(gateway.admin("POST", path, Some(without)).await.status, 200);
     gateway.apply(guarded(&["c"])).await;
@@ -103,7 +103,7 @@ impl Plugin for Careless {
 
 #[tokio::test]
 async fn a_panic_at_an_event_does_not_stop_writes() {
-    let routes = [route("a", vec![json!({"name": "careless"})])];
+    let routes = [hello_route("a", vec![json!({"name": "careless"})])];
     let gateway = with_plugin::<Careless>(json!({"routes": routes}));
     let path = |id: &str| format!("/api/v1/plugin/careless/{id}");
     for id in ["one", "two"] {
@@ -189,7 +189,7 @@ impl Drop for Node {
 async fn events_reach_every_node_of_a_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let first = Node::start(folder.path(), 1, None).await;
-    let routes = json!({"routes": [route("a", vec![])]});
+    let routes = json!({"routes": [hello_route("a", vec![])]});
     first.write("POST", "/api/v1/apply", Some(routes)).await;
     first.write("PUT", &format!("{LIST}/192.0.2.1"), None).await;
 

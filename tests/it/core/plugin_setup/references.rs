@@ -120,7 +120,7 @@ async fn a_global_plugin_needs_its_service_in_each_namespace_with_routes() {
         get(gateway.addr(), "/a").await.header("x-number"),
         Some("1")
     );
-    let mut elsewhere = route("b", vec![]);
+    let mut elsewhere = hello_route("b", vec![]);
     elsewhere["namespace"] = "shop".into();
     let bundle = json!({"namespaces": [{"name": "shop"}], "routes": [elsewhere]});
     let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
@@ -131,7 +131,7 @@ async fn a_global_plugin_needs_its_service_in_each_namespace_with_routes() {
 #[tokio::test]
 async fn references_of_the_default_namespace_do_not_stop_rollouts_in_others() {
     let upstream = TestUpstream::echo();
-    let mut elsewhere = route("b", vec![]);
+    let mut elsewhere = hello_route("b", vec![]);
     elsewhere["namespace"] = "shop".into();
     let default = json!({"name": "default", "plugins": [detour("other", None)]});
     let gateway = with_plugin::<Detour>(json!({

@@ -35,7 +35,7 @@ async fn random_uses_endpoints_by_weight() {
         .build()
         .unwrap();
     for _ in 0..200 {
-        text(send(&upstream, get("/")).await.unwrap()).await;
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await;
     }
     // The average is 150, and 110 is more than six standard deviations away.
     let counts = counts(&origins);
@@ -58,7 +58,7 @@ async fn least_request_counts_until_the_body_has_ended() {
         .unwrap();
     let mut held = Vec::new();
     for _ in 0..40 {
-        let answer = send(&upstream, get("/")).await.unwrap();
+        let answer = call_upstream(&upstream, get("/")).await.unwrap();
         if answer.headers().contains_key("x-endless") {
             held.push(answer)
         } else {
@@ -69,7 +69,7 @@ async fn least_request_counts_until_the_body_has_ended() {
     // Dropped responses no longer count.
     held.clear();
     for _ in 0..40 {
-        let answer = send(&upstream, get("/")).await.unwrap();
+        let answer = call_upstream(&upstream, get("/")).await.unwrap();
         held.extend(Some(answer).filter(|a| a.headers().contains_key("x-endless")));
     }
     assert_eq!(held.len(), 1);
@@ -89,7 +89,7 @@ async fn peak_ewma_avoids_slow_endpoints() {
         .build()
         .unwrap();
     for _ in 0..60 {
-        text(send(&upstream, get("/")).await.unwrap()).await;
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await;
     }
     assert!(slow.requests().len() <= 2, "{}", slow.requests().len());
 }
@@ -105,7 +105,7 @@ async fn hash_keeps_keys_on_their_endpoint_if_another_is_removed() {
         let mut req = request(Method::POST, "/", "x");
         let user = user.to_string().parse().unwrap();
         req.headers_mut().insert("x-user", user);
-        let seen = text(send(upstream, req).await.unwrap()).await;
+        let seen = text(call_upstream(upstream, req).await.unwrap()).await;
         let seen: serde_json::Value = serde_json::from_str(&seen).unwrap();
         seen["server"].as_str().unwrap().to_owned()
     };
@@ -135,7 +135,7 @@ async fn hash_supports_client_and_consumer() {
             ctx.set_identity(identity);
             let mut req = get("/");
             ctx.attach(&mut req);
-            text(send(&upstream, req).await.unwrap()).await;
+            text(call_upstream(&upstream, req).await.unwrap()).await;
         }
         let used = counts(&origins).into_iter().filter(|n| *n > 0);
         assert_eq!(used.collect::<Vec<_>>(), [6], "{on}");
@@ -148,7 +148,7 @@ async fn requests_without_the_key_are_distributed() {
     let on = "cookie:session".parse().unwrap();
     let upstream = balanced(&origins, LoadBalancerConfig::hash(on));
     for _ in 0..60 {
-        text(send(&upstream, get("/")).await.unwrap()).await;
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await;
     }
     assert!(counts(&origins).iter().all(|n| *n > 0));
 }

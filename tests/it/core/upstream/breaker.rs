@@ -35,7 +35,7 @@ fn guarded(url: &str, change: Value) -> Upstream {
 
 /// The status of a response, or the code of an error.
 async fn outcome(upstream: &Upstream) -> String {
-    match send(upstream, get("/")).await {
+    match call_upstream(upstream, get("/")).await {
         Ok(answer) => answer.status().as_u16().to_string(),
         Err(error) => error.code().to_owned(),
     }
@@ -55,7 +55,7 @@ async fn open_circuits_respond_without_the_upstream_and_with_retry_after() {
         let (_, origin) = switched();
         let upstream = guarded(&origin.url(), json!({"scope": scope}));
         assert_eq!(outcomes(&upstream, 4).await, ["500"; 4]);
-        let error = send(&upstream, get("/")).await.unwrap_err();
+        let error = call_upstream(&upstream, get("/")).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::CircuitOpen);
         assert_eq!((error.attempts(), error.status().as_u16()), (0, 503));
         let (name, after) = &error.headers()[0];
@@ -96,7 +96,7 @@ async fn disconnects_of_clients_do_not_count() {
     let silent = RawUpstream::silent();
     let upstream = guarded(&silent.url(), json!({"consecutive_failures": 1}));
     for _ in 0..3 {
-        let gone = tokio::time::timeout(SHORT, send(&upstream, get("/"))).await;
+        let gone = tokio::time::timeout(SHORT, call_upstream(&upstream, get("/"))).await;
         assert!(gone.is_err(), "{gone:?}");
     }
 }
@@ -202,7 +202,7 @@ async fn reports_attempts_before_the_circuit_opened() {
         .breaker(config(json!({"consecutive_failures": 2})))
         .retry(RetryConfig::default().attempts(5));
     let upstream = upstream.build().unwrap();
-    let error = send(&upstream, get("/")).await.unwrap_err();
+    let error = call_upstream(&upstream, get("/")).await.unwrap_err();
     assert_eq!(
         (error.kind(), error.attempts()),
         (ErrorKind::CircuitOpen, 2)
@@ -216,7 +216,7 @@ async fn responds_with_the_fallback() {
         let fallback = json!({"status": 203, "body": "{\"from\": \"memory\"}"});
         let upstream = guarded(&origin.url(), json!({"scope": scope, "fallback": fallback}));
         outcomes(&upstream, 4).await;
-        let answer = send(&upstream, get("/")).await.unwrap();
+        let answer = call_upstream(&upstream, get("/")).await.unwrap();
         assert_eq!(answer.status(), 203);
         assert_eq!(answer.headers()["content-type"], "application/json");
         assert_eq!(text(answer).await, "{\"from\": \"memory\"}");
@@ -232,10 +232,10 @@ async fn the_fallback_upstream_gets_the_request_with_its_body() {
         let upstream = guarded(&origin.url(), json!({"scope": scope, "fallback": fallback}));
         let upstream = upstream.with_fallback(plain(spare.url()));
         for _ in 0..4 {
-            let answer = send(&upstream, request(Method::POST, "/", "whole body")).await;
+            let answer = call_upstream(&upstream, request(Method::POST, "/", "whole body")).await;
             assert_eq!(answer.unwrap().status(), 500);
         }
-        let answer = send(&upstream, request(Method::POST, "/", "whole body")).await;
+        let answer = call_upstream(&upstream, request(Method::POST, "/", "whole body")).await;
         assert!(
             text(answer.unwrap()).await.contains("whole body"),
             "{scope}"
@@ -274,7 +274,7 @@ async fn errors_before_sending_do_not_count() {
             let mut malformed = get("/");
             let host = http::HeaderValue::from_static("a[b");
             malformed.headers_mut().insert("host", host);
-            let error = send(&upstream, malformed).await.unwrap_err();
+            let error = call_upstream(&upstream, malformed).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::BadRequest, "{error}");
         }
         assert_eq!(outcome(&upstream).await, "200");
@@ -416,7 +416,7 @@ async fn a_response_that_is_kept_does_not_keep_its_exchange() {
             .vars()
             .insert(engine.clone());
         let upstream = guarded(&origin.url(), json!({"scope": scope}));
-        let _response = send(&upstream, req).await.unwrap();
+        let _response = call_upstream(&upstream, req).await.unwrap();
         assert_eq!(Arc::strong_count(&engine), 1, "{scope}");
     }
 }

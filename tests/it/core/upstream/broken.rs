@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use super::*;
 
 async fn error_of(upstream: &Upstream) -> Error {
-    within("the error", send(upstream, get("/")))
+    within("the error", call_upstream(upstream, get("/")))
         .await
         .unwrap_err()
 }
@@ -39,7 +39,7 @@ async fn truncated_responses_are_errors() {
         "Transfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n0\r\n",
     ] {
         let origin = RawUpstream::answering(format!("HTTP/1.1 200 OK\r\n{framing}"));
-        let answer = send(&plain(origin.url()), get("/")).await.unwrap();
+        let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
         let error = within("the body", answer.into_body().collect())
             .await
             .unwrap_err();
@@ -50,7 +50,7 @@ async fn truncated_responses_are_errors() {
 #[tokio::test]
 async fn responses_may_end_with_the_connection() {
     let origin = RawUpstream::answering("HTTP/1.1 200 OK\r\n\r\nuntil the end");
-    let answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     assert_eq!(text(answer).await, "until the end");
 }
 
@@ -79,7 +79,7 @@ async fn invalid_chunks_are_errors_in_the_body() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\nzz\r\n",
     );
-    let answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     assert!(
         within("the body", answer.into_body().collect())
             .await
@@ -134,7 +134,7 @@ async fn idle_timeout_applies_to_gaps_and_not_to_slow_streams() {
         conn.hold().await
     });
     let upstream = limited(stalling.url(), serde_json::json!({"idle": "60ms"}));
-    let answer = send(&upstream, get("/")).await.unwrap();
+    let answer = call_upstream(&upstream, get("/")).await.unwrap();
     let error = within("the body", answer.into_body().collect())
         .await
         .unwrap_err();
@@ -149,7 +149,9 @@ async fn idle_timeout_applies_to_gaps_and_not_to_slow_streams() {
         conn.hold().await
     });
     let limits = serde_json::json!({"idle": "1s", "request": "1s", "attempt": "1s"});
-    let answer = send(&limited(slow.url(), limits), get("/")).await.unwrap();
+    let answer = call_upstream(&limited(slow.url(), limits), get("/"))
+        .await
+        .unwrap();
     assert_eq!(text(answer).await.len(), 20);
 }
 

@@ -33,7 +33,10 @@ async fn idle_connections_close_after_idle_timeout() {
     let upstream = with(origin.url(), json!({"idle_timeout": "50ms"}))
         .build()
         .unwrap();
-    assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+    assert_eq!(
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await,
+        "ok"
+    );
     assert_eq!(within("the close", closed.recv()).await, Some(()));
 }
 
@@ -71,7 +74,7 @@ async fn response_headers_are_limited_by_max_response_header_bytes() {
         for (limit, passes) in [(json!(null), false), (json!("1MiB"), true)] {
             let upstream = with(origin.url(), json!({"max_response_header_bytes": limit}));
             let upstream = upstream.protocol(protocol).build().unwrap();
-            let answer = within("the answer", send(&upstream, get("/"))).await;
+            let answer = within("the answer", call_upstream(&upstream, get("/"))).await;
             assert_eq!(answer.is_ok(), passes, "{protocol:?} with {limit}");
         }
     }

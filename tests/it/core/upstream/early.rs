@@ -15,7 +15,7 @@ async fn returns_the_response_to_a_rejected_upload() {
                 .await
         });
         let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
-        let answer = within("the answer", send(&plain(origin.url()), upload)).await;
+        let answer = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
         let answer = answer.unwrap();
         assert_eq!(answer.status(), 413);
         assert_eq!(text(answer).await, "no");
@@ -26,7 +26,7 @@ async fn returns_the_response_to_a_rejected_upload() {
 async fn closing_without_a_response_is_an_error() {
     let origin = RawUpstream::start(|mut conn| async move { conn.read_head().await.map(drop) });
     let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
-    let error = within("the error", send(&plain(origin.url()), upload)).await;
+    let error = within("the error", call_upstream(&plain(origin.url()), upload)).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::UpstreamReset);
 }
 
@@ -37,7 +37,7 @@ async fn a_refusal_without_a_length_ends_with_the_reset() {
         conn.write("HTTP/1.0 413 Too Large\r\n\r\nno").await
     });
     let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
-    let answer = within("the answer", send(&plain(origin.url()), upload)).await;
+    let answer = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
     assert_eq!(text(answer.unwrap()).await, "no");
 }
 
@@ -52,7 +52,7 @@ async fn an_upload_that_is_accepted_early_arrives_whole() {
     });
     let upstream = plain(origin.url());
     let upload = request(Method::POST, "/", vec![b'x'; LENGTH]);
-    let answer = within("the answer", send(&upstream, upload)).await;
+    let answer = within("the answer", call_upstream(&upstream, upload)).await;
     assert_eq!(text(answer.unwrap()).await, "ok");
     poll_until(DEADLINE, "the whole upload", async || {
         origin.received(0).len() > LENGTH
@@ -68,6 +68,6 @@ async fn an_early_success_does_not_wait_for_a_stalled_upload() {
         conn.stall().await
     });
     let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
-    let answer = within("the answer", send(&plain(origin.url()), upload)).await;
+    let answer = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
     assert_eq!(text(answer.unwrap()).await, "ok");
 }

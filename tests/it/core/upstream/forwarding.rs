@@ -8,7 +8,7 @@ use super::*;
 
 /// The request that the upstream got.
 async fn seen_by(upstream: Upstream, origin: &TestUpstream, req: Request) -> RecordedRequest {
-    text(send(&upstream, req).await.unwrap()).await;
+    text(call_upstream(&upstream, req).await.unwrap()).await;
     origin.requests().pop().unwrap()
 }
 
@@ -93,7 +93,7 @@ async fn removes_hop_by_hop_response_headers() {
         "HTTP/1.1 200 OK\r\nConnection: close\r\nConnection: X-Private\r\nX-Private: 1\r\nKeep-Alive: timeout=9\r\n\
          Proxy-Connection: x\r\nTransfer-Encoding: chunked\r\nUpgrade: h2c\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2\r\n\r\n2\r\nok\r\n0\r\n\r\n",
     );
-    let answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     let left: Vec<_> = answer.headers().keys().map(|n| n.as_str()).collect();
     assert_eq!(left, ["set-cookie", "via"]);
     let cookies: Vec<_> = answer.headers().get_all("set-cookie").iter().collect();
@@ -110,7 +110,9 @@ async fn via_is_appended_in_both_directions_and_can_be_hidden() {
             .via(Via::new("edge-1").unwrap())
     };
     let req = || empty(http::Request::get("/").header("via", "1.0 fred"));
-    let answer = send(&build().build().unwrap(), req()).await.unwrap();
+    let answer = call_upstream(&build().build().unwrap(), req())
+        .await
+        .unwrap();
     assert_eq!(answer.headers()["via"], "1.1 edge-1");
     assert_eq!(
         all(&origin.requests()[0], "via"),
@@ -118,7 +120,7 @@ async fn via_is_appended_in_both_directions_and_can_be_hidden() {
     );
 
     let hidden = build().hide_dgate_headers(true).build().unwrap();
-    let answer = send(&hidden, req()).await.unwrap();
+    let answer = call_upstream(&hidden, req()).await.unwrap();
     assert!(!answer.headers().contains_key("via"));
     assert_eq!(all(&origin.requests()[1], "via"), ["1.0 fred"]);
     assert_eq!(all(&origin.requests()[1], "cdn-loop"), ["edge-1"]);
@@ -137,14 +139,14 @@ async fn detects_request_loops() {
                 .header("via", "1.1 a")
                 .header("via", via),
         );
-        let error = send(&upstream, looped).await.unwrap_err();
+        let error = call_upstream(&upstream, looped).await.unwrap_err();
         assert_eq!(
             (error.kind(), error.status().as_u16()),
             (ErrorKind::LoopDetected, 508)
         );
     }
     assert!(
-        send(
+        call_upstream(
             &upstream,
             empty(http::Request::get("/").header("via", "1.1 edge-10"))
         )

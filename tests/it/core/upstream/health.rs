@@ -55,7 +55,7 @@ async fn shares(upstream: &Upstream, origins: &[&TestUpstream]) -> Vec<usize> {
     };
     let before: Vec<_> = origins.iter().map(count).collect();
     for _ in 0..10 {
-        let _ = send(upstream, get("/")).await;
+        let _ = call_upstream(upstream, get("/")).await;
     }
     let after = origins.iter().map(count);
     after
@@ -112,7 +112,7 @@ async fn checks_that_time_out_have_failed() {
     poll_until(DEADLINE, "unhealthy", async || {
         let all = async {
             for _ in 0..4 {
-                send(&upstream, get("/")).await.unwrap();
+                call_upstream(&upstream, get("/")).await.unwrap();
             }
         };
         tokio::time::timeout(SHORT, all).await.is_ok()
@@ -163,7 +163,7 @@ async fn failures_eject_an_endpoint_temporarily() {
     let passive = json!({"passive": {"failures": 3, "eject_for": "200ms"}});
     let upstream = watched(&[bad.url(), well.url()], passive);
     for _ in 0..6 {
-        send(&upstream, get("/")).await.unwrap();
+        call_upstream(&upstream, get("/")).await.unwrap();
     }
     assert_eq!(bad.requests().len(), 3);
     poll_until(DEADLINE, "back", async || {
@@ -181,7 +181,7 @@ async fn limits_the_number_of_ejected_endpoints() {
     let passive = json!({"failures": 2, "eject_for": "60s", "max_ejected": 0.4});
     let upstream = watched(&urls, json!({"passive": passive}));
     for _ in 0..30 {
-        send(&upstream, get("/")).await.unwrap();
+        call_upstream(&upstream, get("/")).await.unwrap();
     }
     // One of three. The other failing endpoint continues to get requests.
     let mut shares = shares(&upstream, &[&one, &other, &well]).await;
@@ -195,7 +195,7 @@ async fn ejected(closed: &ClosedPort, other: &TestUpstream, active: Value) -> Up
     active["passive"] = json!({"failures": 1, "eject_for": "600s"});
     let upstream = watched(&[format!("http://{}", closed.addr()), other.url()], active);
     for _ in 0..2 {
-        let _ = send(&upstream, get("/")).await;
+        let _ = call_upstream(&upstream, get("/")).await;
     }
     upstream
 }
@@ -226,7 +226,7 @@ async fn successful_checks_do_not_restore_endpoints_with_error_responses() {
     config["passive"] = json!({"failures": 1, "eject_for": "600s"});
     let upstream = watched(&[bad.url(), well.url()], config);
     for _ in 0..2 {
-        send(&upstream, get("/")).await.unwrap();
+        call_upstream(&upstream, get("/")).await.unwrap();
     }
     let checks = || {
         let all = bad.requests();
@@ -244,7 +244,7 @@ async fn a_rebuilt_upstream_keeps_the_health_of_its_endpoints() {
     let config = json!({"passive": {"failures": 2, "eject_for": "60s"}});
     let older = watched(&[bad.url(), well.url()], config.clone());
     for _ in 0..6 {
-        send(&older, get("/")).await.unwrap();
+        call_upstream(&older, get("/")).await.unwrap();
     }
     let heir = Upstream::builder()
         .endpoint(bad.url())

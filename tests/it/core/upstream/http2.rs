@@ -18,7 +18,9 @@ pub(super) fn h2c(url: impl Into<String>) -> Upstream {
 }
 
 pub(super) async fn ok(upstream: &Upstream, req: Request) -> Response {
-    within("an answer", send(upstream, req)).await.unwrap()
+    within("an answer", call_upstream(upstream, req))
+        .await
+        .unwrap()
 }
 
 #[tokio::test]
@@ -87,10 +89,10 @@ async fn opens_another_connection_if_one_is_full() {
     }
     assert_eq!(drained(&mut connections), 3);
     assert_eq!(text(ok(&upstream, get("/")).await).await, "ok");
-    // A place is free when a response has ended, and when its client has gone.
+    // A stream slot is released when a response ends or its client disconnects.
     living.truncate(1);
     for _ in 0..5 {
-        let silent = tokio::time::timeout(SHORT, send(&upstream, get("/silent")));
+        let silent = tokio::time::timeout(SHORT, call_upstream(&upstream, get("/silent")));
         assert!(silent.await.is_err());
     }
     for _ in 0..5 {
@@ -234,7 +236,7 @@ async fn fails_after_two_refusals() {
         }
     });
     let asked = request(Method::POST, "/", "the body");
-    let error = within("the error", send(&h2c(origin.url()), asked)).await;
+    let error = within("the error", call_upstream(&h2c(origin.url()), asked)).await;
     let error = error.unwrap_err();
     assert_eq!(
         (error.kind(), error.unsent()),
@@ -271,7 +273,11 @@ async fn upstreams_without_http2_are_connect_errors() {
     let upstream = Upstream::builder()
         .endpoint(origin.url())
         .protocol(Protocol::H2c);
-    let error = within("the error", send(&upstream.build().unwrap(), get("/"))).await;
+    let error = within(
+        "the error",
+        call_upstream(&upstream.build().unwrap(), get("/")),
+    )
+    .await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::UpstreamConnect);
 }
 
@@ -461,7 +467,7 @@ async fn a_failed_upload_is_reset_even_if_its_data_exceeds_the_window() {
     ];
     let body = Body::from_stream(futures_util::stream::iter(chunks));
     assert!(
-        send(&upstream, request(Method::POST, "/", body))
+        call_upstream(&upstream, request(Method::POST, "/", body))
             .await
             .is_err()
     );

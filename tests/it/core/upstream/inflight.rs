@@ -28,7 +28,7 @@ fn limited(url: &str, config: MaxInflightConfig) -> Upstream {
 
 fn spawned(upstream: &Upstream) -> tokio::task::JoinHandle<Result<Response, Error>> {
     let upstream = upstream.clone();
-    tokio::spawn(async move { send(&upstream, get("/")).await })
+    tokio::spawn(async move { call_upstream(&upstream, get("/")).await })
 }
 
 #[tokio::test]
@@ -37,18 +37,18 @@ async fn rejects_requests_above_the_limit_until_a_body_has_ended() {
     let upstream = limited(&origin.url(), MaxInflightConfig::new(1));
     let first = spawned(&upstream);
     poll_until(DEADLINE, "under way", async || origin.connections() == 1).await;
-    let error = send(&upstream, get("/")).await.unwrap_err();
+    let error = call_upstream(&upstream, get("/")).await.unwrap_err();
     assert_eq!((error.kind(), error.attempts()), (ErrorKind::Overloaded, 0));
     assert_eq!(error.headers()[0].0, "retry-after");
     gate.add_permits(1);
     let answer = first.await.unwrap().unwrap();
     assert_eq!(
-        send(&upstream, get("/")).await.unwrap_err().kind(),
+        call_upstream(&upstream, get("/")).await.unwrap_err().kind(),
         ErrorKind::Overloaded
     );
     assert_eq!(text(answer).await, "ok");
     gate.add_permits(1);
-    send(&upstream, get("/")).await.unwrap();
+    call_upstream(&upstream, get("/")).await.unwrap();
     assert_eq!(origin.requests().len(), 2);
 }
 
@@ -69,7 +69,7 @@ async fn queued_requests_follow_and_a_rebuilt_upstream_shares_the_limit() {
     // The second request takes its place in the queue at its first poll.
     tokio::task::yield_now().await;
     poll_until(DEADLINE, "refused", async || {
-        let asked = tokio::time::timeout(SHORT, send(&heir, get("/"))).await;
+        let asked = tokio::time::timeout(SHORT, call_upstream(&heir, get("/"))).await;
         matches!(asked, Ok(Err(error)) if error.kind() == ErrorKind::Overloaded)
     })
     .await;
@@ -84,7 +84,7 @@ async fn disconnected_clients_release_their_place() {
     let (_, origin) = gated();
     let upstream = limited(&origin.url(), MaxInflightConfig::new(1));
     for _ in 0..3 {
-        let gone = tokio::time::timeout(SHORT, send(&upstream, get("/"))).await;
+        let gone = tokio::time::timeout(SHORT, call_upstream(&upstream, get("/"))).await;
         assert!(gone.is_err(), "{gone:?}");
     }
 }

@@ -35,7 +35,7 @@ async fn repeats_idempotent_requests_on_a_new_connection() {
     let retry: RetryConfig = serde_json::from_value(retry).unwrap();
     let upstream = Upstream::builder().endpoint(origin.url()).retry(retry);
     let upstream = upstream.build().unwrap();
-    let first = futures_util::future::join_all((0..3).map(|_| send(&upstream, get("/"))));
+    let first = futures_util::future::join_all((0..3).map(|_| call_upstream(&upstream, get("/"))));
     for answer in within("the first answers", first).await {
         assert_eq!(text(answer.unwrap()).await, "ok");
     }
@@ -44,7 +44,7 @@ async fn repeats_idempotent_requests_on_a_new_connection() {
         (get("/"), 4),
         (request(Method::PUT, "/", "a small body"), 5),
     ] {
-        let answer = within("an answer", send(&upstream, req)).await;
+        let answer = within("an answer", call_upstream(&upstream, req)).await;
         assert_eq!(text(answer.unwrap()).await, "ok");
         assert_eq!(origin.connections(), connections);
     }
@@ -55,10 +55,10 @@ async fn repeats_idempotent_requests_on_a_new_connection() {
 async fn does_not_repeat_other_requests() {
     let origin = closing_under_the_second(1);
     let upstream = plain(origin.url());
-    text(send(&upstream, get("/")).await.unwrap()).await;
+    text(call_upstream(&upstream, get("/")).await.unwrap()).await;
     let post = within(
         "the error",
-        send(&upstream, request(Method::POST, "/", "x")),
+        call_upstream(&upstream, request(Method::POST, "/", "x")),
     )
     .await;
     assert_eq!(post.unwrap_err().kind(), ErrorKind::UpstreamReset);
@@ -76,8 +76,8 @@ async fn new_connections_that_close_are_errors() {
         Ok(())
     });
     let upstream = plain(origin.url());
-    text(send(&upstream, get("/")).await.unwrap()).await;
-    let error = within("the error", send(&upstream, get("/"))).await;
+    text(call_upstream(&upstream, get("/")).await.unwrap()).await;
+    let error = within("the error", call_upstream(&upstream, get("/"))).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::UpstreamReset);
     assert_eq!(origin.connections(), 2);
 }
@@ -98,7 +98,7 @@ async fn keeps_all_connections_of_a_burst() {
     });
     let upstream = plain(origin.url());
     for _ in 0..3 {
-        let one = |_| async { text(send(&upstream, get("/")).await.unwrap()).await };
+        let one = |_| async { text(call_upstream(&upstream, get("/")).await.unwrap()).await };
         within(
             "a wave",
             futures_util::future::join_all((0..AT_ONCE).map(one)),
@@ -123,7 +123,10 @@ async fn leftovers_on_an_idle_connection_are_not_a_response() {
         });
         let upstream = plain(origin.url());
         for _ in 0..2 {
-            assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+            assert_eq!(
+                text(call_upstream(&upstream, get("/")).await.unwrap()).await,
+                "ok"
+            );
         }
         assert_eq!(origin.connections(), 2);
     }

@@ -34,7 +34,9 @@ async fn long_responses_are_complete_and_share_a_connection() {
         let origin = answering(length, length, "");
         let upstream = plain(origin.url());
         for _ in 0..5 {
-            let answer = within("the head", send(&upstream, get("/"))).await.unwrap();
+            let answer = within("the head", call_upstream(&upstream, get("/")))
+                .await
+                .unwrap();
             assert_eq!(answer.body().size_hint().exact(), Some(length as u64));
             let body = within("the body", answer.into_body().collect())
                 .await
@@ -49,7 +51,7 @@ async fn long_responses_are_complete_and_share_a_connection() {
 async fn truncated_long_responses_are_errors() {
     for sent in [1, 60_000, 299_999] {
         let origin = answering(300_000, sent, "");
-        let answer = send(&plain(origin.url()), get("/")).await.unwrap();
+        let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
         let error = within("the body", answer.into_body().collect())
             .await
             .unwrap_err();
@@ -65,7 +67,7 @@ async fn does_not_reuse_connections_after_surplus_bytes_or_a_close() {
         let origin = answering(290_000, sent, extra);
         let upstream = plain(origin.url());
         for connections in 1..=3 {
-            let answer = send(&upstream, get("/")).await.unwrap();
+            let answer = call_upstream(&upstream, get("/")).await.unwrap();
             let body = within("the body", answer.into_body().collect())
                 .await
                 .unwrap();
@@ -89,7 +91,7 @@ async fn idle_timeout_applies_to_long_responses() {
         .timeouts(&timeouts(serde_json::json!({ "idle": "50ms" })))
         .build()
         .unwrap();
-    let answer = send(&upstream, get("/")).await.unwrap();
+    let answer = call_upstream(&upstream, get("/")).await.unwrap();
     let error = within("the body", answer.into_body().collect())
         .await
         .unwrap_err();
@@ -105,7 +107,7 @@ async fn joins_the_chunks_of_one_read() {
     let origin = RawUpstream::answering(format!(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n"
     ));
-    let mut answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let mut answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     let frame = answer.body_mut().frame().await.unwrap().unwrap();
     assert_eq!(frame.into_data().unwrap(), "ab".repeat(100));
     assert!(answer.body_mut().frame().await.is_none());

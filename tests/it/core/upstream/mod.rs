@@ -46,7 +46,7 @@ fn plain(url: impl Into<String>) -> Upstream {
     Upstream::builder().endpoint(url).build().unwrap()
 }
 
-async fn send(upstream: &Upstream, req: Request) -> Result<Response, Error> {
+async fn call_upstream(upstream: &Upstream, req: Request) -> Result<Response, Error> {
     upstream.clone().oneshot(req).await.map_err(Error::classify)
 }
 
@@ -98,7 +98,7 @@ async fn reuses_a_connection() {
         } else {
             Method::POST
         };
-        let answer = send(&upstream, request(method, "/x", "body"))
+        let answer = call_upstream(&upstream, request(method, "/x", "body"))
             .await
             .unwrap();
         assert!(text(answer).await.contains("\"body\":\"body\""));
@@ -116,17 +116,19 @@ async fn responses_without_a_body_keep_the_upstream_connection() {
     });
     let upstream = plain(origin.url());
     for _ in 0..3 {
-        let head = send(&upstream, request(Method::HEAD, "/200", Body::empty()));
+        let head = call_upstream(&upstream, request(Method::HEAD, "/200", Body::empty()));
         let head = head.await.unwrap();
         assert_eq!(head.headers()["content-length"], "4");
         assert_eq!(text(head).await, "");
         for status in [204, 304] {
-            let answer = send(&upstream, get(&format!("/{status}"))).await.unwrap();
+            let answer = call_upstream(&upstream, get(&format!("/{status}")))
+                .await
+                .unwrap();
             assert_eq!(answer.status(), status);
             assert_eq!(text(answer).await, "");
         }
         assert_eq!(
-            text(send(&upstream, get("/200")).await.unwrap()).await,
+            text(call_upstream(&upstream, get("/200")).await.unwrap()).await,
             "four"
         );
     }
@@ -148,7 +150,7 @@ async fn replaces_closed_idle_connections() {
     });
     let upstream = plain(origin.url());
     for method in [Method::GET, Method::POST, Method::GET, Method::POST] {
-        let answer = send(&upstream, request(method, "/", Body::empty())).await;
+        let answer = call_upstream(&upstream, request(method, "/", Body::empty())).await;
         assert_eq!(text(answer.unwrap()).await, "ok");
         within("the close", is_closed.recv()).await.unwrap();
         // The runtime learns of the close as soon as it is idle.
@@ -168,7 +170,7 @@ async fn no_request_hangs_if_the_upstream_closes() {
         let upstream = upstream.clone();
         tokio::spawn(async move {
             for _ in 0..500 {
-                match within("an answer", send(&upstream, get("/"))).await {
+                match within("an answer", call_upstream(&upstream, get("/"))).await {
                     Ok(answer) => assert_eq!(text(answer).await, "ok"),
                     Err(error) => assert_eq!(error.kind(), ErrorKind::UpstreamReset),
                 }
@@ -187,7 +189,10 @@ async fn closes_connections_on_request_of_the_upstream() {
     );
     let upstream = plain(origin.url());
     for _ in 0..3 {
-        assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+        assert_eq!(
+            text(call_upstream(&upstream, get("/")).await.unwrap()).await,
+            "ok"
+        );
     }
     assert_eq!(origin.connections(), 3);
 }
@@ -204,7 +209,10 @@ async fn ignores_bytes_after_a_response() {
     });
     let upstream = plain(origin.url());
     for _ in 0..3 {
-        assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+        assert_eq!(
+            text(call_upstream(&upstream, get("/")).await.unwrap()).await,
+            "ok"
+        );
     }
     assert_eq!(origin.connections(), 3);
 }
@@ -224,7 +232,7 @@ async fn dropped_requests_close_their_connection() {
     });
     let upstream = plain(origin.url());
     tokio::select! {
-        answer = send(&upstream, get("/")) => panic!("nobody answers, but {answer:?}"),
+        answer = call_upstream(&upstream, get("/")) => panic!("nobody answers, but {answer:?}"),
         asked = told.recv() => assert_eq!(asked, Some("asked")),
     }
     assert_eq!(within("the hang-up", told.recv()).await, Some("hung up"));
@@ -244,7 +252,7 @@ async fn dropped_responses_close_their_connection() {
             Ok(())
         }
     });
-    let mut answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let mut answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     let half = answer.body_mut().frame().await.unwrap().unwrap();
     assert_eq!(half.into_data().unwrap(), "half");
     drop(answer);
@@ -265,11 +273,14 @@ async fn an_accepted_upload_that_stalls_ends_after_the_idle_timeout() {
         .unwrap();
     let (feed, body) = fed();
     feed.send("first").unwrap();
-    let answer = send(&upstream, request(Method::POST, "/", body))
+    let answer = call_upstream(&upstream, request(Method::POST, "/", body))
         .await
         .unwrap();
     assert_eq!(text(answer).await, "ok");
-    assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+    assert_eq!(
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await,
+        "ok"
+    );
     assert_eq!(origin.connections(), 2);
     poll_until(DEADLINE, "the end of the upload", async || feed.is_closed()).await;
 }
@@ -290,7 +301,7 @@ async fn request_and_response_stream_concurrently() {
     });
     let upstream = plain(origin.url());
     let (feed, body) = fed();
-    let mut answer = send(&upstream, request(Method::POST, "/", body))
+    let mut answer = call_upstream(&upstream, request(Method::POST, "/", body))
         .await
         .unwrap();
     for _ in 0..3 {
@@ -318,7 +329,7 @@ async fn streams_large_responses_and_keeps_the_connection() {
     });
     let upstream = plain(origin.url());
     for method in [Method::GET, Method::POST, Method::GET] {
-        let answer = send(&upstream, request(method, "/8000000", Body::empty())).await;
+        let answer = call_upstream(&upstream, request(method, "/8000000", Body::empty())).await;
         let body = within("the body", answer.unwrap().into_body().collect()).await;
         let bytes = body.unwrap().to_bytes();
         assert_eq!(
@@ -334,7 +345,7 @@ async fn forwards_trailers_of_responses() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: x-sum\r\n\r\n2\r\nok\r\n0\r\nX-Sum: 42\r\n\r\n",
     );
-    let answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     let whole = answer.into_body().collect().await.unwrap();
     assert_eq!(whole.trailers().unwrap()["x-sum"], "42");
     assert_eq!(whole.to_bytes(), "ok");
@@ -345,7 +356,7 @@ async fn interim_responses_are_not_final() {
     let origin = RawUpstream::answering(format!(
         "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n{OK}"
     ));
-    let answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     assert_eq!(answer.status(), 200);
     assert_eq!(text(answer).await, "ok");
 }
@@ -355,7 +366,9 @@ async fn an_unrequested_101_is_a_protocol_error() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n",
     );
-    let error = send(&plain(origin.url()), get("/")).await.unwrap_err();
+    let error = call_upstream(&plain(origin.url()), get("/"))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UpstreamProtocol);
 }
 
@@ -366,12 +379,12 @@ async fn concurrent_requests_share_one_http2_connection() {
         .endpoint(origin.url())
         .protocol(Protocol::H2c);
     let upstream = upstream.build().unwrap();
-    text(send(&upstream, get("/first")).await.unwrap()).await;
+    text(call_upstream(&upstream, get("/first")).await.unwrap()).await;
     let asked = (0..100).map(|n| {
         let upstream = upstream.clone();
         tokio::spawn(async move {
             let req = request(Method::POST, &format!("/{n}"), vec![b'x'; n * 300]);
-            let seen = text(send(&upstream, req).await.unwrap()).await;
+            let seen = text(call_upstream(&upstream, req).await.unwrap()).await;
             assert!(
                 seen.contains(&format!("/{n}\"")) && seen.contains("HTTP/2.0"),
                 "{seen}"
@@ -399,7 +412,7 @@ async fn distributes_requests_by_weight() {
         .weighted(light.url(), 1);
     let upstream = upstream.build().unwrap();
     for _ in 0..40 {
-        text(send(&upstream, get("/")).await.unwrap()).await;
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await;
     }
     assert_eq!((heavy.requests().len(), light.requests().len()), (30, 10));
 }
@@ -408,17 +421,17 @@ async fn distributes_requests_by_weight() {
 async fn a_rebuilt_upstream_keeps_its_connections() {
     let origin = TestUpstream::echo();
     let older = plain(origin.url());
-    text(send(&older, get("/")).await.unwrap()).await;
+    text(call_upstream(&older, get("/")).await.unwrap()).await;
     let heir = Upstream::builder().endpoint(origin.url()).inherit(&older);
     let heir = heir.preserve_host(true).build().unwrap();
     drop(older);
-    text(send(&heir, get("/")).await.unwrap()).await;
+    text(call_upstream(&heir, get("/")).await.unwrap()).await;
     assert_eq!(origin.connections(), 1);
 }
 
 #[tokio::test]
 async fn fails_without_endpoints() {
-    let error = send(&Upstream::builder().build().unwrap(), get("/")).await;
+    let error = call_upstream(&Upstream::builder().build().unwrap(), get("/")).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::NoEndpoint);
 }
 

@@ -70,7 +70,7 @@ fn following(url: String, book: &Arc<Book>) -> Upstream {
 async fn shares(upstream: &Upstream, origins: [&TestUpstream; 2]) -> [usize; 2] {
     let before = origins.map(|o| o.requests().len());
     for _ in 0..10 {
-        text(send(upstream, get("/")).await.unwrap()).await;
+        text(call_upstream(upstream, get("/")).await.unwrap()).await;
     }
     let after = origins.map(|o| o.requests().len());
     [after[0] - before[0], after[1] - before[1]]
@@ -143,7 +143,7 @@ async fn an_unreachable_address_family_costs_no_time() {
     let upstream = following(url(&origin), &book);
     known(&book).await;
     for _ in 0..10 {
-        text(send(&upstream, get("/")).await.unwrap()).await;
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await;
     }
     assert_eq!(origin.requests().len(), 10);
 }
@@ -163,7 +163,7 @@ async fn refused_connections_trigger_a_new_lookup() {
     book.set(Some(&[TWO]));
     drop(one);
     poll_until(DEADLINE, "the new address", async || {
-        send(&upstream, get("/")).await.is_ok()
+        call_upstream(&upstream, get("/")).await.is_ok()
     })
     .await;
     assert_eq!(book.asked(), 2);
@@ -175,7 +175,7 @@ async fn connections_resolve_unknown_names_themselves() {
     let book = Book::with(&[ONE]);
     // The background resolution has not returned yet.
     let upstream = following(url(&origin), &book);
-    text(send(&upstream, get("/")).await.unwrap()).await;
+    text(call_upstream(&upstream, get("/")).await.unwrap()).await;
 }
 
 #[tokio::test]
@@ -189,7 +189,7 @@ async fn a_url_from_a_hook_refers_to_its_endpoints() {
     ctx.set_target(Some(url(&one).parse().unwrap()));
     let mut req = get("/");
     ctx.attach(&mut req);
-    text(send(&upstream, req).await.unwrap()).await;
+    text(call_upstream(&upstream, req).await.unwrap()).await;
     assert_eq!((one.requests().len(), one.connections()), (11, 1));
 }
 

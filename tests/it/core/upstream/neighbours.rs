@@ -1,4 +1,4 @@
-//! One request does not fail the others on an HTTP/2 connection to an upstream.
+//! Tests that one failing request does not affect others on the same upstream HTTP/2 connection.
 
 use super::http2::{GOAWAY, asked, frame, greet, h2c, ok};
 use super::*;
@@ -122,7 +122,7 @@ async fn a_request_that_ends_its_connection_is_sent_once() {
             .unwrap();
         let result = within(
             "the error",
-            send(&upstream, with_headers(1, &[b'a'; 14_000])),
+            call_upstream(&upstream, with_headers(1, &[b'a'; 14_000])),
         )
         .await;
         assert_eq!(result.unwrap_err().kind(), ErrorKind::UpstreamReset);
@@ -147,7 +147,7 @@ async fn a_connection_with_many_cancelled_requests_gets_no_more() {
 async fn a_response_head_above_the_limit_fails_only_its_request() {
     let origin = origin();
     let upstream = h2c(origin.url());
-    let result = within("the error", send(&upstream, get("/huge"))).await;
+    let result = within("the error", call_upstream(&upstream, get("/huge"))).await;
     assert_eq!(result.unwrap_err().kind(), ErrorKind::UpstreamProtocol);
     ok(&upstream, get("/")).await;
     assert_eq!(origin.connections(), 1);

@@ -34,7 +34,7 @@ async fn repeated(upstream: &Upstream, count: usize) -> u32 {
         let mut req = request(method, "/", "a body");
         let ctx = Exchange::new(Default::default());
         ctx.attach(&mut req);
-        assert_eq!(send(upstream, req).await.unwrap().status(), 200);
+        assert_eq!(call_upstream(upstream, req).await.unwrap().status(), 200);
         repeated += ctx.attempt();
     }
     repeated
@@ -78,7 +78,7 @@ async fn tries_all_endpoints_if_all_are_unreachable() {
         let urls: Vec<_> = closed.iter().map(url).collect();
         let upstream = service(&urls, json!({})).build().unwrap();
         for _ in 0..3 {
-            let error = send(&upstream, get("/")).await.unwrap_err();
+            let error = call_upstream(&upstream, get("/")).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::UpstreamConnect);
         }
         let back = closed.remove(0).open();
@@ -98,7 +98,7 @@ async fn circuits_open_if_all_endpoints_are_unreachable() {
         .unwrap();
     let mut codes = Vec::new();
     for _ in 0..5 {
-        codes.push(send(&upstream, get("/")).await.unwrap_err().code());
+        codes.push(call_upstream(&upstream, get("/")).await.unwrap_err().code());
     }
     assert_eq!(codes[..4], ["upstream_connect_failed"; 4]);
     assert_eq!(codes[4], "circuit_open");
@@ -135,7 +135,7 @@ async fn a_429_without_retry_does_not_affect_the_endpoint() {
     let upstream = service(&[busy.url(), origin.url()], json!({}));
     let upstream = upstream.build().unwrap();
     for _ in 0..10 {
-        send(&upstream, get("/")).await.unwrap();
+        call_upstream(&upstream, get("/")).await.unwrap();
     }
     assert_eq!((busy.requests().len(), origin.requests().len()), (5, 5));
 }
@@ -150,7 +150,10 @@ async fn retries_do_not_advance_the_round_robin() {
     let budget = json!({"budget": {"min_per_sec": 100}});
     let upstream = service(&[bad.url(), origin.url()], budget).build().unwrap();
     for _ in 0..20 {
-        assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 200);
+        assert_eq!(
+            call_upstream(&upstream, get("/")).await.unwrap().status(),
+            200
+        );
     }
     assert_eq!(bad.requests().len(), 10);
 }
@@ -200,7 +203,7 @@ async fn an_endpoint_that_accepts_and_never_responds_is_avoided() {
             .endpoint(origin.url());
         let upstream = builder.timeouts(&timeouts(limits.clone())).build().unwrap();
         for _ in 0..30 {
-            let order = send(&upstream, request(Method::POST, "/", ""));
+            let order = call_upstream(&upstream, request(Method::POST, "/", ""));
             let _ = tokio::time::timeout(patience, order).await;
         }
         assert!(
@@ -237,11 +240,11 @@ async fn a_slow_path_and_stalled_uploads_set_no_endpoint_aside() {
             } else {
                 get("/slow")
             };
-            assert!(send(&upstream, slow).await.is_err());
-            let _ = send(&upstream, get("/")).await;
+            assert!(call_upstream(&upstream, slow).await.is_err());
+            let _ = call_upstream(&upstream, get("/")).await;
         }
         for _ in 0..2 {
-            let _ = send(&upstream, get("/")).await;
+            let _ = call_upstream(&upstream, get("/")).await;
         }
     }
     let slow = |origin: &TestUpstream| {

@@ -55,7 +55,7 @@ async fn retries_idempotent_methods_after_a_503() {
     ] {
         let origin = answers(&[503, 503, 200]);
         let upstream = retrying(&origin.url(), serde_json::json!({}));
-        let answer = send(&upstream, request(method.clone(), "/", Body::empty()))
+        let answer = call_upstream(&upstream, request(method.clone(), "/", Body::empty()))
             .await
             .unwrap();
         assert_eq!(
@@ -72,7 +72,10 @@ async fn returns_the_last_response_after_all_attempts() {
     for (attempts, tries) in [(0, 1), (1, 2), (2, 3), (4, 5)] {
         let origin = answers(&[503]);
         let upstream = retrying(&origin.url(), serde_json::json!({"attempts": attempts}));
-        assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 503);
+        assert_eq!(
+            call_upstream(&upstream, get("/")).await.unwrap().status(),
+            503
+        );
         assert_eq!(origin.requests().len(), tries);
     }
 }
@@ -81,10 +84,16 @@ async fn returns_the_last_response_after_all_attempts() {
 async fn retries_only_for_configured_conditions() {
     let origin = answers(&[503, 200]);
     let upstream = retrying(&origin.url(), serde_json::json!({"on": ["reset", 502]}));
-    assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 503);
+    assert_eq!(
+        call_upstream(&upstream, get("/")).await.unwrap().status(),
+        503
+    );
     let origin = answers(&[500, 200]);
     let upstream = retrying(&origin.url(), serde_json::json!({}));
-    assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 500);
+    assert_eq!(
+        call_upstream(&upstream, get("/")).await.unwrap().status(),
+        500
+    );
 }
 
 #[tokio::test]
@@ -95,7 +104,7 @@ async fn retries_resets_only_for_idempotent_methods() {
             conn.reset().await
         });
         let upstream = retrying(&origin.url(), serde_json::json!({}));
-        let error = send(&upstream, request(method, "/", Body::empty()))
+        let error = call_upstream(&upstream, request(method, "/", Body::empty()))
             .await
             .unwrap_err();
         assert_eq!(
@@ -111,7 +120,7 @@ async fn retries_connect_errors_for_every_method() {
     for method in [Method::GET, Method::POST] {
         let closed = ClosedPort::new();
         let upstream = retrying(&format!("http://{}", closed.addr()), serde_json::json!({}));
-        let error = send(&upstream, request(method, "/", "body"))
+        let error = call_upstream(&upstream, request(method, "/", "body"))
             .await
             .unwrap_err();
         assert_eq!(
@@ -133,7 +142,7 @@ async fn a_post_finds_the_reachable_endpoint() {
         .unwrap();
     for _ in 0..6 {
         // The body is larger than the retry buffer, but was not read yet.
-        let answer = send(&upstream, request(Method::POST, "/", "a whole body"))
+        let answer = call_upstream(&upstream, request(Method::POST, "/", "a whole body"))
             .await
             .unwrap();
         assert!(text(answer).await.contains("a whole body"));
@@ -154,7 +163,10 @@ async fn retries_use_another_endpoint() {
         .build()
         .unwrap();
     for _ in 0..20 {
-        assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 200);
+        assert_eq!(
+            call_upstream(&upstream, get("/")).await.unwrap().status(),
+            200
+        );
     }
     assert_eq!(good.requests().len(), 20);
 }
@@ -172,7 +184,7 @@ async fn replays_small_bodies() {
     for body in [Body::from(whole.clone()), streamed] {
         let origin = answers(&[502, 504, 200]);
         let upstream = retrying(&origin.url(), serde_json::json!({}));
-        let answer = send(&upstream, request(Method::PUT, "/", body))
+        let answer = call_upstream(&upstream, request(Method::PUT, "/", body))
             .await
             .unwrap();
         assert_eq!(
@@ -200,7 +212,7 @@ async fn large_bodies_stream_once() {
     for body in [Body::from(whole.clone()), streamed] {
         let origin = answers(&[503, 200]);
         let upstream = retrying(&origin.url(), serde_json::json!({"max_body": "4KiB"}));
-        let answer = send(&upstream, request(Method::PUT, "/", body))
+        let answer = call_upstream(&upstream, request(Method::PUT, "/", body))
             .await
             .unwrap();
         assert_eq!(
@@ -232,7 +244,7 @@ async fn respects_retry_after_up_to_the_maximum_pause() {
             async move { answer.body(Body::empty()).unwrap() }
         });
         let upstream = retrying(&origin.url(), serde_json::json!({}));
-        send(&upstream, get("/")).await.unwrap();
+        call_upstream(&upstream, get("/")).await.unwrap();
         assert_eq!(origin.requests().len(), tries);
     }
 }
@@ -253,7 +265,7 @@ async fn the_budget_limits_additional_requests_of_many_clients() {
         let upstream = upstream.clone();
         clients.spawn(async move {
             for _ in 0..10 {
-                within("an answer", send(&upstream, get("/")))
+                within("an answer", call_upstream(&upstream, get("/")))
                     .await
                     .unwrap();
             }
@@ -272,7 +284,7 @@ async fn the_budget_limits_retries_of_a_failing_service() {
     let budget = serde_json::json!({"attempts": 1, "budget": {"ratio": 0.2, "min_per_sec": 0}});
     let upstream = retrying(&origin.url(), budget);
     for _ in 0..50 {
-        send(&upstream, get("/")).await.unwrap();
+        call_upstream(&upstream, get("/")).await.unwrap();
     }
     assert_eq!(origin.requests().len(), 60);
 }
@@ -284,7 +296,7 @@ async fn applies_timeouts_per_attempt_and_per_request() {
         &silent.url(),
         serde_json::json!({"per_try_timeout": "300ms"}),
     );
-    let error = within("the error", send(&per_try, get("/")))
+    let error = within("the error", call_upstream(&per_try, get("/")))
         .await
         .unwrap_err();
     assert_eq!(
@@ -304,7 +316,7 @@ async fn applies_timeouts_per_attempt_and_per_request() {
         .timeouts(&timeouts(serde_json::json!({"request": "1250ms"})))
         .build()
         .unwrap();
-    let error = within("the error", send(&whole, get("/")))
+    let error = within("the error", call_upstream(&whole, get("/")))
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UpstreamTimeout);
@@ -323,7 +335,7 @@ async fn a_backup_responds_after_the_attempt_timeout_of_the_primary() {
         .timeouts(&timeouts(serde_json::json!({"attempt": "10s"})))
         .build()
         .unwrap();
-    let answer = tokio::spawn(async move { send(&upstream, get("/")).await });
+    let answer = tokio::spawn(async move { call_upstream(&upstream, get("/")).await });
     until("the first attempt", || !silent.received(0).is_empty()).await;
     clock.pass(10_100).await;
     tokio::time::resume();
@@ -352,7 +364,7 @@ async fn unsent_posts_are_complete_at_the_next_endpoint() {
         .unwrap();
     // One request for each endpoint. Afterwards, the first endpoint closes its idle connection and accepts no other.
     for _ in 0..2 {
-        let answer = send(&upstream, request(Method::POST, "/", Body::empty())).await;
+        let answer = call_upstream(&upstream, request(Method::POST, "/", Body::empty())).await;
         text(answer.unwrap()).await;
     }
     within("the close", closed).await.unwrap();
@@ -360,7 +372,10 @@ async fn unsent_posts_are_complete_at_the_next_endpoint() {
     for _ in 0..2 {
         let mut req = request(Method::POST, "/", "hello");
         req.headers_mut().insert("x-kept", "yes".parse().unwrap());
-        assert_eq!(text(send(&upstream, req).await.unwrap()).await, "hello");
+        assert_eq!(
+            text(call_upstream(&upstream, req).await.unwrap()).await,
+            "hello"
+        );
     }
     let seen = origin.requests().split_off(before);
     assert_eq!(seen.len(), 2);

@@ -61,7 +61,7 @@ fn pattern(length: usize) -> Vec<u8> {
     (0..=250).cycle().take(length).collect()
 }
 
-/// All bytes until the end, and the error if that was not in order.
+/// Reads to the end. Returns the bytes, and the error if the connection did not close cleanly.
 async fn rest(from: &mut (impl AsyncRead + Unpin)) -> (Vec<u8>, Option<std::io::ErrorKind>) {
     let mut bytes = Vec::new();
     let result = within("the end", from.read_to_end(&mut bytes)).await;
@@ -399,7 +399,7 @@ async fn nothing_that_sends_http_takes_a_tcp_url() {
     assert!(url(address).parse::<Target>().is_err());
     assert!(Target::endpoint(&url(address)).is_err());
     assert!(Upstream::builder().endpoint(url(address)).build().is_err());
-    let error = send(&service(&[address]).build().unwrap(), get("/"))
+    let error = call_upstream(&service(&[address]).build().unwrap(), get("/"))
         .await
         .unwrap_err();
     assert!(

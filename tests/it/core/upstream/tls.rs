@@ -105,7 +105,7 @@ async fn alpn_selects_the_http_version() {
         let addr = serve(&authority, alpn).await;
         let upstream = secure("localhost", addr, protocol, trusting(&authority));
         for _ in 0..2 {
-            let answer = send(&upstream, get("/")).await.unwrap();
+            let answer = call_upstream(&upstream, get("/")).await.unwrap();
             assert_eq!(text(answer).await, spoken, "{protocol:?} {alpn:?}");
         }
     }
@@ -115,7 +115,7 @@ async fn alpn_selects_the_http_version() {
 async fn rejects_certificates_of_other_authorities() {
     let addr = serve(&authority(), &[]).await;
     for tls in [trusting(&authority()), TlsConfig::default()] {
-        let error = send(&secure("localhost", addr, Protocol::Auto, tls), get("/")).await;
+        let error = call_upstream(&secure("localhost", addr, Protocol::Auto, tls), get("/")).await;
         assert_eq!(error.unwrap_err().kind(), ErrorKind::UpstreamConnect);
     }
 }
@@ -135,7 +135,7 @@ async fn accepts_trusted_self_signed_certificates() {
         let addr = serve_with(showing(&shown.0, &shown.1, &[])).await;
         let mut tls = TlsConfig::default();
         tls.ca_cert = Some(trusted.pem());
-        send(&secure(host, addr, Protocol::Auto, tls), get("/")).await
+        call_upstream(&secure(host, addr, Protocol::Auto, tls), get("/")).await
     };
     let own = self_signed(|_| ());
     assert_eq!(ask(&own, &own.0, "localhost").await.unwrap().status(), 200);
@@ -151,7 +151,8 @@ async fn accepts_trusted_self_signed_certificates() {
 async fn verifies_the_configured_server_name() {
     let authority = authority();
     let addr = serve(&authority, &[]).await;
-    let ask = async |tls| send(&secure("127.0.0.1", addr, Protocol::Auto, tls), get("/")).await;
+    let ask =
+        async |tls| call_upstream(&secure("127.0.0.1", addr, Protocol::Auto, tls), get("/")).await;
     let error = ask(trusting(&authority)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UpstreamConnect);
 
@@ -202,7 +203,7 @@ async fn takes_a_connection_that_becomes_free_during_a_handshake() {
         .protocol(Protocol::Http1);
     let limits = timeouts(serde_json::json!({"connect": "10m"}));
     let upstream = upstream.timeouts(&limits).build().unwrap();
-    let one = |_| async { text(send(&upstream, get("/")).await.unwrap()).await };
+    let one = |_| async { text(call_upstream(&upstream, get("/")).await.unwrap()).await };
     let both = futures_util::future::join_all((0..2).map(one));
     assert_eq!(within("both responses", both).await, ["ok", "ok"]);
 }
@@ -220,7 +221,7 @@ async fn logins_use_http1_and_grpc_uses_http2() {
     ] {
         let mut req = get("/");
         req.headers_mut().insert(name, value.parse().unwrap());
-        let answer = send(&upstream, req).await.unwrap();
+        let answer = call_upstream(&upstream, req).await.unwrap();
         assert_eq!(text(answer).await, spoken, "{value}");
     }
 }
@@ -242,5 +243,8 @@ async fn a_body_without_a_length_may_end_without_a_tls_alert() {
         stream.flush().await
     });
     let upstream = secure("localhost", addr, Protocol::Auto, trusting(&authority));
-    assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+    assert_eq!(
+        text(call_upstream(&upstream, get("/")).await.unwrap()).await,
+        "ok"
+    );
 }

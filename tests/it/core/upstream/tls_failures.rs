@@ -1,4 +1,4 @@
-//! Old certificates of upstreams, and what the errors of TLS say.
+//! Tests of legacy upstream certificates, and of TLS error messages.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -95,7 +95,7 @@ fn unchecked() -> TlsConfig {
 
 async fn cause(addr: SocketAddr, protocol: Protocol, tls: TlsConfig) -> String {
     let upstream = secure("localhost", addr, protocol, tls);
-    send(&upstream, get("/"))
+    call_upstream(&upstream, get("/"))
         .await
         .unwrap_err()
         .cause_text()
@@ -134,7 +134,10 @@ async fn skip_verify_accepts_version_1_and_still_checks_the_handshake() {
         for version in [&TLS12, &TLS13] {
             let addr = present(&certificate, &key, version, None).await;
             let upstream = secure("localhost", addr, Protocol::Auto, unchecked());
-            assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 200);
+            assert_eq!(
+                call_upstream(&upstream, get("/")).await.unwrap().status(),
+                200
+            );
 
             let checked = cause(addr, Protocol::Auto, trusting(&authority())).await;
             assert_says(&checked, &["version 1", "`tls.skip_verify`"]);
@@ -204,7 +207,10 @@ async fn a_rejected_certificate_names_the_cause_and_skip_verify_accepts_it() {
         assert_says(&message, parts);
         assert_says(&message, &["`tls.skip_verify`"]);
         let upstream = secure("localhost", addr, Protocol::Auto, unchecked());
-        assert!(send(&upstream, get("/")).await.is_ok(), "{message}");
+        assert!(
+            call_upstream(&upstream, get("/")).await.is_ok(),
+            "{message}"
+        );
     }
 }
 
@@ -272,7 +278,10 @@ async fn a_missing_or_rejected_client_certificate_is_named() {
                 ],
             );
             let upstream = secure("localhost", addr, protocol, client(&clients));
-            assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 200);
+            assert_eq!(
+                call_upstream(&upstream, get("/")).await.unwrap().status(),
+                200
+            );
         }
     }
 }
@@ -428,7 +437,7 @@ async fn subject_alt_names_replace_the_server_name_in_the_check() {
     for name in [id, "a.shop.test", "*.shop.test"] {
         let tls = json!({"ca_cert": certificate.pem(), "server_name": "other.test", "subject_alt_names": ["no.test", name]});
         let upstream = secure("localhost", addr, Protocol::Auto, settings(tls));
-        assert!(send(&upstream, get("/")).await.is_ok(), "{name}");
+        assert!(call_upstream(&upstream, get("/")).await.is_ok(), "{name}");
     }
     for name in ["spiffe://shop.test/bill", "shop.test"] {
         let tls = settings(json!({"ca_cert": certificate.pem(), "subject_alt_names": [name]}));

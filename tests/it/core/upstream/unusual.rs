@@ -17,12 +17,14 @@ async fn answered(method: Method, answer: impl Into<String>) -> (Response, bool)
     let upstream = plain(origin.url());
     for _ in 0..2 {
         let req = request(method.clone(), "/", Body::empty());
-        let answer = within("an answer", send(&upstream, req)).await.unwrap();
+        let answer = within("an answer", call_upstream(&upstream, req))
+            .await
+            .unwrap();
         within("its body", text(answer)).await;
     }
     let reused = origin.connections() == 1;
     let req = request(method, "/", Body::empty());
-    (send(&upstream, req).await.unwrap(), reused)
+    (call_upstream(&upstream, req).await.unwrap(), reused)
 }
 
 #[tokio::test]
@@ -53,7 +55,7 @@ async fn accepts_large_heads_in_chunks() {
             conn.hold().await
         }
     });
-    let answer = within("the answer", send(&plain(origin.url()), get("/"))).await;
+    let answer = within("the answer", call_upstream(&plain(origin.url()), get("/"))).await;
     let answer = answer.unwrap();
     assert_eq!(answer.headers()["x-499"], "499");
     assert_eq!(within("the body", text(answer)).await, "late");

@@ -46,7 +46,7 @@ fn arrived(origin: &RawUpstream, piece: &str) -> bool {
 fn upload(upstream: &Upstream, body: Body) -> tokio::task::JoinHandle<Result<StatusCode, Error>> {
     let upstream = upstream.clone();
     tokio::spawn(async move {
-        let answer = send(&upstream, request(Method::PUT, "/", body)).await;
+        let answer = call_upstream(&upstream, request(Method::PUT, "/", body)).await;
         answer.map(|answer| answer.status())
     })
 }
@@ -98,7 +98,7 @@ async fn a_response_is_not_idle_while_its_upload_moves() {
         .build()
         .unwrap();
     let (feed, body) = fed();
-    let response = send(&upstream, request(Method::PUT, "/", body)).await;
+    let response = call_upstream(&upstream, request(Method::PUT, "/", body)).await;
     let answer = tokio::spawn(text(response.unwrap()));
     for piece in ["first", "second", "third", "fourth"] {
         let _ = feed.send(piece);
@@ -177,7 +177,10 @@ async fn stalled_uploads_are_client_errors_and_open_no_circuit() {
         }
         // None of them was sent again.
         assert_eq!(origin.connections(), 3);
-        assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 200);
+        assert_eq!(
+            call_upstream(&upstream, get("/")).await.unwrap().status(),
+            200
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! A client that sends one request after the other and checks the responses strictly.
 
 use super::{Dice, Run, pattern};
-use dgate_tests::client::{Broken, Cause, Conn, Reply};
+use dgate_tests::client::{Cause, Conn, Reply, ResponseError};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -194,7 +194,7 @@ impl Asked {
         }
     }
 
-    fn judge_broken(&self, broken: &Broken, tally: &mut Tally) {
+    fn judge_broken(&self, broken: &ResponseError, tally: &mut Tally) {
         let path = &self.path;
         match (&broken.cause, broken.head()) {
             (Cause::Deadline, _) => tally.hung.push(format!("{path}: {broken}")),

@@ -10,6 +10,7 @@ mod upstream;
 
 use client::Tally;
 use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::fixtures::{bundle, with_fields};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -80,15 +81,12 @@ fn module(version: u64) -> Value {
         }}")})
 }
 
-fn bundle(urls: &[String]) -> Value {
+fn chaos_bundle(urls: &[String]) -> Value {
     let route = |name: &str, more: Value| {
-        let mut route = json!({"name": name, "paths": [format!("/{name}/**")], "strip_path": true, "service": "svc"});
-        let more = more.as_object().unwrap().clone();
-        route.as_object_mut().unwrap().extend(more);
-        route
+        let defaults = json!({"name": name, "paths": [format!("/{name}/**")], "strip_path": true, "service": "svc"});
+        with_fields(defaults, &more)
     };
-    json!({
-        "namespaces": [{"name": "default"}],
+    bundle(json!({
         "services": [service(urls, "round_robin")],
         "modules": [module(1)],
         "routes": [
@@ -96,7 +94,7 @@ fn bundle(urls: &[String]) -> Value {
             route("module", json!({"modules": ["stamp"]})),
             route("plugins", json!({"plugins": [{"name": "request-id"}]})),
         ],
-    })
+    }))
 }
 
 /// Applies configuration changes of each kind in turn, and checks their responses.
@@ -190,7 +188,7 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
     let process = Process::start(json!({
         "log": {"access": false},
         "storage": {"path": "data"},
-        "resources": bundle(&urls),
+        "resources": chaos_bundle(&urls),
     }));
     let addr = process.addr();
     let admin = process.admin_addr();

@@ -1,7 +1,10 @@
 //! Tests of the `authenticate` export.
 
-use super::{AUTHENTICATE, STAMP, assert_contains, assert_rejected, bundle, plugin, push, start};
+use super::{
+    AUTHENTICATE, STAMP, assert_contains, assert_rejected, module_plugin_bundle, push, start,
+};
 use crate::tables::responds;
+use dgate_tests::fixtures::plugin;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 
@@ -40,7 +43,7 @@ async fn fails_closed_even_with_on_error_continue() {
     let source = format!(
         "export default {{ authenticate: (ctx) => [{results}][ctx.query.get('case')]() }};"
     );
-    let mut resources = bundle(&upstream, &source, json!(["module/m"]));
+    let mut resources = module_plugin_bundle(&upstream, &source, json!(["module/m"]));
     resources["modules"][0]["on_error"] = "continue".into();
     let gateway = start(resources);
     for (index, (code, status)) in cases.into_iter().enumerate() {
@@ -63,7 +66,7 @@ async fn an_external_identity_shares_nothing_with_a_declared_consumer() {
                 .unwrap(),
         )
     });
-    let mut resources = bundle(&upstream, AUTHENTICATE, json!(["module/m"]));
+    let mut resources = module_plugin_bundle(&upstream, AUTHENTICATE, json!(["module/m"]));
     resources["services"][0]["plugins"] = json!([
         plugin("acl", json!({"allow": ["staff"]})),
         plugin(
@@ -94,7 +97,7 @@ async fn an_external_identity_shares_nothing_with_a_declared_consumer() {
 #[tokio::test]
 async fn a_declared_consumer_follows_its_resource() {
     let upstream = TestUpstream::echo();
-    let mut resources = bundle(&upstream, AUTHENTICATE, json!(["module/m"]));
+    let mut resources = module_plugin_bundle(&upstream, AUTHENTICATE, json!(["module/m"]));
     resources["services"][0]["require_auth"] = true.into();
     push(
         &mut resources["routes"],
@@ -130,7 +133,7 @@ async fn later_hooks_get_the_consumer_the_state_and_the_body() {
     let source = "export async function authenticate(ctx) { ctx.state.map = new Map([[1, 'kept']]); return { name: await ctx.request.text() } }
         export function requestModifier(ctx) { ctx.request.headers.set('x-seen', ctx.consumer.name + ' ' + ctx.state.map.get(1)) }";
     for isolation in ["shared", "request", "thread"] {
-        let mut resources = bundle(&upstream, source, json!(["module/m"]));
+        let mut resources = module_plugin_bundle(&upstream, source, json!(["module/m"]));
         resources["modules"][0]["isolation"] = isolation.into();
         responds(
             &start(resources),
@@ -148,7 +151,7 @@ async fn later_hooks_get_the_consumer_the_state_and_the_body() {
 async fn the_modules_list_ignores_authenticate_with_a_warning() {
     let upstream = TestUpstream::echo();
     let gateway = start(json!({}));
-    let mut resources = bundle(&upstream, AUTHENTICATE, json!([]));
+    let mut resources = module_plugin_bundle(&upstream, AUTHENTICATE, json!([]));
     resources["routes"][0]["modules"] = json!(["m"]);
     assert_rejected(&gateway, resources.clone(), "list `module/m`").await;
     resources["modules"][0]["source"] =
@@ -170,12 +173,12 @@ async fn the_access_audit_classifies_entries_by_their_exports() {
         (modifier, "code"),
         (STAMP, "everyone"),
     ] {
-        let gateway = start(bundle(&upstream, source, json!(["module/m"])));
+        let gateway = start(module_plugin_bundle(&upstream, source, json!(["module/m"])));
         let access = gateway.admin("GET", "/api/v1/access", None).await.json();
         assert_eq!(access["items"][0]["access"], level);
     }
     // A module that both routes run must not hide a bypass.
-    let mut resources = bundle(&upstream, modifier, json!(["key-auth"]));
+    let mut resources = module_plugin_bundle(&upstream, modifier, json!(["key-auth"]));
     resources["namespaces"][0]["plugins"] = json!(["module/m"]);
     let gateway = start(resources);
     let open = json!({"name": "open", "paths": ["/open/**"], "strip_path": true, "service": "app"});
@@ -190,7 +193,11 @@ async fn warns_about_an_export_that_only_resembles_authenticate() {
     for export in ["function authenicate() {}", "const authenticate = true;"] {
         let source = format!("{STAMP} export {export}");
         let applied = gateway
-            .apply(bundle(&upstream, &source, json!(["module/m"])))
+            .apply(module_plugin_bundle(
+                &upstream,
+                &source,
+                json!(["module/m"]),
+            ))
             .await;
         assert_contains(&applied.to_string(), "does not authenticate requests");
     }
@@ -200,7 +207,8 @@ async fn warns_about_an_export_that_only_resembles_authenticate() {
 async fn the_anonymous_consumer_stays_unauthenticated() {
     let upstream = TestUpstream::echo();
     let optional = plugin("key-auth", json!({"anonymous": "guest"}));
-    let mut resources = bundle(&upstream, AUTHENTICATE, json!([optional, "module/m"]));
+    let mut resources =
+        module_plugin_bundle(&upstream, AUTHENTICATE, json!([optional, "module/m"]));
     push(&mut resources["consumers"], json!({"name": "guest"}));
     let gateway = start(resources.clone());
     let guest = returning(json!("guest"));
@@ -217,7 +225,11 @@ async fn the_anonymous_consumer_stays_unauthenticated() {
 #[tokio::test]
 async fn a_rejection_contains_a_challenge() {
     let upstream = TestUpstream::echo();
-    let gateway = start(bundle(&upstream, AUTHENTICATE, json!(["module/m"])));
+    let gateway = start(module_plugin_bundle(
+        &upstream,
+        AUTHENTICATE,
+        json!(["module/m"]),
+    ));
     responds(
         &gateway,
         json!([["GET /", 401, {"www-authenticate": "Bearer realm=\"dgate\""}]]),
@@ -249,7 +261,7 @@ async fn warns_about_a_request_modifier_of_a_service_before_the_authentication_o
             false,
         ),
     ] {
-        let mut resources = bundle(
+        let mut resources = module_plugin_bundle(
             &upstream,
             &format!("export function {hook}() {{}}"),
             of_route,

@@ -1,6 +1,8 @@
 //! Tests that entries follow the changes of their module.
 
-use super::{AUTHENTICATE, STAMP, assert_contains, assert_rejected, bundle, push, stamp, start};
+use super::{
+    AUTHENTICATE, STAMP, assert_contains, assert_rejected, module_plugin_bundle, push, stamp, start,
+};
 use crate::tables::{responds, send};
 use dgate_tests::client::{Reply, get};
 use dgate_tests::gateway::{TestGateway, call};
@@ -24,7 +26,7 @@ async fn roll_out(gateway: &TestGateway, namespace: &str, changes: Value) -> Rep
 async fn an_edit_or_a_rollout_reaches_every_entry() {
     let upstream = TestUpstream::echo();
     for list in ["namespaces", "services", "routes"] {
-        let mut resources = bundle(&upstream, STAMP, json!([]));
+        let mut resources = module_plugin_bundle(&upstream, STAMP, json!([]));
         resources[list][0]["plugins"] = json!([stamp("a"), stamp("b")]);
         let gateway = start(resources);
         gateway
@@ -68,7 +70,7 @@ async fn an_edit_or_a_rollout_reaches_every_entry() {
 #[tokio::test]
 async fn other_namespaces_neither_see_nor_need_the_module() {
     let upstream = TestUpstream::echo();
-    let mut resources = bundle(&upstream, STAMP, json!([]));
+    let mut resources = module_plugin_bundle(&upstream, STAMP, json!([]));
     resources["namespaces"] =
         json!([{"name": "default", "plugins": ["module/m"]}, {"name": "shop"}]);
     let gateway = start(resources);
@@ -86,7 +88,7 @@ async fn other_namespaces_neither_see_nor_need_the_module() {
 #[tokio::test]
 async fn a_new_schema_is_checked_against_a_service_without_routes() {
     let upstream = TestUpstream::echo();
-    let mut resources = bundle(&upstream, STAMP, json!([]));
+    let mut resources = module_plugin_bundle(&upstream, STAMP, json!([]));
     push(
         &mut resources["services"],
         json!({"name": "idle", "urls": [], "plugins": ["module/m"]}),
@@ -98,12 +100,16 @@ async fn a_new_schema_is_checked_against_a_service_without_routes() {
 #[tokio::test]
 async fn authenticate_can_only_be_removed_together_with_its_entries() {
     let upstream = TestUpstream::echo();
-    let gateway = start(bundle(&upstream, AUTHENTICATE, json!(["module/m"])));
+    let gateway = start(module_plugin_bundle(
+        &upstream,
+        AUTHENTICATE,
+        json!(["module/m"]),
+    ));
     let message = "no longer exports `authenticate`";
     assert_rejected(&gateway, module(STAMP), message).await;
     assert_rejected(
         &gateway,
-        bundle(&upstream, STAMP, json!(["request-id", "module/m"])),
+        module_plugin_bundle(&upstream, STAMP, json!(["request-id", "module/m"])),
         message,
     )
     .await;
@@ -111,12 +117,16 @@ async fn authenticate_can_only_be_removed_together_with_its_entries() {
         &roll_out(&gateway, "default", module(STAMP)).await.text(),
         message,
     );
-    let mut moved = bundle(&upstream, STAMP, json!([]));
+    let mut moved = module_plugin_bundle(&upstream, STAMP, json!([]));
     moved["services"][0]["plugins"] = json!(["module/m"]);
     assert_rejected(&gateway, moved, message).await;
     responds(&gateway, json!([["GET /", 401]])).await;
     gateway
-        .apply(bundle(&upstream, STAMP, json!([stamp("open")])))
+        .apply(module_plugin_bundle(
+            &upstream,
+            STAMP,
+            json!([stamp("open")]),
+        ))
         .await;
     responds(&gateway, json!([["GET /", 200]])).await;
 }
@@ -129,7 +139,8 @@ async fn secrets_in_the_config_rotate_and_stay_out_of_the_log() {
     );
     let process = Process::start(json!({}));
     for secret in ["first-secret-value", "second-secret-value"] {
-        let mut resources = bundle(&upstream, &source, json!([stamp("${secret:token}")]));
+        let mut resources =
+            module_plugin_bundle(&upstream, &source, json!([stamp("${secret:token}")]));
         resources["secrets"] = json!([{"name": "token", "data": secret}]);
         call(
             process.admin_addr(),
@@ -176,7 +187,7 @@ async fn a_write_only_value_is_masked_even_after_its_schema_is_gone() {
         "export const configSchema = {{ properties: {{ text: {{ writeOnly: true }}, note: {{}} }} }};{STAMP}"
     );
     let entries = json!([{"name": "module/m", "config": {"text": "hush-hush", "note": "visible"}}]);
-    let mut resources = bundle(&upstream, &source, entries.clone());
+    let mut resources = module_plugin_bundle(&upstream, &source, entries.clone());
     resources["namespaces"][0]["plugins"] = entries;
     let gateway = start(json!({}));
     let read = async |method: &str, path: &str, body: Option<Value>| {
@@ -201,7 +212,11 @@ async fn a_write_only_value_is_masked_even_after_its_schema_is_gone() {
         assert_contains(&read("GET", path, None).await.text(), "visible");
     }
     gateway
-        .apply(bundle(&upstream, &source, route["plugins"].clone()))
+        .apply(module_plugin_bundle(
+            &upstream,
+            &source,
+            route["plugins"].clone(),
+        ))
         .await;
     responds(&gateway, json!([["GET /", 200, {"x-stamp": "hush-hush"}]])).await;
 
@@ -209,11 +224,13 @@ async fn a_write_only_value_is_masked_even_after_its_schema_is_gone() {
     let unfilled = json!([{"name": "module/m", "config": {"token": "<hidden>"}}]);
     assert_rejected(
         &gateway,
-        bundle(&upstream, &renamed, unfilled),
+        module_plugin_bundle(&upstream, &renamed, unfilled),
         "no stored value",
     )
     .await;
-    gateway.apply(bundle(&upstream, &renamed, json!([]))).await;
+    gateway
+        .apply(module_plugin_bundle(&upstream, &renamed, json!([])))
+        .await;
     read("GET", &history, None).await;
     gateway
         .admin("DELETE", "/api/v1/module/default/m", None)

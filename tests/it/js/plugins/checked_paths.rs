@@ -1,6 +1,6 @@
 //! Tests of paths with `..` segments on routes whose hooks read the resolved path.
 
-use super::{bundle, start};
+use super::{module_plugin_bundle, start};
 use crate::tables::responds;
 use dgate::hook::RequestModifierLayer;
 use dgate::{DGate, Exchange, Flow, Pipeline, Request, Upstream};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 const READS_PARAMETER: &str = "export function requestModifier(ctx) { ctx.params.id }";
 
 fn users(upstream: &TestUpstream, source: &str) -> Value {
-    let mut resources = bundle(upstream, source, json!(["module/m"]));
+    let mut resources = module_plugin_bundle(upstream, source, json!(["module/m"]));
     resources["routes"][0]["paths"] = json!(["/u/{id}/**"]);
     resources
 }

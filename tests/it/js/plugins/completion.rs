@@ -1,8 +1,9 @@
 //! Tests of `requestComplete`, and of the `http-log` plugin in a running gateway.
 
-use super::{assert_contains, bundle, plugin, push, start};
+use super::{assert_contains, module_plugin_bundle, push, start};
 use crate::tables::responds;
 use dgate_tests::client::{DEADLINE, ask, get, poll_until};
+use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::{Place, Process};
 use dgate_tests::upstream::TestUpstream;
@@ -16,7 +17,7 @@ const REPORT: &str = "export async function requestComplete(ctx, result) {
 /// A route whose first plugin reports to `sink`.
 fn reporting(upstream: &TestUpstream, sink: &TestUpstream, source: &str) -> Value {
     let entry = plugin("module/m", json!({"url": sink.url()}));
-    let mut resources = bundle(upstream, source, json!([entry]));
+    let mut resources = module_plugin_bundle(upstream, source, json!([entry]));
     resources["modules"][0]["permissions"] = json!({"net": ["127.0.0.1"]});
     resources
 }

@@ -1,7 +1,8 @@
 //! Tests of the `credentials` export, and of the warnings about a module's position.
 
-use super::{assert_contains, bundle, plugin, push, start};
+use super::{assert_contains, module_plugin_bundle, push, start};
 use crate::tables::{responds, send};
+use dgate_tests::fixtures::plugin;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ fn transform(config: Value) -> Value {
 }
 
 fn protected(upstream: &TestUpstream, source: &str, plugins: Value) -> Value {
-    let mut resources = bundle(upstream, source, plugins);
+    let mut resources = module_plugin_bundle(upstream, source, plugins);
     resources["services"][0]["require_auth"] = true.into();
     resources
 }
@@ -277,7 +278,7 @@ async fn a_write_warns_about_a_check_that_never_applies() {
             None,
         ),
     ] {
-        let mut resources = bundle(&upstream, source, json!(["key-auth"]));
+        let mut resources = module_plugin_bundle(&upstream, source, json!(["key-auth"]));
         resources["namespaces"][0]["plugins"] = json!(["module/m"]);
         let warnings = gateway.apply(resources).await["warnings"].to_string();
         match warning {

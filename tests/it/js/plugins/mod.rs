@@ -9,6 +9,7 @@ mod rejections;
 mod tooling;
 
 use crate::tables::responds;
+use dgate_tests::fixtures::{bundle, plugin};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
@@ -25,23 +26,18 @@ const AUTHENTICATE: &str = "export function authenticate(ctx) {
   return JSON.parse(result);
 }\n";
 
-fn plugin(name: &str, config: Value) -> Value {
-    json!({"name": name, "config": config})
-}
-
 fn stamp(text: &str) -> Value {
     plugin("module/m", json!({"text": text}))
 }
 
 /// The module `m`, the consumer `ann`, and a route with these plugins.
-fn bundle(upstream: &TestUpstream, source: &str, plugins: Value) -> Value {
-    json!({
-        "namespaces": [{"name": "default"}],
+fn module_plugin_bundle(upstream: &TestUpstream, source: &str, plugins: Value) -> Value {
+    bundle(json!({
         "consumers": [{"name": "ann", "groups": ["staff"], "credentials": [{"key": "key-of-ann-0123456789"}]}],
         "modules": [{"name": "m", "source": source}],
         "services": [{"name": "app", "urls": [upstream.url()]}],
         "routes": [{"name": "api", "paths": ["/**"], "service": "app", "plugins": plugins}],
-    })
+    }))
 }
 
 fn push(list: &mut Value, item: Value) {
@@ -73,7 +69,7 @@ async fn runs_at_its_position_but_handles_requests_after_authentication() {
         "rate-limit",
         json!({"limit": 1, "window": "1h", "by": "header:x-tenant"}),
     );
-    let gateway = start(bundle(
+    let gateway = start(module_plugin_bundle(
         &upstream,
         source,
         json!(["module/m", "key-auth", limit]),
@@ -99,7 +95,7 @@ async fn entries_share_an_engine_and_keep_one_frozen_config_each() {
         }";
     let entry = |n: u8| json!([plugin("module/m", json!({"list": [{"n": n}]}))]);
     for source in [source.to_owned(), source.replace("ctx.next ??= 'own';", "")] {
-        let mut resources = bundle(&upstream, &source, entry(1));
+        let mut resources = module_plugin_bundle(&upstream, &source, entry(1));
         push(
             &mut resources["routes"],
             json!({"name": "two", "paths": ["/two"], "plugins": entry(2)}),
@@ -117,7 +113,7 @@ async fn entries_share_an_engine_and_keep_one_frozen_config_each() {
 async fn rejects_invalid_entries_and_schemas() {
     let upstream = TestUpstream::echo();
     let source = [SCHEMA, STAMP].concat();
-    let gateway = start(bundle(
+    let gateway = start(module_plugin_bundle(
         &upstream,
         &source,
         json!([plugin("module/m", json!({"text": null}))]),
@@ -134,7 +130,7 @@ async fn rejects_invalid_entries_and_schemas() {
     ] {
         assert_rejected(
             &gateway,
-            bundle(&upstream, &source, json!([entry])),
+            module_plugin_bundle(&upstream, &source, json!([entry])),
             message,
         )
         .await;
@@ -186,7 +182,7 @@ async fn a_repeated_range_request_passes_the_later_plugins_and_counts_once() {
     );
     let limit = plugin("rate-limit", json!({"limit": 1, "window": "1h"}));
     let quota = plugin("rate-limit", json!({"limit": 1, "period": "month"}));
-    let gateway = start(bundle(
+    let gateway = start(module_plugin_bundle(
         &upstream,
         source,
         json!(["module/m", filter, limit, quota]),
@@ -205,7 +201,7 @@ async fn a_repeated_range_request_passes_the_later_plugins_and_counts_once() {
         }};",
         upstream.url()
     );
-    let mut resources = bundle(&upstream, &fallback, json!(["module/m", limit]));
+    let mut resources = module_plugin_bundle(&upstream, &fallback, json!(["module/m", limit]));
     resources["modules"][0]["permissions"] = json!({"net": ["127.0.0.1"]});
     let gateway = start(resources);
     responds(
@@ -221,7 +217,7 @@ async fn the_token_of_a_service_does_not_reach_a_chosen_service() {
     let token = "export function requestHandler(ctx) { ctx.request.headers.append('x-token', ctx.config.text); return ctx.next() }";
     let choose = "export const requestHandler = (ctx) => ctx.next(ctx.request, { service: ctx.url.pathname.slice(1) });";
     for list in ["routes", "namespaces"] {
-        let mut resources = bundle(&upstream, token, json!([]));
+        let mut resources = module_plugin_bundle(&upstream, token, json!([]));
         resources[list][0]["plugins"] = json!(["module/choose"]);
         push(
             &mut resources["modules"],

@@ -1,8 +1,9 @@
 //! Tests of `HttpError`, and of errors that a handler replaces.
 
-use super::{assert_contains, bundle, plugin, start};
+use super::{assert_contains, module_plugin_bundle, start};
 use crate::tables::responds;
 use dgate_tests::client::get;
+use dgate_tests::fixtures::plugin;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -20,7 +21,8 @@ async fn every_hook_can_reject_despite_on_error_continue() {
         };
         export const requestModifier = hook('request'), fetchUpstream = hook('upstream'),
           responseModifier = hook('response'), errorHandler = hook('error');";
-    let mut resources = bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
+    let mut resources =
+        module_plugin_bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
     resources["modules"][0]["on_error"] = json!("continue");
     let rows = json!([
         ["GET /?request=403", 403, {"code": "forbidden", "set-cookie": "a=1, b=2", "content-type": "application/problem+json"}],
@@ -39,7 +41,7 @@ async fn invalid_arguments_throw() {
     let upstream = TestUpstream::echo();
     let source = "export const requestHandler = () => [[399], [600], ['403'], [403, 'no'], [403, { message: 'no' }]]
         .map((all) => { try { new HttpError(...all); } catch (error) { return error.name; } }).join(' ');";
-    let gateway = start(bundle(
+    let gateway = start(module_plugin_bundle(
         &upstream,
         &[IMPORT, source].concat(),
         json!(["module/m"]),
@@ -55,7 +57,8 @@ async fn the_log_keeps_the_code_and_the_reason_of_a_handled_rejection() {
           throw new HttpError(429, { detail: 'Slow down.', reason: `over-quota ${ctx.env.KEY}`, headers: { 'retry-after': '7' } });
         }
         export const errorHandler = (ctx, { message, headers }) => new Response(message, { headers });";
-    let mut resources = bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
+    let mut resources =
+        module_plugin_bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
     resources["modules"][0]["env"] = json!({"KEY": {"secret": "key"}});
     resources["secrets"] = json!([{"name": "key", "data": "very-secret"}]);
     let process = Process::start(json!({"resources": resources, "log": {"format": "json"}}));
@@ -78,7 +81,8 @@ async fn an_outage_is_not_a_failed_authentication_attempt() {
           throw new HttpError(Number(query.get('throw')));
         }
         export const errorHandler = ({ query }) => query.has('as') ? new Response(null, { status: Number(query.get('as')) }) : null;";
-    let mut resources = bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
+    let mut resources =
+        module_plugin_bundle(&upstream, &[IMPORT, source].concat(), json!(["module/m"]));
     let limit = json!({"limit": 1, "window": "1h", "by": "consumer"});
     resources["services"][0]["plugins"] = json!([plugin("rate-limit", limit)]);
     let rows = json!([

@@ -1,6 +1,6 @@
 //! Tests of module plugins in the command line and in Rust.
 
-use super::{AUTHENTICATE, SCHEMA, STAMP, assert_contains, bundle, stamp, start};
+use super::{AUTHENTICATE, SCHEMA, STAMP, assert_contains, module_plugin_bundle, stamp, start};
 use crate::tables::responds;
 use dgate::js::JsModule;
 use dgate::{Body, Exchange, Pipeline};
@@ -23,7 +23,7 @@ fn run(place: &Place, command: &str) -> String {
 #[tokio::test]
 async fn the_command_line_uses_the_schema_of_the_module() {
     let upstream = TestUpstream::echo();
-    let gateway = start(bundle(&upstream, &source(), json!([])));
+    let gateway = start(module_plugin_bundle(&upstream, &source(), json!([])));
     let place = Place::new().variable(
         "DGATE_ADMIN_API",
         &format!("http://{}", gateway.admin_addr()),
@@ -46,7 +46,11 @@ async fn the_command_line_uses_the_schema_of_the_module() {
 #[tokio::test]
 async fn a_trial_uses_the_entry_of_the_matching_route() {
     let upstream = TestUpstream::echo();
-    let gateway = start(bundle(&upstream, STAMP, json!([stamp("listed")])));
+    let gateway = start(module_plugin_bundle(
+        &upstream,
+        STAMP,
+        json!([stamp("listed")]),
+    ));
     let source = "export const authenticate = () => 'ann';
         export const requestHandler = (ctx) => `${ctx.config.text} ${ctx.consumer.groups}`;";
     let trial = json!({"module": {"source": source}});

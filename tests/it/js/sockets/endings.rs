@@ -65,11 +65,11 @@ async fn only_a_change_of_its_module_closes_a_socket() {
         json!({}),
     );
     let same = ("app", &*worker(ECHO), json!({}));
-    gateway.apply(bundle(&[same, other], None)).await;
+    gateway.apply(modules_bundle(&[same, other], None)).await;
     client.echoes();
     let changed = worker("server.send('new');");
     gateway
-        .apply(bundle(&[("app", &changed, json!({}))], None))
+        .apply(modules_bundle(&[("app", &changed, json!({}))], None))
         .await;
     assert_eq!(client.close_code(), 1012);
     assert_eq!(Peer::open(&gateway).read(), "new".into());

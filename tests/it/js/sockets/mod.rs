@@ -5,7 +5,7 @@ mod limits;
 mod outgoing;
 mod pairs;
 
-use super::{bundle, gateway, local};
+use super::{gateway, local, modules_bundle};
 use data_encoding::BASE64;
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::TestGateway;

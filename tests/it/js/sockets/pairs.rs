@@ -51,7 +51,7 @@ async fn middleware_and_other_modules_can_copy_the_response() {
         ("app", &*worker(&code), json!({})),
         ("outer", outer, json!({})),
     ];
-    let mut resources = bundle(&modules, None);
+    let mut resources = modules_bundle(&modules, None);
     resources["routes"][0]["modules"] = json!(["outer", "app"]);
     resources["routes"][0]["plugins"] = json!([{"name": "cache"}, {"name": "compress"}]);
     let gateway = TestGateway::start(resources);
@@ -61,7 +61,7 @@ async fn middleware_and_other_modules_can_copy_the_response() {
 
 #[tokio::test]
 async fn a_login_comes_first() {
-    let mut resources = bundle(&[("app", &worker(ECHO), json!({}))], None);
+    let mut resources = modules_bundle(&[("app", &worker(ECHO), json!({}))], None);
     resources["routes"][0]["plugins"] = json!([{"name": "key-auth"}]);
     resources["consumers"] =
         json!([{"name": "ann", "credentials": [{"key": "a-long-enough-key-of-ann"}]}]);

@@ -34,7 +34,7 @@ async fn the_log_has_a_swallowed_refusal_and_hides_the_password_of_a_binding() {
     let address = format!("127.0.0.1:{}", Server::echo().port);
     let env = json!({"DB": {"hyperdrive": "url"}, "ADDRESS": address});
     let fields = json!({"env": env, "limits": {"cpu": "30s"}});
-    let mut resources = bundle(&[("app", &source("", actions), fields)], None);
+    let mut resources = modules_bundle(&[("app", &source("", actions), fields)], None);
     resources["secrets"] = json!([{"name": "url", "data": "postgres://app:tea%2Ffor2@db/shop"}]);
     let gateway = Process::start(json!({"resources": resources}));
     let reply = get(gateway.addr(), "/app/swallow").await;

@@ -8,7 +8,7 @@ mod permissions;
 mod tls;
 mod workers;
 
-use super::{bundle, gateway};
+use super::{gateway, modules_bundle};
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The events and errors of `node:net` and `node:dns`. The expected values are those of Node.
+//! Tests of the events and errors of `node:net` and `node:dns`. The expected values match Node.js.
 
 use super::*;
 use dgate_tests::upstream::ClosedPort;

@@ -17,7 +17,7 @@ async fn sockets_and_lookups_have_the_permissions_of_fetch() {
     let with = |permissions: Value| {
         let mut fields = fields(json!({"PORT": port}));
         fields["permissions"] = permissions;
-        bundle(&[("app", &source("", actions), fields)], None)
+        modules_bundle(&[("app", &source("", actions), fields)], None)
     };
     let gateway = TestGateway::start(with(json!({})));
     for (permissions, lookup) in [
@@ -59,7 +59,7 @@ async fn a_changed_permission_closes_a_kept_socket() {
     assert_eq!(server.accepted(), 1);
     fields["permissions"] = json!({"net": []});
     gateway
-        .apply(bundle(&[("app", &source, fields)], None))
+        .apply(modules_bundle(&[("app", &source, fields)], None))
         .await;
     server.wait_until_ended(1).await;
 }
@@ -74,7 +74,7 @@ async fn shadow_copies_are_discarded_and_never_connect() {
     );
     let using = |server: &Server| {
         let fields = fields(json!({"PORT": server.port}));
-        bundle(&[("app", &source, fields)], None)
+        modules_bundle(&[("app", &source, fields)], None)
     };
     let gateway = TestGateway::configured(using(&live), json!({"proxy": {"workers": 1}}));
     let start =

@@ -100,7 +100,7 @@ fn with_database(url: &str) -> Value {
         query: () => ask(net.connect(env.DB.port, env.DB.host), 'select 1'),";
     let mut fields = fields(json!({}));
     fields["env"] = json!({"DB": {"hyperdrive": "url"}});
-    let mut bundle = bundle(&[("app", &source("", actions), fields)], None);
+    let mut bundle = modules_bundle(&[("app", &source("", actions), fields)], None);
     bundle["secrets"] = json!([{"name": "url", "data": url}]);
     bundle
 }

@@ -1,4 +1,4 @@
-//! Calls of a model that could pass a budget without being counted.
+//! Tests of model calls that could bypass a budget without being counted.
 
 use super::{provider, token_usage};
 use dgate_tests::client::{Conn, Reply, get};

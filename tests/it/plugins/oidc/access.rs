@@ -1,4 +1,4 @@
-//! Whose session it is, how strong its login was, and which groups it has.
+//! Tests of OIDC authorization by a session's identity, authentication strength and groups.
 
 use super::sessions::refreshed;
 use super::{Shop, add_route, oidc};

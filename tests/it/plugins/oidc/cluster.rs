@@ -1,6 +1,6 @@
 //! Sessions whose requests reach several nodes.
 
-use super::bundle;
+use super::oidc_proxy;
 use super::provider::{Browser, Provider};
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
 use dgate_tests::process::{Process, Reserved};
@@ -36,7 +36,7 @@ async fn fetch_at(node: &Process, browser: &Browser) -> Reply {
 async fn every_node_reads_the_cookie_also_after_a_restart() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
-    let resources = bundle(upstream.url(), &provider, json!({}));
+    let resources = oidc_proxy(upstream.url(), &provider, json!({}));
     let ([first, second], _ports) = cluster(&resources).await;
     let mut browser = Browser::new(first.addr());
     let callback = provider.authorize(&browser.open("/").await);
@@ -53,7 +53,7 @@ async fn every_node_reads_the_cookie_also_after_a_restart() {
 async fn one_node_refreshes_and_all_learn_of_a_logout() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
-    let (nodes, _ports) = cluster::<3>(&bundle(upstream.url(), &provider, json!({}))).await;
+    let (nodes, _ports) = cluster::<3>(&oidc_proxy(upstream.url(), &provider, json!({}))).await;
     provider.behaviour().tokens = json!({"expires_in": 1});
     let mut browser = Browser::new(nodes[0].addr());
     browser.log_in(&provider, "/").await;
@@ -84,7 +84,8 @@ async fn one_node_refreshes_and_all_learn_of_a_logout() {
 async fn a_node_without_a_majority_refreshes_by_itself() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
-    let ([first, second], _ports) = cluster(&bundle(upstream.url(), &provider, json!({}))).await;
+    let ([first, second], _ports) =
+        cluster(&oidc_proxy(upstream.url(), &provider, json!({}))).await;
     provider.behaviour().tokens = json!({"expires_in": 1});
     let mut browser = Browser::new(first.addr());
     browser.log_in(&provider, "/").await;

@@ -1,7 +1,7 @@
 //! What people and operators learn about a login that fails.
 
 use super::provider::{Browser, Provider};
-use super::{Shop, add_route, bundle, oidc};
+use super::{Shop, add_route, oidc, oidc_proxy};
 use dgate_tests::client::Reply;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -23,7 +23,7 @@ async fn a_person_gets_a_page_and_the_operator_the_words_of_the_provider() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
     let gateway =
-        Process::start(json!({"resources": bundle(upstream.url(), &provider, json!({}))}));
+        Process::start(json!({"resources": oidc_proxy(upstream.url(), &provider, json!({}))}));
     let mut browser = Browser::new(gateway.addr());
     let callback = provider.authorize(&browser.open("/orders?a=%22b%22").await);
     let refused =

@@ -2,7 +2,7 @@
 
 use super::provider::{Browser, Provider};
 use super::sessions::refreshed;
-use super::{Shop, bundle};
+use super::{Shop, oidc_proxy};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
@@ -82,7 +82,8 @@ async fn a_provider_that_knows_only_its_internal_name_gets_advice() {
     let upstream = TestUpstream::echo();
     provider.behaviour().discovery = json!({"issuer": provider.url()});
     let config = json!({"issuer": "https://id.invalid", "internal_url": provider.url()});
-    let gateway = Process::start(json!({"resources": bundle(upstream.url(), &provider, config)}));
+    let gateway =
+        Process::start(json!({"resources": oidc_proxy(upstream.url(), &provider, config)}));
     assert_eq!(Browser::new(gateway.addr()).open("/").await.status, 503);
     gateway.wait_for_line("tell the provider its public URL");
 }

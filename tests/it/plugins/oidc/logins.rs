@@ -1,7 +1,7 @@
-//! The way to the provider and back.
+//! Tests of the OIDC login flow: the redirect to the provider and the callback.
 
 use super::provider::{Browser, Provider, query_of};
-use super::{Shop, bundle, oidc};
+use super::{Shop, oidc, oidc_proxy};
 use crate::tables::diagnoses;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
@@ -123,7 +123,8 @@ async fn the_addresses_are_those_that_the_browser_sees() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
     let trusting = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
-    let gateway = TestGateway::configured(bundle(upstream.url(), &provider, json!({})), trusting);
+    let gateway =
+        TestGateway::configured(oidc_proxy(upstream.url(), &provider, json!({})), trusting);
     for (host, headers, origin) in [
         ("shop.test:8888", "", "http://shop.test:8888"),
         ("[::1]:8888", "", "http://[::1]:8888"),

@@ -1,8 +1,8 @@
-//! Logouts that the provider reports, and how long the gateway knows a logout.
+//! Tests of back-channel logout, and of how long the gateway remembers a logout.
 
 use super::provider::{Browser, Provider};
 use super::sessions::refreshed;
-use super::{Shop, bundle, oidc};
+use super::{Shop, oidc, oidc_proxy};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -134,7 +134,7 @@ async fn a_logout_outlasts_a_restart() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
     let gateway = Process::start(
-        json!({"storage": {}, "resources": bundle(upstream.url(), &provider, json!({}))}),
+        json!({"storage": {}, "resources": oidc_proxy(upstream.url(), &provider, json!({}))}),
     );
     let mut browsers = Vec::new();
     for sid in ["leaves", "is reported", "stays"] {

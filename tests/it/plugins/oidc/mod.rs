@@ -13,7 +13,8 @@ mod sessions;
 mod settings;
 mod subdomains;
 
-use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::fixtures::proxy_with_plugins;
+use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use provider::{Browser, Provider, SECRET};
 use serde_json::{Value, json};
@@ -33,10 +34,8 @@ fn oidc(provider: &Provider, mut config: Value) -> Value {
     json!({"name": "oidc", "config": config})
 }
 
-fn bundle(upstream: String, provider: &Provider, config: Value) -> Value {
-    let mut bundle = proxy_to(upstream);
-    bundle["routes"][0]["plugins"] = json!([oidc(provider, config)]);
-    bundle
+fn oidc_proxy(upstream: String, provider: &Provider, config: Value) -> Value {
+    proxy_with_plugins(upstream, json!([oidc(provider, config)]))
 }
 
 /// Adds a route for a path, with other plugins.
@@ -49,7 +48,7 @@ fn add_route(bundle: &mut Value, name: &str, plugins: Value) {
 impl Shop {
     /// Changes the resources of the gateway.
     async fn apply(&self, config: Value, change: impl FnOnce(&mut Value)) {
-        let mut bundle = bundle(self.upstream.url(), &self.provider, config);
+        let mut bundle = oidc_proxy(self.upstream.url(), &self.provider, config);
         change(&mut bundle);
         self.gateway.apply(bundle).await;
     }
@@ -57,7 +56,7 @@ impl Shop {
     fn start(config: Value) -> Self {
         let provider = Provider::start();
         let upstream = TestUpstream::echo();
-        let gateway = TestGateway::start(bundle(upstream.url(), &provider, config));
+        let gateway = TestGateway::start(oidc_proxy(upstream.url(), &provider, config));
         Self {
             gateway,
             provider,

@@ -1,7 +1,7 @@
-//! Providers that differ from each other, and those that fail.
+//! Tests of differences between OIDC providers, and of provider failures.
 
 use super::provider::{Browser, Provider, SECRET};
-use super::{Shop, bundle};
+use super::{Shop, oidc_proxy};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
@@ -13,7 +13,7 @@ async fn a_wrong_discovery_document_is_503_until_it_is_corrected() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
     let gateway =
-        Process::start(json!({"resources": bundle(upstream.url(), &provider, json!({}))}));
+        Process::start(json!({"resources": oidc_proxy(upstream.url(), &provider, json!({}))}));
     let mut browser = Browser::new(gateway.addr());
     for (discovery, cause) in [
         (json!({"issuer": "http://127.0.0.1"}), "calls itself"),
@@ -210,7 +210,7 @@ async fn the_provider_can_be_behind_the_same_gateway() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(json!({}));
-    let mut bundle = bundle(upstream.url(), &provider, json!({}));
+    let mut bundle = oidc_proxy(upstream.url(), &provider, json!({}));
     bundle["routes"][0]["plugins"][0]["config"]["issuer"] = gateway.url().into();
     bundle["services"]
         .as_array_mut()

@@ -1,7 +1,7 @@
 //! The session cookie, and the refresh of its tokens.
 
 use super::provider::{Browser, Provider};
-use super::{Shop, bundle};
+use super::{Shop, oidc_proxy};
 use dgate_tests::client::{Conn, DEADLINE, Reply, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
@@ -203,7 +203,7 @@ async fn no_cache_may_store_a_response_with_a_new_cookie() {
     });
     let provider = Provider::start();
     provider.behaviour().tokens = json!({"expires_in": 1});
-    let gateway = TestGateway::start(bundle(upstream.url(), &provider, json!({})));
+    let gateway = TestGateway::start(oidc_proxy(upstream.url(), &provider, json!({})));
     let shop = Shop {
         gateway,
         provider,
@@ -258,7 +258,7 @@ async fn a_websocket_passes_with_a_session_and_carries_its_refresh() {
     );
     let provider = Provider::start();
     provider.behaviour().tokens = json!({"expires_in": 1});
-    let gateway = TestGateway::start(bundle(upstream.url(), &provider, json!({})));
+    let gateway = TestGateway::start(oidc_proxy(upstream.url(), &provider, json!({})));
     let mut browser = Browser::new(gateway.addr());
     browser.log_in(&provider, "/").await;
     poll_until(DEADLINE, "a new cookie", async || {
@@ -295,7 +295,7 @@ async fn a_late_response_does_not_bring_back_an_older_cookie() {
     });
     let provider = Provider::start();
     provider.behaviour().tokens = json!({"expires_in": 1});
-    let gateway = TestGateway::start(bundle(upstream.url(), &provider, json!({})));
+    let gateway = TestGateway::start(oidc_proxy(upstream.url(), &provider, json!({})));
     let shop = Shop {
         gateway,
         provider,

@@ -1,7 +1,7 @@
 //! One session and one callback for all hosts of a domain.
 
 use super::provider::{Browser, Provider};
-use super::{Shop, bundle};
+use super::{Shop, oidc_proxy};
 use dgate_tests::gateway::{TestGateway, call};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -15,7 +15,8 @@ async fn one_login_returns_to_its_host_and_counts_for_all() {
     let provider = Provider::start();
     let upstream = TestUpstream::echo();
     let trusting = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
-    let gateway = TestGateway::configured(bundle(upstream.url(), &provider, shared()), trusting);
+    let gateway =
+        TestGateway::configured(oidc_proxy(upstream.url(), &provider, shared()), trusting);
     let mut browser = Browser::new(gateway.addr());
     browser.headers = "X-Forwarded-Proto: https\r\n".to_owned();
     browser.host = "wiki.shop.test:8443".to_owned();
@@ -102,7 +103,7 @@ async fn a_callback_host_without_the_plugin_gets_a_warning() {
         (json!(["wiki.shop.test", "auth.shop.test"]), false),
         (json!(["*.shop.test"]), false),
     ] {
-        let mut resources = bundle(shop.upstream.url(), &shop.provider, shared());
+        let mut resources = oidc_proxy(shop.upstream.url(), &shop.provider, shared());
         resources["routes"][0]["hosts"] = hosts.clone();
         let reply = call(
             shop.gateway.admin_addr(),

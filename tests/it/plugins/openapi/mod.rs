@@ -3,9 +3,10 @@
 mod parameters;
 mod schemas;
 
-use super::{Site, bundle, metrics, obedient};
+use super::{Site, metrics, obedient};
 use crate::tables::{responds, send};
 use dgate_tests::client::ask;
+use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
@@ -116,7 +117,7 @@ async fn a_body_above_the_limit_is_rejected_or_forwarded_whole() {
         let upstream = obedient();
         let plugins = json!([plugin(json!({"document": PETS, "enforce": enforce}))]);
         let limits = json!({"proxy": {"limits": {"max_buffered_body": 1024}}});
-        let gateway = TestGateway::configured(bundle(upstream.url(), plugins), limits);
+        let gateway = TestGateway::configured(proxy_with_plugins(upstream.url(), plugins), limits);
         let chunks = format!("400\r\n{}\r\n", "x".repeat(1024)).repeat(3);
         let head = format!(
             "POST /v1/pets HTTP/1.1\r\nHost: a.test\r\n{JSON}\r\nTransfer-Encoding: chunked"
@@ -137,7 +138,7 @@ async fn it_judges_the_clients_request_after_authentication() {
     let upstream = obedient();
     let transform =
         json!({"name": "request-transform", "config": {"add": {"json": {"/added": 1}}}});
-    let mut resources = bundle(upstream.url(), json!(["key-auth", transform, "cache"]));
+    let mut resources = proxy_with_plugins(upstream.url(), json!(["key-auth", transform, "cache"]));
     resources["services"][0]["plugins"] = json!([plugin(json!({"document": PETS}))]);
     resources["routes"][0]["upstream_path"] = json!("/elsewhere");
     resources["consumers"] =

@@ -68,12 +68,12 @@ async fn a_month_ends_once() {
     expect(gateway.addr(), &[200, 200]).await;
 
     set_clock("2096-03-01", -600);
-    let last = send(gateway.addr(), "ann").await;
+    let last = get_as_consumer(gateway.addr(), "ann").await;
     assert_eq!(
         last.header("ratelimit-policy"),
         Some("\"consumer-month\";q=3;w=2505600")
     );
-    let rejected = send(gateway.addr(), "ann").await;
+    let rejected = get_as_consumer(gateway.addr(), "ann").await;
     let last_reset = last
         .header("ratelimit")
         .unwrap()

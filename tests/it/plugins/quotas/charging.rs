@@ -19,7 +19,7 @@ async fn concurrent_requests_get_exactly_the_quota() {
         upstream.url(),
         json!(["key-auth", monthly(20)]),
     ));
-    join_all((0..50).map(|_| send(gateway.addr(), "ann"))).await;
+    join_all((0..50).map(|_| get_as_consumer(gateway.addr(), "ann"))).await;
     assert_eq!(upstream.requests().len(), 20);
     expect_usage(gateway.admin_addr(), "", 20).await;
 }
@@ -186,7 +186,7 @@ async fn quotas_count_tokens_and_cost() {
 async fn a_reset_concerns_one_consumer() {
     for long in long_limits(1) {
         let gateway = TestGateway::start(paid_api(long));
-        assert_eq!(send(gateway.addr(), "bob").await.status, 200);
+        assert_eq!(get_as_consumer(gateway.addr(), "bob").await.status, 200);
         for _ in 0..3 {
             expect(gateway.addr(), &[200, 429]).await;
             assert_eq!(
@@ -194,7 +194,7 @@ async fn a_reset_concerns_one_consumer() {
                 json!({"budgets": ["route/api"]})
             );
         }
-        assert_eq!(send(gateway.addr(), "bob").await.status, 429);
+        assert_eq!(get_as_consumer(gateway.addr(), "bob").await.status, 429);
         assert_eq!(reset(gateway.admin_addr(), "nobody").await.status, 404);
     }
 }
@@ -272,7 +272,7 @@ async fn each_kind_of_quota_has_its_own_policy_name() {
         ),
     ] {
         let gateway = TestGateway::start(paid_api(limit(config)));
-        let reply = send(gateway.addr(), "ann").await;
+        let reply = get_as_consumer(gateway.addr(), "ann").await;
         let expected = format!("\"{policy}\";q=5;w=86400");
         assert_eq!(reply.header("ratelimit-policy"), Some(expected.as_str()));
     }
@@ -283,7 +283,7 @@ async fn every_long_wait_tells_sdks_not_to_retry() {
     for (span, expected) in [("30m", Some("false")), ("1d", Some("false")), ("1m", None)] {
         let gateway = TestGateway::start(paid_api(limit(json!({"limit": 1, "window": span}))));
         expect(gateway.addr(), &[200]).await;
-        let rejected = send(gateway.addr(), "ann").await;
+        let rejected = get_as_consumer(gateway.addr(), "ann").await;
         assert_eq!(rejected.status, 429);
         assert_eq!(rejected.header("x-should-retry"), expected, "{span}");
     }
@@ -295,7 +295,7 @@ async fn a_limit_counts_by_a_key_that_authentication_has_removed() {
         let by_key = limit(json!({"limit": 1, field: span, "by": "header:apikey"}));
         let gateway = TestGateway::start(paid_api(by_key));
         expect(gateway.addr(), &[200, 429]).await;
-        assert_eq!(send(gateway.addr(), "bob").await.status, 200);
+        assert_eq!(get_as_consumer(gateway.addr(), "bob").await.status, 200);
         let budgets = get(gateway.admin_addr(), "/api/v1/budgets").await;
         assert_eq!(budgets.status, 200);
         assert!(!budgets.text().contains(&key("ann")));

@@ -51,7 +51,7 @@ pub(crate) async fn expect_a_short_wait_after_lowering(gateway: &Process) {
     expect(gateway.addr(), &[200; 22]).await;
     post(gateway.admin_addr(), "apply", windows("1d", &[4])).await;
     for _ in 0..2 {
-        let rejected = send(gateway.addr(), "ann").await;
+        let rejected = get_as_consumer(gateway.addr(), "ann").await;
         let wait: u64 = rejected.header("retry-after").unwrap().parse().unwrap();
         // 18 requests at the old rate, and one at the new rate.
         assert_eq!(wait.div_ceil(3600), 18 + 6);

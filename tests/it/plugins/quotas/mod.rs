@@ -43,14 +43,14 @@ pub(crate) fn paid_api(limit: Value) -> Value {
     with_plugins(json!(["key-auth", limit, "mock"]))
 }
 
-pub(crate) async fn send(proxy: SocketAddr, name: &str) -> Reply {
+pub(crate) async fn get_as_consumer(proxy: SocketAddr, name: &str) -> Reply {
     call(proxy, "GET", "/", &[("apikey", key(name).as_str())], None).await
 }
 
 /// Sends one request of `ann` for each expected status.
 pub(crate) async fn expect(proxy: SocketAddr, statuses: &[u16]) {
     for (index, status) in statuses.iter().enumerate() {
-        let reply = send(proxy, "ann").await;
+        let reply = get_as_consumer(proxy, "ann").await;
         assert_eq!(
             reply.status,
             *status,
@@ -132,7 +132,7 @@ pub(crate) async fn expect_returned_token(rejecting: &Process, other: &Process) 
     }
     expect(rejecting.addr(), &[200, 429]).await;
     poll_until(DEADLINE, "the returned token", async || {
-        send(other.addr(), "ann").await.status == 200
+        get_as_consumer(other.addr(), "ann").await.status == 200
     })
     .await;
     expect_remaining(rejecting.admin_addr(), 0.0).await;

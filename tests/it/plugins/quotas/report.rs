@@ -13,7 +13,7 @@ async fn pages_list_each_consumer_once_even_after_the_quota_is_deleted() {
     let gateway = TestGateway::start(bundle);
     let admin = gateway.admin_addr();
     for name in &names {
-        send(gateway.addr(), name).await;
+        get_as_consumer(gateway.addr(), name).await;
     }
     gateway.apply(with_plugins(json!(["mock"]))).await;
     expect_usage(admin, "", 30).await;

@@ -149,14 +149,14 @@ async fn the_account_limit_warns_and_then_rejects_only_new_consumers() {
             "{status}"
         );
     }
-    assert_eq!(send(gateway.addr(), "bob").await.status, 503);
+    assert_eq!(get_as_consumer(gateway.addr(), "bob").await.status, 503);
     expect(gateway.addr(), &[200, 429]).await;
     gateway
         .apply(paid_api(limit(
             json!({"limit": 2, "period": "month", "enforce": false}),
         )))
         .await;
-    assert_eq!(send(gateway.addr(), "bob").await.status, 200);
+    assert_eq!(get_as_consumer(gateway.addr(), "bob").await.status, 200);
     assert_eq!(metering.table.pinned(), MAX_ACCOUNTS);
 }
 

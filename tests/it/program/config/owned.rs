@@ -2,7 +2,6 @@
 //! `mark`, which shows that the file was applied.
 
 use dgate_tests::client::{self, DEADLINE, Reply, poll_until};
-use dgate_tests::gateway::call;
 use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
 
@@ -54,8 +53,7 @@ impl Gateway {
     }
 
     async fn ask(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
-        let path = format!("/api/v1/{path}");
-        call(self.process.admin_addr(), method, &path, &[], body).await
+        self.process.call_api(method, path, body).await
     }
 
     async fn put(&self, path: &str, body: Value) {

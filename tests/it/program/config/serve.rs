@@ -2,7 +2,7 @@
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -57,7 +57,7 @@ async fn writes_json_log_lines_and_one_per_request() {
         assert_eq!(get(process.addr(), path).await.status, 200);
     }
     process.signal("TERM");
-    assert_eq!(process.wait(PATIENCE), Some(0));
+    assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     process.wait_for_line("stopped");
     let lines: Vec<serde_json::Value> = process
         .output()
@@ -91,6 +91,11 @@ fn waiting_for_the_storage_is_logged_and_can_be_interrupted() {
         assert!(line.contains(&path), "{line}");
         waiting.signal(signal);
         // Much earlier than `storage.lock_timeout`.
-        assert_eq!(waiting.wait(PATIENCE / 2), Some(0), "{}", waiting.output());
+        assert_eq!(
+            waiting.wait(PROCESS_TIMEOUT / 2),
+            Some(0),
+            "{}",
+            waiting.output()
+        );
     }
 }

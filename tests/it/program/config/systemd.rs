@@ -4,7 +4,7 @@
 
 use crate::client::{client, does, ends};
 use dgate_tests::client::get;
-use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use serde_json::{Value, json};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -36,7 +36,7 @@ fn managed(is_abstract: bool) -> (Place, UnixDatagram) {
         (SocketAddr::from_pathname(&path), path)
     };
     let socket = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(PROCESS_TIMEOUT)).unwrap();
     (place.variable("NOTIFY_SOCKET", &name), socket)
 }
 

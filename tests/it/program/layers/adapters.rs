@@ -87,7 +87,7 @@ async fn extractors_report_413_behind_body_limits() {
         for (bytes, status) in [(&b"1234"[..], 200), (b"12345", 413), (b"\xff", 400)] {
             let body = Body::from_stream(futures_util::stream::iter([Ok::<_, BoxError>(bytes)]));
             assert_eq!(
-                send(builder.clone(), request("POST", "/", body))
+                build_and_call(builder.clone(), request("POST", "/", body))
                     .await
                     .status(),
                 status

@@ -7,7 +7,7 @@ mod in_place;
 mod random;
 mod shutdown;
 
-use super::{around, end, fetch, request, send};
+use super::{around, build_and_call, end, fetch, request};
 use axum::response::IntoResponse;
 use dgate::js::JsModule;
 use dgate::pipeline::Inner;

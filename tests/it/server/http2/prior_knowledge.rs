@@ -272,7 +272,7 @@ async fn unread_streams_free_their_place_and_do_not_affect_others() {
     assert_eq!(piece.into_data().unwrap(), "one");
     let large = sender.send_request(post("/large", "")).await.unwrap();
     assert_eq!(large.status(), 200);
-    // Both places are taken until the gateway aborts the unread response.
+    // Both permits are held until the gateway aborts the unread response.
     poll_until(DEADLINE, "a place", async || {
         get(gateway.addr(), "/").await.status == 200
     })

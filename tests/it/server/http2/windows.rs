@@ -13,7 +13,7 @@ const WINDOW_UPDATE: u8 = 8;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-async fn send(conn: &mut Conn, kind: u8, flags: u8, stream: u8, payload: &[u8]) {
+async fn send_frame(conn: &mut Conn, kind: u8, flags: u8, stream: u8, payload: &[u8]) {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     conn.send([&length[1..], &[kind, flags, 0, 0, 0, stream], payload].concat())
         .await;
@@ -34,7 +34,7 @@ async fn next(conn: &mut Conn, kind: u8) -> Vec<u8> {
 /// Acknowledges the next settings, and returns their window for streams.
 async fn window(conn: &mut Conn) -> u32 {
     let settings = next(conn, SETTINGS).await;
-    send(conn, SETTINGS, ACK, 0, &[]).await;
+    send_frame(conn, SETTINGS, ACK, 0, &[]).await;
     let window = settings.chunks(6).find(|setting| setting[..2] == [0, 4]);
     u32::from_be_bytes(window.unwrap()[2..].try_into().unwrap())
 }
@@ -45,23 +45,23 @@ async fn the_window_grows_for_a_fast_client_that_is_far_away() {
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
-    send(&mut conn, SETTINGS, 0, 0, &[]).await;
+    send_frame(&mut conn, SETTINGS, 0, 0, &[]).await;
     assert_eq!(window(&mut conn).await, 1 << 20);
     next(&mut conn, WINDOW_UPDATE).await;
     let begun = Instant::now();
     // POST http://h/
-    send(&mut conn, HEADERS, END_HEADERS, 1, b"\x83\x86\x84\x41\x01h").await;
+    send_frame(&mut conn, HEADERS, END_HEADERS, 1, b"\x83\x86\x84\x41\x01h").await;
     for _ in 0..48 {
-        send(&mut conn, DATA, 0, 1, &[0; 16 << 10]).await;
+        send_frame(&mut conn, DATA, 0, 1, &[0; 16 << 10]).await;
     }
     let ping = next(&mut conn, PING).await;
     poll_until(DEADLINE, "the upload", async || {
         upstream.received(0).len() > 700 << 10
     })
     .await;
-    // This is the distance of the client: its round trip is longer than the upload took, on any machine.
+    // Simulate a distant client, with a round trip longer than the upload took on any machine.
     tokio::time::sleep(begun.elapsed() + Duration::from_millis(10)).await;
-    send(&mut conn, PING, ACK, 0, &ping).await;
+    send_frame(&mut conn, PING, ACK, 0, &ping).await;
     // The size depends on how fast this machine is.
     assert!([4 << 20, 12 << 20].contains(&window(&mut conn).await));
 }

@@ -1,4 +1,4 @@
-//! Invalid requests, and those above a limit.
+//! Tests of HTTP/3 requests that are invalid or exceed a limit.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Valid requests and their responses.
+//! Tests of valid HTTP/3 requests and their responses.
 
 use super::*;
 use crate::server::tls::client::Client as Https;

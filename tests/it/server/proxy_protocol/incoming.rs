@@ -1,4 +1,4 @@
-//! Headers from load balancers.
+//! Tests of PROXY protocol headers received from load balancers.
 
 use super::{GET, begun, line, v2};
 use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};

@@ -1,8 +1,9 @@
-//! Headers to upstreams. The clients get their addresses from the PROXY protocol too.
+//! Tests of PROXY protocol headers sent to upstreams. The test clients also use the PROXY protocol to set their IP addresses.
 
 use super::{GET, begun, line, v2};
 use dgate::upstream::{ProxyProtocol, Upstream};
 use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::fixtures::{proxy_with, with_fields};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{ClosedPort, RawUpstream};
 use hyper::body::Incoming;
@@ -67,13 +68,10 @@ impl Naming {
     }
 }
 
-/// A route to a service with version 1, and with these fields.
-fn bundle(url: &str, fields: &Value) -> Value {
-    let mut bundle = proxy_to(url);
-    let service = bundle["services"][0].as_object_mut().unwrap();
-    service.insert("proxy_protocol".into(), "v1".into());
-    service.extend(fields.as_object().unwrap().clone());
-    bundle
+/// A route to a service that uses PROXY protocol version 1, with additional service fields.
+fn proxy_protocol_bundle(url: &str, fields: &Value) -> Value {
+    let service = with_fields(json!({"proxy_protocol": "v1"}), fields);
+    proxy_with(url, service, json!({}))
 }
 
 fn serving(bundle: Value) -> TestGateway {
@@ -98,7 +96,10 @@ fn forwarded(client: &str, headers: &str) -> String {
 async fn each_client_keeps_connections_of_its_own() {
     for protocol in ["http1", "h2c"] {
         let upstream = Naming::start().await;
-        let gateway = serving(bundle(&upstream.url, &json!({"protocol": protocol})));
+        let gateway = serving(proxy_protocol_bundle(
+            &upstream.url,
+            &json!({"protocol": protocol}),
+        ));
         let other_port = line("192.0.2.1").replace(" 443", " 80");
         let headers = [line("192.0.2.1"), line("192.0.2.2"), other_port];
         for header in headers.iter().cycle().take(9) {
@@ -112,7 +113,10 @@ async fn each_client_keeps_connections_of_its_own() {
 #[tokio::test]
 async fn concurrent_clients_do_not_join_a_connection_that_is_being_opened() {
     let upstream = Naming::start().await;
-    let gateway = serving(bundle(&upstream.url, &json!({"protocol": "h2c"})));
+    let gateway = serving(proxy_protocol_bundle(
+        &upstream.url,
+        &json!({"protocol": "h2c"}),
+    ));
     let headers: Vec<_> = (0..24)
         .map(|n| line(&format!("192.0.2.{}", n % 8)))
         .collect();
@@ -126,7 +130,7 @@ async fn idle_connections_stay_few_with_many_clients() {
     for protocol in ["http1", "h2c"] {
         let upstream = Naming::start().await;
         let fields = json!({"protocol": protocol, "connections": {"max_idle": 32}});
-        let gateway = serving(bundle(&upstream.url, &fields));
+        let gateway = serving(proxy_protocol_bundle(&upstream.url, &fields));
         for n in 0..20 {
             named(&gateway, &line(&format!("192.0.2.{n}"))).await;
             named(&gateway, &line("203.0.113.1")).await;
@@ -143,7 +147,7 @@ async fn idle_connections_stay_few_with_many_clients() {
 #[tokio::test]
 async fn a_header_has_the_family_of_the_client() {
     let upstream = Naming::start().await;
-    let gateway = serving(bundle(&upstream.url, &json!({})));
+    let gateway = serving(proxy_protocol_bundle(&upstream.url, &json!({})));
     for (received, sent) in [
         (
             "TCP6 2001:db8::1 2001:db8::2",
@@ -170,7 +174,7 @@ async fn a_header_has_the_family_of_the_client() {
 #[tokio::test]
 async fn a_direct_client_is_named_with_both_ports() {
     let upstream = Naming::start().await;
-    let gateway = TestGateway::start(bundle(&upstream.url, &json!({})));
+    let gateway = TestGateway::start(proxy_protocol_bundle(&upstream.url, &json!({})));
     let mut conn = begun(gateway.addr(), GET).await;
     let from = conn.local_addr().port();
     let to = gateway.addr().port();
@@ -180,10 +184,10 @@ async fn a_direct_client_is_named_with_both_ports() {
 
 #[tokio::test]
 async fn clients_behind_one_trusted_proxy_are_kept_apart() {
-    // The upstream connection of a login belongs to the connection of the proxy.
+    // An NTLM-authenticated upstream connection is bound to the proxy's connection.
     for login in ["", "Authorization: NTLM TlRMTVNTUAAB\r\n"] {
         let upstream = Naming::start().await;
-        let gateway = serving(bundle(&upstream.url, &json!({})));
+        let gateway = serving(proxy_protocol_bundle(&upstream.url, &json!({})));
         let mut proxy = begun(gateway.addr(), line("10.0.0.1")).await;
         for client in ["192.0.2.1", "192.0.2.2", "192.0.2.1", "192.0.2.2"] {
             proxy.send(forwarded(client, login)).await;
@@ -200,7 +204,7 @@ async fn retries_and_mirrors_name_the_client() {
     let mirror = Naming::start().await;
     let closed = ClosedPort::new();
     let urls = [format!("http://{}", closed.addr()), upstream.url.clone()];
-    let mut bundle = bundle(&upstream.url, &json!({"urls": urls}));
+    let mut bundle = proxy_protocol_bundle(&upstream.url, &json!({"urls": urls}));
     let copy = json!({"name": "copy", "urls": [&mirror.url], "proxy_protocol": "v1"});
     bundle["services"].as_array_mut().unwrap().push(copy);
     bundle["routes"][0]["plugins"] = json!([{"name": "mirror", "config": {"service": "copy"}}]);
@@ -224,7 +228,7 @@ async fn a_tunnel_names_its_client() {
         conn.write(format!("{switch}{head}")).await?;
         conn.hold().await
     });
-    let gateway = serving(bundle(&upstream.url(), &json!({})));
+    let gateway = serving(proxy_protocol_bundle(&upstream.url(), &json!({})));
     let header = line("192.0.2.1");
     let upgrade = "GET / HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
     let mut conn: Conn = begun(gateway.addr(), format!("{header}{upgrade}")).await;
@@ -241,7 +245,7 @@ async fn health_checks_name_no_client() {
         let upstream = RawUpstream::silent();
         let checks = json!({"active": {"path": "/health", "interval": "20ms"}});
         let fields = json!({"proxy_protocol": version, "health_check": checks});
-        let _gateway = serving(bundle(&upstream.url(), &fields));
+        let _gateway = serving(proxy_protocol_bundle(&upstream.url(), &fields));
         let expected = [&header[..], b"GET /health "].concat();
         poll_until(DEADLINE, version, async || {
             upstream.received(0).starts_with(&expected)

@@ -1,4 +1,4 @@
-//! Load balancers that end TLS, and say so in their header.
+//! Tests of load balancers that terminate TLS and report it in the PROXY protocol header.
 
 use super::{GET, v2};
 use dgate_tests::client::{Reply, ask};

@@ -1,4 +1,4 @@
-//! What a stream must not open: a way past `mtls`, to the Admin API, or back to itself.
+//! Tests that a stream cannot bypass `mtls`, expose the Admin API, or loop back to itself.
 
 use super::names::plain_hello;
 use super::{Gateway, greeter, send_all};

@@ -1,4 +1,4 @@
-//! Streams that the server name of TLS chooses.
+//! Tests of routing streams by TLS server name (SNI).
 
 use super::{Gateway, collector, greeter, send_all};
 use crate::server::tls::client::{Authority, Client};

@@ -1,4 +1,4 @@
-//! Streams that the port chooses, and the addresses of their clients.
+//! Tests of routing streams by port, and of their clients' IP addresses.
 
 use super::{Gateway, assert_echoes, collector, greeter, send_all};
 use dgate_tests::client::Conn;

@@ -1,4 +1,4 @@
-//! The warnings of changes, whichever resource they change.
+//! Tests of the access warnings that a change to any kind of resource can produce.
 
 use super::*;
 

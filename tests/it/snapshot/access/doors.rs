@@ -1,8 +1,8 @@
-//! The kinds of side doors, and the deliberate setups that look like them.
+//! Tests of each kind of authentication bypass, and of intentional setups that resemble one.
 
 use super::*;
 
-/// Asserts that a change and the table report one side door, and that its example works. Returns its message.
+/// Asserts that a change and the access report show exactly one bypass, and that its example request works. Returns its message.
 pub(super) async fn only_door(world: &World, bundle: Value, expected: &str) -> String {
     world.set(json!({})).await;
     let told = world.set(bundle.clone()).await;

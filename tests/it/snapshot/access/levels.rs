@@ -215,7 +215,7 @@ async fn an_anonymous_consumer_opens_only_its_routes() {
     assert!(world.gets_in("GET", "a.test", "/b").await);
 }
 
-/// Refuses everybody, and declares what its configuration says.
+/// Rejects every request. Its configuration selects its declarations.
 struct Foreign;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]

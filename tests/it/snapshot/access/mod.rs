@@ -10,6 +10,7 @@ mod samples;
 use dgate::resource::{AssetContents, Key, Kind};
 use dgate::{Builder, DGate};
 use dgate_tests::client::{Reply, ask};
+use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -167,10 +168,6 @@ fn site() -> Value {
 
 fn admin() -> Value {
     closed("admin", "/admin/**", json!({}))
-}
-
-fn plugin(name: &str, config: Value) -> Value {
-    json!({"name": name, "config": config})
 }
 
 fn optional_login() -> Value {

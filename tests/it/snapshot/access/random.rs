@@ -1,5 +1,4 @@
-//! Changes one route at a time in random configurations, and compares all that the gateway says with real requests.
-//! `ACCESS_SEEDS=100` runs more of them.
+//! Changes one route at a time in random configurations, and compares the access audit with real requests. `ACCESS_SEEDS=100` runs more seeds.
 
 use super::*;
 use fastrand::Rng;
@@ -78,7 +77,7 @@ impl World {
             .to_owned()
     }
 
-    /// The requests that a stranger tries, each with the route that has passed it on, if one has.
+    /// Sends unauthenticated requests, and returns the route that forwarded each one, if any.
     async fn try_all(&self) -> BTreeMap<[&'static str; 3], Option<String>> {
         let mut results = BTreeMap::new();
         for method in ["GET", "POST"] {
@@ -146,7 +145,7 @@ async fn run(seed: u64) {
                 "{context}"
             );
         }
-        // The search of a change finds what the search of the whole table does.
+        // The audit of a change agrees with the full audit.
         let doors = BTreeSet::from_iter(brief(&doors));
         let mut announced = brief(&told);
         announced.retain(|line| line.starts_with("side_door"));

@@ -1,7 +1,7 @@
 //! Compares explanations with real requests, for random configurations. `EXPLAIN_SEEDS=1000` runs more of them.
 
 use super::explain;
-use dgate_tests::client::{Conn, Reply};
+use dgate_tests::client::{Reply, send_head};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use fastrand::Rng;
@@ -53,8 +53,8 @@ fn pick(rng: &mut Rng, all: &[&'static str]) -> &'static str {
     all[rng.usize(..all.len())]
 }
 
-/// A route that tells the upstream its name. It may conflict with others.
-fn route(rng: &mut Rng, name: &str) -> Value {
+/// A random route that sends its name to the upstream. It may conflict with other routes.
+fn random_route(rng: &mut Rng, name: &str) -> Value {
     let namespace = pick(rng, &["default", "default", "shop"]);
     let path = pick(rng, PATTERNS);
     let tells =
@@ -122,7 +122,7 @@ async fn gateway(rng: &mut Rng, upstream: &TestUpstream) -> TestGateway {
         json!({"proxy": {"trusted_proxies": [trusted], "via": "edge"}}),
     );
     for at in 0..ROUTES {
-        let routes = json!({"routes": [route(rng, &format!("r{at}"))]});
+        let routes = json!({"routes": [random_route(rng, &format!("r{at}"))]});
         let reply = gateway.admin("POST", "/api/v1/apply", Some(routes)).await;
         assert!([200, 409, 422].contains(&reply.status), "{}", reply.text());
     }
@@ -161,15 +161,13 @@ fn request(rng: &mut Rng) -> Value {
     json!({"method": method, "url": url, "headers": headers})
 }
 
-async fn send(gateway: &TestGateway, request: &Value) -> Reply {
+async fn send_explained_request(gateway: &TestGateway, request: &Value) -> Reply {
     let [method, url] = ["method", "url"].map(|field| request[field].as_str().unwrap());
-    let mut head = format!("{method} {url} HTTP/1.1\r\n");
+    let mut headers = String::new();
     for (name, value) in request["headers"].as_object().unwrap() {
-        head += &format!("{name}: {}\r\n", value.as_str().unwrap());
+        headers += &format!("{name}: {}\r\n", value.as_str().unwrap());
     }
-    let mut conn = Conn::open(gateway.addr()).await;
-    conn.send(head + "\r\n").await;
-    conn.read_response_to(method).await
+    send_head(gateway.addr(), method, url, &headers).await
 }
 
 #[tokio::test]
@@ -184,7 +182,7 @@ async fn explanations_agree_with_real_requests() {
         for _ in 0..REQUESTS {
             let request = request(&mut rng);
             let report = explain(&gateway, request.clone()).await;
-            let reply = send(&gateway, &request).await;
+            let reply = send_explained_request(&gateway, &request).await;
             let case = format!(
                 "seed {seed}: {request}\n{report:#}\n{}",
                 String::from_utf8_lossy(&reply.raw)

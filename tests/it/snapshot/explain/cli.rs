@@ -2,11 +2,11 @@
 
 use dgate_tests::client::ask;
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{Done, Place};
+use dgate_tests::process::{CommandOutput, Place};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
-fn run(gateway: &TestGateway, args: &[&str]) -> Done {
+fn run(gateway: &TestGateway, args: &[&str]) -> CommandOutput {
     let admin = gateway.admin_addr().to_string();
     Place::new().run(&[&["explain", "--admin", &admin], args].concat())
 }

@@ -1,25 +1,20 @@
 //! The version of a request during a rollout.
 
 use super::{explain, explain_get, pairs};
+use dgate_tests::fixtures::mock_route;
 use dgate_tests::gateway::{TestGateway, call};
 use serde_json::{Value, json};
 
-/// A route at `/NAME` with a fixed response.
-fn route(name: &str, body: &str) -> Value {
-    let mock = json!({"name": "mock", "config": {"body": body}});
-    json!({"name": name, "paths": [format!("/{name}")], "plugins": [mock]})
-}
-
 /// A gateway whose rollout changes `/changed`, adds `/new`, and leaves `/same` as it is.
 async fn rolling_out(namespace: Value, mut settings: Value) -> TestGateway {
-    let routes = [route("changed", "live"), route("same", "live")];
+    let routes = [mock_route("changed", "live"), mock_route("same", "live")];
     let bundle = json!({"namespaces": [namespace], "routes": routes});
     let gateway = TestGateway::configured(
         bundle,
         json!({"proxy": {"trusted_proxies": ["127.0.0.1/32"]}}),
     );
     settings["changes"] =
-        json!({"routes": [route("changed", "candidate"), route("new", "candidate")]});
+        json!({"routes": [mock_route("changed", "candidate"), mock_route("new", "candidate")]});
     settings["interval"] = "1h".into();
     let reply = gateway
         .admin("POST", "/api/v1/rollout", Some(settings))

@@ -1,4 +1,4 @@
-//! The route of a request, and why others lose.
+//! Tests of how `explain` reports the matching route, and why other routes do not match.
 
 use super::{explain, explain_get, has_note, pairs, with_routes};
 use dgate_tests::gateway::TestGateway;

@@ -104,7 +104,7 @@ fn logged(gateway: &Process, record: &Value) -> Value {
     serde_json::from_str(&line).unwrap()
 }
 
-fn command(gateway: &Process, args: &[&str]) -> dgate_tests::process::Done {
+fn command(gateway: &Process, args: &[&str]) -> dgate_tests::process::CommandOutput {
     let admin = format!("http://{}", gateway.admin_addr());
     Place::new().run(&[args, &["--admin", &admin]].concat())
 }

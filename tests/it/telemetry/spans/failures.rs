@@ -1,4 +1,4 @@
-//! A failed span says why it has failed.
+//! Tests that a failed span records the cause of the failure.
 
 use super::{Traced, assert_has, clients, named, with_module};
 use data_encoding::BASE64URL_NOPAD;
