@@ -14,13 +14,13 @@ const PYTHON_PACKAGES = [process.env.PYTHONPATH, join(import.meta.dirname, "../.
 /** Follows steps 1 to 3, with the installed packages instead of downloads. */
 async function publish(t) {
   const port = await reservePort();
-  const standIns = {
+  const replacements = {
     "pip install fastapi uvicorn": `export PYTHONPATH='${PYTHON_PACKAGES.filter(Boolean).join(delimiter)}'`,
     "npm install": "npm run --no-update-notifier postinstall",
     "--port 3000": `--port ${port}`,
     ":3000/": `:${port}/`,
   };
-  const operator = reader(t, "docs/start/publish-api.md", standIns);
+  const operator = reader(t, "docs/start/publish-api.md", replacements);
   const { background, block, folder, run, serve } = operator;
   folder.link("node_modules/swagger-ui-dist", join(import.meta.dirname, "node_modules/swagger-ui-dist"));
   folder.write({ "shop.py": block("FastAPI("), "api.yaml": block("require_auth").replace(":3000", `:${port}`) });
@@ -30,7 +30,7 @@ async function publish(t) {
   const site = await serve(block("dgate serve"));
   const provider = await world.provider(site, "your-client-secret");
   t.after(provider.close);
-  standIns["https://id.example.com"] = provider.url;
+  replacements["https://id.example.com"] = provider.url;
   await run("curl -sSf --retry 90 --retry-delay 1 --retry-connrefused http://127.0.0.1:3000/openapi.json");
   assert.doesNotMatch(await run(block("module new") + block("-f api.yaml")), /warning/);
   return { ...operator, site };
@@ -45,9 +45,9 @@ test("a customer reads the reference, creates a key, reaches the quota and revok
   const browser = await world.browser();
   t.after(() => browser.close());
   const page = await browser.newPage({ viewport: { width: 1000, height: 580 } });
-  const faults = [];
-  page.on("pageerror", (error) => faults.push(error.stack));
-  page.on("console", (line) => /Content.Security.Policy/.test(line.text()) && faults.push(line.text()));
+  const pageErrors = [];
+  page.on("pageerror", (error) => pageErrors.push(error.stack));
+  page.on("console", (line) => /Content.Security.Policy/.test(line.text()) && pageErrors.push(line.text()));
   page.on("dialog", (dialog) => dialog.accept());
   const press = (name) => page.getByRole("button", { name }).first().click();
   const follow = (name) => page.getByRole("link", { name }).click();
@@ -102,7 +102,7 @@ test("a customer reads the reference, creates a key, reaches the quota and revok
   await page.getByText("Laptop").waitFor({ state: "detached" });
   assert.equal(await page.getByLabel("Your new key").inputValue(), "");
   assert.match(await call(key), /^HTTP\S+ 401/);
-  assert.deepEqual(faults, []);
+  assert.deepEqual(pageErrors, []);
   await page.close();
 
   // Revision 2 precedes the sign-up, the revocation and the suspension.

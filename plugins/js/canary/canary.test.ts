@@ -11,21 +11,21 @@ beforeEach(() => {
 });
 
 test(
-  "new clients get the canary by its share, and keep their version",
+  "the configured share of new clients gets the canary, and each keeps its version",
   async () => {
-    let met = 0;
+    let canaryClients = 0;
     // The choice is random, so on rare occasions none of the first 100 clients gets the canary.
-    for (let i = 0; i < 100 || (met === 0 && i < 200); i++) {
+    for (let i = 0; i < 100 || (canaryClients === 0 && i < 200); i++) {
       const first = await gw.fetch("/");
       const version = await first.text();
-      if (version === "canary") met++;
+      if (version === "canary") canaryClients++;
       const cookie = first.headers.getSetCookie()[0].split(";")[0];
       const second = await gw.fetch("/", { headers: { cookie: `a=b; ${cookie}` } });
       expect(await second.text()).toBe(version);
       expect(second.headers.getSetCookie()).toEqual([]);
     }
-    expect(met).toBeGreaterThan(0);
-    expect(met).toBeLessThan(35);
+    expect(canaryClients).toBeGreaterThan(0);
+    expect(canaryClients).toBeLessThan(35);
   },
   { timeout: "30s" },
 );
@@ -40,32 +40,32 @@ test("buckets are evenly distributed", () => {
 test("consumers need no cookie", async () => {
   const name = Array.from({ length: 500 }, (_, i) => `consumer-${i}`).find((name) => bucket(name) < 10)!;
   const known = gateway({ modules: ["./canary"], service: [stable, canary], consumer: { name } });
-  const answer = await known.fetch("/");
-  expect(await answer.text()).toBe("canary");
-  expect(answer.headers.getSetCookie()).toEqual([]);
+  const response = await known.fetch("/");
+  expect(await response.text()).toBe("canary");
+  expect(response.headers.getSetCookie()).toEqual([]);
 });
 
 test("testers choose with a header", async () => {
-  for (const [wish, version] of [
+  for (const [override, version] of [
     ["always", "canary"],
     ["never", "stable"],
   ]) {
-    const answer = await gw.fetch("/", { headers: { "x-canary": wish } });
-    expect(await answer.text()).toBe(version);
-    expect(answer.headers.get("x-version")).toBe(version);
+    const response = await gw.fetch("/", { headers: { "x-canary": override } });
+    expect(await response.text()).toBe(version);
+    expect(response.headers.get("x-version")).toBe(version);
   }
 });
 
 test("requests do not fail if the canary is down", async () => {
   const broken = gateway({ modules: ["./canary"], service: [stable, upstream.down()] });
-  const answer = await broken.fetch("/", { headers: { "x-canary": "always" } });
-  expect(answer.status).toBe(200);
-  expect(await answer.text()).toBe("stable");
+  const response = await broken.fetch("/", { headers: { "x-canary": "always" } });
+  expect(response.status).toBe(200);
+  expect(await response.text()).toBe("stable");
 });
 
 test("ignores invalid cookies", async () => {
-  const answer = await gw.fetch("/", { headers: { cookie: "canary=<script>" } });
-  expect(answer.headers.getSetCookie()).toHaveLength(1);
+  const response = await gw.fetch("/", { headers: { cookie: "canary=<script>" } });
+  expect(response.headers.getSetCookie()).toHaveLength(1);
 });
 
 test("a backup is not the canary, and serves if both versions are down", async () => {
@@ -75,7 +75,7 @@ test("a backup is not the canary, and serves if both versions are down", async (
     { versions: [upstream.down(), upstream.down()], expected: "backup" },
   ]) {
     const withBackup = gateway({ modules: ["./canary"], service: { urls: [...versions, backup] } });
-    const answer = await withBackup.fetch("/", { headers: { "x-canary": "always" } });
-    expect(await answer.text()).toBe(expected);
+    const response = await withBackup.fetch("/", { headers: { "x-canary": "always" } });
+    expect(await response.text()).toBe(expected);
   }
 });

@@ -3,7 +3,7 @@ import job from "./cron-job";
 
 const RATES_URL = "https://rates.example.com/latest";
 
-/** An `env` with a store in memory, to call the module's functions directly. */
+/** Creates an `env` with an in-memory store, for calling the module's functions directly. */
 function environment() {
   const values = new Map<string, string>();
   const store = {

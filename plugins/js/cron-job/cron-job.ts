@@ -1,5 +1,4 @@
-// Loads exchange rates on a schedule, and serves the last ones. Clients never wait for the source, and still get rates
-// while it is down.
+// Fetches exchange rates on a schedule and serves the latest result, so clients never wait for the source and still receive rates while it is down.
 
 interface Env {
   RATES_URL: string;
@@ -10,9 +9,9 @@ export default {
   // An exception marks the run as failed in the log. The stored rates stay until a later run succeeds.
   async scheduled(event: { scheduledTime: number }, env: Env): Promise<void> {
     const response = await fetch(env.RATES_URL, { signal: AbortSignal.timeout(10_000) });
-    if (!response.ok) throw new Error(`the source of the rates responded with ${response.status}`);
+    if (!response.ok) throw new Error(`the source responded with ${response.status}`);
     const { rates } = await response.json();
-    if (typeof rates !== "object" || rates === null) throw new Error("the response of the source has no rates");
+    if (typeof rates !== "object" || rates === null) throw new Error("the source's response contains no rates");
     await env.STORE.put("latest", JSON.stringify({ rates, time: new Date(event.scheduledTime).toISOString() }));
   },
 

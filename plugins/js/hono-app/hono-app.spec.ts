@@ -1,4 +1,4 @@
-// `dgate module test` runs this file only if it is named, because it needs `npm install` first.
+// `dgate module test` runs this file only if it is passed explicitly, because it requires `npm install`.
 
 import { expect, gateway, test } from "dgate/test";
 
@@ -27,6 +27,6 @@ test("writing needs the token", async () => {
   expect((await gw.fetch("/notes/tea", { method: "DELETE" })).status).toBe(401);
 });
 
-test("refuses an invalid note", async () => {
+test("rejects an invalid note", async () => {
   for (const body of ["{", "null", '{"text":1}']) expect(await write("PUT", "/notes/tea", body)).toBe(400);
 });

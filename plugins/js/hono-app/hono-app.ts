@@ -1,4 +1,4 @@
-// An API for notes, written with Hono. Everybody can read them, and writing needs a token.
+// A notes API written with Hono. Reads are public, and writes require a bearer token.
 
 import { Hono } from "hono";
 import { bearerAuth } from "hono/bearer-auth";

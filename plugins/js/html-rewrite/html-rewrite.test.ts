@@ -2,10 +2,10 @@ import { expect, gateway, test, upstream } from "dgate/test";
 
 const SCRIPT = '<script src="/assets/consent.js" defer></script>';
 const PAGE = "<html><head><title>é</title></head><body>hi</body></html>";
-const CHANGED = PAGE.replace("</head>", `${SCRIPT}</head>`);
+const REWRITTEN = PAGE.replace("</head>", `${SCRIPT}</head>`);
 
-/** The response that a client gets for this response of the upstream. */
-function through(body: BodyInit | null, init: ResponseInit, request?: RequestInit): Promise<Response> {
+/** Passes an upstream response through the module, and returns the client's response. */
+function proxyResponse(body: BodyInit | null, init: ResponseInit, request?: RequestInit): Promise<Response> {
   const up = upstream(() => new Response(body, init));
   return gateway({ modules: ["./html-rewrite"], service: up }).fetch("/", request);
 }
@@ -16,10 +16,10 @@ test("adds the script and removes the old length", async () => {
     etag: '"1"',
     "content-length": String(new TextEncoder().encode(PAGE).length),
   };
-  const answer = await through(PAGE, { headers });
-  expect(await answer.text()).toBe(CHANGED);
-  expect(answer.headers.get("etag")).not.toBe('"1"');
-  expect(Number(answer.headers.get("content-length") ?? 0)).not.toBe(Number(headers["content-length"]));
+  const response = await proxyResponse(PAGE, { headers });
+  expect(await response.text()).toBe(REWRITTEN);
+  expect(response.headers.get("etag")).not.toBe('"1"');
+  expect(Number(response.headers.get("content-length") ?? 0)).not.toBe(Number(headers["content-length"]));
 });
 
 for (const [what, body, init] of [
@@ -29,13 +29,13 @@ for (const [what, body, init] of [
   ["a page without a head", "<p>hi</p>", { headers: { "content-type": "text/html" } }],
 ] as const) {
   test(`${what} passes untouched`, async () => {
-    expect(await (await through(body, init)).text()).toBe(body);
+    expect(await (await proxyResponse(body, init)).text()).toBe(body);
   });
 }
 
 test("passes responses without a body", async () => {
-  const answer = await through(null, { status: 304, headers: { "content-type": "text/html" } });
-  expect(answer.status).toBe(304);
+  const response = await proxyResponse(null, { status: 304, headers: { "content-type": "text/html" } });
+  expect(response.status).toBe(304);
 });
 
 test("requests the whole uncompressed page", async () => {
@@ -47,8 +47,8 @@ test("requests the whole uncompressed page", async () => {
   expect(up.requests[0].headers.get("range")).toBeNull();
 });
 
-/** The page that a client gets for a page that arrives in chunks of a size. */
-async function changed(page: string, size: number): Promise<string> {
+/** Streams a page through the module in chunks of `size` bytes, and returns the result. */
+async function rewriteInChunks(page: string, size: number): Promise<string> {
   const data = new TextEncoder().encode(page);
   const body = new ReadableStream<Uint8Array>({
     start(controller) {
@@ -56,22 +56,23 @@ async function changed(page: string, size: number): Promise<string> {
       controller.close();
     },
   });
-  return (await through(body, { headers: { "content-type": "text/html" } })).text();
+  return (await proxyResponse(body, { headers: { "content-type": "text/html" } })).text();
 }
 
 test("finds the position across chunks", async () => {
-  for (const size of [1, 2, 7]) expect(await changed(PAGE, size)).toBe(CHANGED);
+  for (const size of [1, 2, 7]) expect(await rewriteInChunks(PAGE, size)).toBe(REWRITTEN);
 });
 
 test("ignores case, and inserts once", async () => {
-  expect(await changed("<HEAD></HEAD ><head></head>", 3)).toBe(`<HEAD>${SCRIPT}</HEAD ><head></head>`);
+  expect(await rewriteInChunks("<HEAD></HEAD ><head></head>", 3)).toBe(`<HEAD>${SCRIPT}</HEAD ><head></head>`);
 });
 
 test("ignores the end tag in a script or a comment", async () => {
   const start = '<head><script>"</head>"</script><!-- </head> -->';
-  expect(await changed(`${start}</head>`, 100)).toBe(`${start}${SCRIPT}</head>`);
+  expect(await rewriteInChunks(`${start}</head>`, 100)).toBe(`${start}${SCRIPT}</head>`);
 });
 
-test("keeps similar text complete", async () => {
-  for (const page of ["<head></hea", "<<<</", "<html><head></html>", ""]) expect(await changed(page, 2)).toBe(page);
+test("preserves text that resembles the end tag", async () => {
+  for (const page of ["<head></hea", "<<<</", "<html><head></html>", ""])
+    expect(await rewriteInChunks(page, 2)).toBe(page);
 });

@@ -1,13 +1,11 @@
-// Adds a line to the <head> of every HTML page while the page streams, without holding it in memory. Other
-// content passes unchanged.
+// Appends a script to the `<head>` of every HTML page while streaming, without buffering the page. Other content passes through unchanged.
 
 import type { Context } from "dgate";
 
 const INSERT = '<script src="/assets/consent.js" defer></script>';
 
 export function requestModifier(ctx: Context): void {
-  // Ask for a complete page, because a range of the original would not fit the changed page. An uncompressed one
-  // needs no time for decoding.
+  // Request the complete page, because byte ranges of the original do not match the rewritten page. Requesting it uncompressed avoids decoding it.
   ctx.request.headers.set("accept-encoding", "identity");
   ctx.request.headers.delete("range");
 }
@@ -23,7 +21,7 @@ export function responseModifier(ctx: Context): Response | void {
   return new HTMLRewriter().on("head", new AppendOnce(INSERT)).transform(ctx.response);
 }
 
-/** A handler with state, so each page needs its own. */
+/** Appends HTML to the first `<head>`. The handler is stateful, so each page needs a new instance. */
 class AppendOnce {
   private done = false;
 
@@ -31,7 +29,7 @@ class AppendOnce {
 
   element(element: Element): void {
     element.onEndTag((tag) => {
-      // An element without its own end tag ends with that of its parent.
+      // If the element has no end tag, this callback receives its parent's end tag.
       if (this.done || tag.name !== "head") return;
       tag.before(this.html, { html: true });
       this.done = true;

@@ -55,8 +55,7 @@ interface Config {
   group: string;
 }
 
-// Counts and bans are in `dgate/cache`, which all workers share, and which has a fixed size. A ban has its own key, so
-// that a concurrent count cannot overwrite it.
+// Counts and bans are stored in `dgate/cache`, which is bounded and shared by all workers. A ban has its own key, so that a concurrent count cannot overwrite it.
 
 export async function requestModifier(ctx: Context<Config>) {
   const client = clientKey(ctx);

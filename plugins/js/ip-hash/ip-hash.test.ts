@@ -5,8 +5,8 @@ const clients = Array.from({ length: 60 }, (_, i) => `198.51.100.${i}`);
 test("clients keep their upstream, and all upstreams are used", async () => {
   const [a, b, c] = ["a", "b", "c"].map((name) => upstream(() => new Response(name)));
   const gw = gateway({ modules: ["./ip-hash"], service: [a, b, c] });
-  const ask = async (ip: string) => (await gw.fetch("/", { client: { ip } })).text();
-  for (const ip of clients) expect(await ask(ip)).toBe(await ask(ip));
+  const send = async (ip: string) => (await gw.fetch("/", { client: { ip } })).text();
+  for (const ip of clients) expect(await send(ip)).toBe(await send(ip));
   for (const up of [a, b, c]) expect(up.requests.length).toBeGreaterThan(10);
 });
 

@@ -9,7 +9,7 @@ const base64url = (data: Uint8Array) =>
 const json = (value: unknown) => base64url(utf8(JSON.stringify(value)));
 
 const SECRET = "a secret of at least 32 characters";
-const good = {
+const validClaims = {
   sub: "ann",
   groups: ["staff"],
   iss: "https://login.example.com",
@@ -22,7 +22,11 @@ async function sign(algorithm: SignParams, key: CryptoKey, header: object, claim
   return `${text}.${base64url(new Uint8Array(await crypto.subtle.sign(algorithm, key, utf8(text))))}`;
 }
 
-async function hs256(claims: object = good, secret = SECRET, header: object = { alg: "HS256" }): Promise<string> {
+async function hs256(
+  claims: object = validClaims,
+  secret = SECRET,
+  header: object = { alg: "HS256" },
+): Promise<string> {
   const key = await crypto.subtle.importKey("raw", utf8(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
   return sign({ name: "HMAC" }, key, header, claims);
 }
@@ -33,46 +37,47 @@ beforeEach(() => {
 });
 
 function start(settings: object = { secret: SECRET }) {
-  const config = { issuer: good.iss, audience: "orders-api", ...settings };
+  const config = { issuer: validClaims.iss, audience: "orders-api", ...settings };
   return gateway({ plugins: [{ name: "module/jwt-check", config }], service: up });
 }
 
-function ask(authorization: string | undefined, settings?: object): Promise<Response> {
+function send(authorization: string | undefined, settings?: object): Promise<Response> {
   const headers = { "x-consumer-username": "root", ...(authorization !== undefined && { authorization }) };
   return start(settings).fetch("/", { headers });
 }
 
 test("accepts a valid token, and sends the user instead of the token", async () => {
-  expect((await ask(`Bearer ${await hs256()}`)).status).toBe(200);
+  expect((await send(`Bearer ${await hs256()}`)).status).toBe(200);
   expect(up.requests[0].headers.get("x-consumer-username")).toBe("ann");
   expect(up.requests[0].headers.get("x-consumer-groups")).toBe("staff");
   expect(up.requests[0].headers.has("authorization")).toBe(false);
 });
 
-describe("refuses", () => {
+describe("rejects", () => {
   const now = Date.now() / 1000;
   const cases: Record<string, () => string | undefined | Promise<string>> = {
     "no header": () => undefined,
     "another scheme": async () => `Basic ${await hs256()}`,
     "no token": () => "Bearer x",
     "invalid JSON": () => "Bearer a.b.c",
-    "another key": async () => `Bearer ${await hs256(good, "another secret of 32 characters !!")}`,
-    "the algorithm none": async () => `Bearer ${await hs256(good, SECRET, { alg: "none" })}`,
-    "names of Object.prototype as algorithm": async () => `Bearer ${await hs256(good, SECRET, { alg: "constructor" })}`,
+    "another key": async () => `Bearer ${await hs256(validClaims, "another secret of 32 characters !!")}`,
+    "the algorithm none": async () => `Bearer ${await hs256(validClaims, SECRET, { alg: "none" })}`,
+    "names of Object.prototype as algorithm": async () =>
+      `Bearer ${await hs256(validClaims, SECRET, { alg: "constructor" })}`,
     "a changed payload": async () =>
-      `Bearer ${(await hs256()).replace(/\.[\w-]+\./, `.${json({ ...good, sub: "root" })}.`)}`,
-    "an expired token": async () => `Bearer ${await hs256({ ...good, exp: now - 60 })}`,
-    "a token without an expiry": async () => `Bearer ${await hs256({ ...good, exp: undefined })}`,
-    "a token from the future": async () => `Bearer ${await hs256({ ...good, nbf: now + 60 })}`,
-    "another issuer": async () => `Bearer ${await hs256({ ...good, iss: "https://evil.example" })}`,
-    "a token without a subject": async () => `Bearer ${await hs256({ ...good, sub: undefined })}`,
-    "another audience": async () => `Bearer ${await hs256({ ...good, aud: "billing" })}`,
+      `Bearer ${(await hs256()).replace(/\.[\w-]+\./, `.${json({ ...validClaims, sub: "root" })}.`)}`,
+    "an expired token": async () => `Bearer ${await hs256({ ...validClaims, exp: now - 60 })}`,
+    "a token without an expiry": async () => `Bearer ${await hs256({ ...validClaims, exp: undefined })}`,
+    "a token from the future": async () => `Bearer ${await hs256({ ...validClaims, nbf: now + 60 })}`,
+    "another issuer": async () => `Bearer ${await hs256({ ...validClaims, iss: "https://evil.example" })}`,
+    "a token without a subject": async () => `Bearer ${await hs256({ ...validClaims, sub: undefined })}`,
+    "another audience": async () => `Bearer ${await hs256({ ...validClaims, aud: "billing" })}`,
   };
   for (const [name, authorization] of Object.entries(cases)) {
     test(name, async () => {
-      const answer = await ask(await authorization());
-      expect(answer.status).toBe(401);
-      expect(answer.headers.get("www-authenticate")).toMatch(/^Bearer/);
+      const response = await send(await authorization());
+      expect(response.status).toBe(401);
+      expect(response.headers.get("www-authenticate")).toMatch(/^Bearer/);
       expect(up.requests).toHaveLength(0);
     });
   }
@@ -82,7 +87,7 @@ describe("public keys", () => {
   const header = { alg: "ES256", kid: "k1" };
   const signature = { name: "ECDSA", hash: "SHA-256" };
 
-  async function pair() {
+  async function generateKeyPair() {
     const { privateKey, publicKey } = await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, true, [
       "sign",
       "verify",
@@ -91,29 +96,29 @@ describe("public keys", () => {
   }
 
   test("verify ES256, and are loaded once", async () => {
-    const { privateKey, jwk } = await pair();
+    const { privateKey, jwk } = await generateKeyPair();
     const issuer = mockFetch("https://login.example.com/.well-known/jwks.json", () => Response.json({ keys: [jwk] }));
     const gw = start();
-    const headers = { authorization: `Bearer ${await sign(signature, privateKey, header, good)}` };
+    const headers = { authorization: `Bearer ${await sign(signature, privateKey, header, validClaims)}` };
     for (let i = 0; i < 3; i++) expect((await gw.fetch("/", { headers })).status).toBe(200);
     expect(issuer.requests).toHaveLength(1);
   });
 
   test("reject a token of another key", async () => {
-    const [{ jwk }, { privateKey }] = await Promise.all([pair(), pair()]);
+    const [{ jwk }, { privateKey }] = await Promise.all([generateKeyPair(), generateKeyPair()]);
     mockFetch("https://login.example.com/*", () => Response.json({ keys: [jwk] }));
-    expect((await ask(`Bearer ${await sign(signature, privateKey, header, good)}`)).status).toBe(401);
+    expect((await send(`Bearer ${await sign(signature, privateKey, header, validClaims)}`)).status).toBe(401);
   });
 
   test("reject all tokens if they cannot be loaded", async () => {
-    const { privateKey } = await pair();
+    const { privateKey } = await generateKeyPair();
     mockFetch("https://login.example.com/*", () => new Response("sorry", { status: 503 }));
-    expect((await ask(`Bearer ${await sign(signature, privateKey, header, good)}`)).status).toBe(503);
+    expect((await send(`Bearer ${await sign(signature, privateKey, header, validClaims)}`)).status).toBe(503);
     expect(up.requests).toHaveLength(0);
   });
 });
 
 test("rejects HS256 without its secret", async () => {
-  expect((await ask(`Bearer ${await hs256()}`, {})).status).toBe(401);
+  expect((await send(`Bearer ${await hs256()}`, {})).status).toBe(401);
   expect(up.requests).toHaveLength(0);
 });

@@ -1,5 +1,4 @@
-// Accepts only requests with a valid JSON Web Token (RFC 7519): RS256 or ES256 with the public keys of the issuer,
-// or HS256 with a shared secret. The token's subject becomes the consumer.
+// Authenticates requests with a JSON Web Token (RFC 7519), using RS256 or ES256 with the issuer's public keys, or HS256 with a shared secret. The token's subject becomes the consumer.
 
 import { type Authentication, type ConfigSchema, type Context, HttpError } from "dgate";
 import * as cache from "dgate/cache";
@@ -60,7 +59,8 @@ async function verify(token: string, { issuer, audience, secret, leeway }: Confi
 
   const key = algorithm.name === "HMAC" ? await sharedKey(secret) : await publicKey(issuer, algorithm, alg, kid);
   const signed = new TextEncoder().encode(`${head}.${payload}`);
-  if (!(await crypto.subtle.verify(algorithm, key, bytes(signature), signed))) throw invalidToken("signature");
+  if (!(await crypto.subtle.verify(algorithm, key, decodeBase64Url(signature), signed)))
+    throw invalidToken("signature");
 
   const claims = decode<Partial<Claims>>(payload);
   const now = Date.now() / 1000;
@@ -83,32 +83,32 @@ async function publicKey(
   alg?: string,
   kid?: string,
 ): Promise<CryptoKey> {
-  // The type of the key decides, not the token: an RSA key never verifies an HMAC, whatever `alg` says.
+  // Require the matching key type to prevent algorithm confusion, such as an RSA key used for HMAC.
   const kty = algorithm.name === "ECDSA" ? "EC" : "RSA";
-  const fits = (key: PublicKey) =>
+  const matchesToken = (key: PublicKey) =>
     key.kid === kid && key.kty === kty && (key.alg ?? alg) === alg && (key.use ?? "sig") === "sig";
   const keys = await jwks(issuer).catch((error) => {
     throw new HttpError(503, { reason: `cannot load the issuer's keys: ${error}` });
   });
-  const jwk = keys.find(fits);
+  const jwk = keys.find(matchesToken);
   if (!jwk) throw invalidToken(`no ${kty} key ${kid}`);
   return crypto.subtle.importKey("jwk", jwk, algorithm, false, ["verify"]);
 }
 
-/** The keys of the issuer, cached for ten minutes. */
+/** Fetches the issuer's public keys, and caches them for ten minutes. */
 async function jwks(issuer: string): Promise<PublicKey[]> {
   const url = `${issuer.replace(/\/$/, "")}/.well-known/jwks.json`;
-  const kept = await cache.get<PublicKey[]>(url);
-  if (kept) return kept;
-  const answer = await fetch(url, { signal: AbortSignal.timeout(2000), redirect: "error" });
-  if (!answer.ok) throw new Error(`${url} answered ${answer.status}`);
-  const { keys } = (await answer.json()) as { keys: PublicKey[] };
+  const cached = await cache.get<PublicKey[]>(url);
+  if (cached) return cached;
+  const response = await fetch(url, { signal: AbortSignal.timeout(2000), redirect: "error" });
+  if (!response.ok) throw new Error(`${url} responded with ${response.status}`);
+  const { keys } = (await response.json()) as { keys: PublicKey[] };
   if (!Array.isArray(keys)) throw new Error(`${url} contains no keys`);
   await cache.set(url, keys, { ttl: "10m" });
   return keys;
 }
 
-function bytes(base64url: string): Uint8Array {
+function decodeBase64Url(base64url: string): Uint8Array {
   try {
     return Uint8Array.from(atob(base64url.replace(/-/g, "+").replace(/_/g, "/")), (c) => c.charCodeAt(0));
   } catch {
@@ -118,10 +118,10 @@ function bytes(base64url: string): Uint8Array {
 
 function decode<T extends object>(part: string): T {
   try {
-    const value: unknown = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes(part)));
+    const value: unknown = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(decodeBase64Url(part)));
     if (typeof value === "object" && value !== null) return value as T;
   } catch {
-    // below
+    // Fall through to the error below.
   }
   throw invalidToken("not a JSON object");
 }

@@ -39,9 +39,9 @@ function setUp(groups: string[], format = FORMATS.json) {
   return { gw, post, server };
 }
 
-async function resultOf(answer: Response): Promise<any> {
-  if (answer.headers.get("content-type") === "application/json") return ((await answer.json()) as any).result;
-  for await (const { data } of events(answer)) if (data) return JSON.parse(data).result;
+async function readResult(response: Response): Promise<any> {
+  if (response.headers.get("content-type") === "application/json") return ((await response.json()) as any).result;
+  for await (const { data } of events(response)) if (data) return JSON.parse(data).result;
 }
 
 const call = (name: unknown, id: unknown = 1) => ({ jsonrpc: "2.0", id, method: "tools/call", params: { name } });
@@ -52,7 +52,7 @@ test.each(Object.keys(FORMATS))("each group sees its tools on all pages, as %s",
     const { post } = setUp([group], FORMATS[format]);
     const seen = [];
     for (let cursor = 0; cursor !== undefined; ) {
-      const result = await resultOf(await post({ id: 1, method: "tools/list", params: { cursor } }));
+      const result = await readResult(await post({ id: 1, method: "tools/list", params: { cursor } }));
       expect(result.cacheScope).toBe("private");
       seen.push(result.tools.map((tool: { name: string }) => tool.name));
       cursor = result.nextCursor;
@@ -62,21 +62,21 @@ test.each(Object.keys(FORMATS))("each group sees its tools on all pages, as %s",
 });
 
 test("a resumed stream is filtered too", async () => {
-  const answer = await setUp(["support"], FORMATS.events).gw.fetch("/mcp", { headers: { "last-event-id": "0" } });
-  expect((await resultOf(answer)).tools).toEqual([{ name: "search" }]);
+  const response = await setUp(["support"], FORMATS.events).gw.fetch("/mcp", { headers: { "last-event-id": "0" } });
+  expect((await readResult(response)).tools).toEqual([{ name: "search" }]);
 });
 
-test("a list that cannot be read does not pass", async () => {
+test("an unparsable tool list is not forwarded", async () => {
   const { post } = setUp(["support"], (text) => new Response(`${text}${text}`));
   expect((await post({ id: 1, method: "tools/list" })).status).toBe(502);
 });
 
-test.each([0, "a"])("a refused call gets an error with its id %j, and the next call works", async (id) => {
+test.each([0, "a"])("a rejected call gets an error with its id %j, and the next call works", async (id) => {
   const { gw, post, server } = setUp(["support"]);
   for (const headers of [{}, { "mcp-method": "tools/call", "mcp-name": "delete" }]) {
-    const answer = await post(call("delete", id), headers);
-    expect(answer.status).toBe(200);
-    expect(await answer.json()).toEqual({
+    const response = await post(call("delete", id), headers);
+    expect(response.status).toBe(200);
+    expect(await response.json()).toEqual({
       jsonrpc: "2.0",
       id,
       error: { code: -32602, message: 'Unknown tool: "delete"' },
@@ -88,7 +88,7 @@ test.each([0, "a"])("a refused call gets an error with its id %j, and the next c
   expect(server.requests).toHaveLength(2);
 });
 
-test("no other spelling of a call reaches the server", async () => {
+test("a disguised tool call never reaches the server", async () => {
   const { gw, post, server } = setUp(["support"]);
   const hidden = call("delete");
   for (const message of [

@@ -1,48 +1,47 @@
-// Decides which groups see and call which tools of an MCP server. It reads the body, because clients of older
-// revisions send no `Mcp-Name`.
+// Controls which consumer groups can list and call each tool of an MCP server. The module inspects the body, because clients that use older protocol revisions send no `Mcp-Name` header.
 
 import type { Context } from "dgate";
 import { eventStream, events, type ServerEvent } from "dgate/events";
 import { count } from "dgate/metrics";
 
-/** `TOOLS` in `env`: the tools of each group. A name that ends with `*` is a prefix. */
+/** The type of `env.TOOLS`: the allowed tools by group. A name that ends with `*` is a prefix. */
 type Tools = Record<string, string[]>;
 type IsAllowed = (tool: unknown) => boolean;
 
 const MESSAGE_KEYS = ["jsonrpc", "id", "method", "params", "result", "error"];
-/** Error codes of JSON-RPC. */
+/** JSON-RPC error codes. */
 const INVALID_REQUEST = -32600;
 const INVALID_PARAMS = -32602;
 const INTERNAL_ERROR = -32603;
 
 export async function requestHandler(ctx: Context): Promise<Response> {
   const { request } = ctx;
-  const isAllowed = toolsOfConsumer(ctx);
-  if (request.headers.has("upgrade")) return invalid("WebSockets are not supported");
+  const isAllowed = toolFilter(ctx);
+  if (request.headers.has("upgrade")) return invalidRequest("WebSockets are not supported");
   if (request.method !== "POST") {
-    if (request.body !== null) return invalid("only POST can have a body");
+    if (request.body !== null) return invalidRequest("only POST can have a body");
     // The stream of a GET can carry the response to an earlier `tools/list`.
-    return filtered(await ctx.next(), isAllowed);
+    return filterResponse(await ctx.next(), isAllowed);
   }
 
   const message = await readObject(request);
-  if (!message) return invalid("the body must be one JSON-RPC message, and no batch");
-  const problem = ambiguity(message, request.headers);
-  if (problem) return invalid(problem);
+  if (!message) return invalidRequest("the body must be one JSON-RPC message, not a batch");
+  const problem = findAmbiguity(message, request.headers);
+  if (problem) return invalidRequest(problem);
   if (message.method === "tools/call") {
     const tool = message.params?.name;
     ctx.log.tool = tool;
     if (!isAllowed(tool)) {
       count("tool_calls_refused");
-      // With another status than 200, clients end their session.
-      return failure(200, message.id, INVALID_PARAMS, `Unknown tool: ${JSON.stringify(tool)}`);
+      // Clients end their session on any status other than 200.
+      return rpcError(200, message.id, INVALID_PARAMS, `Unknown tool: ${JSON.stringify(tool)}`);
     }
   }
   const response = await ctx.next(withBody(request, message));
-  return message.method === "tools/list" ? filtered(response, isAllowed) : response;
+  return message.method === "tools/list" ? filterResponse(response, isAllowed) : response;
 }
 
-function toolsOfConsumer(ctx: Context): IsAllowed {
+function toolFilter(ctx: Context): IsAllowed {
   const tools: Tools | undefined = ctx.env.TOOLS;
   if (typeof tools !== "object") throw new Error("the module needs `TOOLS: {json: …}` in `env`");
   const groups = ctx.consumer?.groups ?? [];
@@ -52,8 +51,8 @@ function toolsOfConsumer(ctx: Context): IsAllowed {
     names.some((name) => (name.endsWith("*") ? tool.startsWith(name.slice(0, -1)) : tool === name));
 }
 
-/** Why a server could read another call than this module does. Some ignore case, or look at the headers. */
-function ambiguity(message: Record<string, any>, headers: Headers): string | undefined {
+/** Returns an error message if a server could interpret the call differently from this module, because some servers ignore case or trust the headers. */
+function findAmbiguity(message: Record<string, any>, headers: Headers): string | undefined {
   const { method = "", params } = message;
   if (Object.keys(message).some((key) => !MESSAGE_KEYS.includes(key))) return "the message has an unknown key";
   if (typeof method !== "string" || !/^[\w/.$-]*$/.test(method)) return "invalid `method`";
@@ -67,19 +66,19 @@ function ambiguity(message: Record<string, any>, headers: Headers): string | und
   return [null, name, encoded].includes(headers.get("mcp-name")) ? undefined : "Mcp-Name differs from the body";
 }
 
-async function filtered(response: Response, isAllowed: IsAllowed): Promise<Response> {
+async function filterResponse(response: Response, isAllowed: IsAllowed): Promise<Response> {
   if (!response.ok || response.body === null) return response;
   response.headers.set("cache-control", "private, no-store");
   if (response.headers.get("content-type")?.toLowerCase().startsWith("text/event-stream")) {
     return eventStream(filterEvents(events(response), isAllowed), response);
   }
   const text = await response.text();
-  // Status 202 can have a body that is no message.
+  // The body of a 202 response may not be a JSON-RPC message.
   if (response.status === 202) return new Response(null, response);
   try {
     return new Response(text && filterMessage(text, isAllowed), response);
   } catch {
-    return failure(502, null, INTERNAL_ERROR, "The response of the MCP server is neither JSON nor an event stream");
+    return rpcError(502, null, INTERNAL_ERROR, "The response of the MCP server is neither JSON nor an event stream");
   }
 }
 
@@ -90,7 +89,7 @@ async function* filterEvents(stream: AsyncIterable<ServerEvent>, isAllowed: IsAl
   }
 }
 
-/** Removes hidden tools, and keeps the cursor of the next page. It throws for a text that is not JSON. */
+/** Removes hidden tools and preserves the pagination cursor. Throws if `text` is not JSON. */
 function filterMessage(text: string, isAllowed: IsAllowed): string {
   const parsed = JSON.parse(text, keepDigits);
   for (const { result } of [parsed].flat()) {
@@ -102,11 +101,11 @@ function filterMessage(text: string, isAllowed: IsAllowed): string {
   return JSON.stringify(parsed);
 }
 
-function invalid(problem: string): Response {
-  return failure(400, null, INVALID_REQUEST, `Invalid request: ${problem}`);
+function invalidRequest(problem: string): Response {
+  return rpcError(400, null, INVALID_REQUEST, `Invalid request: ${problem}`);
 }
 
-function failure(status: number, id: unknown, code: number, message: string): Response {
+function rpcError(status: number, id: unknown, code: number, message: string): Response {
   const body = JSON.stringify({ jsonrpc: "2.0", id: id ?? null, error: { code, message } });
   return new Response(body, { status, headers: { "content-type": "application/json" } });
 }
@@ -116,7 +115,7 @@ function keepDigits(_key: string, value: unknown, { source }: { source: string }
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
 }
 
-/** The JSON object in the body of a request, or undefined if the body is anything else. */
+/** Parses the request body as a JSON object. Returns undefined for any other body. */
 async function readObject(request: Request): Promise<Record<string, any> | undefined> {
   if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
   const text = await request.text();
@@ -127,7 +126,7 @@ async function readObject(request: Request): Promise<Record<string, any> | undef
   }
 }
 
-/** The request with a body that is written anew. The upstream then reads what was checked, also if a key came twice. */
+/** Copies the request with a reserialized body, so the upstream parses exactly what was checked, even if the original had duplicate keys. */
 function withBody(request: Request, body: object): Request {
   const changed = new Request(request, { body: JSON.stringify(body) });
   changed.headers.set("content-type", "application/json");

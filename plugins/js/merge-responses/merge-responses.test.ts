@@ -9,9 +9,9 @@ beforeEach(() => {
 });
 
 test("merges the three responses", async () => {
-  const answer = await gw.fetch("/profile/7");
-  expect(answer.status).toBe(200);
-  expect(await answer.json()).toEqual({
+  const response = await gw.fetch("/profile/7");
+  expect(response.status).toBe(200);
+  expect(await response.json()).toEqual({
     data: { user: { name: "Ann" }, orders: [1, 2], recommended: ["tea"] },
     errors: [],
   });
@@ -19,9 +19,9 @@ test("merges the three responses", async () => {
 
 test("omits a part that fails twice", async () => {
   const broken = mockFetch("http://recommender.internal:8080/*", () => new Response("sorry", { status: 500 }));
-  const answer = await gw.fetch("/profile/7");
-  expect(answer.status).toBe(200);
-  expect(await answer.json()).toMatchObject({ data: { user: { name: "Ann" } }, errors: ["recommended"] });
+  const response = await gw.fetch("/profile/7");
+  expect(response.status).toBe(200);
+  expect(await response.json()).toMatchObject({ data: { user: { name: "Ann" } }, errors: ["recommended"] });
   expect(broken.requests).toHaveLength(2);
 });
 
@@ -30,21 +30,21 @@ test("does not wait for slow parts", async () => {
     "http://orders.internal:8080/*",
     () => new Promise<Response>((resolve) => setTimeout(() => resolve(Response.json([])), 3000)),
   );
-  const begun = performance.now();
+  const startedAt = performance.now();
   expect((await (await gw.fetch("/profile/7")).json()).errors).toEqual(["orders"]);
-  expect(performance.now() - begun).toBeLessThan(2500);
+  expect(performance.now() - startedAt).toBeLessThan(2500);
 });
 
 test("responds with 502 and without the reason if all parts fail", async () => {
   mockFetch(/internal/, () => {
     throw new Error("connection refused at 10.0.0.7");
   });
-  const answer = await gw.fetch("/profile/7");
-  expect(answer.status).toBe(502);
-  expect(await answer.text()).not.toMatch("10.0.0.7");
+  const response = await gw.fetch("/profile/7");
+  expect(response.status).toBe(502);
+  expect(await response.text()).not.toMatch("10.0.0.7");
 });
 
-test("forwards only the credentials of the client", async () => {
+test("forwards the client's Authorization header but not its cookies", async () => {
   const users = mockFetch("http://users.internal:8080/*", () => Response.json({}));
   await gw.fetch("/profile/a%2Fb", { headers: { authorization: "Bearer t", cookie: "secret=1" } });
   const [request] = users.requests;

@@ -1,24 +1,22 @@
-// Combines the responses of three services, which are called at the same time. Parts that fail or take too long are
-// listed in `errors`. If all parts fail, the response is a 502.
+// Calls three services concurrently and merges their responses. Parts that fail or time out are listed in `errors`. If all parts fail, the status is 502.
 
 import { type Context, retry } from "dgate";
 
-/** Part of the response → URL. `{id}` is the path parameter. */
+/** The URL for each part of the response. `{id}` is replaced with the path parameter. */
 const SOURCES: Record<string, string> = {
   user: "http://users.internal:8080/users/{id}",
   orders: "http://orders.internal:8080/orders?user={id}",
   recommended: "http://recommender.internal:8080/for/{id}",
 };
 
-/** Time for one part with its retry. */
+/** The timeout for one part, including its retry. */
 const TIMEOUT_MS = 800;
 
-/** Request headers that the services get. */
-const PASSED_ON = ["authorization", "accept-language", "traceparent"];
+const FORWARDED_HEADERS = ["authorization", "accept-language", "traceparent"];
 
 export async function requestHandler(ctx: Context): Promise<Response> {
   const headers = new Headers({ accept: "application/json", "x-request-id": ctx.id });
-  for (const name of PASSED_ON) {
+  for (const name of FORWARDED_HEADERS) {
     const value = ctx.request.headers.get(name);
     if (value !== null) headers.set(name, value);
   }
@@ -44,8 +42,8 @@ async function load(template: string, id: string, headers: Headers): Promise<unk
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   return retry(2, async () => {
     signal.throwIfAborted();
-    const answer = await fetch(url, { headers, signal });
-    if (!answer.ok) throw new Error(`${url} answered ${answer.status}`);
-    return answer.json();
+    const response = await fetch(url, { headers, signal });
+    if (!response.ok) throw new Error(`${url} responded with ${response.status}`);
+    return response.json();
   });
 }

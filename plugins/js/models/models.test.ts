@@ -13,9 +13,13 @@ const MODELS = {
 };
 const STREAM = { headers: { "content-type": "text/event-stream" } };
 const ROLE = 'data: {"choices":[{"delta":{"role":"assistant","content":""}}]}\n\n';
-const says = (text: string) => `data: {"choices":[{"delta":{"content":"${text}"}}]}\n\n`;
+const contentEvent = (text: string) => `data: {"choices":[{"delta":{"content":"${text}"}}]}\n\n`;
 
-function setUp(first: Upstream, second = upstream(() => new Response(says("second"), STREAM)), groups: string[] = []) {
+function setUp(
+  first: Upstream,
+  second = upstream(() => new Response(contentEvent("second"), STREAM)),
+  groups: string[] = [],
+) {
   const gw = gateway({
     modules: ["./models"],
     env: { MODELS: { json: MODELS } },
@@ -27,8 +31,11 @@ function setUp(first: Upstream, second = upstream(() => new Response(says("secon
   return { gw, post, second };
 }
 
-/** A stream that sends a text, and then stays silent or does what `then` says. */
-function streamOf(text: string, then?: (controller: ReadableStreamDefaultController<Uint8Array>) => unknown): Response {
+/** Creates a stream that sends `text` and then stalls, unless `then` continues or ends it. */
+function openStream(
+  text: string,
+  then?: (controller: ReadableStreamDefaultController<Uint8Array>) => unknown,
+): Response {
   const start = (controller: ReadableStreamDefaultController<Uint8Array>) => {
     controller.enqueue(new TextEncoder().encode(text));
     then?.(controller);
@@ -39,8 +46,8 @@ function streamOf(text: string, then?: (controller: ReadableStreamDefaultControl
 test.each([429, 500, 503])("after %d, the next provider gets the whole body and its own model", async (status) => {
   const first = upstream(() => new Response("busy", { status, headers: { "x-first": "1" } }));
   const { gw, post, second } = setUp(first);
-  const answer = await post('{"model":"open","seed":12345678901234567890}');
-  expect([await answer.text(), answer.headers.get("x-first")]).toEqual([says("second"), null]);
+  const response = await post('{"model":"open","seed":12345678901234567890}');
+  expect([await response.text(), response.headers.get("x-first")]).toEqual([contentEvent("second"), null]);
   expect(await first.requests[0].text()).toBe('{"model":"one","seed":12345678901234567890}');
   expect(await second.requests[0].text()).toBe('{"model":"two","seed":12345678901234567890}');
   expect(gw.logFields).toEqual({ requested_model: "open" });
@@ -49,14 +56,14 @@ test.each([429, 500, 503])("after %d, the next provider gets the whole body and 
 
 test.each([400, 401, 402])("%d passes unchanged", async (status) => {
   const { post, second } = setUp(upstream(() => new Response("why", { status })));
-  const answer = await post();
-  expect([answer.status, await answer.text(), second.requests.length]).toEqual([status, "why", 0]);
+  const response = await post();
+  expect([response.status, await response.text(), second.requests.length]).toEqual([status, "why", 0]);
 });
 
-test("the failure of the last provider passes with its body and Retry-After", async () => {
+test("the last provider's error is forwarded with its body and Retry-After", async () => {
   const last = upstream(() => new Response("later", { status: 429, headers: { "retry-after": "7" } }));
-  const answer = await setUp(upstream.down(), last).post();
-  expect([answer.status, await answer.text(), answer.headers.get("retry-after")]).toEqual([429, "later", "7"]);
+  const response = await setUp(upstream.down(), last).post();
+  expect([response.status, await response.text(), response.headers.get("retry-after")]).toEqual([429, "later", "7"]);
 });
 
 test.each([
@@ -65,20 +72,22 @@ test.each([
   ["an error after `response.created`", 'data: {"type":"response.created"}\n\ndata: {"type":"response.failed"}\n\n'],
   ["an error after `message_start`", 'data: {"type":"message_start"}\n\nevent: error\ndata: {}\n\n'],
   ["silence", ROLE],
-])("a stream that begins with %s leads to the next provider", async (_, text) => {
-  const answer = await setUp(upstream(() => streamOf(text))).post();
-  expect(await answer.text()).toBe(says("second"));
+])("a stream that begins with %s falls back to the next provider", async (_, text) => {
+  const response = await setUp(upstream(() => openStream(text))).post();
+  expect(await response.text()).toBe(contentEvent("second"));
 });
 
-test("a stream passes as it is", async () => {
-  const text = `: wait\n\n${ROLE}${says("first")}data: [DONE]\n\n`;
-  const answer = await setUp(upstream(() => new Response(text, STREAM))).post();
-  expect(await answer.text()).toBe(text);
+test("a stream is forwarded unchanged", async () => {
+  const text = `: wait\n\n${ROLE}${contentEvent("first")}data: [DONE]\n\n`;
+  const response = await setUp(upstream(() => new Response(text, STREAM))).post();
+  expect(await response.text()).toBe(text);
 });
 
-test("a stream that breaks after its first content breaks for the client", async () => {
+test("a stream that fails after its first content does not fall back", async () => {
   let source!: ReadableStreamDefaultController<Uint8Array>;
-  const { post, second } = setUp(upstream(() => streamOf(says("first"), (controller) => (source = controller))));
+  const { post, second } = setUp(
+    upstream(() => openStream(contentEvent("first"), (controller) => (source = controller))),
+  );
   const stream = events(await post());
   expect((await stream.next()).value.data).toContain("first");
   source.error(new Error("cut"));

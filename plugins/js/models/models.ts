@@ -1,17 +1,17 @@
-// Gives language models names of your own. Each name has providers, which are tried in order, and groups that may use it.
+// Defines aliases for language models. Each alias lists its providers in fallback order, and the consumer groups that may use it.
 
 import type { Context } from "dgate";
 import { events, type ServerEvent } from "dgate/events";
 import { count } from "dgate/metrics";
 
-/** A value of `MODELS` in `env`. */
+/** An entry in `env.MODELS`. */
 interface Model {
-  /** Without it, everyone may use the model. */
+  /** If omitted, every client may use the model. */
   groups?: string[];
   providers: { service: string; model: string }[];
 }
 
-/** Other paths are refused, because a provider's key also opens its files, batches and stored responses. */
+/** Other paths are rejected, because a provider's key also grants access to its files, batches and stored responses. */
 const PATHS = [
   "/v1/chat/completions",
   "/v1/completions",
@@ -21,33 +21,33 @@ const PATHS = [
   "/v1/responses",
 ];
 const LIST_PATH = "/v1/models";
-/** A stream without content stays with its provider after this time, so that the client gets its head and pings. */
+/** How long to wait for a stream's first content. The stream is then forwarded without fallback, so that the client receives the headers and pings. */
 const MAX_HOLD_MS = 15_000;
-/** These events say nothing yet, so an error can still follow. */
+/** Events without content, after which a fallback is still possible. */
 const OPENING_EVENTS = ["message_start", "ping", "response.created", "response.in_progress", "response.queued"];
 
-/** Whether the next provider is tried. A timeout is 504. */
+/** Whether a status triggers a fallback. Timeouts appear as 504. */
 const isFailure = (status: number) => status === 429 || status >= 500;
 
 export async function requestHandler(ctx: Context): Promise<Response> {
-  const models = modelsOfConsumer(ctx);
+  const models = allowedModels(ctx);
   const { method } = ctx.request;
   const path = ctx.url.pathname;
   if (method === "GET" && path === LIST_PATH) return list([...models.keys()]);
   if (method === "GET" && path.startsWith(`${LIST_PATH}/`)) return describe([...models.keys()], path);
   if (method !== "POST" || !PATHS.includes(path))
-    return refuse(404, "unknown_url", `Unknown endpoint: ${method} ${path}`);
+    return errorResponse(404, "unknown_url", `Unknown endpoint: ${method} ${path}`);
 
   const body = await readObject(ctx.request);
   if (typeof body?.model !== "string")
-    return refuse(400, "invalid_body", "The body must be a JSON object with `model`.");
-  // Some providers ignore the case of keys, or take further models from `models`.
+    return errorResponse(400, "invalid_body", "The body must be a JSON object with `model`.");
+  // Some providers treat keys as case-insensitive, or read additional models from `models`.
   const otherKey = Object.keys(body).find((key) => key !== "model" && /^models?$/iu.test(key));
-  if (otherKey) return refuse(400, "invalid_body", `\`${otherKey}\` is not allowed: use \`model\`.`);
+  if (otherKey) return errorResponse(400, "invalid_body", `\`${otherKey}\` is not allowed: use \`model\`.`);
   const providers = models.get(body.model)?.providers ?? [];
   ctx.log.requested_model = body.model;
 
-  // `ctx.url` is the path as it was checked, without dot segments.
+  // Forward `ctx.url`, because it contains the normalized path that was checked above.
   const request = new Request(ctx.url, { method, headers: ctx.request.headers });
   for (const [index, { service, model }] of providers.entries()) {
     const response = await ctx.next(withBody(request, { ...body, model }), { service });
@@ -59,15 +59,16 @@ export async function requestHandler(ctx: Context): Promise<Response> {
   return unknownModel();
 }
 
-function modelsOfConsumer(ctx: Context): Map<string, Model> {
+function allowedModels(ctx: Context): Map<string, Model> {
   const all: Record<string, Model> | undefined = ctx.env.MODELS;
   if (typeof all !== "object") throw new Error("the module needs `MODELS: {json: …}` in `env`");
-  const own = ctx.consumer?.groups ?? [];
-  const isAllowed = ({ groups }: Model) => groups === undefined || own.some((group) => [groups].flat().includes(group));
+  const consumerGroups = ctx.consumer?.groups ?? [];
+  const isAllowed = ({ groups }: Model) =>
+    groups === undefined || consumerGroups.some((group) => [groups].flat().includes(group));
   return new Map(Object.entries(all).filter(([, model]) => isAllowed(model) && model.providers.length > 0));
 }
 
-/** Reads a copy of a stream up to its first content, so that the response itself passes without this code. */
+/** Whether to forward the response instead of falling back. Only a clone of a stream is read, up to its first content, so the original can bypass JavaScript. */
 async function isUsable(response: Response): Promise<boolean> {
   if (isFailure(response.status)) return false;
   if (!response.ok || !response.headers.get("content-type")?.startsWith("text/event-stream")) return true;
@@ -79,19 +80,19 @@ async function isUsable(response: Response): Promise<boolean> {
   }, MAX_HOLD_MS);
   try {
     for await (const event of stream) {
-      const kind = kindOf(event);
+      const kind = classifyEvent(event);
       if (kind !== "opening") return kind === "content";
     }
     return isSlow;
   } catch {
-    // The stream broke off, or was silent for longer than `timeouts.idle`.
+    // The stream was interrupted, or exceeded `timeouts.idle`.
     return false;
   } finally {
     clearTimeout(timer);
   }
 }
 
-function kindOf({ event, data }: ServerEvent): "opening" | "content" | "error" {
+function classifyEvent({ event, data }: ServerEvent): "opening" | "content" | "error" {
   if (event === "error") return "error";
   if (!data.trimStart().startsWith("{")) return data === "" ? "opening" : "content";
   const { type, error, choices } = JSON.parse(data);
@@ -105,8 +106,8 @@ function kindOf({ event, data }: ServerEvent): "opening" | "content" | "error" {
   return choices.some(hasContent) ? "content" : "opening";
 }
 
-/** A model with the fields of both OpenAI and Anthropic. */
-function entry(id: string) {
+/** Describes a model with both OpenAI's and Anthropic's fields. */
+function modelEntry(id: string) {
   return {
     id,
     object: "model",
@@ -122,24 +123,28 @@ const PRIVATE = { headers: { "cache-control": "private, no-store" } };
 
 function list(names: string[]): Response {
   const page = { has_more: false, first_id: names.at(0) ?? null, last_id: names.at(-1) ?? null };
-  return Response.json({ object: "list", data: names.map(entry), ...page }, PRIVATE);
+  return Response.json({ object: "list", data: names.map(modelEntry), ...page }, PRIVATE);
 }
 
 function describe(names: string[], path: string): Response {
   try {
     const name = decodeURIComponent(path.slice(LIST_PATH.length + 1));
-    return names.includes(name) ? Response.json(entry(name), PRIVATE) : unknownModel();
+    return names.includes(name) ? Response.json(modelEntry(name), PRIVATE) : unknownModel();
   } catch {
     return unknownModel();
   }
 }
 
 function unknownModel(): Response {
-  return refuse(404, "model_not_found", `The model does not exist, or you may not use it. See GET ${LIST_PATH}.`);
+  return errorResponse(
+    404,
+    "model_not_found",
+    `The model does not exist, or you may not use it. See GET ${LIST_PATH}.`,
+  );
 }
 
-/** An error that the libraries of OpenAI and Anthropic show. */
-function refuse(status: number, code: string, message: string): Response {
+/** Builds an error in a format that the OpenAI and Anthropic SDKs can display. */
+function errorResponse(status: number, code: string, message: string): Response {
   return Response.json(
     { type: "error", error: { type: "invalid_request_error", code, message } },
     { status, ...PRIVATE },
@@ -151,7 +156,7 @@ function keepDigits(_key: string, value: unknown, { source }: { source: string }
   return typeof value === "number" && String(value) !== source ? JSON.rawJSON(source) : value;
 }
 
-/** The JSON object in the body of a request, or undefined if the body is anything else. */
+/** Parses the request body as a JSON object. Returns undefined for any other body. */
 async function readObject(request: Request): Promise<Record<string, any> | undefined> {
   if (!request.headers.get("content-type")?.toLowerCase().startsWith("application/json")) return undefined;
   const text = await request.text();
@@ -162,7 +167,7 @@ async function readObject(request: Request): Promise<Record<string, any> | undef
   }
 }
 
-/** The request with a body that is written anew. The upstream then reads what was checked, also if a key came twice. */
+/** Copies the request with a reserialized body, so the upstream parses exactly what was checked, even if the original had duplicate keys. */
 function withBody(request: Request, body: object): Request {
   const changed = new Request(request, { body: JSON.stringify(body) });
   changed.headers.set("content-type", "application/json");

@@ -48,9 +48,9 @@ interface Token {
 }
 
 const DEFAULT_LIFETIME_SECONDS = 300;
-/** The pause after a failed token request. */
+/** The retry delay after a failed token request. */
 const RETRY_MS = 1000;
-/** An upstream that rejects every token causes one token request in this time. */
+/** An upstream that rejects every token causes at most one token request per interval. */
 const DISCARD_INTERVAL_MS = 10_000;
 
 /**
@@ -66,7 +66,7 @@ class TokenSource {
   /** Why the last token request failed. */
   failure = "the token has expired";
 
-  /** A valid token, or undefined if the provider gives none. */
+  /** Returns a valid token, or undefined if none can be obtained. */
   async get(ctx: Context<Config>): Promise<string | undefined> {
     if (Date.now() >= Math.max(this.#token?.renewAt ?? 0, this.#retryAt) && !this.#pending) {
       this.#pending = this.#renew(ctx.config);

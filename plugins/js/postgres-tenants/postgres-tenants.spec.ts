@@ -1,4 +1,4 @@
-// `dgate module test` runs this file only if it is named, because it needs `npm install` and a database with tenants.sql.
+// `dgate module test` runs this file only if it is passed explicitly, because it requires `npm install` and a database initialized with tenants.sql.
 
 import { expect, gateway, test, upstream } from "dgate/test";
 
@@ -9,7 +9,7 @@ const gw = gateway({ modules: ["./postgres-tenants"], service: up, limits: { cpu
 const SLOW = { timeout: "2m" };
 
 test(
-  "the upstream gets the plan of the host, and not that of the client",
+  "the upstream receives the tenant's plan, even if the client sends another",
   async () => {
     for (const [host, plan] of [
       ["acme.example.com", "gold"],
@@ -24,7 +24,7 @@ test(
 );
 
 test(
-  "an unknown host is refused",
+  "an unknown host is rejected",
   async () => {
     expect((await gw.fetch("http://other.example.com/")).status).toBe(404);
   },

@@ -1,4 +1,4 @@
-// Finds the tenant of a request's host in PostgreSQL, and tells the upstream its plan.
+// Looks up the tenant for the request's host in PostgreSQL, and sends its plan to the upstream.
 
 import { HttpError } from "dgate";
 import postgres from "postgres";

@@ -1,4 +1,4 @@
-// `dgate module test` runs this file only if it is named, because it needs `npm install` and a Redis server.
+// `dgate module test` runs this file only if it is passed explicitly, because it requires `npm install` and a Redis server.
 
 import { expect, gateway, test, upstream } from "dgate/test";
 
@@ -20,7 +20,7 @@ async function command(...words: string[]): Promise<unknown> {
 }
 
 test(
-  "a session names its user, and is extended",
+  "a session identifies its user, and is extended",
   async () => {
     await command("SET", "session:of-the-test", "ann", "EX", "60");
     const headers = { cookie: "theme=dark; session=of-the-test", "x-consumer-username": "root" };
@@ -34,7 +34,7 @@ test(
 );
 
 test(
-  "requests without a known session are refused",
+  "requests without a known session are rejected",
   async () => {
     for (const cookie of ["", "session=unknown", "old-session=of-the-test"])
       expect((await gw.fetch("/", { headers: { cookie } })).status).toBe(401);

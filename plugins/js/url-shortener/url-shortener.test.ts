@@ -10,9 +10,9 @@ const shorten = (body: unknown) => gw.fetch("/s", { method: "POST", body: JSON.s
 
 describe("POST", () => {
   test("creates a link", async () => {
-    const answer = await shorten({ url: "https://example.com/long?x=1" });
-    expect(answer.status).toBe(201);
-    const { id, short } = await answer.json();
+    const response = await shorten({ url: "https://example.com/long?x=1" });
+    expect(response.status).toBe(201);
+    const { id, short } = await response.json();
     expect(id).toMatch(/^[\w-]{7}$/);
     expect(short).toBe(`http://localhost/s/${id}`);
   });
@@ -32,7 +32,7 @@ describe("POST", () => {
   });
 
   for (const body of [{}, { url: 5 }, { url: "/relative" }, { url: "javascript:alert(1)" }, null]) {
-    test(`refuses ${JSON.stringify(body)}`, async () => {
+    test(`rejects ${JSON.stringify(body)}`, async () => {
       expect((await shorten(body)).status).toBe(400);
     });
   }
@@ -42,9 +42,9 @@ describe("GET", () => {
   test("redirects and counts", async () => {
     const { id } = await (await shorten({ url: "https://example.com/x" })).json();
     for (let i = 0; i < 2; i++) {
-      const answer = await gw.fetch(`/s/${id}`);
-      expect(answer.status).toBe(302);
-      expect(answer.headers.get("location")).toBe("https://example.com/x");
+      const response = await gw.fetch(`/s/${id}`);
+      expect(response.status).toBe(302);
+      expect(response.headers.get("location")).toBe("https://example.com/x");
       await gw.settled();
     }
     expect((await gw.collection<Link>("links").get(id))?.data.hits).toBe(2);
@@ -55,8 +55,8 @@ describe("GET", () => {
   });
 
   test("responds with 405 to other methods", async () => {
-    const answer = await gw.fetch("/s/nothing", { method: "DELETE" });
-    expect(answer.status).toBe(405);
-    expect(answer.headers.get("allow")).toBe("GET, HEAD");
+    const response = await gw.fetch("/s/nothing", { method: "DELETE" });
+    expect(response.status).toBe(405);
+    expect(response.headers.get("allow")).toBe("GET, HEAD");
   });
 });

@@ -1,11 +1,10 @@
-// Short links: POST {"url": "https://…"} creates one, GET /s/{id} redirects and counts the hit.
-// Links are documents of the collection `links`.
+// A URL shortener. `POST {"url": "https://…"}` creates a link, and `GET /s/{id}` redirects and counts the hit. Links are stored in the `links` collection.
 
 import { type Context, HttpError } from "dgate";
 import { createHash } from "dgate/crypto";
 import { collection, type Document, type StateError } from "dgate/state";
 
-/** A document of `links`. */
+/** A document in the `links` collection. */
 export interface Link {
   url: string;
   hits: number;
@@ -24,16 +23,15 @@ export async function requestHandler(ctx: Context): Promise<Response> {
 }
 
 async function shorten(ctx: Context): Promise<Response> {
-  const url = target(await ctx.request.text());
+  const url = parseTargetUrl(await ctx.request.text());
   if (!url) throw new HttpError(400, { detail: "the body must be JSON with an absolute http or https `url`" });
 
-  // The id is the start of the hash of the URL, so the same URL always gets the same link. If another URL has this id,
-  // a longer one is used. `if_version: 0` prevents two requests from overwriting each other.
+  // The ID is a prefix of the URL's hash, so the same URL always gets the same link. On a collision, a longer prefix is used. `if_version: 0` prevents concurrent requests from overwriting each other.
   const hash = createHash("sha256").update(url).digest("base64url");
   for (let length = 7; length <= hash.length; length++) {
     const id = hash.slice(0, length);
-    const taken: Document<Link> = (await links.get(id)) ?? (await create(id, url));
-    if (taken.data.url === url)
+    const link: Document<Link> = (await links.get(id)) ?? (await create(id, url));
+    if (link.data.url === url)
       return Response.json({ id, url, short: `${ctx.url.origin}${ctx.url.pathname}/${id}` }, { status: 201 });
   }
   throw new Error("two URLs have the same SHA-256");
@@ -52,12 +50,12 @@ async function create(id: string, url: string): Promise<Document<Link>> {
 async function follow(ctx: Context, id: string): Promise<Response> {
   const link = await links.get(id);
   if (!link) throw new HttpError(404, { detail: "unknown link" });
-  if (ctx.request.method === "GET") ctx.waitUntil(count(id)); // the response does not wait for the counter
+  if (ctx.request.method === "GET") ctx.waitUntil(countHit(id)); // the response does not wait for the counter
   return new Response(null, { status: 302, headers: { location: link.data.url, "cache-control": "no-store" } });
 }
 
-/** Adds a hit. It retries after a conflict, but not forever: a few lost hits do no harm. */
-async function count(id: string): Promise<void> {
+/** Increments the hit count. Retries after conflicts are limited, because a few lost hits are harmless. */
+async function countHit(id: string): Promise<void> {
   for (let attempt = 0; attempt < 5; attempt++) {
     const link = await links.get(id);
     if (!link) return;
@@ -70,8 +68,8 @@ async function count(id: string): Promise<void> {
   }
 }
 
-/** The normalized URL in a request body, or nothing if it is invalid or has a scheme such as `javascript:`. */
-function target(body: string): string | undefined {
+/** Returns the normalized URL from a request body, or undefined if it is not a valid HTTP(S) URL. */
+function parseTargetUrl(body: string): string | undefined {
   try {
     const { url } = JSON.parse(body) as { url?: unknown };
     if (typeof url !== "string") return undefined;

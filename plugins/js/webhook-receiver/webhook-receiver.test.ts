@@ -17,13 +17,13 @@ const sign = (body: string, secret = SECRET) => `sha256=${createHmac("sha256", s
 
 async function deliver(gw: Gateway, body: string, signature = sign(body)): Promise<number> {
   const headers = { "x-hub-signature-256": signature, "x-github-event": "push" };
-  const answer = await gw.fetch("/", { method: "POST", body, headers });
-  await answer.text();
+  const response = await gw.fetch("/", { method: "POST", body, headers });
+  await response.text();
   await gw.settled();
-  return answer.status;
+  return response.status;
 }
 
-test("accepts a webhook and tells the chat", async () => {
+test("accepts a webhook and sends a chat notification", async () => {
   const chat = mockFetch(CHAT_URL, () => new Response("ok"));
   expect(await deliver(receiver(), '{"n":1}')).toBe(202);
   expect(await chat.requests[0].json()).toEqual({ text: "New event: push" });
@@ -36,7 +36,7 @@ test("handles a repeated delivery once", async () => {
   expect(chat.requests).toHaveLength(2);
 });
 
-test("refuses a missing or wrong signature, and stores nothing", async () => {
+test("rejects a missing or wrong signature, and stores nothing", async () => {
   const gw = receiver();
   for (const signature of ["", "sha256=00", sign("other"), sign("1", "another secret")]) {
     expect(await deliver(gw, "1", signature)).toBe(401);
@@ -44,11 +44,11 @@ test("refuses a missing or wrong signature, and stores nothing", async () => {
   expect((await gw.collection("deliveries").list()).items).toEqual([]);
 });
 
-test("refuses other methods", async () => {
+test("rejects other methods", async () => {
   expect((await receiver().fetch("/")).status).toBe(405);
 });
 
-test("logs a failure of the chat, and keeps the delivery", async () => {
+test("logs a failed notification, and keeps the delivery", async () => {
   mockFetch(CHAT_URL, () => new Response(null, { status: 500 }));
   const gw = receiver();
   expect(await deliver(gw, "1")).toBe(202);

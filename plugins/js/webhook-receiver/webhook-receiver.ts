@@ -1,5 +1,4 @@
-// Receives webhooks in the format of GitHub: it checks the signature, stores each delivery once, responds at once, and
-// then posts a message to a chat.
+// Receives GitHub-style webhooks: verifies the signature, stores each delivery once, responds immediately, and then posts a chat notification.
 
 import type { Context } from "dgate";
 
@@ -9,8 +8,8 @@ interface Env {
   DELIVERIES: KVNamespace;
 }
 
-/** Seconds for which a delivery is kept, and recognised as a duplicate. */
-const KEEP = 3 * 24 * 3600;
+/** How long a delivery is stored, and therefore how long duplicates are detected. */
+const RETENTION_SECONDS = 3 * 24 * 3600;
 
 export default {
   async fetch(request: Request, env: Env, ctx: Context): Promise<Response> {
@@ -23,10 +22,10 @@ export default {
       return Response.json({ error: "the signature is missing or invalid" }, { status: 401 });
     }
 
-    // The signature is the key, because it identifies the body. The header with the delivery's id is not signed.
+    // Deduplicate by signature, because it identifies the body and the delivery ID header is unsigned.
     if ((await env.DELIVERIES.get(signature)) !== null) return Response.json({ duplicate: true });
     const event = (request.headers.get("x-github-event") ?? "unknown").slice(0, 64);
-    await env.DELIVERIES.put(signature, body, { expirationTtl: KEEP, metadata: { event } });
+    await env.DELIVERIES.put(signature, body, { expirationTtl: RETENTION_SECONDS, metadata: { event } });
 
     // Senders wait only a few seconds, so slow work runs after the response.
     ctx.waitUntil(notify(env.CHAT_URL, event));
@@ -42,7 +41,7 @@ async function verify(secret: string, hex: string, body: ArrayBuffer): Promise<b
   return crypto.subtle.verify("HMAC", key, signature, body);
 }
 
-/** An error here goes to the log. The sender already has its response. */
+/** Posts the chat notification. Errors are only logged, because the response has already been sent. */
 async function notify(url: string, event: string): Promise<void> {
   const response = await fetch(url, {
     method: "POST",

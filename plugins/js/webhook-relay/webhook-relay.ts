@@ -3,8 +3,7 @@
 //
 //   WEBHOOK_SECRET=… dgate apply -f webhook-relay.yaml
 //
-// There are no transactions, so an event is always written to its new place before it is deleted
-// from the old one. A crash can therefore repeat an event, but never lose it.
+// There are no transactions, so an event is always written to its new location before it is deleted from the old one. A crash can therefore duplicate an event, but never lose it.
 
 import { Buffer } from "node:buffer";
 import { type Context, type Duration, HttpError } from "dgate";
@@ -72,7 +71,7 @@ const PROVIDERS: Record<string, Provider | undefined> = {
     eventHeaders: /^x-(github|hub)-/,
     verify(headers, body, secret) {
       const expected = createHmac("sha256", secret).update(body).digest("hex");
-      return isSame(headers.get("x-hub-signature-256") ?? "", `sha256=${expected}`);
+      return constantTimeEquals(headers.get("x-hub-signature-256") ?? "", `sha256=${expected}`);
     },
     eventId: (headers) => headers.get("x-github-delivery"),
   },
@@ -82,7 +81,7 @@ const PROVIDERS: Record<string, Provider | undefined> = {
       const fields = (headers.get("stripe-signature") ?? "").split(",");
       const time = fields.find((field) => field.startsWith("t="))?.slice(2);
       const expected = createHmac("sha256", secret).update(`${time}.`).update(body).digest("hex");
-      return isRecent(time) && fields.some((field) => isSame(field, `v1=${expected}`));
+      return isRecent(time) && fields.some((field) => constantTimeEquals(field, `v1=${expected}`));
     },
     eventId(_, body) {
       try {
@@ -101,7 +100,7 @@ const PROVIDERS: Record<string, Provider | undefined> = {
       const prefix = `${headers.get("webhook-id")}.${time}.`;
       const expected = createHmac("sha256", key).update(prefix).update(body).digest("base64");
       const signatures = (headers.get("webhook-signature") ?? "").split(" ");
-      return isRecent(time) && signatures.some((signature) => isSame(signature, `v1,${expected}`));
+      return isRecent(time) && signatures.some((signature) => constantTimeEquals(signature, `v1,${expected}`));
     },
     eventId: (headers) => headers.get("webhook-id"),
   },
@@ -111,7 +110,7 @@ function isRecent(seconds: string | null | undefined): boolean {
   return /^\d+$/.test(seconds ?? "") && Math.abs(Date.now() / 1000 - Number(seconds)) <= SIGNATURE_TOLERANCE_SECONDS;
 }
 
-function isSame(given: string, expected: string): boolean {
+function constantTimeEquals(given: string, expected: string): boolean {
   const bytes = Buffer.from(given);
   return bytes.length === expected.length && timingSafeEqual(bytes, Buffer.from(expected));
 }
@@ -265,8 +264,7 @@ async function send(event: StoredEvent, ctx: Context): Promise<string | undefine
 }
 
 /**
- * Returns false if there is no room. Dead letters take turns among `capacity` IDs, which bounds them
- * without a count that an operator's deletions would invalidate.
+ * Returns false if the next ID is in use. Dead letters cycle through `capacity` IDs, which bounds them without a count that an operator's deletions would invalidate.
  */
 async function storeDeadLetter(event: StoredEvent, capacity: number): Promise<boolean> {
   const id = String((await state.increment("dead")) % capacity).padStart(9, "0");

@@ -42,7 +42,7 @@ test("one valid signature of several is enough", async () => {
   expect((await send(`${sign(BODY, time, "old key")},${current},v0=whatever`)).status).toBe(200);
 });
 
-describe("refuses", () => {
+describe("rejects", () => {
   const cases: Record<string, string | undefined> = {
     "no signature": undefined,
     "an empty signature": "",

@@ -1,5 +1,4 @@
-// Accepts only webhooks with a valid signature: HMAC-SHA-256 over "<timestamp>.<body>", similar to those of Stripe and
-// Slack.
+// Authenticates webhooks by an HMAC-SHA-256 signature over `<timestamp>.<body>`, similar to Stripe's and Slack's schemes.
 //
 //   Webhook-Signature: t=1700000000,v1=5257a869…
 
@@ -39,7 +38,7 @@ export async function authenticate(ctx: Context<Config>): Promise<Authentication
   if (Math.abs(Date.now() / 1000 - signature.time) > tolerance) throw rejection("too old, or from the future");
 
   // The signature covers the original bytes: JSON that was parsed and serialized again can differ.
-  // The max_body of the route limits what is read here. The upstream still gets the body.
+  // The route's `max_body` limits this read. The upstream still receives the body.
   const body = new Uint8Array(await ctx.request.arrayBuffer());
   for (const secret of secrets) {
     const expected = createHmac("sha256", secret).update(`${signature.time}.`).update(body).digest();
@@ -54,7 +53,7 @@ interface Signature {
   values: Uint8Array[];
 }
 
-/** `t=…,v1=…`, with one `v1` for each secret of the sender. Other versions are ignored. */
+/** Parses `t=…,v1=…`, with one `v1` for each of the sender's secrets. Other versions are ignored. */
 function parse(header: string): Signature | undefined {
   let time: number | undefined;
   const values: Uint8Array[] = [];
@@ -64,7 +63,6 @@ function parse(header: string): Signature | undefined {
     if (name === "v1" && /^[0-9a-f]{64}$/i.test(value))
       values.push(Uint8Array.from(value.match(/../g) ?? [], (pair) => parseInt(pair, 16)));
   }
-  // Use the number as it was written: the signature covers a leading zero too.
   return time !== undefined && values.length > 0 ? { time, values } : undefined;
 }
 

@@ -12,7 +12,7 @@ const METHODS = ["get", "put", "post", "delete", "options", "head", "patch", "tr
  */
 
 /**
- * Adds the gateway's key to every operation, because the application's document does not know it.
+ * Adds the portal's API key to every operation, because the upstream's document does not declare it.
  * @param {OpenApiDocument} spec
  */
 function requireKey(spec) {
