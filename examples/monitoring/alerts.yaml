@@ -1,12 +1,14 @@
 # Alerting rules for Prometheus. docs/operate/alerts.md says what to do about each alert.
 #
-# The rules expect a scrape interval of at most 30 s. Those about traffic add up the gateways of a job, and both
-# versions of a rollout. They also need a minimum number of events, so that one failed request at night wakes nobody.
+# The rules expect a scrape interval of at most 30 s. Traffic rules aggregate all gateways in a
+# job and both versions of a rollout. They also require a minimum number of events, so that a
+# single failure during low traffic does not page anyone.
 groups:
   - name: dgate-traffic
     rules:
-      # The second ratio finds responses that break off after a head with 2xx. The two are not added, because both
-      # contain the gateway's own 5xx. Requests without a route are left out, because scanners can cause a 501.
+      # The second ratio detects responses that are truncated after a 2xx status. The ratios are not
+      # added, because both include the gateway's own 5xx responses. Unrouted requests are excluded,
+      # because scanners can cause a 501.
       - alert: DGateErrors
         expr: |
           (sum by (job, namespace, route) (increase(dgate_requests_total{route!="", status="5xx"}[5m])) >= 5)
@@ -19,7 +21,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to the route {{ $labels.namespace }}/{{ $labels.route }} fail"
 
-      # It uses the time to the response head, which event streams and slow clients do not change.
+      # Uses the time to response headers, which event streams and slow clients do not affect.
       # Prometheus 3 stores the bucket `1` as `1.0`.
       - alert: DGateLatency
         expr: |
@@ -33,8 +35,9 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the responses of the service {{ $labels.namespace }}/{{ $labels.service }} take more than 1 s"
 
-      # Health checks, a circuit breaker, or nothing but failed attempts. A passive check lets the endpoint return
-      # for a moment, so the rule uses an average. Each `and` ends the alert as soon as the endpoint is removed.
+      # Fires on failed health checks, an open circuit breaker, or when all attempts fail. Passive
+      # checks briefly readmit the endpoint, so the rule uses an average. Each `and` resolves the
+      # alert as soon as the endpoint is removed.
       - alert: DGateEndpointDown
         expr: |
           count by (job, namespace, service, endpoint) (
@@ -100,7 +103,8 @@ groups:
         annotations:
           summary: "Prometheus has no metrics of any gateway"
 
-      # Automatic certificates have a name. They are renewed with a third of their lifetime left, so 30 days are normal.
+      # Automatic certificates have a `name` label. They are renewed with a third of their lifetime
+      # left, so 30 remaining days are normal.
       - alert: DGateCertificateExpires
         expr: |
           min by (job, namespace, domain, service, setting) (dgate_certificate_expiry_timestamp_seconds{name=""}) - time() < 30 * 86400
@@ -133,7 +137,7 @@ groups:
         annotations:
           summary: "A worker of {{ $labels.instance }} is busy for {{ $value | humanizePercentage }} of the time"
 
-      # In a cluster, the gateway uses the time of the majority. A single one ignores a jump of its clock for 10 minutes.
+      # A cluster uses the majority's time. A standalone gateway ignores a clock jump for 10 minutes.
       - alert: DGateClockDiffers
         expr: abs(dgate_clock_offset_seconds) > 2
         for: 2m
@@ -171,7 +175,7 @@ groups:
         annotations:
           summary: "The slowest 1 % of the writes of {{ $labels.instance }} take more than 100 ms"
 
-      # The second line warns a gateway with little data, which refuses writes below 8 MiB.
+      # The second condition covers small databases, which reject writes below 8 MiB of free space.
       - alert: DGateDiskFillsUp
         expr: |
           dgate_storage_free_bytes < 2 * dgate_storage_size_bytes

@@ -1,6 +1,6 @@
-//! The plugin `blocklist` rejects clients by their address. Operators edit the list through the Admin API of any node.
+//! The `blocklist` plugin rejects clients by IP address. Operators edit the list through any node's Admin API.
 //!
-//! Each address is a record. The endpoints only write records, and each node updates its copy from their events.
+//! Each IP address is stored as a replicated record. The endpoints only write records, and each node updates its in-memory set from the resulting events.
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 /// Rejects the clients on the list.
 pub(crate) struct Blocklist {
-    list: Arc<List>,
+    list: Arc<AddressList>,
     rejected: Counter,
 }
 
-/// The copy of the records on this node. All instances of the plugin share it.
-struct List {
+/// This node's in-memory copy of the records, shared by all instances of the plugin.
+struct AddressList {
     addresses: Arc<ArcSwap<BTreeSet<IpAddr>>>,
     records: Records,
     _events: Subscription,
@@ -33,9 +33,9 @@ impl Plugin for Blocklist {
     type Config = ();
 
     fn new((): (), setup: &Setup) -> Result<Self, BoxError> {
-        let list = setup.shared(|| List::from_records(setup.records()))?;
-        let edited = list.clone();
-        setup.admin(move |req| edited.clone().admin(req));
+        let list = setup.shared(|| AddressList::from_records(setup.records()))?;
+        let admin_list = list.clone();
+        setup.admin(move |req| admin_list.clone().admin(req));
         let rejected = setup.counter("blocklist_rejected_total", &[]);
         Ok(Self { list, rejected })
     }
@@ -52,12 +52,12 @@ impl Plugin for Blocklist {
     }
 }
 
-impl List {
+impl AddressList {
     fn from_records(records: Records) -> Result<Self, BoxError> {
         let addresses = Arc::new(ArcSwap::from_pointee(BTreeSet::new()));
         let copy = addresses.clone();
         let events =
-            records.watch(move |event| copy.store(Arc::new(after(event, &copy.load()))))?;
+            records.watch(move |event| copy.store(Arc::new(apply_event(event, &copy.load()))))?;
         Ok(Self {
             addresses,
             records,
@@ -78,12 +78,12 @@ impl List {
                 return Ok((StatusCode::OK, lines.collect()));
             }
             ("PUT", ["address", address]) => {
-                let id = id_of(address)?;
+                let id = record_id(address)?;
                 let reason = String::from_utf8_lossy(req.body());
                 self.records.put(&id, reason, None).await?;
             }
             ("DELETE", ["address", address]) => {
-                let id = id_of(address)?;
+                let id = record_id(address)?;
                 self.records.delete(&id).await?;
             }
             _ => return Err(Error::new(ErrorKind::NoRoute).into()),
@@ -92,12 +92,17 @@ impl List {
     }
 }
 
-/// The list after an event.
-fn after(event: &RecordEvent, before: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+/// Returns a copy of the set with `event` applied.
+fn apply_event(event: &RecordEvent, before: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     let address = |id: &str| id.parse::<IpAddr>().ok();
     let mut list = before.clone();
     match event {
-        RecordEvent::All(all) => list = all.iter().filter_map(|one| address(&one.id)).collect(),
+        RecordEvent::All(all) => {
+            list = all
+                .iter()
+                .filter_map(|record| address(&record.id))
+                .collect()
+        }
         RecordEvent::Put(record) => list.extend(address(&record.id)),
         RecordEvent::Deleted(id) => list.retain(|ip| Some(*ip) != address(id)),
         _ => {}
@@ -105,8 +110,8 @@ fn after(event: &RecordEvent, before: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     list
 }
 
-/// One id for all spellings of an address.
-fn id_of(text: &str) -> Result<String, FieldError> {
+/// Canonicalizes an IP address, so that equivalent notations map to the same record.
+fn record_id(text: &str) -> Result<String, FieldError> {
     match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_canonical().to_string()),
         Err(_) => Err(FieldError::new(

@@ -3,7 +3,7 @@
 //! ```text
 //! cargo run -p example-custom-stack                                         # with two echo upstreams
 //! cargo run -p example-custom-stack http://10.0.0.1:80 http://10.0.0.2:80   # or with your upstreams
-//! curl -i http://127.0.0.1:8080/orders/7                            # the upstreams take turns
+//! curl -i http://127.0.0.1:8080/orders/7                            # round-robin balancing
 //! curl -i -H 'X-Region: eu' http://127.0.0.1:8080/orders/7          # always the first upstream
 //! curl -i --data-binary @Cargo.lock http://127.0.0.1:8080/orders/   # too large: the error handler responds
 //! ```
@@ -23,8 +23,8 @@ const LISTEN: &str = "127.0.0.1:8080";
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let mut given = std::env::args().skip(1);
-    let (first, second) = match (given.next(), given.next()) {
+    let mut args = std::env::args().skip(1);
+    let (first, second) = match (args.next(), args.next()) {
         (Some(first), Some(second)) => (first, second),
         _ => (echo("first").await?, echo("second").await?),
     };
@@ -50,10 +50,10 @@ fn orders(first: &str, second: &str) -> Result<Pipeline, BoxError> {
     let request_id = plugin::new::<RequestId>(RequestIdConfig::default())?;
     Ok(Pipeline::builder()
         // Outermost, so that it handles all errors below.
-        .layer(ErrorHandlerLayer::from_fn(friendly))
+        .layer(ErrorHandlerLayer::from_fn(error_response))
         // Before all layers that may read a body.
         .layer(BodyLimitLayer::new(16 * 1024))
-        // One time limit for all attempts together.
+        // One deadline covers all attempts.
         .layer(TimeoutLayer::deadline(Duration::from_secs(3)))
         .layer(request_id)
         // The following layers run again for each attempt.
@@ -68,8 +68,8 @@ fn orders(first: &str, second: &str) -> Result<Pipeline, BoxError> {
 }
 
 /// A custom error response with the original status.
-async fn friendly(ctx: Exchange, error: Error) -> Result<Response, Error> {
-    let text = format!("sorry ({}), ask for {}\n", error.code(), ctx.id());
+async fn error_response(ctx: Exchange, error: Error) -> Result<Response, Error> {
+    let text = format!("sorry ({}), request ID {}\n", error.code(), ctx.id());
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = error.status();
     // Keeps `Retry-After` and `WWW-Authenticate`.
@@ -79,7 +79,7 @@ async fn friendly(ctx: Exchange, error: Error) -> Result<Response, Error> {
     Ok(response)
 }
 
-/// An echo upstream that returns its name and the received request. Returns its URL.
+/// Starts an upstream that responds with its name and the received request, and returns its URL.
 async fn echo(name: &'static str) -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

@@ -29,14 +29,14 @@ async fn main() -> Result<(), BoxError> {
     let app = Router::new()
         .route("/healthz", get(async || "ok\n"))
         .fallback_service(gateway)
-        // Without the peer address, the gateway does not know the client address and cannot send X-Forwarded-For.
+        // The gateway needs the client's IP address for `X-Forwarded-For`.
         .into_make_service_with_connect_info::<SocketAddr>();
     println!("try: curl http://{LISTEN}/healthz http://{LISTEN}/api/users");
     axum::serve(TcpListener::bind(LISTEN).await?, app).await?;
     Ok(())
 }
 
-/// An echo upstream at the address in dgate.yaml.
+/// Starts an echo upstream at the address in `dgate.yaml`.
 async fn echo() -> std::io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:9000").await?;
     let app = Router::new().fallback(async |req: Request| {

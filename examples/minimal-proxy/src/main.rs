@@ -28,7 +28,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// An echo upstream. Returns its URL.
+/// Starts an echo upstream and returns its URL.
 async fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

@@ -1,4 +1,4 @@
-//! A plugin in Rust with a typed configuration and three hooks. `dgate.yaml`, beside `Cargo.toml`, uses it by its name.
+//! A Rust plugin with a typed configuration and three hooks. This crate's `dgate.yaml` enables the plugin by name.
 //!
 //! ```text
 //! cargo run -p example-native-plugin                        # with its own echo upstream
@@ -18,17 +18,17 @@ use tokio::net::TcpListener;
 const LISTEN: &str = "127.0.0.1:8080";
 const CONFIG: &str = include_str!("../dgate.yaml");
 
-/// Configuration of `tenant`. These comments are its manual: `GET /api/v1/plugin` shows them.
+/// The `tenant` plugin's configuration. `GET /api/v1/plugin` returns these doc comments.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct TenantConfig {
     /// The header that names the tenant.
     header: String,
-    /// The plan of each tenant; others are refused.
+    /// Each tenant's plan. Unlisted tenants are rejected.
     plans: BTreeMap<String, String>,
 }
 
-/// Passes only known tenants, and sends their plan to the upstream.
+/// Allows only known tenants, and sends their plan to the upstream.
 struct Tenant {
     header: HeaderName,
     plans: BTreeMap<String, String>,
@@ -39,7 +39,7 @@ impl Plugin for Tenant {
     const NAME: &'static str = "tenant";
     type Config = TenantConfig;
 
-    /// Runs once for each place that lists the plugin. An error rejects the configuration.
+    /// Runs once for each configured plugin entry. An error rejects the configuration.
     fn new(config: TenantConfig, _setup: &Setup) -> Result<Self, BoxError> {
         Ok(Self {
             header: config.header.parse()?,
@@ -51,10 +51,10 @@ impl Plugin for Tenant {
         let named = req.headers().get(&self.header).map(HeaderValue::to_str);
         let known = named.and_then(|name| self.plans.get_key_value(name.ok()?));
         let Some((name, plan)) = known else {
-            let answer = (StatusCode::UNAUTHORIZED, "no such tenant\n");
-            return Err(Interrupt::reply(answer)); // nothing further in runs
+            let response = (StatusCode::UNAUTHORIZED, "no such tenant\n");
+            return Err(Interrupt::reply(response)); // skips the inner layers
         };
-        // For later hooks, including those of JavaScript modules.
+        // Share the tenant with later hooks, including JavaScript hooks.
         ctx.state().insert("tenant".into(), name.as_str().into());
         req.headers_mut().insert("x-tenant-plan", plan.parse()?); // `?` fails the request
         Ok(req)
@@ -69,7 +69,7 @@ impl Plugin for Tenant {
 
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         eprintln!("tenant {:?}: {err}", ctx.state().get("tenant"));
-        Err(err) // the next error handler further out decides
+        Err(err) // propagates to the next outer error handler
     }
 }
 
@@ -88,7 +88,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// An echo upstream. Returns its URL.
+/// Starts an echo upstream and returns its URL.
 async fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

@@ -1,5 +1,4 @@
-//! The complete gateway with all features, an echo upstream and a plugin of its own. Namespaces, domains, services
-//! and routes are in `dgate.yaml` beside `Cargo.toml`.
+//! A complete gateway with an echo upstream and a custom plugin. This crate's `dgate.yaml` defines the namespaces, domains, services and routes.
 //!
 //! ```text
 //! cargo run -p example-server                         # add the URL of an upstream to use it
@@ -30,7 +29,7 @@ const FALLBACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fallback.ts");
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    // The access log is target `dgate::access`.
+    // The access log uses the tracing target `dgate::access`.
     tracing_subscriber::fmt().init();
     let upstream = match std::env::args().nth(1) {
         Some(url) => url,
@@ -72,7 +71,7 @@ async fn orders(upstream: &str) -> Result<Pipeline, BoxError> {
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Greeting {
-    /// What comes before the name.
+    /// The greeting that precedes the name.
     words: String,
 }
 
@@ -89,7 +88,7 @@ impl Plugin for Greeting {
     }
 }
 
-/// An echo upstream. Returns its URL.
+/// Starts an echo upstream and returns its URL.
 async fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

@@ -25,7 +25,7 @@ async fn main() -> Result<(), BoxError> {
     let address = std::env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".to_owned());
     let listener = TcpListener::bind(address).await?;
     eprintln!("listening on {}", listener.local_addr()?);
-    // The gateway learns the client address from `ConnectInfo`.
+    // The gateway reads the client's IP address from `ConnectInfo`.
     let app = app.into_make_service_with_connect_info::<SocketAddr>();
     Ok(axum::serve(listener, app).await?)
 }

@@ -1,4 +1,4 @@
-//! Sessions and a login in front of a gateway. Upstreams get the name of the user in `X-User`.
+//! Adds a session-based login in front of a gateway. Upstreams receive the username in `X-User`.
 //!
 //! ```text
 //! cd examples/recipes && PASSWORD=secret cargo run --bin login
@@ -20,7 +20,7 @@ use std::time::Duration;
 struct Accounts {
     /// The password of the only user, `ann`. Replace it with your user database and its password hashes.
     password: String,
-    /// The users by session id.
+    /// Usernames by session ID.
     sessions: Cache<String, HeaderValue>,
 }
 
@@ -68,7 +68,7 @@ async fn log_in(
     State(accounts): State<Accounts>,
     Json(login): Json<Login>,
 ) -> Result<Response, StatusCode> {
-    // Digests are compared, so that the time tells nothing about the password.
+    // Compare digests, so that timing does not leak the password.
     if login.user != "ann" || Sha256::digest(&login.password) != Sha256::digest(&accounts.password)
     {
         return Err(StatusCode::UNAUTHORIZED);

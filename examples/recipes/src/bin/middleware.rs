@@ -1,4 +1,4 @@
-//! Layers of tower-http and tower around a gateway that does everything that `dgate serve` does.
+//! Wraps a complete gateway, equivalent to `dgate serve`, in tower and tower-http layers.
 //!
 //! ```text
 //! cd examples/recipes && cargo run --bin middleware

@@ -1,4 +1,4 @@
-//! A `dgate` of your own, with a plugin that counts requests in Redis over a connection pool.
+//! A custom `dgate` binary with a plugin that counts requests in Redis over a connection pool.
 //!
 //! Add `plugins: [{ name: quota, config: { requests: 3 } }]` to the route in `dgate.yaml`, and start Redis.
 //!
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 #[tokio::main]
 async fn main() -> Result<ExitCode, BoxError> {
     let address = std::env::var("REDIS").unwrap_or_else(|_| "127.0.0.1:6379".to_owned());
-    // The pool connects at its first use, so `check` needs no Redis. All routes share it.
+    // The pool connects lazily, so `check` does not need Redis. All routes share the pool.
     let pool: Pool<Redis> = Pool::builder(Redis(address)).max_size(16).build()?;
     let program = DGate::builder().plugin_with::<Quota, _>(move |config, setup| {
         Ok(Quota {
@@ -64,7 +64,7 @@ impl Plugin for Quota {
 impl Quota {
     async fn count(&self) -> Result<u64, BoxError> {
         let mut slot = self.pool.get().await?;
-        // A hook is dropped when its client leaves. The connection is therefore put back only after a complete reply.
+        // The hook is cancelled if the client disconnects, so the connection is returned to the pool only after a complete reply.
         let mut connection = Option::take(&mut *slot).ok_or("no connection")?;
         let command = format!("INCR {}\r\n", self.key);
         let mut reply = String::new();

@@ -1,4 +1,4 @@
-//! An axum application without a gateway. A plugin limits each client, and an upstream gets the paths that axum lacks.
+//! Uses DGate components directly in an axum application. A plugin rate-limits each client, and unmatched paths are proxied to an upstream.
 //!
 //! ```text
 //! cd examples/recipes && cargo run --bin router
@@ -23,7 +23,7 @@ async fn main() -> Result<(), BoxError> {
         .route("/hello", get(async || "hello\n"))
         .fallback_service(for_axum::service(upstream))
         .layer(for_axum::layer(plugin::new::<RateLimitLayer>(limit)?))
-        // The limit and `X-Forwarded-For` need the address of the client.
+        // The rate limit and `X-Forwarded-For` need the client's IP address.
         .into_make_service_with_connect_info::<SocketAddr>();
     axum::serve(TcpListener::bind("127.0.0.1:8080").await?, app).await?;
     Ok(())

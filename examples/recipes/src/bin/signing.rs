@@ -1,4 +1,4 @@
-//! Chooses the upstream of each tenant from a database, and signs each attempt.
+//! Looks up each tenant's upstream in a database, and signs each upstream attempt.
 //!
 //! ```text
 //! cd examples/recipes && SIGNING_KEY=secret ACME_URL=http://127.0.0.1:9000 cargo run --bin signing
@@ -20,7 +20,7 @@ async fn main() -> Result<(), BoxError> {
     let database = sled::Config::new().temporary(true).open()?;
     database.insert("acme", variable("ACME_URL")?.as_bytes())?;
 
-    // It needs no endpoints, because the hook names a target for each attempt.
+    // The upstream needs no endpoints, because the hook selects a target for each attempt.
     let upstream = Upstream::builder()
         .layer(RequestModifierLayer::from_fn(move |_, req| {
             sign(key.clone(), req)
@@ -40,7 +40,7 @@ async fn main() -> Result<(), BoxError> {
 
 async fn look_up(database: sled::Db, ctx: Exchange) -> Flow<Option<Target>> {
     let tenant = ctx.param("tenant").unwrap_or_default().to_owned();
-    // This database blocks, and a worker serves many connections.
+    // sled is synchronous, and must not block a worker that serves other connections.
     let Some(url) = tokio::task::spawn_blocking(move || database.get(tenant)).await?? else {
         return Err(Interrupt::reply((
             StatusCode::NOT_FOUND,

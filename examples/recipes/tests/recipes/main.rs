@@ -1,6 +1,6 @@
 //! Runs each example as a process.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+#![allow(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
 mod discovery;
 mod without_sockets;
@@ -14,19 +14,19 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 
 fn config(resources: Value) -> String {
-    let free = json!({"listen": "127.0.0.1:0"});
-    json!({"version": 1, "log": {"format": "json"}, "proxy": free, "admin": free, "resources": resources}).to_string()
+    let any_port = json!({"listen": "127.0.0.1:0"});
+    json!({"version": 1, "log": {"format": "json"}, "proxy": any_port, "admin": any_port, "resources": resources}).to_string()
 }
 
-fn place(program: &str, resources: Value) -> Place {
+fn example_dir(program: &str, resources: Value) -> Place {
     Place::new()
         .program(program)
         .file("dgate.yaml", &config(resources))
 }
 
 #[tokio::test]
-async fn layers_cover_errors_and_the_program_follows_signals() {
-    let mut process = place(env!("CARGO_BIN_EXE_middleware"), json!({})).serve(&[]);
+async fn layers_apply_to_errors_and_signals_are_handled() {
+    let mut process = example_dir(env!("CARGO_BIN_EXE_middleware"), json!({})).serve(&[]);
     let origin = "https://shop.example";
     let headers = [("Origin", origin), ("Accept-Encoding", "gzip")];
     let reply = call(process.addr(), "GET", "/nowhere", &headers, None).await;
@@ -50,8 +50,8 @@ async fn layers_cover_errors_and_the_program_follows_signals() {
 #[tokio::test]
 async fn only_users_with_a_session_reach_the_upstream() {
     let upstream = TestUpstream::echo();
-    let place = place(env!("CARGO_BIN_EXE_login"), proxy_to(upstream.url()));
-    let process = place.variable("PASSWORD", "secret").serve(&[]);
+    let dir = example_dir(env!("CARGO_BIN_EXE_login"), proxy_to(upstream.url()));
+    let process = dir.variable("PASSWORD", "secret").serve(&[]);
     let addr = process.addr();
     let log_in = async |password: &str| {
         let body = json!({"user": "ann", "password": password});
@@ -76,20 +76,20 @@ async fn only_users_with_a_session_reach_the_upstream() {
 }
 
 #[tokio::test]
-async fn the_upstream_of_a_tenant_gets_a_valid_signature() {
+async fn tenant_upstream_receives_a_valid_signature() {
     let upstream = TestUpstream::echo();
-    let process = place(env!("CARGO_BIN_EXE_signing"), json!({}))
+    let process = example_dir(env!("CARGO_BIN_EXE_signing"), json!({}))
         .variable("SIGNING_KEY", "secret")
         .variable("ACME_URL", &upstream.url())
         .serve(&[]);
     assert_eq!(get(process.addr(), "/tenants/other/x").await.status, 404);
     assert_eq!(get(process.addr(), "/tenants/acme/x?y").await.status, 200);
-    let seen = upstream.requests().remove(0);
-    let at = seen.header("x-signed-at").unwrap();
+    let received = upstream.requests().remove(0);
+    let at = received.header("x-signed-at").unwrap();
     let mut key = Hmac::<sha2::Sha256>::new_from_slice(b"secret").unwrap();
-    key.update(format!("{at} GET {}{}", upstream.url(), seen.uri).as_bytes());
+    key.update(format!("{at} GET {}{}", upstream.url(), received.uri).as_bytes());
     let expected = data_encoding::HEXLOWER.encode(&key.finalize().into_bytes());
-    assert_eq!(seen.header("x-signature"), Some(&*expected));
+    assert_eq!(received.header("x-signature"), Some(&*expected));
     // A killed process would leave its database behind.
     let mut process = process;
     process.signal("TERM");
@@ -99,8 +99,8 @@ async fn the_upstream_of_a_tenant_gets_a_valid_signature() {
 #[tokio::test]
 async fn application_handlers_and_upstreams_share_a_listener() {
     let upstream = TestUpstream::echo();
-    let place = place(env!("CARGO_BIN_EXE_handlers"), proxy_to(upstream.url()));
-    let process = place.variable("LISTEN", "127.0.0.1:0").begin(&[]);
+    let dir = example_dir(env!("CARGO_BIN_EXE_handlers"), proxy_to(upstream.url()));
+    let process = dir.variable("LISTEN", "127.0.0.1:0").begin(&[]);
     let line = process.wait_for_line("listening on");
     let addr = line.rsplit(' ').next().unwrap().parse().unwrap();
     assert_eq!(get(addr, "/healthz").await.text(), "ok\n");
@@ -115,7 +115,7 @@ async fn application_handlers_and_upstreams_share_a_listener() {
     );
 }
 
-/// The example `pool`, with a server that counts commands and accepts only one connection.
+/// Prepares the `pool` example with a mock Redis server that counts commands and accepts only one connection.
 fn with_quota(requests: Value) -> Place {
     let redis = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = redis.local_addr().unwrap().to_string();
@@ -128,7 +128,7 @@ fn with_quota(requests: Value) -> Place {
     let plugins = json!([{"name": "quota", "config": {"requests": requests}}, {"name": "mock"}]);
     let route = json!({"name": "all", "paths": ["/**"], "plugins": plugins});
     let resources = json!({"namespaces": [{"name": "default"}], "routes": [route]});
-    place(env!("CARGO_BIN_EXE_pool"), resources).variable("REDIS", &address)
+    example_dir(env!("CARGO_BIN_EXE_pool"), resources).variable("REDIS", &address)
 }
 
 #[tokio::test]
@@ -142,15 +142,15 @@ async fn serve_and_dev_use_the_plugin_with_its_pool() {
 }
 
 #[test]
-fn check_validates_the_config_of_the_plugin() {
+fn check_validates_the_plugin_config() {
     for (requests, code) in [(json!(2), 0), (json!("many"), 78)] {
-        let done = with_quota(requests).run(&["check", "dgate.yaml"]);
-        assert_eq!(done.code, Some(code), "{done:?}");
+        let output = with_quota(requests).run(&["check", "dgate.yaml"]);
+        assert_eq!(output.code, Some(code), "{output:?}");
     }
 }
 
 #[test]
-fn tests_of_modules_know_the_plugin() {
+fn module_tests_can_use_the_plugin() {
     let test = r#"
         import { expect, gateway, test } from "dgate/test";
         test("quota", async () => {
@@ -158,8 +158,8 @@ fn tests_of_modules_know_the_plugin() {
           const route = { plugins: [{ name: "quota", config: { requests: 0 } }] };
           expect((await gateway({ modules, route }).fetch("/")).status).toBe(429);
         });"#;
-    let done = with_quota(json!(0))
+    let output = with_quota(json!(0))
         .file("quota.test.js", test)
         .run(&["module", "test"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    assert_eq!(output.code, Some(0), "{output:?}");
 }

@@ -4,7 +4,7 @@ use dgate::{Body, BoxError, DGate, Request};
 use std::convert::Infallible;
 use tower::{ServiceExt, layer::layer_fn, service_fn};
 
-/// The gateway of `dgate.yaml`. Its upstreams respond with the URL that they would get.
+/// Builds the gateway from `dgate.yaml`, with mock upstreams that echo the request URL.
 async fn gateway() -> dgate::Result<DGate> {
     let upstream = service_fn(async |req: Request| Ok::<_, Infallible>(req.uri().to_string()));
     DGate::builder()
