@@ -14,7 +14,7 @@ x-container: &container
 x-node: &node
   <<: *container
   restart: unless-stopped
-  # Docker's default of 10 s would cut requests in flight.
+  # Docker's default of 10 s would abort in-flight requests.
   stop_grace_period: 30s
   tmpfs: [/tmp]
   depends_on:
@@ -29,7 +29,7 @@ x-node: &node
     DGATE_CLUSTER__TLS__KEY_FILE: /certificates/cluster/node-node1.key
 
 services:
-  # Creates one certificate for all nodes at the first start, and deletes the key of the authority.
+  # Creates one certificate for all nodes on the first startup, and deletes the CA key.
   certificates:
     <<: *container
     network_mode: none

@@ -1,5 +1,6 @@
-// Linked into the static programs. /etc/nsswitch.conf may name plugins, such as `mdns4_minimal` or `systemd`. glibc
-// would load them with the C library of that system, which crashes if its version differs. These sources are built in.
+// Restricts the static binaries to glibc's built-in NSS services. /etc/nsswitch.conf may list
+// plugins such as `mdns4_minimal` or `systemd`. glibc would load them together with the
+// system's C library, which crashes if the versions differ.
 #include <nss.h>
 
 __attribute__((constructor)) static void use_built_in_sources(void) {

@@ -19,11 +19,11 @@ autoscaling:
   maxReplicas: 10
   # Relative to the requests in `resources`.
   targetCPUUtilizationPercentage: 70
-  # These two go into the autoscaler as they are.
+  # These two are passed to the autoscaler unchanged.
   metrics: []
   behavior: {}
 
-# Uses the network of the node, and listens there on the ports of `service`.
+# Uses the host network, and listens on the ports configured under `service`.
 # For a port below 1024, the gateway runs as root with only NET_BIND_SERVICE, unless you set `securityContext.runAsUser`.
 hostNetwork: false
 
@@ -49,7 +49,7 @@ config:
 # Files beside the configuration file, such as modules: --set-file 'files.hello\.ts=hello.ts'
 files: {}
 
-# Variables of the container, also for `${NAME}` in `config`.
+# The container's environment variables, also available as `${NAME}` in `config`.
 env: []
 envFrom: []
 
@@ -59,7 +59,7 @@ service:
   port: 80
   # Used if `config.proxy.tls` is set, or with the controller.
   tlsPort: 443
-  # `Local` keeps the addresses of clients, for the types LoadBalancer and NodePort.
+  # `Local` preserves client IP addresses, for the LoadBalancer and NodePort types.
   externalTrafficPolicy: ""
   annotations: {}
   labels: {}
@@ -84,7 +84,7 @@ controller:
   extensions: []
   # The name of the IngressClass and of the GatewayClass. Each release needs its own.
   className: dgate
-  # Further classes to serve: your own for `dgate.io/controller`, or those of ingress-nginx.
+  # Additional classes to serve, for either `dgate.io/controller` or ingress-nginx.
   extraClasses: []
   # Also serves Ingresses that name no class.
   defaultClass: false
@@ -92,24 +92,26 @@ controller:
   gatewayClass: auto
   # Also serves the class `nginx` of ingress-nginx. If yours has another name, add it to `extraClasses`.
   ingressNginx: false
-  # Sends Strict-Transport-Security for the classes of ingress-nginx, as that does.
+  # Sends Strict-Transport-Security for ingress-nginx classes, as ingress-nginx does.
   hsts: true
-  # Writes statuses and events. Turn it off for a trial beside ingress-nginx, whose address then stays in the Ingresses.
+  # Writes statuses and events. Disable it to evaluate DGate alongside ingress-nginx without
+  # changing the Ingresses' addresses.
   status: true
-  # The IP address or host name in the status of Ingresses and Gateways. Default: that of the Service.
+  # The IP address or host name in Ingress and Gateway statuses. Default: the Service's address.
   publishAddress: ""
   # Serves HTTPS. Hosts without a certificate get a self-signed one, unless `config.proxy.tls.cert_file` is set.
   https: true
   # Further ports for the listeners of Gateways, such as `{port: 5432, protocol: TCP}`, with HTTP, HTTPS, TCP or TLS.
-  # `containerPort` is the port in the pod. Default: the same, or 10000 more if that is below 1024.
+  # `containerPort` defaults to `port`, plus 10000 if `port` is below 1024.
   # `nodePort` is optional.
   ports: []
-  # Gives each Gateway a Service, and so an address, of its own. Each port of a Gateway takes one spare listener of the pods.
+  # Gives each Gateway its own Service and address. Each Gateway port uses one spare listener.
   gatewayPorts:
     enabled: false
     # The port of the first spare listener. The others follow it.
     first: 12000
-    # The number of listeners for HTTP, for HTTPS, and for TCP and TLS. A change interrupts the Gateways of the later kinds.
+    # The number of HTTP, HTTPS and TCP/TLS listeners. Changing a count shifts the ports of the
+    # following protocols, which interrupts their Gateways.
     http: 32
     https: 32
     streams: 32
@@ -127,7 +129,7 @@ admin:
   existingSecret: ""
 
 storage:
-  # Kubernetes does not allow changes of these two after the installation.
+  # These two are immutable after installation.
   size: 2Gi
   className: ""
   # A Secret whose entry `key` encrypts sensitive fields. Default: each volume has its own key.
@@ -139,7 +141,8 @@ cluster:
   # The certificate of the nodes. Default: the chart generates one, which is valid for ten years.
   # A Secret with `ca.crt`, `tls.crt` and `tls.key`, for the name NAME-nodes.NAMESPACE.svc:
   existingSecret: ""
-  # Or an issuer of cert-manager, such as `{name: dgate-ca}`. Each of its certificates can join the cluster.
+  # Or a cert-manager issuer, such as `{name: dgate-ca}`. Any certificate that it issues can join
+  # the cluster.
   issuerRef: {}
 
 # The Redis or Valkey server through which pods share the limits with `scope: cluster`. Set one of these two.
@@ -151,15 +154,15 @@ counters:
   existingSecret: ""
 
 shutdown:
-  # Time for which a stopping pod accepts connections, until Services and load balancers have removed it.
+  # How long a terminating pod accepts connections while Services and load balancers remove it.
   drainSeconds: 5
-  # Time for requests in flight after that.
+  # How long in-flight requests may take after that.
   timeoutSeconds: 20
 
 # For the modes stateless and cluster.
 disruptionBudget:
   enabled: true
-  # How many pods evictions may take at a time, such as 2 or 25%. A cluster needs the majority of its voters.
+  # How many pods may be evicted at a time, such as 2 or 25%. A cluster must keep its quorum.
   maxUnavailable: 1
 
 # Needs the Prometheus Operator.
@@ -187,16 +190,16 @@ securityContext:
 # NAME, the name of the objects. Default: the release, with `-dgate` unless it contains `dgate`.
 fullnameOverride: ""
 
-# For the account that the chart creates, such as the role of a cloud provider.
+# Annotations for the service account that the chart creates, such as a cloud IAM role.
 serviceAccount:
   annotations: {}
 
-# These go into the pod as they are.
+# These are passed to the pod unchanged.
 podAnnotations: {}
 podLabels: {}
 volumes: []
 volumeMounts: []
-# With the controller, this account gets its rights. Default: the chart creates one.
+# The controller's roles are bound to this account. Default: the chart creates one.
 serviceAccountName: ""
 priorityClassName: ""
 nodeSelector: {}

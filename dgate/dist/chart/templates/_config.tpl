@@ -19,7 +19,7 @@
 {{- if or $forController (hasKey (.Values.config.proxy | default dict) "tls") }}true{{ end -}}
 {{- end -}}
 
-{{/* The addresses of the listeners by their section, as JSON. */}}
+{{/* Listener addresses by configuration section, as JSON. */}}
 {{- define "dgate.listeners" -}}
 {{- $host := include "dgate.host" . -}}
 {{- $http := print $host ":" (include "dgate.httpPort" .) -}}
@@ -32,7 +32,7 @@
 {{- toJson $listeners -}}
 {{- end -}}
 
-{{/* A list of addresses as a setting. A single one needs no list. */}}
+{{/* Formats addresses as a setting: a string for one address, otherwise a list. */}}
 {{- define "dgate.addresses" -}}
 {{- eq (len .) 1 | ternary (first .) . | toJson -}}
 {{- end -}}
@@ -42,7 +42,7 @@
 {{- if (((.Values.config.proxy).tls).http3) }}true{{ end -}}
 {{- end -}}
 
-{{/* The settings that belong to the chart. */}}
+{{/* The settings that the chart manages. */}}
 {{- define "dgate.settings" -}}
 {{- $host := include "dgate.host" . -}}
 {{- $listeners := include "dgate.listeners" . | fromJson -}}
@@ -70,11 +70,11 @@ admin:
   allow: {{ append $admin.allow "127.0.0.1" | toJson }}
   {{- end }}
   {{- if and (eq .Values.mode "stateless") (not $controller) }}
-  # A change would reach one pod only, and end with it.
+  # A change would apply to only one pod, and be lost when that pod is replaced.
   watch_only: true
   {{- end }}
 {{- if ne .Values.mode "stateless" }}
-# The top folder of a volume belongs to root, so the gateway could not close it to other users.
+# Use a subdirectory, because root owns the mount point and the gateway cannot chmod it.
 storage: { path: /var/lib/dgate/data }
 {{- end }}
 {{- if (.Values.counters).existingSecret }}

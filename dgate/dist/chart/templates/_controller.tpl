@@ -1,4 +1,4 @@
-{{/* Not empty if the pods have the controller. `helm upgrade --reuse-values` may leave out the whole section. */}}
+{{/* Not empty if the controller is enabled. `helm upgrade --reuse-values` may omit the whole section. */}}
 {{- define "dgate.controller" -}}
 {{- if (.Values.controller).enabled }}true{{ end -}}
 {{- end -}}
@@ -35,8 +35,8 @@
 {{- end -}}
 
 {{/*
-A sidecar: Kubernetes stops it only after the gateway has ended, so a draining gateway still learns of new endpoints.
-It has no startup probe, because the gateway would not start before that passes.
+A sidecar: Kubernetes stops it after the gateway, so a draining gateway still gets endpoint updates.
+It has no startup probe, because the gateway could not start until the probe passed.
 */}}
 {{- define "dgate.controllerContainer" -}}
 {{- $name := include "dgate.name" . -}}
@@ -109,7 +109,7 @@ volumeMounts:
   - { name: controller-token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
 {{- end -}}
 
-{{/* What `automountServiceAccountToken` would give to all containers, and so to the gateway too. */}}
+{{/* Replaces `automountServiceAccountToken`, which would also expose the token to the gateway. */}}
 {{- define "dgate.controllerToken" -}}
 name: controller-token
 projected:

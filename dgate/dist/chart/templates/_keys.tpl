@@ -1,12 +1,13 @@
 {{/*
-Not empty if the chart gives the Admin API a key. Loopback needs one too if an Ingress can lead there, or if it is that of the node.
+Not empty if the chart configures an Admin API key. Even a loopback listener needs a key if an
+Ingress can route to it, or if the pod uses the host network.
 */}}
 {{- define "dgate.hasAdminKey" -}}
 {{- $isOpen := and (or .Values.admin.expose .Values.hostNetwork) (not (.Values.config.admin).auth) -}}
 {{- if or $isOpen (include "dgate.controller" .) }}true{{ end -}}
 {{- end -}}
 
-{{/* The Secret with that key, if the pods share one. A Secret that this release has generated earlier stays. */}}
+{{/* The Secret with the shared Admin API key, if any. A previously generated Secret is reused. */}}
 {{- define "dgate.adminSecret" -}}
 {{- if include "dgate.hasAdminKey" . -}}
   {{- $generated := print (include "dgate.name" .) "-admin" -}}
@@ -48,12 +49,12 @@ volumeMounts:
   {{- end }}
 {{- end -}}
 
-{{/* `admin.auth.keys` as JSON: those of `config`, and those of the chart. */}}
+{{/* `admin.auth.keys` as JSON: the keys from `config`, followed by the chart's keys. */}}
 {{- define "dgate.adminKeys" -}}
 {{- $keys := ((.Values.config.admin).auth).keys | default list -}}
 {{- $keys = append $keys (dict "name" (empty $keys | ternary "admin" "chart-admin") "key" "${DGATE_ADMIN_KEY}") -}}
 {{- if include "dgate.controller" . -}}
-  {{- /* Only an admin assigns ports to streams. They need none while there is only one listener for TLS. */ -}}
+  {{- /* Assigning stream ports requires the admin role. A single TLS listener needs no assignment. */ -}}
   {{- $listeners := include "dgate.listeners" . | fromJson -}}
   {{- $assignsPorts := or $listeners.streams (rest $listeners.tls) ((.Values.config.proxy).streams).listen -}}
   {{- $role := empty $assignsPorts | ternary "editor" "admin" -}}

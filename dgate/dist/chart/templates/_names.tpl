@@ -1,11 +1,11 @@
-{{/* A StatefulSet adds 11 characters to its name in a label, which has at most 63. */}}
+{{/* A StatefulSet appends 11 characters to its name in a label, which is limited to 63. */}}
 {{- define "dgate.name" -}}
 {{- $release := .Release.Name | replace "." "-" -}}
 {{- $name := contains "dgate" $release | ternary $release (print $release "-dgate") -}}
 {{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
-{{/* The DNS name of all pods. The search path of a pod adds the domain of the Kubernetes cluster. */}}
+{{/* The DNS name that resolves to all pods. The pod's search path adds the cluster domain. */}}
 {{- define "dgate.seed" -}}
 {{ include "dgate.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end -}}
@@ -40,13 +40,13 @@ labels:
 {{- if ne .Values.mode "stateless" }}StatefulSet{{ else if .Values.daemonSet }}DaemonSet{{ else }}Deployment{{ end -}}
 {{- end -}}
 
-{{/* The fields of a container that name the image. */}}
+{{/* A container's image fields. */}}
 {{- define "dgate.image" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end -}}
 
-{{/* The account of the pods. Empty for the default one. */}}
+{{/* The pods' service account, or empty for the default account. */}}
 {{- define "dgate.account" -}}
 {{- if .Values.serviceAccountName -}}
   {{- .Values.serviceAccountName -}}

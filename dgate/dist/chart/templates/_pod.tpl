@@ -1,4 +1,4 @@
-{{/* Kubernetes gives capabilities only to root, and a pod cannot lower the first unprivileged port of its node. */}}
+{{/* Low host ports need root: only root gets capabilities, and a pod cannot set the node's sysctls. */}}
 {{- define "dgate.gatewaySecurityContext" -}}
 {{- $context := deepCopy (.Values.securityContext | default dict) -}}
 {{- $lowestPort := min .Values.service.port (empty (include "dgate.https" .) | ternary 1024 .Values.service.tlsPort) -}}
@@ -25,7 +25,7 @@ spec:
   automountServiceAccountToken: false
   # A Service named dgate would add variables that look like settings, such as DGATE_PORT.
   enableServiceLinks: false
-  # The further 20 s are for handing over the vote and the leadership, and for closing the storage.
+  # The extra 20 s allow for transferring the vote and leadership, and closing the storage.
   terminationGracePeriodSeconds: {{ add .Values.shutdown.drainSeconds .Values.shutdown.timeoutSeconds 20 }}
   securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
   {{- range $key := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
@@ -44,7 +44,7 @@ spec:
     {{- end }}
   {{- with include "dgate.account" . }}
   serviceAccountName: {{ quote . }}
-  # Kubernetes would fill this alias itself. It would then outlast the account if the controller is turned off.
+  # If Kubernetes defaulted this alias, it would remain set after the controller is disabled.
   serviceAccount: {{ quote . }}
   {{- end }}
   {{- if $keys }}
@@ -60,7 +60,7 @@ spec:
       args: [serve, --config, /etc/dgate/dgate.yaml]
       workingDir: /tmp
       env:
-        # The variables of the image would override the file.
+        # The image's environment variables would override the configuration file.
         - { name: DGATE_PROXY__LISTEN, value: {{ (include "dgate.listeners" . | fromJson).http | join "," | quote }} }
         {{- if $stateless }}
         - { name: DGATE_STORAGE, value: none }
@@ -104,7 +104,7 @@ spec:
         {{- if $cluster }}
         - { name: cluster, containerPort: 9090 }
         {{- end }}
-      # A node that waits for its cluster is alive, so only the readiness probe asks /readyz.
+      # A node that is waiting for its cluster is alive, so only readiness uses /readyz.
       startupProbe:
         httpGet: { path: /healthz, port: status }
         periodSeconds: 2

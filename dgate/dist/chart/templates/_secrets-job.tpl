@@ -1,4 +1,4 @@
-{{/* The Job that fills empty Secrets, with an account that can reach only these. `unfilled` has `admin`, `nodes` or both. */}}
+{{/* The Job that populates empty Secrets, and can access no others. `unfilled` lists `admin`, `nodes` or both. */}}
 {{- define "dgate.secretsJob" -}}
 {{- $name := include "dgate.name" .root -}}
 {{- $pod := include "dgate.secretsPod" . -}}
@@ -35,7 +35,7 @@ subjects: [{ kind: ServiceAccount, name: {{ $name }}-secrets, namespace: {{ quot
 apiVersion: batch/v1
 kind: Job
 metadata:
-  # The pod of a Job cannot change, so another pod gets another Job.
+  # A Job's pod template is immutable, so the name includes the template's hash.
   name: {{ trunc 46 $name }}-secrets-{{ sha256sum $pod | trunc 8 }}
   {{- include "dgate.metadata" .root | nindent 2 }}
 spec:

@@ -1,4 +1,4 @@
-{{- /* Refuses values that contradict each other or the installed release. It creates no object. */ -}}
+{{- /* Rejects values that conflict with each other or the installed release. Renders nothing. */ -}}
 {{- $mode := .Values.mode -}}
 {{- $replicas := include "dgate.replicas" . -}}
 {{- $voters := int .Values.cluster.voters -}}

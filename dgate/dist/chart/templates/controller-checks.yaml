@@ -1,4 +1,4 @@
-{{- /* Refuses values with which the controller cannot work. It creates no object. */ -}}
+{{- /* Rejects values that are incompatible with the controller. Renders nothing. */ -}}
 {{- if include "dgate.controller" . -}}
 {{- $controller := .Values.controller -}}
 {{- $admin := .Values.config.admin | default dict -}}

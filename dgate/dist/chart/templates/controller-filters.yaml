@@ -1,6 +1,6 @@
 {{- /*
 The CRD is not in the folder `crds`, which Helm installs for every release and never upgrades.
-All releases share it, so a release leaves alone one that it has not installed.
+All releases share the CRD, so only the release that installed it manages it.
 */ -}}
 {{- if include "dgate.controller" . }}
 {{- $installed := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "filters.dgate.io" }}
@@ -25,14 +25,14 @@ spec:
       served: true
       storage: true
       schema:
-        # Each object keeps unknown fields, and the controller closes the route for them.
-        # Otherwise Kubernetes would drop a misspelt `plugins`, and the route would be open.
+        # Unknown fields are preserved so that the controller can fail closed. Otherwise Kubernetes
+        # would drop a misspelt `plugins`, leaving the route unprotected.
         openAPIV3Schema:
           description: Plugins and modules of DGate for an HTTPRoute or an Ingress.
           type: object
           x-kubernetes-preserve-unknown-fields: true
           required: [spec]
-          # apiVersion, kind, metadata and spec. A fifth field is one of `spec` with wrong indentation.
+          # apiVersion, kind, metadata and spec. A fifth would be a misindented `spec` field.
           maxProperties: 4
           properties:
             spec:

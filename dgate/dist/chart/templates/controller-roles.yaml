@@ -1,4 +1,4 @@
-{{- /* The rights of the controller in each namespace that it serves. */ -}}
+{{- /* The controller's permissions in each namespace that it serves. */ -}}
 {{- define "dgate.namespaceRules" -}}
 - apiGroups: [""]
   resources: [services]

@@ -1,9 +1,10 @@
 {{- /*
-Helm generates the Secrets, and an upgrade keeps them by `lookup`. `helm template`, and so Argo CD, cannot look anything up, and
-would generate new ones at each run. They get empty Secrets, and a Job that fills these once.
+Helm generates the Secrets, and upgrades preserve them with `lookup`. `helm template` and Argo CD
+do not support `lookup` and would regenerate them on every run, so they get empty Secrets and a Job
+that populates them once.
 */ -}}
 {{- $name := include "dgate.name" . -}}
-{{- /* With access to a cluster, even a list without items is not empty. */ -}}
+{{- /* With cluster access, `lookup` returns a non-empty object even if no Secret exists. */ -}}
 {{- $canLookUp := lookup "v1" "Secret" .Release.Namespace "" -}}
 {{- $unfilled := list -}}
 
@@ -54,7 +55,7 @@ data:
   {{- with $installed.data }}
   {{- toYaml . | nindent 2 }}
   {{- else }}
-  {{- /* The key of the authority is not stored, so nobody can issue another certificate. */}}
+  {{- /* The CA key is not stored, so nobody can issue another certificate. */}}
   {{- $authority := genCA "dgate cluster" 3650 }}
   {{- $node := genSignedCert "dgate node" nil (list (include "dgate.seed" .)) 3650 $authority }}
   ca.crt: {{ b64enc $authority.Cert }}

@@ -6,7 +6,7 @@ metadata:
   {{- include "dgate.metadata" . | nindent 2 }}
     {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  # The alerts add up the gateways of a job, so each release is one.
+  # The alerts aggregate by job, so each release is a separate job.
   jobLabel: app.kubernetes.io/instance
   selector:
     matchLabels: {{- include "dgate.selector" . | nindent 6 }}

@@ -29,7 +29,7 @@ spec:
     - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}{{ with .nodePort }}, nodePort: {{ . }}{{ end }} }
     {{- end }}
 ---
-# All pods, also those that are not ready: the nodes find each other here, and Prometheus finds the metrics.
+# Includes pods that are not ready, for peer discovery and Prometheus scraping.
 apiVersion: v1
 kind: Service
 metadata:
@@ -42,7 +42,7 @@ spec:
   ports:
     - { name: status, port: 9081, targetPort: status }
     {{- if include "dgate.controller" . }}
-    # Older releases of Kubernetes do not find the port of a sidecar by its name.
+    # Older Kubernetes versions cannot resolve a sidecar's port by name.
     - { name: controller, port: 9082, targetPort: 9082 }
     {{- end }}
     {{- if eq .Values.mode "cluster" }}

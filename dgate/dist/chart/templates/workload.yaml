@@ -6,7 +6,7 @@ kind: {{ include "dgate.workloadKind" . }}
 metadata:
   name: {{ $name }}
   {{- include "dgate.metadata" . | nindent 2 }}
-  # checks.yaml compares an upgrade with these.
+  # checks.yaml validates upgrades against these annotations.
   annotations:
     dgate/mode: {{ .Values.mode }}
     {{- if eq .Values.mode "cluster" }}
@@ -22,7 +22,7 @@ spec:
   {{- if $stateless }}
   {{ empty .Values.daemonSet | ternary "strategy" "updateStrategy" }}:
     {{- if .Values.hostNetwork }}
-    # A second pod on a node could not have the same ports.
+    # A surge pod could not bind the same host ports.
     rollingUpdate: { maxUnavailable: 1, maxSurge: 0 }
     {{- else }}
     rollingUpdate: { maxUnavailable: 0, maxSurge: 25% }
@@ -31,7 +31,7 @@ spec:
   serviceName: {{ $name }}-nodes
   # No node is ready before the cluster has formed. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
-  # These cannot change, so they have no label with a version.
+  # These templates are immutable, so they have no version label.
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
