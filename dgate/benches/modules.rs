@@ -1,5 +1,4 @@
-//! The cost per request of a module, without sockets: calling a hook, accessing headers and bodies, creating a slot,
-//! and a revision that replaces a module.
+//! Benchmarks JavaScript modules without sockets: calling a hook, accessing headers and bodies, creating an engine, and applying a revision that replaces a module.
 //!
 //! Run it with `cargo bench -p dgate --bench modules`; a name after `--` selects benchmarks.
 
@@ -15,7 +14,7 @@ use std::hint::black_box;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// A request as a small client sends it.
+/// Builds a request with a minimal set of headers.
 fn request(body: impl Into<Body>) -> Request {
     http::Request::post("/bench?x=1")
         .header("host", "bench.test")
@@ -31,7 +30,7 @@ fn module(source: &str) -> Module {
 }
 
 fn compiled(module: &Module) -> JsModule {
-    JsModule::compile(&module.name, std::slice::from_ref(module)).expect("a correct module")
+    JsModule::compile(&module.name, std::slice::from_ref(module)).expect("a valid module")
 }
 
 fn exchange() -> Exchange {
@@ -45,7 +44,7 @@ fn runtime() -> Runtime {
         .expect("a runtime")
 }
 
-/// A list of 100 items, about 2 KiB.
+/// Builds a JSON document with 100 items, about 2 KiB in size.
 fn items() -> String {
     let items: Vec<_> = (0..100)
         .map(|id| format!("{{\"id\":{id},\"v\":{}}}", id * 7919 % 1000))
@@ -79,13 +78,13 @@ fn modifiers(c: &mut Criterion) {
             b.iter(|| {
                 let ctx = exchange();
                 rt.block_on(module.request_modifier(&ctx, request("")))
-                    .expect("nothing here fails")
+                    .expect("the hook succeeds")
             });
         });
     }
 }
 
-/// Request handlers, including the body of the response.
+/// Benchmarks request handlers, including reading the response body.
 fn handlers(c: &mut Criterion) {
     let rt = runtime();
     let text = items();
@@ -99,7 +98,7 @@ fn handlers(c: &mut Criterion) {
             "export const requestHandler = async (ctx) => { await ctx.request.json(); return ''; };",
         ),
         (
-            "handler/reads and answers 2 KiB of JSON",
+            "handler/echoes 2 KiB of JSON",
             "export const requestHandler = async (ctx) => Response.json(await ctx.request.json());",
         ),
         (
@@ -116,55 +115,55 @@ fn handlers(c: &mut Criterion) {
             b.iter(|| {
                 rt.block_on(async {
                     let ctx = exchange();
-                    let answer = module.request_handler(&ctx, request(text.clone())).await;
-                    let body = answer.expect("nothing here fails").into_body();
-                    body.collect().await.expect("it is there").to_bytes()
+                    let response = module.request_handler(&ctx, request(text.clone())).await;
+                    let body = response.expect("the hook succeeds").into_body();
+                    body.collect().await.expect("an in-memory body").to_bytes()
                 })
             });
         });
     }
-    let one = "export const requestModifier = (ctx) => { ctx.request.headers.set('x-req', '1'); };
+    let source = "export const requestModifier = (ctx) => { ctx.request.headers.set('x-req', '1'); };
                export const responseModifier = (ctx) => { ctx.response.headers.set('x-res', '1'); };";
-    let end = Pipeline::new(tower::service_fn(|_: Request| async {
+    let stub = Pipeline::new(tower::service_fn(|_: Request| async {
         Ok::<_, Infallible>(Response::new(Body::from("text")))
     }));
-    let stack = end.layer(ModuleLayer::shared(std::sync::Arc::new(compiled(&module(
-        one,
+    let stack = stub.layer(ModuleLayer::shared(std::sync::Arc::new(compiled(&module(
+        source,
     )))));
-    c.bench_function("stack/a header on the way in and out", |b| {
+    c.bench_function("stack/sets request and response headers", |b| {
         b.iter(|| {
             rt.block_on(stack.answer(request("")))
-                .expect("nothing here fails")
+                .expect("the hook succeeds")
         });
     });
 }
 
 const HELLO: &str = "export const requestHandler = () => 'hello';";
 
-/// Creation of engines, and revisions of a gateway.
-fn slots(c: &mut Criterion) {
+/// Benchmarks engine creation and module replacement.
+fn engines(c: &mut Criterion) {
     let rt = runtime();
-    let mut fresh = module(HELLO);
-    fresh.isolation = Isolation::Request;
-    let fresh = compiled(&fresh);
-    c.bench_function("slot/made, called and dropped", |b| {
+    let mut isolated = module(HELLO);
+    isolated.isolation = Isolation::Request;
+    let isolated = compiled(&isolated);
+    c.bench_function("engine/created, called and dropped", |b| {
         b.iter(|| {
             let ctx = exchange();
-            rt.block_on(fresh.request_handler(&ctx, request("")))
-                .expect("nothing here fails")
+            rt.block_on(isolated.request_handler(&ctx, request("")))
+                .expect("the hook succeeds")
         });
     });
     let gateway = rt
         .block_on(DGate::builder().build())
-        .expect("nothing is wrong in nothing");
-    let namespace = serde_json::from_str(r#"{ "name": "default" }"#).expect("a correct namespace");
+        .expect("an empty configuration is valid");
+    let namespace = serde_json::from_str(r#"{ "name": "default" }"#).expect("a valid namespace");
     gateway
         .control()
         .apply(
             ChangeSet::put(Spec::Namespace(namespace)),
             &Options::default(),
         )
-        .expect("nothing is in its way");
+        .expect("the namespace is new");
     let mut n = 0;
     c.bench_function("revision/replaces a module", |b| {
         b.iter_batched(
@@ -176,7 +175,7 @@ fn slots(c: &mut Criterion) {
                 gateway
                     .control()
                     .apply(change, &Options::default())
-                    .expect("a correct module")
+                    .expect("a valid module")
             },
             BatchSize::PerIteration,
         );
@@ -186,6 +185,6 @@ fn slots(c: &mut Criterion) {
 criterion_group! {
     name = benches;
     config = Criterion::default().sample_size(50).measurement_time(Duration::from_secs(2)).warm_up_time(Duration::from_millis(500));
-    targets = modifiers, handlers, slots
+    targets = modifiers, handlers, engines
 }
 criterion_main!(benches);

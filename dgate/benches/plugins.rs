@@ -1,6 +1,4 @@
-//! The cost per request of each plugin of the binary, for a request that it passes or answers. Measures the whole stack
-//! of one plugin and a service that does nothing. Subtract the result of the stack without a plugin to get the
-//! cost of the plugin.
+//! Benchmarks the per-request cost of built-in plugins. Each case measures one plugin in front of a stub service, so subtract the "no plugin" result to get the plugin's own cost.
 //!
 //! Run it with `cargo bench -p dgate --bench plugins`; a name after `--` selects benchmarks.
 
@@ -24,9 +22,9 @@ fn runtime() -> Runtime {
 
 /// Responds with a small body.
 #[derive(Clone)]
-struct End;
+struct StubService;
 
-impl tower_service::Service<Request> for End {
+impl tower_service::Service<Request> for StubService {
     type Response = Response;
     type Error = Infallible;
     type Future = std::future::Ready<Result<Response, Infallible>>;
@@ -55,7 +53,7 @@ static ROUTE: LazyLock<Arc<RouteInfo>> = LazyLock::new(|| {
         consumer.groups = vec!["staff".into(), "gold".into()];
         consumer
     };
-    let all = Consumers::new((0..1000).map(consumer).collect()).expect("all are different");
+    let all = Consumers::new((0..1000).map(consumer).collect()).expect("the consumers are unique");
     let mut info = RouteInfo::default();
     info.consumers = Some(Arc::new(all));
     Arc::new(info)
@@ -64,8 +62,7 @@ static ROUTE: LazyLock<Arc<RouteInfo>> = LazyLock::new(|| {
 /// The hash of `correct horse`.
 const HASH: &str = "$argon2id$v=19$m=8192,t=2,p=1$MDEyMzQ1Njc4OWFiY2RlZg$O8OCkAvhpQhmReVkNUjdbJd0jPyUmAqlZerzPg8/0Ps";
 
-/// A request as a small client sends it through a gateway. `method` is a method, or the place of the credentials:
-/// `header`, `query` or `password`.
+/// Builds a request with an attached exchange. `method` is either an HTTP method, or the kind of credential to send with a GET request: `header`, `query` or `password`.
 fn request(method: &str) -> Request {
     let body = match method {
         "POST" => Body::from(r#"{"id":7,"name":"ann"}"#),
@@ -110,16 +107,16 @@ fn plugins(c: &mut Criterion) {
         let gateway = DGate::builder().build().await.expect("an empty gateway");
         gateway.control().registry().clone()
     });
-    let around = |stack: Pipeline, name: &str, config: Value| {
-        let entry = registry.get(name).expect("a plugin of the binary");
+    let wrap = |stack: Pipeline, name: &str, config: Value| {
+        let entry = registry.get(name).expect("a built-in plugin");
         let plugged = entry.plug(config, &Setup::default()).expect("valid");
         plugged.layer(stack)
     };
-    let stack = |name: &str, config: Value| around(Pipeline::new(End), name, config);
-    let many: Vec<_> = (0..1000)
+    let stack = |name: &str, config: Value| wrap(Pipeline::new(StubService), name, config);
+    let networks: Vec<_> = (0..1000)
         .map(|n| format!("10.{}.{}.0/25", n / 250, n % 250))
         .collect();
-    let plenty = u32::MAX;
+    let unlimited = u32::MAX;
     let transform = json!({"remove": {"headers": ["x-a"]}, "add": {"headers": {"x-b": "1"}}});
     let mut query = transform.clone();
     query["add"]["query"] = json!({"v": "2"});
@@ -137,19 +134,19 @@ fn plugins(c: &mut Criterion) {
             json!({"limit": 1_000_000, "window": "1s", "by": "global"}),
         ),
         (
-            "rate-limit/refused",
+            "rate-limit/rejected",
             "rate-limit",
             json!({"limit": 1, "window": "100d"}),
         ),
         (
             "concurrency-limit/global",
             "concurrency-limit",
-            json!({"max_inflight": plenty}),
+            json!({"max_inflight": unlimited}),
         ),
         (
             "concurrency-limit/client_ip",
             "concurrency-limit",
-            json!({"max_inflight": plenty, "by": "client_ip"}),
+            json!({"max_inflight": unlimited, "by": "client_ip"}),
         ),
         (
             "request-size-limit",
@@ -169,7 +166,7 @@ fn plugins(c: &mut Criterion) {
         (
             "ip-restriction/1000 networks",
             "ip-restriction",
-            json!({"deny": many}),
+            json!({"deny": networks}),
         ),
         (
             "cors",
@@ -202,12 +199,12 @@ fn plugins(c: &mut Criterion) {
             b.iter(|| rt.block_on(stack.answer(request(method))).is_ok());
         });
     };
-    measure("no plugin", Pipeline::new(End), "GET");
+    measure("no plugin", Pipeline::new(StubService), "GET");
     for (name, plugin, config) in cases {
         measure(name, stack(plugin, config), "GET");
     }
-    measure("no plugin, header", Pipeline::new(End), "header");
-    measure("no plugin, query", Pipeline::new(End), "query");
+    measure("no plugin, header", Pipeline::new(StubService), "header");
+    measure("no plugin, query", Pipeline::new(StubService), "query");
     measure("key-auth/header", stack("key-auth", json!({})), "header");
     measure("key-auth/query", stack("key-auth", json!({})), "query");
     measure(
@@ -218,10 +215,10 @@ fn plugins(c: &mut Criterion) {
     let acl = stack("acl", json!({"allow": ["staff"]}));
     measure(
         "key-auth and acl",
-        around(acl, "key-auth", json!({})),
+        wrap(acl, "key-auth", json!({})),
         "header",
     );
-    measure("no plugin, POST", Pipeline::new(End), "POST");
+    measure("no plugin, POST", Pipeline::new(StubService), "POST");
     measure(
         "request-transform/json",
         stack("request-transform", body),
@@ -252,14 +249,14 @@ fn openapi_document(operations: usize) -> String {
     document.to_string()
 }
 
-/// Loading a document, and validating a 1 KiB request, whose cost must not grow with the document.
+/// Benchmarks loading a document and validating a 1 KiB request. Validation cost must not grow with the document's size.
 fn openapi(c: &mut Criterion) {
     let rt = runtime();
     let gateway = rt
         .block_on(DGate::builder().build())
         .expect("an empty gateway");
     let registry = gateway.control().registry().clone();
-    let entry = registry.get("openapi").expect("a plugin of the binary");
+    let entry = registry.get("openapi").expect("a built-in plugin");
     let body =
         Value::from_iter((0..20).map(|at| (format!("field{at}"), "x".repeat(39)))).to_string();
     for operations in [1, 700] {
@@ -272,7 +269,7 @@ fn openapi(c: &mut Criterion) {
         c.bench_function(&format!("openapi/load {operations} operations"), |b| {
             b.iter(load)
         });
-        let stack = load().layer(Pipeline::new(End));
+        let stack = load().layer(Pipeline::new(StubService));
         c.bench_function(
             &format!("openapi/validate among {operations} operations"),
             |b| {

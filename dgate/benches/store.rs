@@ -1,6 +1,6 @@
-//! The cost of the store on disk: a single durable write, concurrent ones, a batch, and a read. `just bench` runs it.
+//! Benchmarks the on-disk store: reads, and single, concurrent and batched durable writes. Run it with `just bench`.
 //!
-//! The results depend on the disk. Set `TMPDIR` to the disk of the storage.
+//! The results depend on the disk, so set `TMPDIR` to a directory on the disk that you want to measure.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use dgate::store::{Batch, SledStore, Store};
@@ -23,11 +23,11 @@ fn store(c: &mut Criterion) {
         }
         batch
     };
-    let durable = |size: usize| {
-        store.write(batch(size)).expect("room");
-        store.sync().expect("a disk");
+    let write_and_sync = |size: usize| {
+        store.write(batch(size)).expect("enough disk space");
+        store.sync().expect("a working disk");
     };
-    durable(10_000);
+    write_and_sync(10_000);
 
     let mut group = c.benchmark_group("store");
     group.bench_function("get", |b| {
@@ -35,12 +35,12 @@ fn store(c: &mut Criterion) {
         b.iter(|| store.get(black_box(&key)));
     });
     group.bench_function("write", |b| {
-        b.iter(|| store.write(batch(1)).expect("room"));
+        b.iter(|| store.write(batch(1)).expect("enough disk space"));
     });
-    group.bench_function("write and sync", |b| b.iter(|| durable(1)));
+    group.bench_function("write and sync", |b| b.iter(|| write_and_sync(1)));
     group.throughput(Throughput::Elements(100));
     group.bench_function("write and sync, 100 in a batch", |b| {
-        b.iter(|| durable(100))
+        b.iter(|| write_and_sync(100))
     });
     group.throughput(Throughput::Elements(8));
     group.bench_function("write and sync, 8 threads", |b| {
@@ -48,7 +48,7 @@ fn store(c: &mut Criterion) {
             let started = Instant::now();
             std::thread::scope(|scope| {
                 for _ in 0..8 {
-                    scope.spawn(|| (0..rounds).for_each(|_| durable(1)));
+                    scope.spawn(|| (0..rounds).for_each(|_| write_and_sync(1)));
                 }
             });
             started.elapsed()
@@ -60,8 +60,8 @@ fn store(c: &mut Criterion) {
         b.iter(|| {
             let mut batch = Batch::new();
             batch.put("large", vec![7; 8 << 20]);
-            store.write(batch).expect("room");
-            store.sync().expect("a disk");
+            store.write(batch).expect("enough disk space");
+            store.sync().expect("a working disk");
         });
     });
     group.finish();

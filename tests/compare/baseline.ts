@@ -1,12 +1,12 @@
-// Compares counted instructions with the committed table, instructions.json, and renews that table.
+// Compares instruction counts with the committed baseline in instructions.json, and updates that baseline.
 
 import { format, markdownTable } from "./report.ts";
 
 export const BASELINE_FILE = "tests/compare/instructions.json";
-/** The change in percent that a scenario may have. */
+/** The allowed change in a scenario's instruction count, in percent. */
 export const TOLERANCE = 3;
 
-const RENEW = "Renew the table with DGATE_BLESS=1";
+const UPDATE_HINT = "Update the baseline with DGATE_BLESS=1";
 
 /** Counts are only comparable if all of these are the same. */
 export interface Conditions {
@@ -16,19 +16,19 @@ export interface Conditions {
 }
 
 export interface Counts extends Conditions {
-  /** The instructions per request, by the name of the scenario. */
+  /** Instructions per request, by scenario name. */
   scenarios: Record<string, number>;
 }
 
-export interface Verdict {
+export interface BaselineComparison {
   /** The changes, as Markdown. */
   table: string;
   notes: string[];
-  /** The scenarios that need too many instructions. */
+  /** The scenarios that exceed the baseline by more than the tolerance. */
   regressions: string[];
 }
 
-/** Reads the version from the binary's section `.comment`, because another compiler may have built DGATE_BIN. */
+/** Reads the version from the binary's `.comment` section, because DGATE_BIN may have been built by a different compiler. */
 export function rustcVersion(binary: Buffer): string {
   const start = binary.lastIndexOf("rustc version ");
   if (start < 0) return "unknown";
@@ -51,8 +51,8 @@ function row(name: string, before: number | undefined, now: number): string[] {
   return [name, format(before, 0), format(now, 0), `${change < 0 ? "" : "+"}${format(change, 1)} %`];
 }
 
-/** Under other conditions, the changes are shown, but none is a regression. Neither is a new scenario. */
-export function judge(baseline: Counts, now: Counts): Verdict {
+/** Finds regressions. New scenarios and counts measured under different conditions are reported, but never count as regressions. */
+export function compareToBaseline(baseline: Counts, now: Counts): BaselineComparison {
   const rows: string[][] = [];
   const higher: string[] = [];
   const lower: string[] = [];
@@ -64,25 +64,25 @@ export function judge(baseline: Counts, now: Counts): Verdict {
     else if (percent(before, count) > TOLERANCE) higher.push(name);
     else if (percent(before, count) < -TOLERANCE) lower.push(name);
   }
-  const head = ["Scenario", "Table", "Now", "Change"];
+  const head = ["Scenario", "Baseline", "Now", "Change"];
   const table = `Instructions per request, compared with ${BASELINE_FILE}:\n\n${markdownTable(head, rows)}`;
   const different = differences(baseline, now);
   if (different.length > 0) {
-    const note = `the changes are not checked, because the table has ${different.join(", and ")}`;
+    const note = `the changes are not checked, because the baseline has ${different.join(", and ")}`;
     return { table, notes: [note], regressions: [] };
   }
   const notes: string[] = [];
-  if (lower.length > 0) notes.push(`more than ${TOLERANCE} % fewer instructions: ${lower.join(", ")}. ${RENEW}`);
-  if (missing.length > 0) notes.push(`not in the table: ${missing.join(", ")}. ${RENEW}`);
+  if (lower.length > 0) notes.push(`more than ${TOLERANCE} % fewer instructions: ${lower.join(", ")}. ${UPDATE_HINT}`);
+  if (missing.length > 0) notes.push(`not in the baseline: ${missing.join(", ")}. ${UPDATE_HINT}`);
   return { table, notes, regressions: higher };
 }
 
-/** The result has the scenarios in `names`, in that order. Old counts only stay if their conditions are the same. */
-export function renew(baseline: Counts, now: Counts, names: string[]): Counts {
-  const kept = differences(baseline, now).length === 0 ? baseline.scenarios : {};
+/** Builds a new baseline with the scenarios in `names`, in that order. Old counts are retained only if the conditions match. */
+export function updateBaseline(baseline: Counts, now: Counts, names: string[]): Counts {
+  const previous = differences(baseline, now).length === 0 ? baseline.scenarios : {};
   const scenarios: Counts["scenarios"] = {};
   for (const name of names) {
-    const count = now.scenarios[name] ?? kept[name];
+    const count = now.scenarios[name] ?? previous[name];
     if (count !== undefined) scenarios[name] = Math.round(count);
   }
   return { ...now, scenarios };

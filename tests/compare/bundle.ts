@@ -1,4 +1,4 @@
-// Bundles a function of the folder `workers` with its packages. DGate and workerd run the same bundle.
+// Bundles a benchmark function from `workers/` with its npm packages. DGate and workerd run the same bundle.
 
 import { spawnSync } from "node:child_process";
 import { resolve } from "node:path";
@@ -14,7 +14,7 @@ const OPTIONS = [
   "--conditions=workerd,worker",
   "--keep-names",
   "--log-level=error",
-  // The paths in tsconfig.json lead to the types of the packages, and not to their code.
+  // Ignore tsconfig.json, because its `paths` resolve to type declarations instead of code.
   "--tsconfig-raw={}",
 ];
 

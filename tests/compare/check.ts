@@ -1,4 +1,4 @@
-// Checks a gateway's response before a run, so that a gateway that does less cannot win.
+// Verifies a gateway's response before a benchmark run, so that all gateways do the same work.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -8,9 +8,9 @@ import http2 from "node:http2";
 import https from "node:https";
 import { text } from "node:stream/consumers";
 import { setTimeout } from "node:timers/promises";
+import { type Fixture, KEY_EXCHANGE } from "./fixture.ts";
 import { isRunning, type Program } from "./processes.ts";
 import type { Scenario } from "./scenarios.ts";
-import { KEY_EXCHANGE, type Site } from "./site.ts";
 
 const START_TIMEOUT = 60_000;
 const ROUTES_TIMEOUT = 10_000;
@@ -21,17 +21,22 @@ interface Response {
   body: string;
 }
 
-export function tlsOptions(site: Site) {
-  return { ca: readFileSync(site.cert), ecdhCurve: KEY_EXCHANGE };
+export function tlsOptions(fixture: Fixture) {
+  return { ca: readFileSync(fixture.cert), ecdhCurve: KEY_EXCHANGE };
 }
 
 /** Without an agent, the request has its own connection, and resumes no TLS session. */
-export async function sendHttp1(origin: string, site: Site, scenario: Scenario, agent?: http.Agent): Promise<Response> {
+export async function sendHttp1(
+  origin: string,
+  fixture: Fixture,
+  scenario: Scenario,
+  agent?: http.Agent,
+): Promise<Response> {
   const { paths, body, headers, tls } = scenario;
   const signal = AbortSignal.timeout(START_TIMEOUT);
   const options = { method: body ? "POST" : "GET", headers, signal, agent: agent ?? false };
   const url = origin + paths[0];
-  const request = tls ? https.request(url, { ...options, ...tlsOptions(site) }) : http.request(url, options);
+  const request = tls ? https.request(url, { ...options, ...tlsOptions(fixture) }) : http.request(url, options);
   const [response] = await once(request.end(body), "response");
   return { status: response.statusCode, headers: response.headers, body: await text(response) };
 }
@@ -51,12 +56,12 @@ export async function sendHttp2(session: http2.ClientHttp2Session, scenario: Sce
   return { status: headers[":status"], headers: { ...headers, ...trailers }, body: received };
 }
 
-async function send(origin: string, site: Site, scenario: Scenario): Promise<Response> {
-  if (!scenario.h2) return sendHttp1(origin, site, scenario);
-  const session = http2.connect(origin, tlsOptions(site));
+async function send(origin: string, fixture: Fixture, scenario: Scenario): Promise<Response> {
+  if (!scenario.h2) return sendHttp1(origin, fixture, scenario);
+  const session = http2.connect(origin, tlsOptions(fixture));
   try {
     await once(session, "connect", { signal: AbortSignal.timeout(START_TIMEOUT) });
-    // The stream reports the errors of the session too.
+    // Session errors are also reported on the stream.
     session.on("error", () => {});
     return await sendHttp2(session, scenario);
   } finally {
@@ -64,14 +69,14 @@ async function send(origin: string, site: Site, scenario: Scenario): Promise<Res
   }
 }
 
-/** Waits until the server accepts connections, and throws unless its first response is right. */
-export async function check(server: Program, origin: string, site: Site, scenario: Scenario): Promise<void> {
+/** Waits until the server accepts connections, and then verifies its first response. */
+export async function check(server: Program, origin: string, fixture: Fixture, scenario: Scenario): Promise<void> {
   const end = Date.now() + START_TIMEOUT;
   let response: Response | undefined;
   while (!response) {
     if (!isRunning(server) || Date.now() > end)
       throw new Error(`the server did not start:\n${server.output().slice(-600)}`);
-    response = await send(origin, site, scenario).catch((error) => {
+    response = await send(origin, fixture, scenario).catch((error) => {
       if (error.code !== "ECONNREFUSED") throw error;
       return setTimeout(20, undefined);
     });
@@ -79,7 +84,7 @@ export async function check(server: Program, origin: string, site: Site, scenari
   verify(response, scenario, server.output().slice(-600));
 }
 
-/** Throws unless this is the scenario's response. */
+/** Throws unless the response matches the scenario's expected response. */
 export function verify({ status, headers, body }: Response, scenario: Scenario, serverLog = ""): void {
   assert.equal(status, 200, `the status is ${status}: ${body.slice(0, 200)}\n${serverLog}`);
   const received = typeof scenario.response === "string" ? body : JSON.parse(body);
@@ -89,15 +94,20 @@ export function verify({ status, headers, body }: Response, scenario: Scenario, 
   }
 }
 
-/** Repeats the check, for a server that accepts connections before it has its routes and its certificate. */
-export async function checkPatiently(server: Program, origin: string, site: Site, scenario: Scenario): Promise<void> {
+/** Retries the check, for a server that accepts connections before loading its routes and certificate. */
+export async function checkWithRetries(
+  server: Program,
+  origin: string,
+  fixture: Fixture,
+  scenario: Scenario,
+): Promise<void> {
   const end = Date.now() + ROUTES_TIMEOUT;
   while (Date.now() < end && isRunning(server)) {
     try {
-      return await check(server, origin, site, scenario);
+      return await check(server, origin, fixture, scenario);
     } catch {
       await setTimeout(100);
     }
   }
-  await check(server, origin, site, scenario);
+  await check(server, origin, fixture, scenario);
 }

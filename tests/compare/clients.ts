@@ -7,23 +7,23 @@ import https from "node:https";
 import { setTimeout } from "node:timers/promises";
 import tls from "node:tls";
 import { sendHttp1, sendHttp2, tlsOptions, verify } from "./check.ts";
+import { type Fixture, origin } from "./fixture.ts";
 import { range, type Scenario } from "./scenarios.ts";
-import { origin, type Site } from "./site.ts";
 
 export interface HeldConnection {
   isOpen(): boolean;
   close(): void;
 }
 
-/** Sends one request at a time, and returns their number. Without a rate, each request opens a new connection. */
-export async function sendSequentially(site: Site, scenario: Scenario, seconds: number): Promise<number> {
+/** Sends one request at a time, and returns the request count. Without a rate, each request opens a new connection. */
+export async function sendSequentially(fixture: Fixture, scenario: Scenario, seconds: number): Promise<number> {
   const { rate } = scenario;
   const agent = rate ? new https.Agent({ keepAlive: true }) : undefined;
   const start = performance.now();
   let count = 0;
   try {
     while (performance.now() < start + seconds * 1000) {
-      verify(await sendHttp1(origin(site, scenario), site, scenario, agent), scenario);
+      verify(await sendHttp1(origin(fixture, scenario), fixture, scenario, agent), scenario);
       count += 1;
       if (rate) await setTimeout(Math.max(0, start + (count * 1000) / rate - performance.now()));
     }
@@ -34,17 +34,17 @@ export async function sendSequentially(site: Site, scenario: Scenario, seconds: 
 }
 
 /** Opens a TLS connection, and leaves it idle after the scenario's requests. */
-export async function openIdle(site: Site, scenario: Scenario): Promise<HeldConnection> {
-  const url = origin(site, scenario);
+export async function openIdle(fixture: Fixture, scenario: Scenario): Promise<HeldConnection> {
+  const url = origin(fixture, scenario);
   const requests = range(scenario.requestsPerConnection ?? 1);
   if (scenario.h2) {
     // The streams report the session's errors too.
-    const session = http2.connect(url, tlsOptions(site)).on("error", () => {});
+    const session = http2.connect(url, tlsOptions(fixture)).on("error", () => {});
     for (const _ of requests) verify(await sendHttp2(session, scenario), scenario);
     return { isOpen: () => !session.closed && !session.destroyed, close: () => session.destroy() };
   }
   const agent = new https.Agent({ keepAlive: true, maxSockets: 1 });
-  for (const _ of requests) verify(await sendHttp1(url, site, scenario, agent), scenario);
+  for (const _ of requests) verify(await sendHttp1(url, fixture, scenario, agent), scenario);
   return { isOpen: () => Object.keys(agent.freeSockets).length > 0, close: () => agent.destroy() };
 }
 
@@ -71,15 +71,15 @@ function headerBlock(fields: Record<string, string>): Buffer {
 }
 
 /** Starts HTTP/2 downloads with large windows, and never reads the socket. Node's own HTTP/2 client always reads. */
-export async function openStalled(site: Site, scenario: Scenario): Promise<HeldConnection> {
-  const { hostname, port, pathname } = new URL(origin(site, scenario) + scenario.paths[0]);
-  const socket = tls.connect({ host: hostname, port: Number(port), ALPNProtocols: ["h2"], ...tlsOptions(site) });
+export async function openStalled(fixture: Fixture, scenario: Scenario): Promise<HeldConnection> {
+  const { hostname, port, pathname } = new URL(origin(fixture, scenario) + scenario.paths[0]);
+  const socket = tls.connect({ host: hostname, port: Number(port), ALPNProtocols: ["h2"], ...tlsOptions(fixture) });
   await once(socket, "secureConnect");
   assert.equal(socket.alpnProtocol, "h2");
   socket.on("error", () => {}).write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
   socket.write(frame("SETTINGS", STREAM_WINDOW));
   socket.write(frame("WINDOW_UPDATE", CONNECTION_WINDOW));
-  const request = headerBlock({ ":method": "GET", ":scheme": "https", ":authority": site.tls, ":path": pathname });
+  const request = headerBlock({ ":method": "GET", ":scheme": "https", ":authority": fixture.tls, ":path": pathname });
   for (const n of range(scenario.requestsPerConnection ?? 1)) {
     socket.write(frame("HEADERS", request, 2 * n + 1, END_STREAM_AND_HEADERS));
   }

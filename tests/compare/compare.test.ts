@@ -1,10 +1,10 @@
-// Tests the parsers and the arithmetic, without load.
+// Unit tests for the benchmark's output parsers, statistics and baseline. They generate no load.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type Counts, judge, renew, rustcVersion } from "./baseline.ts";
+import { type Counts, compareToBaseline, rustcVersion, updateBaseline } from "./baseline.ts";
 import { parseH2load, parseWrk } from "./load.ts";
-import { isNoisy, meanToWorkerd, median, type Result, type Row, ratio, tables } from "./report.ts";
+import { isNoisy, median, type Result, type Row, ratio, tables, workerdSummary } from "./report.ts";
 import { parsePeers } from "./scenarios.ts";
 
 const WRK = `Running 1s test @ http://127.0.0.1:40123/hello
@@ -43,7 +43,7 @@ test("no requests, unknown output or another protocol fail the run", () => {
   assert.throws(() => parseH2load(H2LOAD, "h2"), /h2 was not used/);
 });
 
-test("a ratio is the median of the ratios of the rounds", () => {
+test("a ratio is the median of the per-round ratios", () => {
   assert.deepEqual([median([7]), median([10, 2, 9]), median([10, 1, 2, 4])], [7, 9, 3]);
   // The ratio of the medians would be 1.
   assert.equal(ratio([10, 20, 30], [20, 40, 10]), 0.5);
@@ -56,12 +56,13 @@ test("other processes and stolen time make a run noisy, but idle time does not",
 });
 
 test("the tables compare with each peer and with the best one, and count noisy runs", () => {
-  const runs = (...times: number[]): Result[] => times.map((cpu) => ({ figures: { cpu }, noisy: cpu > 40 }));
-  const row = (about: string, results: object) => ({ about, results: new Map(Object.entries(results)) }) as Row;
+  const runs = (...times: number[]): Result[] => times.map((cpu) => ({ metrics: { cpu }, noisy: cpu > 40 }));
+  const row = (description: string, results: object) =>
+    ({ description, results: new Map(Object.entries(results)) }) as Row;
   const rows = [
     row("GET", { DGate: runs(18, 20), nginx: runs(10, 50), HAProxy: runs(20, 25) }),
     row("function", { DGate: runs(12), Lua: runs(10) }),
-    row("start", { DGate: [{ figures: { memory: 1234.56 } }] }),
+    row("start", { DGate: [{ metrics: { memory: 1234.56 } }] }),
   ];
   const expected = `CPU per request, in µs, with DGate's ratio to each peer in parentheses:
 
@@ -79,14 +80,14 @@ Memory (PSS), in MiB:
   assert.equal(tables(rows), expected);
 });
 
-test("the mean of the functions beside workerd is geometric", () => {
+test("the workerd summary uses the geometric mean", () => {
   const row = (times: Record<string, number>) => {
-    const results = Object.entries(times).map(([gateway, cpu]) => [gateway, [{ figures: { cpu } }]] as const);
+    const results = Object.entries(times).map(([gateway, cpu]) => [gateway, [{ metrics: { cpu } }]] as const);
     return { results: new Map(results) } as unknown as Row;
   };
   const rows = [row({ DGate: 5, workerd: 10 }), row({ DGate: 1, Lua: 9 }), row({ DGate: 80, workerd: 10 })];
-  assert.match(meanToWorkerd(rows), /of 2 functions: 2\.00\n$/);
-  assert.equal(meanToWorkerd(rows.slice(1)), "");
+  assert.match(workerdSummary(rows), /of 2 functions: 2\.00\n$/);
+  assert.equal(workerdSummary(rows.slice(1)), "");
 });
 
 test("--peers takes known names in any case, or none", () => {
@@ -99,10 +100,10 @@ const CONDITIONS = { architecture: "x86_64", rustc: "1.95.0", requests: 5000 };
 const OTHER_CONDITIONS = [{ architecture: "aarch64" }, { rustc: "1.96.0" }, { requests: 64 }];
 const counts = (scenarios: Counts["scenarios"], other = {}): Counts => ({ ...CONDITIONS, ...other, scenarios });
 
-test("only more than 3 % more instructions are a regression", () => {
+test("only an increase above 3 % is a regression", () => {
   const baseline = counts({ a: 1000, b: 1000, c: 1000, d: 1000, skipped: 1000 });
-  const { table, notes, regressions } = judge(baseline, counts({ a: 1030, b: 1031, c: 970, d: 969, e: 5 }));
-  const expected = `| Scenario | Table | Now | Change |
+  const { table, notes, regressions } = compareToBaseline(baseline, counts({ a: 1030, b: 1031, c: 970, d: 969, e: 5 }));
+  const expected = `| Scenario | Baseline | Now | Change |
 | --- | --- | --- | --- |
 | a | 1,000 | 1,030 | +3.0 % |
 | b | 1,000 | 1,031 | +3.1 % |
@@ -113,14 +114,14 @@ test("only more than 3 % more instructions are a regression", () => {
   assert.equal(table.split("\n\n")[1], expected);
   assert.deepEqual(regressions, ["b"]);
   assert.deepEqual(notes, [
-    "more than 3 % fewer instructions: d. Renew the table with DGATE_BLESS=1",
-    "not in the table: e. Renew the table with DGATE_BLESS=1",
+    "more than 3 % fewer instructions: d. Update the baseline with DGATE_BLESS=1",
+    "not in the baseline: e. Update the baseline with DGATE_BLESS=1",
   ]);
 });
 
 test("counts under other conditions are shown, but not checked", () => {
   for (const other of OTHER_CONDITIONS) {
-    const { table, notes, regressions } = judge(counts({ a: 1000 }), counts({ a: 2000 }, other));
+    const { table, notes, regressions } = compareToBaseline(counts({ a: 1000 }), counts({ a: 2000 }, other));
     assert.match(table, /\+100\.0 %/);
     assert.match(
       notes.join(),
@@ -130,13 +131,13 @@ test("counts under other conditions are shown, but not checked", () => {
   }
 });
 
-test("a renewed table keeps the other scenarios, unless they are gone or the conditions differ", () => {
+test("a baseline update keeps unmeasured scenarios, unless they were removed or the conditions differ", () => {
   const baseline = counts({ gone: 1, b: 2, c: 3 });
   const names = ["a", "b", "c"];
-  const { scenarios } = renew(baseline, counts({ c: 30.4, a: 10 }), names);
+  const { scenarios } = updateBaseline(baseline, counts({ c: 30.4, a: 10 }), names);
   assert.equal(JSON.stringify(scenarios), '{"a":10,"b":2,"c":30}');
   for (const other of OTHER_CONDITIONS) {
-    assert.deepEqual(renew(baseline, counts({ c: 30 }, other), names), counts({ c: 30 }, other));
+    assert.deepEqual(updateBaseline(baseline, counts({ c: 30 }, other), names), counts({ c: 30 }, other));
   }
 });
 

@@ -1,9 +1,9 @@
-// The configuration and the command of DGate.
+// Builds DGate's configuration and command line for a benchmark scenario.
 
 import { bundle } from "./bundle.ts";
+import type { Fixture } from "./fixture.ts";
 import { PLUGINS } from "./plugins.ts";
 import { API_KEY, APP_ORIGIN, type Fn, range, routePrefix, type Setup } from "./scenarios.ts";
-import type { Site } from "./site.ts";
 
 const functions = (upstream: string): Record<Fn, string> => ({
   hello: `export const requestHandler = () => Response.json({ message: "hello" });`,
@@ -23,21 +23,21 @@ const functions = (upstream: string): Record<Fn, string> => ({
     }`,
 });
 
-/** The resource with the number `n`, for each kind that a scenario has many of. */
-export const NUMBERED = {
+/** Creates the `n`th resource of each kind, for scenarios with many resources. */
+export const RESOURCE_FACTORIES = {
   route: (n: number) => ({ name: `r${n}`, paths: [`${routePrefix(n)}{id}`], service: "up" }),
   consumer: (n: number) => ({ name: `c${n}`, credentials: [{ key: `the-key-of-the-consumer-${n}` }] }),
 };
 
-function modules(site: Site, { fn, worker, plugins }: Setup, limits?: object): object[] {
+function modules(fixture: Fixture, { fn, worker, plugins }: Setup, limits?: object): object[] {
   if (plugins) return Object.entries(PLUGINS[plugins]).map(([name, source]) => ({ name, source, limits }));
   const permissions = fn === "fetch" || worker === "fanout" ? { net: ["127.0.0.1"] } : undefined;
   if (worker) {
-    const env = { UPSTREAM: `http://${site.upstream}` };
-    return [{ name: "fn", source_file: site.write("worker.js", bundle(worker)), env, permissions, limits }];
+    const env = { UPSTREAM: `http://${fixture.upstream}` };
+    return [{ name: "fn", source_file: fixture.write("worker.js", bundle(worker)), env, permissions, limits }];
   }
   if (!fn) return [];
-  return [{ name: "fn", source: functions(site.upstream)[fn], permissions, limits }];
+  return [{ name: "fn", source: functions(fixture.upstream)[fn], permissions, limits }];
 }
 
 const API_PLUGINS = [
@@ -48,7 +48,9 @@ const API_PLUGINS = [
 ];
 
 function consumers({ apiKey, consumers = 0 }: Setup): object[] {
-  return apiKey ? [{ name: "app", credentials: [{ key: API_KEY }] }] : range(consumers).map(NUMBERED.consumer);
+  return apiKey
+    ? [{ name: "app", credentials: [{ key: API_KEY }] }]
+    : range(consumers).map(RESOURCE_FACTORIES.consumer);
 }
 
 function routes({ fn, worker, routes, cache, files, apiKey, plugins }: Setup): object[] {
@@ -59,30 +61,32 @@ function routes({ fn, worker, routes, cache, files, apiKey, plugins }: Setup): o
   if (files) return [{ name: "files", paths: ["/**"], plugins: [{ name: "files", config: { root: "www" } }] }];
   if (apiKey) return [{ name: "api", paths: ["/**"], service: "up", plugins: API_PLUGINS }];
   if (worker) return [{ name: "fn", paths: ["/**"], modules: ["fn"] }];
-  if (routes) return range(routes).map(NUMBERED.route);
+  if (routes) return range(routes).map(RESOURCE_FACTORIES.route);
   if (fn && fn !== "modify") return [{ name: "fn", paths: ["/fn"], modules: ["fn"] }];
   const caching = cache ? [{ name: "cache", config: { ttl: "1h" } }] : [];
   return [{ name: "all", paths: ["/**"], service: "up", plugins: caching, modules: fn ? ["fn"] : [] }];
 }
 
-/** `limits` are those of the module. */
-export function dgate(binary: string, site: Site, setup: Setup, limits?: object): string[] {
+/** Writes the configuration and returns the command line. `limits` applies to the scenario's modules. */
+export function dgate(binary: string, fixture: Fixture, setup: Setup, limits?: object): string[] {
   const configuration = {
     version: 1,
     log: setup.log ? undefined : { level: "warn", access: false },
     proxy: {
       workers: 1,
-      listen: [setup.h2 ? site.h2c : site.http],
-      tls: setup.tls ? { listen: [site.tls], cert_file: site.cert, key_file: site.key } : undefined,
+      listen: [setup.h2 ? fixture.h2c : fixture.http],
+      tls: setup.tls ? { listen: [fixture.tls], cert_file: fixture.cert, key_file: fixture.key } : undefined,
     },
-    admin: { listen: site.admin },
+    admin: { listen: fixture.admin },
     resources: {
-      services: [{ name: "up", urls: [setup.h2Upstream ? `h2c://${site.h2Upstream}` : `http://${site.upstream}`] }],
-      modules: modules(site, setup, limits),
+      services: [
+        { name: "up", urls: [setup.h2Upstream ? `h2c://${fixture.h2Upstream}` : `http://${fixture.upstream}`] },
+      ],
+      modules: modules(fixture, setup, limits),
       routes: routes(setup),
       consumers: consumers(setup),
     },
   };
-  // JSON is valid YAML. Most people use YAML, so its parser is part of the memory after the start.
-  return [binary, "serve", "-c", site.write("dgate.yaml", JSON.stringify(configuration, null, 1))];
+  // JSON is valid YAML. Most users write YAML, so the memory measurement must include that parser.
+  return [binary, "serve", "-c", fixture.write("dgate.yaml", JSON.stringify(configuration, null, 1))];
 }

@@ -1,7 +1,7 @@
-// The commands of wrk and h2load, and the parsers of their output.
+// Builds command lines for the load generators wrk and h2load, and parses their output.
 
+import { type Fixture, KEY_EXCHANGE, origin } from "./fixture.ts";
 import type { Scenario } from "./scenarios.ts";
-import { KEY_EXCHANGE, origin, type Site } from "./site.ts";
 
 export const CONNECTIONS = 64;
 
@@ -27,7 +27,7 @@ function succeeded(requests: number, failed: number, output: string): number {
   return requests;
 }
 
-/** wrk counts a redirect as a success. The check before the run excludes those. */
+/** wrk counts redirects as successes, but the response check before the run rules them out. */
 export function parseWrk(output: string): number {
   const errors = output.match(/^ *(Socket errors|Non-2xx or 3xx responses):/gm)?.length ?? 0;
   return succeeded(Number(output.match(/(\d+) requests in /)?.[1]), errors, output);
@@ -41,7 +41,7 @@ export function parseH2load(output: string, protocol: string): number {
   return requests;
 }
 
-/** A script with `request` slows wrk down, so only several paths get one. */
+/** A `request` callback slows wrk down, so it is used only for scenarios with several paths. */
 function wrkScript({ body, paths }: Scenario): string | undefined {
   if (body) return `wrk.method = "POST"\nwrk.body = [==[${body}]==]`;
   if (paths.length === 1) return undefined;
@@ -55,11 +55,11 @@ function headerOptions({ headers = {} }: Scenario): string[] {
   return Object.entries(headers).flatMap(([name, value]) => ["-H", `${name}: ${value}`]);
 }
 
-function h2load(site: Site, scenario: Scenario, length: string): Load {
+function h2load(fixture: Fixture, scenario: Scenario, length: string): Load {
   const { h2, tls, body, paths, connections = CONNECTIONS } = scenario;
   const clients = h2 ? ["-c8", "-m16"] : ["--h1", `-c${connections}`];
-  const post = body ? ["-d", site.write("body", body)] : [];
-  const urls = paths.map((path) => origin(site, scenario) + path);
+  const post = body ? ["-d", fixture.write("body", body)] : [];
+  const urls = paths.map((path) => origin(fixture, scenario) + path);
   return {
     command: [
       "h2load",
@@ -75,17 +75,20 @@ function h2load(site: Site, scenario: Scenario, length: string): Load {
   };
 }
 
-export function forSeconds(site: Site, scenario: Scenario, seconds: number): Load {
-  if (scenario.h2) return h2load(site, scenario, `-D${seconds}`);
+export function forSeconds(fixture: Fixture, scenario: Scenario, seconds: number): Load {
+  if (scenario.h2) return h2load(fixture, scenario, `-D${seconds}`);
   const { connections = CONNECTIONS } = scenario;
   const script = wrkScript(scenario);
   const options = ["-t1", `-c${connections}`, `-d${seconds}s`, "--timeout", "5s", ...headerOptions(scenario)];
-  if (script) options.push("-s", site.write("load.lua", script));
-  const variable = `OPENSSL_CONF=${site.write("openssl.cnf", OPENSSL_CONFIG)}`;
-  return { command: ["env", variable, "wrk", ...options, origin(site, scenario) + scenario.paths[0]], parse: parseWrk };
+  if (script) options.push("-s", fixture.write("load.lua", script));
+  const variable = `OPENSSL_CONF=${fixture.write("openssl.cnf", OPENSSL_CONFIG)}`;
+  return {
+    command: ["env", variable, "wrk", ...options, origin(fixture, scenario) + scenario.paths[0]],
+    parse: parseWrk,
+  };
 }
 
-/** wrk cannot stop after a number of requests. */
-export function forRequests(site: Site, scenario: Scenario, requests: number): Load {
-  return h2load(site, scenario, `-n${requests}`);
+/** Always uses h2load, because wrk cannot stop after a fixed number of requests. */
+export function forRequests(fixture: Fixture, scenario: Scenario, requests: number): Load {
+  return h2load(fixture, scenario, `-n${requests}`);
 }

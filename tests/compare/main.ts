@@ -1,14 +1,22 @@
-// The comparison with other gateways: `just compare --help`, on Linux.
+// Benchmarks DGate against other gateways on Linux. See `just compare --help`.
 
 import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { machine, tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { BASELINE_FILE, type Conditions, type Counts, judge, renew, rustcVersion, TOLERANCE } from "./baseline.ts";
+import {
+  BASELINE_FILE,
+  type Conditions,
+  type Counts,
+  compareToBaseline,
+  rustcVersion,
+  TOLERANCE,
+  updateBaseline,
+} from "./baseline.ts";
 import { measure, type Options } from "./measure.ts";
 import { stopAll } from "./processes.ts";
-import { meanToWorkerd, median, type Row, series, summary, tables } from "./report.ts";
+import { median, type Row, series, summary, tables, workerdSummary } from "./report.ts";
 import {
   type Gateway,
   PEER_NAMES,
@@ -29,36 +37,37 @@ const HELP = `Compare DGate with nginx, HAProxy, Caddy, Traefik, nginx with njs,
 
 Usage: just compare [OPTIONS] [SCENARIO]...
 
-The gateway has one core. The load and the upstream share another. The gateways take turns, and a ratio is the median
-of the ratios of the rounds: below 1, DGate is better than the peer. A run is noisy if something else took more
-than 3 % of the gateway's core. The tables go to stdout. A wrong response or a failed request gives the exit code 1.
+The gateway runs on one core, and the load generator and upstream share another. Gateways run alternately, and each
+ratio is the median of the per-round ratios: below 1, DGate is better. A run is noisy if other work used more than 3 %
+of the gateway's core. Results go to stdout. The exit code is 1 if a response is wrong or a request fails.
 
 Options:
   --rounds N      Runs of each gateway in each scenario [default: 5, or 1 with --instructions]
-  --seconds N     Length of a run, after a warm-up of one second, or five beside workerd [default: 3]
-  --peers LIST    Peers that take part, or none [default: ${PEER_NAMES.join(",")}]
+  --seconds N     Length of a run, after a warm-up of one second, or five in workerd scenarios [default: 3]
+  --peers LIST    Gateways to compare with, or none [default: ${PEER_NAMES.join(",")}]
   --instructions  Count DGate's instructions per request with callgrind, and save profiles in ${TARGET}/compare
   --requests N    Requests that --instructions counts [default: ${DEFAULT_REQUESTS}; slow functions send 1/8 or 1/32 of them]
   -h, --help      Print help
 
-DGATE_BIN names the binary. Without it, the release build is made and measured. CADDY_BIN, TRAEFIK_BIN and WORKERD_BIN
-name these programs if they are not in PATH.
+DGATE_BIN sets the binary to measure. By default, a release binary is built. CADDY_BIN, TRAEFIK_BIN and WORKERD_BIN
+locate those programs if they are not in PATH.
 
 --instructions compares its counts with ${BASELINE_FILE}, which is for the release build. The exit code
-is 1 if a scenario needs more than ${TOLERANCE} % more. With another architecture, rustc or --requests than in the table, the
-changes are only shown. DGATE_BLESS=1 renews the table for the scenarios that ran.
+is 1 if a scenario regresses by more than ${TOLERANCE} %. If the architecture, rustc or --requests differ from the baseline,
+changes are only reported. DGATE_BLESS=1 updates the baseline for the scenarios that ran.
 
 Scenarios [default: all]:
   production          all from ${PRODUCTION.at(0)?.name} to ${PRODUCTION.at(-1)?.name}
-${SCENARIOS.map(({ name, about }) => `  ${name.padEnd(20)}${about}`).join("\n")}`;
+${SCENARIOS.map(({ name, description }) => `  ${name.padEnd(20)}${description}`).join("\n")}`;
 
-function refuse(message: string, hint = "see `just compare --help`"): never {
+function exitWithError(message: string, hint = "see `just compare --help`"): never {
   console.error(`compare: ${message}\nhint: ${hint}`);
   process.exit(2);
 }
 
 function readArguments() {
-  const [text, flag] = [{ type: "string" }, { type: "boolean" }] as const;
+  const text = { type: "string" } as const;
+  const flag = { type: "boolean" } as const;
   const options = {
     rounds: text,
     seconds: text,
@@ -70,19 +79,19 @@ function readArguments() {
   try {
     return parseArgs({ options, allowPositionals: true });
   } catch (error) {
-    refuse((error as Error).message.replace(/\. .*/s, ""));
+    exitWithError((error as Error).message.replace(/\. .*/s, ""));
   }
 }
 
-function positive(name: string, text: string): number {
-  return /^[1-9]\d*$/.test(text) ? Number(text) : refuse(`--${name} must be a positive integer`);
+function parsePositiveInteger(name: string, text: string): number {
+  return /^[1-9]\d*$/.test(text) ? Number(text) : exitWithError(`--${name} must be a positive integer`);
 }
 
 function readPeers(list: string | undefined): Peer[] {
   try {
     return list === undefined ? [...PEER_NAMES] : parsePeers(list);
   } catch (error) {
-    refuse((error as Error).message, `the peers are ${PEER_NAMES.join(", ")}`);
+    exitWithError((error as Error).message, `the peers are ${PEER_NAMES.join(", ")}`);
   }
 }
 
@@ -90,32 +99,35 @@ function readBaseline(): Counts {
   try {
     return JSON.parse(readFileSync(BASELINE_FILE, "utf8"));
   } catch (error) {
-    refuse(`${BASELINE_FILE}: ${(error as Error).message}`, "restore the file with git");
+    exitWithError(`${BASELINE_FILE}: ${(error as Error).message}`, "restore the file with git");
   }
 }
 
 function select(names: string[], instructions: boolean, allowed: Peer[]): Scenario[] {
-  const takesPart = (peer: Peer) => !instructions && allowed.includes(peer);
+  const isEnabled = (peer: Peer) => !instructions && allowed.includes(peer);
   const measurable = SCENARIOS.filter(({ measures }) => !instructions || measures === "request");
-  const possible = measurable.map((scenario) => ({ ...scenario, peers: scenario.peers.filter(takesPart) }));
-  const unknown = (name: string) => refuse(`unknown scenario ${name}${instructions ? " for --instructions" : ""}`);
+  const possible = measurable.map((scenario) => ({ ...scenario, peers: scenario.peers.filter(isEnabled) }));
+  const unknown = (name: string) =>
+    exitWithError(`unknown scenario ${name}${instructions ? " for --instructions" : ""}`);
   const production = PRODUCTION.filter((scenario) => measurable.includes(scenario)).map(({ name }) => name);
   const chosen = names.flatMap((name) => (name === "production" ? production : name));
   return names.length > 0 ? chosen.map((name) => possible.find((it) => it.name === name) ?? unknown(name)) : possible;
 }
 
-/** The build comes after all other checks, because it takes minutes. */
+/** Returns DGATE_BIN, or builds a release binary. Call it after all other checks, because a build takes minutes. */
 function findBinary(): string {
   const named = process.env.DGATE_BIN;
-  if (named) return existsSync(named) ? resolve(named) : refuse(`DGATE_BIN: ${named} does not exist`);
-  // Profiles need the names of functions.
+  if (named) return existsSync(named) ? resolve(named) : exitWithError(`DGATE_BIN: ${named} does not exist`);
+  // Profiles need symbol names.
   const unstripped = ["--config", "profile.release.package.dgate.strip=false"];
   const build = ["build", "--release", "--locked", "-p", "dgate", ...unstripped];
   const { status } = spawnSync("cargo", build, { stdio: "inherit" });
-  return status === 0 ? resolve(TARGET, "release/dgate") : refuse("the build failed", "set DGATE_BIN to a binary");
+  return status === 0
+    ? resolve(TARGET, "release/dgate")
+    : exitWithError("the build failed", "set DGATE_BIN to a binary");
 }
 
-/** Returns nothing if a run has failed. */
+/** Measures a scenario on every gateway. Returns undefined if a run fails. */
 async function compare(scenario: Scenario, rounds: number, options: Options): Promise<Row | undefined> {
   const results: Row["results"] = new Map();
   for (const round of range(rounds)) {
@@ -131,7 +143,7 @@ async function compare(scenario: Scenario, rounds: number, options: Options): Pr
       }
     }
   }
-  return { name: scenario.name, about: scenario.about, results };
+  return { name: scenario.name, description: scenario.description, results };
 }
 
 function counts(rows: Row[], conditions: Conditions): Counts {
@@ -141,20 +153,20 @@ function counts(rows: Row[], conditions: Conditions): Counts {
 
 function bless(baseline: Counts, now: Counts): void {
   const names = SCENARIOS.map(({ name }) => name);
-  const renewed = renew(baseline, now, names);
-  writeFileSync(BASELINE_FILE, `${JSON.stringify(renewed, null, 2)}\n`);
-  process.stdout.write(judge(baseline, now).table);
-  console.error(`compare: renewed ${BASELINE_FILE}`);
-  const removed = Object.keys(baseline.scenarios).filter((name) => !(name in renewed.scenarios));
+  const updated = updateBaseline(baseline, now, names);
+  writeFileSync(BASELINE_FILE, `${JSON.stringify(updated, null, 2)}\n`);
+  process.stdout.write(compareToBaseline(baseline, now).table);
+  console.error(`compare: updated ${BASELINE_FILE}`);
+  const removed = Object.keys(baseline.scenarios).filter((name) => !(name in updated.scenarios));
   if (removed.length > 0) console.error(`compare: removed the outdated counts of ${removed.join(", ")}`);
 }
 
 function enforce(baseline: Counts, now: Counts): void {
-  const { table, notes, regressions } = judge(baseline, now);
+  const { table, notes, regressions } = compareToBaseline(baseline, now);
   process.stdout.write(table);
   for (const note of notes) console.error(`note: ${note}`);
   if (regressions.length === 0) return;
-  console.error(`compare: more than ${TOLERANCE} % more instructions than in the table: ${regressions.join(", ")}`);
+  console.error(`compare: instruction counts regressed by more than ${TOLERANCE} %: ${regressions.join(", ")}`);
   console.error(`hint: the profiles are in ${TARGET}/compare. If the change is intended, run again with DGATE_BLESS=1`);
   process.exitCode = 1;
 }
@@ -166,25 +178,25 @@ if (values.help) {
 }
 const instructions = values.instructions ?? false;
 const scenarios = select(positionals, instructions, readPeers(values.peers));
-const rounds = positive("rounds", values.rounds ?? (instructions ? "1" : "5"));
-const seconds = positive("seconds", values.seconds ?? "3");
-const requests = positive("requests", values.requests ?? String(DEFAULT_REQUESTS));
+const rounds = parsePositiveInteger("rounds", values.rounds ?? (instructions ? "1" : "5"));
+const seconds = parsePositiveInteger("seconds", values.seconds ?? "3");
+const requests = parsePositiveInteger("requests", values.requests ?? String(DEFAULT_REQUESTS));
 const baseline = instructions ? readBaseline() : undefined;
 const isBlessing = instructions && Boolean(process.env.DGATE_BLESS);
 if (isBlessing && requests !== DEFAULT_REQUESTS) {
-  refuse(`the table is for ${DEFAULT_REQUESTS} requests`, "remove --requests or DGATE_BLESS");
+  exitWithError(`the baseline is for ${DEFAULT_REQUESTS} requests`, "remove --requests or DGATE_BLESS");
 }
 const [loadCore, gatewayCore] = process.platform === "linux" ? allowedCores() : [];
-if (loadCore === undefined || gatewayCore === undefined) refuse("the comparison needs Linux and two cores");
+if (loadCore === undefined || gatewayCore === undefined) exitWithError("the comparison needs Linux and two cores");
 const peers = scenarios.flatMap(({ peers }) => peers);
 const missing = missingPrograms(peers, instructions);
 if (missing.length > 0) {
   if (peers.length > 0) missing.push("to run without a peer, name the others, such as `--peers nginx,haproxy`");
-  refuse("programs are missing", missing.join("\nhint: "));
+  exitWithError("programs are missing", missing.join("\nhint: "));
 }
 const binary = findBinary();
 
-// This process must not disturb the gateway.
+// Pin this process to the load generator's core, so that it does not affect the measurement.
 execFileSync("taskset", ["-a", "-c", "-p", String(loadCore), String(process.pid)]);
 const folder = mkdtempSync(join(tmpdir(), "dgate-compare-"));
 process.on("exit", () => {
@@ -202,7 +214,7 @@ for (const scenario of scenarios) {
 }
 process.exitCode = rows.length === scenarios.length ? 0 : 1;
 if (!baseline) {
-  process.stdout.write(tables(rows) + meanToWorkerd(rows));
+  process.stdout.write(tables(rows) + workerdSummary(rows));
 } else if (rows.length > 0) {
   const now = counts(rows, { architecture: machine(), rustc: rustcVersion(readFileSync(binary)), requests });
   if (isBlessing) bless(baseline, now);

@@ -1,46 +1,46 @@
-// One run: it starts the upstream and a gateway, checks the response, measures, and stops both.
+// Performs one benchmark run: starts the upstream and a gateway, verifies the response, takes the measurement, and stops both.
 
 import { copyFileSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
-import { check, checkPatiently } from "./check.ts";
+import { check, checkWithRetries } from "./check.ts";
 import { type HeldConnection, openIdle, openStalled, sendSequentially } from "./clients.ts";
-import { dgate, NUMBERED } from "./dgate.ts";
+import { dgate, RESOURCE_FACTORIES } from "./dgate.ts";
+import { createFixture, type Fixture, origin } from "./fixture.ts";
 import { CONNECTIONS, forRequests, forSeconds, type Load } from "./load.ts";
 import { PEERS, upstream } from "./peers.ts";
 import { type Program, run, start, stopAll } from "./processes.ts";
 import { isNoisy, type Result } from "./report.ts";
 import { type Gateway, GET, hasModule, range, type Scenario } from "./scenarios.ts";
-import { createSite, origin, type Site } from "./site.ts";
 import { coreTime, cpuTime, heapKiB, pssMiB, threadTime, waitForQuiet } from "./usage.ts";
 
 export interface Options {
   binary: string;
   seconds: number;
-  /** With this, callgrind counts the instructions of so many requests, and saves its profiles in the folder. */
+  /** If set, callgrind counts instructions for `requests` requests, and saves its output in the `profiles` directory. */
   callgrind?: { requests: number; profiles: string };
   folder: string;
   loadCore: number;
   gatewayCore: number;
 }
 
-/** So many resources are created at a time, and then deleted, so that their number stays about the same. */
+/** Resources are created and deleted in batches of this size, so that their total stays nearly constant. */
 const BATCH = 20;
-/** Callgrind is about 50 times slower, also for the limits of a module. */
+/** Code runs about 50 times slower under callgrind, so module limits and timeouts must be raised. */
 const CALLGRIND = { limits: { cpu: "20s", wall: "10m" }, timeout: 3600 };
 
-interface Run extends Options {
-  site: Site;
+interface RunContext extends Options {
+  fixture: Fixture;
   scenario: Scenario;
   server: Program;
 }
 
-async function send({ loadCore, site }: Run, load: Load, timeout: number): Promise<number> {
-  return load.parse(await run(load.command, loadCore, site.folder, timeout));
+async function send({ loadCore, fixture }: RunContext, load: Load, timeout: number): Promise<number> {
+  return load.parse(await run(load.command, loadCore, fixture.folder, timeout));
 }
 
-/** Returns the gateway's CPU time during `work`, which returns how many things it has done. */
-async function timed({ server, gatewayCore }: Run, work: () => Promise<number>) {
+/** Measures the gateway's CPU time during `work`, which returns its operation count. */
+async function timed({ server, gatewayCore }: RunContext, work: () => Promise<number>) {
   const now = () => ({ ...cpuTime(server.pid), ...coreTime(gatewayCore), wall: performance.now() * 1000 });
   const before = now();
   const count = await work();
@@ -50,48 +50,52 @@ async function timed({ server, gatewayCore }: Run, work: () => Promise<number>) 
   return { count, total: spent("total"), user: spent("user"), noisy };
 }
 
-async function requests(it: Run): Promise<Result> {
-  const load = (seconds: number) => send(it, forSeconds(it.site, it.scenario, seconds), seconds + 30);
+async function requests(context: RunContext): Promise<Result> {
+  const load = (seconds: number) => send(context, forSeconds(context.fixture, context.scenario, seconds), seconds + 30);
   // V8 needs some seconds to optimize a large program.
-  await load(it.scenario.worker ? 5 : 1);
-  const { count, total, user, noisy } = await timed(it, () => load(it.seconds));
-  return { figures: { cpu: total / count, user: user / count }, noisy };
+  await load(context.scenario.worker ? 5 : 1);
+  const { count, total, user, noisy } = await timed(context, () => load(context.seconds));
+  return { metrics: { cpu: total / count, user: user / count }, noisy };
 }
 
-async function sequential(it: Run): Promise<Result> {
-  const { site, scenario, server } = it;
-  await sendSequentially(site, scenario, 1);
+async function sequential(context: RunContext): Promise<Result> {
+  const { fixture, scenario, server } = context;
+  await sendSequentially(fixture, scenario, 1);
   const before = threadTime(server.pid);
-  const { count, noisy } = await timed(it, () => sendSequentially(site, scenario, it.seconds));
-  return { figures: { cpu: (threadTime(server.pid) - before) / count }, noisy };
+  const { count, noisy } = await timed(context, () => sendSequentially(fixture, scenario, context.seconds));
+  return { metrics: { cpu: (threadTime(server.pid) - before) / count }, noisy };
 }
 
-/** The memory per connection, divided by the number of `downloads` on it. */
-async function held({ site, scenario, server }: Run, open: typeof openIdle, downloads = 1): Promise<Result> {
+/** Measures the memory per open connection, divided by the number of `downloads` on each. */
+async function connectionMemory(
+  { fixture, scenario, server }: RunContext,
+  open: typeof openIdle,
+  downloads = 1,
+): Promise<Result> {
   const connections: HeldConnection[] = [];
-  // Allocators return freed memory with a delay, including the memory of startup.
+  // Wait for the allocator to release the memory that was freed after startup.
   await setTimeout(2000);
   const before = heapKiB(server.pid);
   try {
-    for (const _ of range(scenario.connections ?? CONNECTIONS)) connections.push(await open(site, scenario));
+    for (const _ of range(scenario.connections ?? CONNECTIONS)) connections.push(await open(fixture, scenario));
     await setTimeout(2000);
     if (!connections.every((connection) => connection.isOpen())) throw new Error("a connection ended early");
-    return { figures: { held: (heapKiB(server.pid) - before) / connections.length / downloads } };
+    return { metrics: { held: (heapKiB(server.pid) - before) / connections.length / downloads } };
   } finally {
     for (const connection of connections) connection.close();
   }
 }
 
-async function memory({ server }: Run): Promise<Result> {
+async function memory({ server }: RunContext): Promise<Result> {
   await setTimeout(1000);
-  return { figures: { memory: pssMiB(server.pid) } };
+  return { metrics: { memory: pssMiB(server.pid) } };
 }
 
-async function changes(it: Run, kind: keyof typeof NUMBERED): Promise<Result> {
-  const batch = range(BATCH).map((n) => NUMBERED[kind]((it.scenario[`${kind}s`] ?? 0) + n));
+async function changes(context: RunContext, kind: keyof typeof RESOURCE_FACTORIES): Promise<Result> {
+  const batch = range(BATCH).map((n) => RESOURCE_FACTORIES[kind]((context.scenario[`${kind}s`] ?? 0) + n));
   const callAll = async (method: "PUT" | "DELETE") => {
     for (const resource of batch) {
-      const url = `http://${it.site.admin}/api/v1/${kind}/default/${resource.name}`;
+      const url = `http://${context.fixture.admin}/api/v1/${kind}/default/${resource.name}`;
       const body = method === "PUT" ? JSON.stringify(resource) : undefined;
       const response = await fetch(url, { method, body, signal: AbortSignal.timeout(30_000) });
       const text = await response.text();
@@ -100,72 +104,77 @@ async function changes(it: Run, kind: keyof typeof NUMBERED): Promise<Result> {
     return BATCH;
   };
   let creating = 0;
-  const { count, noisy } = await timed(it, async () => {
+  const { count, noisy } = await timed(context, async () => {
     let created = 0;
-    for (const end = Date.now() + it.seconds * 1000; Date.now() < end; created += BATCH) {
-      creating += (await timed(it, () => callAll("PUT"))).total;
+    for (const end = Date.now() + context.seconds * 1000; Date.now() < end; created += BATCH) {
+      creating += (await timed(context, () => callAll("PUT"))).total;
       await callAll("DELETE");
     }
     return created;
   });
-  return { figures: { change: creating / count / 1000 }, noisy };
+  return { metrics: { change: creating / count / 1000 }, noisy };
 }
 
-/** Subtracts a short load from a long one, so that the new connections and their handshakes do not count. */
-async function instructions(it: Run, usualRequests: number, profiles: string): Promise<Result> {
-  const { site, scenario, server, loadCore } = it;
-  const vgdb = ["vgdb", `--vgdb-prefix=${site.folder}/vgdb`, `--pid=${server.pid}`];
-  if (hasModule(scenario)) await run([...vgdb, "instrumentation", "on"], loadCore, site.folder, 60);
+/** Subtracts a short run from a long one to exclude the cost of connection setup and handshakes. */
+async function instructions(context: RunContext, baseRequests: number, profiles: string): Promise<Result> {
+  const { fixture, scenario, server, loadCore } = context;
+  const vgdb = ["vgdb", `--vgdb-prefix=${fixture.folder}/vgdb`, `--pid=${server.pid}`];
+  if (hasModule(scenario)) await run([...vgdb, "instrumentation", "on"], loadCore, fixture.folder, 60);
   const { connections = CONNECTIONS } = scenario;
-  const requests = Math.ceil((usualRequests * connections) / CONNECTIONS);
+  const requests = Math.ceil((baseRequests * connections) / CONNECTIONS);
   const short = 8 * connections;
   // Each dump writes the next file, and sets the counters to zero. The first load is the warm-up.
   for (const count of [short, short, short + requests]) {
-    await send(it, forRequests(site, scenario, count), CALLGRIND.timeout);
-    await run([...vgdb, "dump"], loadCore, site.folder, 60);
+    await send(context, forRequests(fixture, scenario, count), CALLGRIND.timeout);
+    await run([...vgdb, "dump"], loadCore, fixture.folder, 60);
   }
-  const file = (n: number) => join(site.folder, `callgrind.out.${n}`);
+  const file = (n: number) => join(fixture.folder, `callgrind.out.${n}`);
   const total = (n: number) => Number(readFileSync(file(n), "utf8").match(/^totals: (\d+)/m)?.[1]);
   mkdirSync(profiles, { recursive: true });
   copyFileSync(file(1), join(profiles, `${scenario.name}.start.callgrind`));
   copyFileSync(file(3), join(profiles, `${scenario.name}.callgrind`));
-  return { figures: { instructions: (total(3) - total(2)) / requests } };
+  return { metrics: { instructions: (total(3) - total(2)) / requests } };
 }
 
-const MEASUREMENTS: Record<Scenario["measures"], (it: Run) => Promise<Result>> = {
+const MEASUREMENTS: Record<Scenario["measures"], (context: RunContext) => Promise<Result>> = {
   request: requests,
   sequential,
   memory,
-  idle: (it) => held(it, openIdle),
-  stalled: (it) => held(it, openStalled, it.scenario.requestsPerConnection),
-  route: (it) => changes(it, "route"),
-  consumer: (it) => changes(it, "consumer"),
+  idle: (context) => connectionMemory(context, openIdle),
+  stalled: (context) => connectionMemory(context, openStalled, context.scenario.requestsPerConnection),
+  route: (context) => changes(context, "route"),
+  consumer: (context) => changes(context, "consumer"),
 };
 
-function command(gateway: Gateway, site: Site, scenario: Scenario, { binary, callgrind }: Options): string[] {
-  if (gateway !== "DGate") return PEERS[gateway](site, scenario);
-  if (!callgrind) return dgate(binary, site, scenario);
-  const options = ["-q", "--tool=callgrind", "--callgrind-out-file=callgrind.out", `--vgdb-prefix=${site.folder}/vgdb`];
+function command(gateway: Gateway, fixture: Fixture, scenario: Scenario, { binary, callgrind }: Options): string[] {
+  if (gateway !== "DGate") return PEERS[gateway](fixture, scenario);
+  if (!callgrind) return dgate(binary, fixture, scenario);
+  const options = [
+    "-q",
+    "--tool=callgrind",
+    "--callgrind-out-file=callgrind.out",
+    `--vgdb-prefix=${fixture.folder}/vgdb`,
+  ];
   // On a slow machine, counting would exceed the fixed time limit for loading a module.
   if (hasModule(scenario)) options.push("--instr-atstart=no");
-  return ["valgrind", ...options, ...dgate(binary, site, scenario, CALLGRIND.limits)];
+  return ["valgrind", ...options, ...dgate(binary, fixture, scenario, CALLGRIND.limits)];
 }
 
 export async function measure(gateway: Gateway, scenario: Scenario, options: Options): Promise<Result> {
   const { loadCore, gatewayCore, callgrind } = options;
   const { measures } = scenario;
   if (!callgrind && !["memory", "idle", "stalled"].includes(measures)) await waitForQuiet([loadCore, gatewayCore]);
-  const site = await createSite(options.folder);
+  const fixture = await createFixture(options.folder);
   try {
-    await check(start(upstream(site), loadCore, site.folder), `http://${site.upstream}`, site, GET);
-    const server = start(command(gateway, site, scenario, options), gatewayCore, site.folder);
-    const checkGateway = gateway === "Traefik" ? checkPatiently : check;
-    await checkGateway(server, origin(site, scenario), site, scenario);
-    const it = { ...options, site, scenario, server };
-    if (callgrind) return await instructions(it, callgrind.requests, callgrind.profiles);
-    return await MEASUREMENTS[measures](it);
+    await check(start(upstream(fixture), loadCore, fixture.folder), `http://${fixture.upstream}`, fixture, GET);
+    const server = start(command(gateway, fixture, scenario, options), gatewayCore, fixture.folder);
+    const checkGateway = gateway === "Traefik" ? checkWithRetries : check;
+    await checkGateway(server, origin(fixture, scenario), fixture, scenario);
+    const context = { ...options, fixture, scenario, server };
+    if (callgrind) return await instructions(context, callgrind.requests, callgrind.profiles);
+    return await MEASUREMENTS[measures](context);
   } finally {
     await stopAll();
-    rmSync(site.folder, { recursive: true, force: true, maxRetries: 5 });
+    rmSync(fixture.folder, { recursive: true, force: true, maxRetries: 5 });
   }
 }

@@ -1,10 +1,11 @@
-// The configurations and the commands of the peers and of the upstream. go-peers.ts has Caddy and Traefik.
+// Builds the benchmark configurations and command lines for the upstream and the peers (the gateways that DGate is compared with). Caddy and Traefik are in go-peers.ts.
 //
-// Each has one worker, keeps its connections on both sides, and writes no body to disk.
+// Each peer runs one worker, uses keep-alive connections on both sides, and never buffers bodies on disk.
 
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { bundle } from "./bundle.ts";
+import type { Fixture } from "./fixture.ts";
 import { caddy, traefik } from "./go-peers.ts";
 import {
   API_KEY,
@@ -18,14 +19,13 @@ import {
   routePrefix,
   type Setup,
 } from "./scenarios.ts";
-import type { Site } from "./site.ts";
 import { LUA_MODULES, NJS_MODULES, nginxModule, program } from "./tools.ts";
 
 /** `just` runs in the root of the repository. */
 const FUNCTIONS = resolve("tests/compare/functions");
 const PASS = "proxy_pass http://up;";
 
-function nginx(site: Site, name: string, modules: string[], http: string): string[] {
+function nginx(fixture: Fixture, name: string, modules: string[], http: string): string[] {
   const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
   const configuration = `
     ${modules.map((module) => `load_module ${nginxModule(module)};`).join("\n")}
@@ -39,16 +39,16 @@ function nginx(site: Site, name: string, modules: string[], http: string): strin
       open_file_cache max=16 inactive=600s; open_file_cache_valid 600s;
       ${http}
     }`;
-  return ["nginx", "-p", site.folder, "-e", "stderr", "-c", site.write(`${name}.conf`, configuration)];
+  return ["nginx", "-p", fixture.folder, "-e", "stderr", "-c", fixture.write(`${name}.conf`, configuration)];
 }
 
-export function upstream(site: Site): string[] {
-  site.write("100k.bin", LARGE);
+export function upstream(fixture: Fixture): string[] {
+  fixture.write("100k.bin", LARGE);
   const files = Object.keys(FILES).map((path) => `location = ${path} { root www; add_header X-Trace $request_id; }`);
   const server = `
     server {
-      listen ${site.upstream} backlog=4096;
-      listen ${site.h2Upstream} http2 backlog=4096;
+      listen ${fixture.upstream} backlog=4096;
+      listen ${fixture.h2Upstream} http2 backlog=4096;
       location / { default_type application/json; add_header X-Seen $http_x_req; return 200 '${HELLO}'; }
       location = /consume {
         content_by_lua_block { ngx.req.read_body() ngx.header["Content-Length"] = 2 ngx.print("ok") }
@@ -60,23 +60,23 @@ export function upstream(site: Site): string[] {
       ${files.join("\n")}
       location = /100k.bin { root .; }
     }`;
-  return nginx(site, "upstream", LUA_MODULES, server);
+  return nginx(fixture, "upstream", LUA_MODULES, server);
 }
 
-function nginxGateway(site: Site, modules: string[], locations: string, http = ""): string[] {
+function nginxGateway(fixture: Fixture, modules: string[], locations: string, http = ""): string[] {
   const server = `
-    upstream up { server ${site.upstream}; keepalive 256; keepalive_requests 1000000000; keepalive_timeout 600s; }
-    upstream h2 { server ${site.h2Upstream}; keepalive 256; keepalive_requests 1000000000; keepalive_timeout 600s; }
+    upstream up { server ${fixture.upstream}; keepalive 256; keepalive_requests 1000000000; keepalive_timeout 600s; }
+    upstream h2 { server ${fixture.h2Upstream}; keepalive 256; keepalive_requests 1000000000; keepalive_timeout 600s; }
     proxy_http_version 1.1; proxy_set_header Connection "";
     proxy_buffers 16 16k; proxy_max_temp_file_size 0;
     server {
-      listen ${site.http} backlog=4096;
-      listen ${site.h2c} http2 backlog=4096;
-      listen ${site.tls} ssl http2 backlog=4096;
-      ssl_certificate ${site.cert}; ssl_certificate_key ${site.key}; ssl_protocols TLSv1.2 TLSv1.3;
+      listen ${fixture.http} backlog=4096;
+      listen ${fixture.h2c} http2 backlog=4096;
+      listen ${fixture.tls} ssl http2 backlog=4096;
+      ssl_certificate ${fixture.cert}; ssl_certificate_key ${fixture.key}; ssl_protocols TLSv1.2 TLSv1.3;
       ${locations}
     }`;
-  return nginx(site, "gateway", modules, http + server);
+  return nginx(fixture, "gateway", modules, http + server);
 }
 
 const NGINX_API_MAPS = `
@@ -97,33 +97,38 @@ function nginxHandler({ files, h2Upstream, apiKey }: Setup): string {
   return apiKey ? NGINX_API_RULES + PASS : PASS;
 }
 
-function plain(site: Site, setup: Setup): string[] {
+function plain(fixture: Fixture, setup: Setup): string[] {
   const paths = setup.routes ? range(setup.routes).map(routePrefix) : ["/"];
   const locations = paths.map((path) => `location ${path} { ${nginxHandler(setup)} }`);
   // DGate writes its log in batches too.
   const log = setup.log ? "access_log access.log combined buffer=64k flush=1s;" : "";
-  return nginxGateway(site, [], log + locations.join("\n"), setup.apiKey ? NGINX_API_MAPS : "");
+  return nginxGateway(fixture, [], log + locations.join("\n"), setup.apiKey ? NGINX_API_MAPS : "");
 }
 
-/** `modify` has the directives around a proxied request, and `respond` those of the other functions. */
+/** `modify` contains the directives that modify a proxied request, and `respond` the directives for functions that generate a response. */
 function functionLocations(fn: Fn | undefined, modify: string, respond: string): string {
   if (fn === "modify") return `location / { ${modify} ${PASS} }`;
   return `location /fn { ${respond} } ${fn === "fetch" ? `location = /hello { internal; ${PASS} }` : ""}`;
 }
 
-function njs(site: Site, { fn }: Setup): string[] {
+function njs(fixture: Fixture, { fn }: Setup): string[] {
   // A location with its own proxy_set_header inherits none, so it repeats Connection.
   const modify = `proxy_set_header X-Req $x_req; proxy_set_header Connection ""; js_header_filter fn.response;`;
   const http = `js_path "${FUNCTIONS}"; js_import fn from fn.js; js_set $x_req fn.request;`;
-  return nginxGateway(site, NJS_MODULES, functionLocations(fn, modify, `js_content fn.${fn};`), http);
+  return nginxGateway(fixture, NJS_MODULES, functionLocations(fn, modify, `js_content fn.${fn};`), http);
 }
 
-function lua(site: Site, { fn, plugins }: Setup): string[] {
+function lua(fixture: Fixture, { fn, plugins }: Setup): string[] {
   const file = plugins === "chain" ? "plugins" : "fn";
   const call = (phase: string, name?: string) => `${phase}_by_lua_block { require("${file}").${name}() }`;
   const modify = `${call("rewrite", "request")} ${call("header_filter", "response")}`;
   const http = `lua_package_path "${FUNCTIONS}/?.lua;;"; lua_shared_dict cache 1m;`;
-  return nginxGateway(site, LUA_MODULES, functionLocations(plugins ? "modify" : fn, modify, call("content", fn)), http);
+  return nginxGateway(
+    fixture,
+    LUA_MODULES,
+    functionLocations(plugins ? "modify" : fn, modify, call("content", fn)),
+    http,
+  );
 }
 
 const HAPROXY_API_RULES = `
@@ -139,11 +144,11 @@ const HAPROXY_API_RULES = `
       http-response set-header Access-Control-Allow-Origin %[var(txn.allowed)]
       http-response set-header Vary Origin`;
 
-function haproxy(site: Site, { routes = 0, log, apiKey, h2Upstream }: Setup): string[] {
-  const pem = site.write("haproxy.pem", readFileSync(site.cert, "utf8") + readFileSync(site.key, "utf8"));
+function haproxy(fixture: Fixture, { routes = 0, log, apiKey, h2Upstream }: Setup): string[] {
+  const pem = fixture.write("haproxy.pem", readFileSync(fixture.cert, "utf8") + readFileSync(fixture.key, "utf8"));
   const lines = range(routes).map((n) => `${routePrefix(n)} up\n`);
-  site.write("keys.map", `${API_KEY} app\n`);
-  const map = site.write("routes.map", lines.join(""));
+  fixture.write("keys.map", `${API_KEY} app\n`);
+  const map = fixture.write("routes.map", lines.join(""));
   const configuration = `
     global
       nbthread 1
@@ -156,39 +161,39 @@ function haproxy(site: Site, { routes = 0, log, apiKey, h2Upstream }: Setup): st
       timeout http-keep-alive 600s
       http-reuse always
     frontend gateway
-      bind ${site.http} backlog 4096
-      bind ${site.tls} ssl crt ${pem} alpn h2,http/1.1 backlog 4096
-      bind ${site.h2c} proto h2 backlog 4096
+      bind ${fixture.http} backlog 4096
+      bind ${fixture.tls} ssl crt ${pem} alpn h2,http/1.1 backlog 4096
+      bind ${fixture.h2c} proto h2 backlog 4096
       ${log ? "option httplog\nlog stdout format raw daemon" : ""}
       ${routes ? `use_backend %[path,map_beg(${map},none)]` : "default_backend up"}
     backend up
-      server s1 ${h2Upstream ? `${site.h2Upstream} proto h2` : site.upstream}
+      server s1 ${h2Upstream ? `${fixture.h2Upstream} proto h2` : fixture.upstream}
       ${apiKey ? HAPROXY_API_RULES : ""}
     backend none
       http-request deny deny_status 404\n`;
-  return ["haproxy", "-db", "-f", site.write("haproxy.cfg", configuration)];
+  return ["haproxy", "-db", "-f", fixture.write("haproxy.cfg", configuration)];
 }
 
-function workerd(site: Site, { worker }: Setup): string[] {
+function workerd(fixture: Fixture, { worker }: Setup): string[] {
   if (!worker) throw new Error("workerd only runs the functions in tests/compare/workers");
-  site.write("worker.js", bundle(worker));
+  fixture.write("worker.js", bundle(worker));
   const configuration = `
     using Workerd = import "/workerd/workerd.capnp";
     const config :Workerd.Config = (
-      sockets = [(name = "http", address = "${site.http}", http = (), service = "fn")],
+      sockets = [(name = "http", address = "${fixture.http}", http = (), service = "fn")],
       services = [
         (name = "fn", worker = (
           compatibilityDate = "2025-01-01",
           modules = [(name = "worker.js", esModule = embed "worker.js")],
-          bindings = [(name = "UPSTREAM", text = "http://${site.upstream}")],
+          bindings = [(name = "UPSTREAM", text = "http://${fixture.upstream}")],
         )),
         (name = "internet", network = (allow = ["local"])),
       ],
     );`;
-  return [program("workerd"), "serve", site.write("workerd.capnp", configuration)];
+  return [program("workerd"), "serve", fixture.write("workerd.capnp", configuration)];
 }
 
-export const PEERS: Record<Peer, (site: Site, setup: Setup) => string[]> = {
+export const PEERS: Record<Peer, (fixture: Fixture, setup: Setup) => string[]> = {
   nginx: plain,
   HAProxy: haproxy,
   Caddy: caddy,

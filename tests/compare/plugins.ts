@@ -1,4 +1,4 @@
-// The modules of the scenarios with plugins. functions/plugins.lua has the same logic.
+// Module sources for the plugin benchmark scenarios. functions/plugins.lua implements the same logic for nginx.
 
 /** Module sources by name, in the order of the route's `plugins`. */
 export const PLUGINS = {

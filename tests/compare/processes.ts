@@ -1,11 +1,11 @@
-// Starts programs on one core, and stops them by their pids.
+// Starts benchmark processes pinned to one core, and stops them by process group.
 
 import { spawn } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { PATH } from "./tools.ts";
 
-/** Variables that start with DGATE_ would change the configuration. */
+/** Omits `DGATE_*` variables, because they would override the configuration. */
 const env = { ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DGATE_"))), PATH };
 
 /** Each program leads its own process group, which includes its workers. */
@@ -15,7 +15,7 @@ export interface Program {
   pid: number;
   /** The exit code, or null after a signal. */
   ended: Promise<number | null>;
-  /** What it wrote to stdout and stderr. */
+  /** Returns the combined stdout and stderr. */
   output(): string;
 }
 
@@ -23,7 +23,7 @@ function kill(pid: number): void {
   try {
     process.kill(-pid, "SIGKILL");
   } catch {
-    // The whole group has ended already.
+    // The process group has already exited.
   }
 }
 
@@ -52,7 +52,7 @@ export function start(command: string[], core: number, folder: string): Program 
 
 export const isRunning = (program: Program) => running.has(program.pid);
 
-/** Runs a program to its end, and returns its output. */
+/** Runs a program to completion, and returns its output. */
 export async function run(command: string[], core: number, folder: string, seconds: number): Promise<string> {
   const program = start(command, core, folder);
   const timer = setTimeout(() => kill(program.pid), seconds * 1000);
@@ -62,7 +62,7 @@ export async function run(command: string[], core: number, folder: string, secon
   throw new Error(`${command[0]} ${code === null ? "did not finish" : "failed"}:\n${program.output().slice(-600)}`);
 }
 
-/** Sends the signals before it returns, so it also works while this process exits. */
+/** Kills all started programs. The signals are sent synchronously, so this also works in an exit handler. */
 export function stopAll(): Promise<unknown> {
   for (const pid of running.keys()) kill(pid);
   return Promise.all(running.values());

@@ -1,8 +1,8 @@
-// The arithmetic of the comparison, and its Markdown tables.
+// Aggregates benchmark results and formats them as Markdown tables.
 
 import { type Gateway, PEER_NAMES } from "./scenarios.ts";
 
-const FIGURES = {
+const METRICS = {
   cpu: { title: "CPU per request, in µs", digits: 1 },
   user: { title: "User time per request, in µs", digits: 1 },
   instructions: { title: "Instructions per request", digits: 0 },
@@ -10,18 +10,18 @@ const FIGURES = {
   held: { title: "Memory per connection or download (RssAnon), in KiB", digits: 0 },
   change: { title: "CPU per change, in ms", digits: 2 },
 };
-type Figure = keyof typeof FIGURES;
+type Metric = keyof typeof METRICS;
 
 export interface Result {
-  figures: Partial<Record<Figure, number>>;
-  /** It is missing if other processes cannot change the figures. */
+  metrics: Partial<Record<Metric, number>>;
+  /** Undefined if other processes cannot affect the measurement. */
   noisy?: boolean;
 }
 
-/** The results of one scenario: each gateway has one for each round. */
+/** A scenario's results, with one entry per gateway and round. */
 export interface Row {
   name: string;
-  about: string;
+  description: string;
   results: Map<Gateway, Result[]>;
 }
 
@@ -36,7 +36,7 @@ export function median(values: number[]): number {
   return (at((sorted.length - 1) >> 1) + at(sorted.length >> 1)) / 2;
 }
 
-/** The ratios are taken round by round, so that a slow drift of the machine cancels out. */
+/** Returns the median of the per-round ratios, so that gradual changes in machine speed cancel out. */
 export function ratio(own: number[], peer: number[]): number {
   return median(own.map((value, round) => value / (peer[round] ?? Number.NaN)));
 }
@@ -50,54 +50,54 @@ export function markdownTable(head: string[], body: string[][]): string {
   return lines.map((line) => `| ${line.join(" | ")} |\n`).join("");
 }
 
-/** The gateway's figure in each round. */
-export function series({ results }: Row, gateway: Gateway, figure: Figure): number[] {
-  return results.get(gateway)?.map(({ figures }) => figures[figure] ?? Number.NaN) ?? [];
+/** Returns a gateway's value for the metric in each round. */
+export function series({ results }: Row, gateway: Gateway, metric: Metric): number[] {
+  return results.get(gateway)?.map(({ metrics }) => metrics[metric] ?? Number.NaN) ?? [];
 }
 
-/** The best peer is the one with the lowest median. */
-function cells(row: Row, figure: Figure): Record<string, string> {
-  const { about, results } = row;
-  const values = (gateway: Gateway) => series(row, gateway, figure);
-  const figureOf = (gateway: Gateway) => format(median(values(gateway)), FIGURES[figure].digits);
+/** Formats a row's cells by column name. The best peer is the one with the lowest median. */
+function cells(row: Row, metric: Metric): Record<string, string> {
+  const { description, results } = row;
+  const values = (gateway: Gateway) => series(row, gateway, metric);
+  const formatMedian = (gateway: Gateway) => format(median(values(gateway)), METRICS[metric].digits);
   const ratioTo = (peer: Gateway) => format(ratio(values("DGate"), values(peer)), 2);
   const peers = PEER_NAMES.filter((peer) => results.has(peer));
   const [best] = peers.toSorted((a, b) => median(values(a)) - median(values(b)));
-  const judged = [...results.values()].flat().filter(({ noisy }) => noisy !== undefined);
+  const noiseChecked = [...results.values()].flat().filter(({ noisy }) => noisy !== undefined);
   return {
-    Scenario: about,
-    DGate: figureOf("DGate"),
-    ...Object.fromEntries(peers.map((peer) => [peer, `${figureOf(peer)} (${ratioTo(peer)})`])),
+    Scenario: description,
+    DGate: formatMedian("DGate"),
+    ...Object.fromEntries(peers.map((peer) => [peer, `${formatMedian(peer)} (${ratioTo(peer)})`])),
     ...(best && { "Best peer": best, Ratio: ratioTo(best) }),
-    ...(judged.length > 0 && { "Noisy runs": String(judged.filter(({ noisy }) => noisy).length) }),
+    ...(noiseChecked.length > 0 && { "Noisy runs": String(noiseChecked.filter(({ noisy }) => noisy).length) }),
   };
 }
 
-/** One table for each figure that was measured, without the empty columns. */
+/** Formats one table per measured metric, omitting empty columns. */
 export function tables(rows: Row[]): string {
   const columns = ["Scenario", "DGate", ...PEER_NAMES, "Best peer", "Ratio", "Noisy runs"];
-  const texts = (Object.keys(FIGURES) as Figure[]).flatMap((figure) => {
-    const measured = rows.filter(({ results }) => results.get("DGate")?.[0]?.figures[figure] !== undefined);
-    const body = measured.map((row) => cells(row, figure));
+  const sections = (Object.keys(METRICS) as Metric[]).flatMap((metric) => {
+    const measured = rows.filter(({ results }) => results.get("DGate")?.[0]?.metrics[metric] !== undefined);
+    const body = measured.map((row) => cells(row, metric));
     const head = columns.filter((column) => body.some((row) => column in row));
     const lines = body.map((row) => head.map((column) => row[column] ?? ""));
     const legend = head.includes("Ratio") ? ", with DGate's ratio to each peer in parentheses" : "";
-    return body.length > 0 ? [`${FIGURES[figure].title}${legend}:\n\n${markdownTable(head, lines)}`] : [];
+    return body.length > 0 ? [`${METRICS[metric].title}${legend}:\n\n${markdownTable(head, lines)}`] : [];
   });
-  return texts.join("\n");
+  return sections.join("\n");
 }
 
 /** A line with the geometric mean of the ratios to workerd. It is empty for fewer than two functions. */
-export function meanToWorkerd(rows: Row[]): string {
+export function workerdSummary(rows: Row[]): string {
   const functions = rows.filter(({ results }) => results.has("workerd"));
   if (functions.length < 2) return "";
   const ratios = functions.map((row) => ratio(series(row, "DGate", "cpu"), series(row, "workerd", "cpu")));
-  const mean = ratios.reduce((product, one) => product * one) ** (1 / ratios.length);
+  const mean = ratios.reduce((product, value) => product * value) ** (1 / ratios.length);
   return `\nCPU to workerd, as the geometric mean of ${ratios.length} functions: ${format(mean, 2)}\n`;
 }
 
-/** The line of progress for one run. */
-export function summary({ figures, noisy }: Result): string {
-  const parts = Object.entries(figures).map(([name, n]) => `${name} ${format(n, FIGURES[name as Figure].digits)}`);
+/** Formats the progress message for one run. */
+export function summary({ metrics, noisy }: Result): string {
+  const parts = Object.entries(metrics).map(([name, n]) => `${name} ${format(n, METRICS[name as Metric].digits)}`);
   return parts.join(", ") + (noisy ? ", NOISY" : "");
 }

@@ -1,4 +1,4 @@
-// The inputs of the functions in the folder `workers`.
+// Request payloads and expected responses for the benchmark functions in `workers/`.
 
 import { createHash, createHmac } from "node:crypto";
 import { AUDIENCE, ISSUER, SECRET } from "./workers/issuer.ts";
@@ -20,7 +20,7 @@ function signedToken(claims: object): string {
   return `${content}.${signature}`;
 }
 
-/** Its times are fixed, so that each run sends the same bytes. It expires in 2096. */
+/** A JWT with fixed timestamps, so that each run sends the same bytes. It expires in 2096. */
 export const TOKEN = signedToken({ iss: ISSUER, aud: AUDIENCE, sub: "ann", scope: "orders", iat: 17e8, exp: 40e8 });
 
 const markdownSection = (title: string) => `## ${title}
@@ -57,7 +57,7 @@ upstream. The <a href="https://example.com/manual">manual</a> explains the setti
 
 const TITLES = ["Installation", "Configuration", "Operation", "Upgrades"];
 
-/** About 2 KiB of text, and the HTML that it must become. */
+/** About 2 KiB of Markdown, and the expected HTML. */
 export const ARTICLE = { markdown: TITLES.map(markdownSection).join(""), html: TITLES.map(htmlSection).join("") };
 
 const list = <T>(length: number, item: (n: number) => T) => Array.from({ length }, (_, n) => item(n));
@@ -103,7 +103,7 @@ const episode = (n: number) => `
       <enclosure url="https://example.com/parts/${n}.mp3" length="${1000 * n}" type="audio/mpeg"/>
     </item>`;
 
-/** About 5 KiB of XML, and the JSON that it must become. */
+/** About 5 KiB of XML, and the expected JSON. */
 export const FEED = {
   xml: `<?xml version="1.0"?>\n<rss version="2.0">\n  <channel>${list(18, episode).join("")}\n  </channel>\n</rss>`,
   items: list(18, (n) => ({
@@ -116,7 +116,7 @@ export const FEED = {
 export const USER_AGENT =
   "Mozilla/5.0 (Linux; Android 15; Pixel 9) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/139.0.0.0 Mobile Safari/537.36";
 
-/** It has 12 fields. */
+/** A GraphQL query with 12 fields. */
 export const QUERY = `query Search($city: String!, $guests: Int = 2) {
   hotels(city: $city, first: 10) { id name rooms(guests: $guests) { ...Offer } reviews(first: 3) { text score } }
 }
@@ -126,7 +126,7 @@ const room = (n: number) => ({ number: 100 + n, about: "Bed & breakfast, <5 min 
 const roomRow = (n: number) =>
   `<tr><td>${100 + n}<td>Bed &amp; breakfast, &lt;5 min to the beach<td>${n % 2 === 0 ? "free" : "taken"}`;
 
-/** The data of a page, and the HTML that it must become. */
+/** Template data, and the expected HTML. */
 export const ROOMS = {
   data: JSON.stringify({ hotel: "North", rooms: list(30, room) }),
   html: `<!doctype html><h1>North</h1><table>${list(30, roomRow).join("")}</table>`,

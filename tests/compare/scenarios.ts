@@ -1,4 +1,4 @@
-// What is measured: the requests, the responses that they must get, and the peers that take part.
+// Defines the benchmark scenarios: their requests, expected responses, and peers (the gateways that DGate is compared with).
 
 import { ARTICLE, BOOKINGS, FEED, ORDER, PUSH, QUERY, ROOMS, TOKEN, USER_AGENT } from "./samples.ts";
 
@@ -6,11 +6,11 @@ export const PEER_NAMES = ["nginx", "HAProxy", "Caddy", "Traefik", "njs", "Lua",
 export type Peer = (typeof PEER_NAMES)[number];
 export type Gateway = "DGate" | Peer;
 export type Fn = "hello" | "modify" | "compute" | "fetch";
-/** A function with npm packages, in the folder `workers`. */
+/** A function in `workers/` that uses npm packages. */
 export type Worker =
   "hono" | "jose" | "webhook" | "fanout" | "agent" | "template" | "reshape" | "graphql" | "xml" | "markdown";
 
-/** What a gateway is configured to do. Without fields, it sends every path to the upstream. */
+/** The gateway features that a scenario enables. By default, every path is proxied to the upstream. */
 export interface Setup {
   log?: boolean;
   tls?: boolean;
@@ -31,7 +31,7 @@ export interface Setup {
 
 export interface Scenario extends Setup {
   name: string;
-  about: string;
+  description: string;
   /**
    * - `request`, `sequential`: the CPU time of a request, under full load or one at a time.
    * - `memory`, `idle`, `stalled`: the memory after startup, per idle connection, or per unread download.
@@ -43,17 +43,16 @@ export interface Scenario extends Setup {
   /** For `idle` and `stalled`. */
   requestsPerConnection?: number;
   peers: Peer[];
-  /** The load requests these paths in turn. */
+  /** The load generator cycles through these paths. */
   paths: string[];
   /** The body of a POST. */
   body?: string;
   headers?: Record<string, string>;
   /**
-   * The connections of the load over HTTP/1.1. Slow requests get few, because those in flight at the end of a run take
-   * time, but do not count. `--instructions` reduces its requests in proportion.
+   * The number of HTTP/1.1 connections. Slow scenarios use fewer, because requests that are in flight at the end of a run consume CPU time but are not counted. `--instructions` scales its request count accordingly.
    */
   connections?: number;
-  /** The body of the response: a text, or an object for JSON. */
+  /** The expected response body: a string, or an object for JSON. */
   response: string | object;
   responseHeaders?: Record<string, string>;
 }
@@ -71,7 +70,7 @@ export const FILES = {
 export const API_KEY = "the-key-of-the-comparison";
 export const APP_ORIGIN = "https://app.test";
 
-/** What the function `fanout` keeps of `HELLO`. */
+/** The fields of `HELLO` that the `fanout` function returns. */
 const STATUS = { version: 1, tags: ["a", "b", "c"] };
 
 const JSON_TYPE = { "Content-Type": "application/json" };
@@ -84,29 +83,29 @@ export const routePrefix = (n: number) => `/route/${String(n).padStart(4, "0")}/
 const ITEMS = range(100).map((id) => ({ id, v: (id * 7919) % 1000 }));
 const SORTED = ITEMS.map(({ id, v }) => ({ id, w: v * 2 })).sort((a, b) => a.w - b.w);
 
-function proxy(name: string, about: string, more: Partial<Scenario> = {}): Scenario {
+function proxy(name: string, description: string, overrides: Partial<Scenario> = {}): Scenario {
   const peers: Peer[] = ["nginx", "HAProxy", "Caddy", "Traefik"];
-  return { name, about, measures: "request", peers, paths: ["/hello"], response: HELLO, ...more };
+  return { name, description, measures: "request", peers, paths: ["/hello"], response: HELLO, ...overrides };
 }
 
-function fn(fn: Fn, about: string, more: Partial<Scenario>): Scenario {
-  return proxy(`fn-${fn}`, about, { fn, peers: ["njs", "Lua"], paths: ["/fn"], ...more });
+function fn(fn: Fn, description: string, overrides: Partial<Scenario>): Scenario {
+  return proxy(`fn-${fn}`, description, { fn, peers: ["njs", "Lua"], paths: ["/fn"], ...overrides });
 }
 
-function worker(worker: Worker, about: string, more: Partial<Scenario>): Scenario {
-  return proxy(`fn-${worker}`, about, { worker, peers: ["workerd"], paths: ["/fn"], ...more });
+function worker(worker: Worker, description: string, overrides: Partial<Scenario>): Scenario {
+  return proxy(`fn-${worker}`, description, { worker, peers: ["workerd"], paths: ["/fn"], ...overrides });
 }
 
 function change(measures: "route" | "consumer", among: number): Scenario {
   const setup = measures === "route" ? { routes: among, paths: [`${routePrefix(0)}42`] } : { consumers: among };
-  const about = `a new ${measures} among ${among.toLocaleString("en")}`;
-  return proxy(`new-${measures}-${among}`, about, { measures, peers: [], ...setup });
+  const description = `a new ${measures} among ${among.toLocaleString("en")}`;
+  return proxy(`new-${measures}-${among}`, description, { measures, peers: [], ...setup });
 }
 
 export const GET = proxy("get", "GET of 101 bytes");
 
-function production(name: string, about: string, more: Partial<Scenario>): Scenario {
-  return proxy(name, about, { peers: ["nginx", "HAProxy"], tls: true, ...more });
+function production(name: string, description: string, overrides: Partial<Scenario>): Scenario {
+  return proxy(name, description, { peers: ["nginx", "HAProxy"], tls: true, ...overrides });
 }
 
 const file = (path: keyof typeof FILES) => ({ paths: [path], response: FILES[path] });
@@ -178,7 +177,7 @@ export const SCENARIOS: Scenario[] = [
   proxy("get-logged", "GET with an access log", { log: true, peers: ["nginx", "Caddy", "Traefik"] }),
   proxy("routes", "GET with 1,000 routes", {
     routes: 1000,
-    // These are spread over the table, and include the last route.
+    // The paths are spread over the route table, and include the last route.
     paths: range(100).map((n) => `${routePrefix(999 - ((n * 617) % 1000))}42`),
   }),
   proxy("post-10k", "POST of 10 KiB", {
@@ -270,7 +269,7 @@ export const SCENARIOS: Scenario[] = [
     response: ARTICLE.html,
     connections: 2,
   }),
-  proxy("memory", "memory after the start", { measures: "memory" }),
+  proxy("memory", "memory after startup", { measures: "memory" }),
   proxy("memory-routes", "memory with 5,000 routes", {
     measures: "memory",
     peers: [],

@@ -1,4 +1,4 @@
-// Finds the programs that the comparison needs, and says how to install the missing ones.
+// Locates the external programs that the benchmark needs, and provides installation hints.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, readdirSync } from "node:fs";
@@ -10,7 +10,7 @@ export const PATH = `${process.env.PATH}:/usr/local/sbin:/usr/sbin`;
 export const LUA_MODULES = ["ndk_http_module", "ngx_http_lua_module"];
 export const NJS_MODULES = ["ngx_http_js_module"];
 
-/** The peers whose program a variable can name. */
+/** The peers with an environment variable that overrides the executable's path. */
 const PROGRAMS = {
   Caddy: { name: "caddy", variable: "CADDY_BIN", install: "on Debian, run `apt install caddy`" },
   Traefik: {
@@ -25,7 +25,7 @@ const PROGRAMS = {
   },
 };
 
-/** The path in the peer's variable, or else the name to find in PATH. */
+/** Returns the path from the peer's environment variable, or else the name to look up in PATH. */
 export function program(peer: keyof typeof PROGRAMS): string {
   const { name, variable } = PROGRAMS[peer];
   const path = process.env[variable];
@@ -61,7 +61,7 @@ function missingPackages(peers: Peer[], callgrind: boolean): string[] {
   return Object.entries(satisfied).flatMap(([name, found]) => (found ? [] : [name]));
 }
 
-/** One line for each thing that is missing, with the way to get it. */
+/** Returns installation hints for the missing dependencies. */
 export function missingPrograms(peers: Peer[], callgrind: boolean): string[] {
   const lines: string[] = [];
   const packages = missingPackages(peers, callgrind);

@@ -1,10 +1,10 @@
-// Reads the cores, CPU times and memory from /proc. Times are in µs.
+// Reads CPU affinity, CPU time and memory usage from /proc. Times are in µs.
 
 import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
 import { range } from "./scenarios.ts";
 
-/** /proc counts in hundredths of a second, whatever the tick of the kernel is. */
+/** /proc reports times in hundredths of a second, regardless of the kernel's tick rate. */
 const TICK = 10_000;
 
 const read = (path: string) => readFileSync(`/proc/${path}`, "utf8");
@@ -18,13 +18,13 @@ export function allowedCores(): number[] {
   });
 }
 
-/** A gateway's process and its workers. nginx starts those from its only thread. */
-function family(pid: number): number[] {
+/** Returns the PIDs of a gateway and its workers. nginx forks its workers from the main thread. */
+function processAndChildren(pid: number): number[] {
   return [pid, ...(read(`${pid}/task/${pid}/children`).match(/\d+/g) ?? []).map(Number)];
 }
 
 export function cpuTime(pid: number): { total: number; user: number } {
-  const stats = family(pid).map((member) =>
+  const stats = processAndChildren(pid).map((member) =>
     read(`${member}/stat`)
       .replace(/^.*\) /s, "")
       .split(" "),
@@ -35,21 +35,26 @@ export function cpuTime(pid: number): { total: number; user: number } {
 
 /** Unlike `cpuTime`, this is precise enough for a light load, but it omits threads that have exited. */
 export function threadTime(pid: number): number {
-  const threads = family(pid).flatMap((member) => readdirSync(`/proc/${member}/task`));
+  const threads = processAndChildren(pid).flatMap((member) => readdirSync(`/proc/${member}/task`));
   return sum(threads.map((thread) => Number.parseInt(read(`${thread}/schedstat`), 10))) / 1000;
 }
 
 /** Anonymous memory, which excludes the binary and the kernel's socket buffers. */
 export function heapKiB(pid: number): number {
-  return sum(family(pid).map((member) => Number(read(`${member}/status`).match(/^RssAnon:\s*(\d+)/m)?.[1])));
+  return sum(
+    processAndChildren(pid).map((member) => Number(read(`${member}/status`).match(/^RssAnon:\s*(\d+)/m)?.[1])),
+  );
 }
 
-/** PSS counts a page that several processes share in equal parts. */
+/** The proportional set size, which divides shared pages equally among processes. */
 export function pssMiB(pid: number): number {
-  return sum(family(pid).map((member) => Number(read(`${member}/smaps_rollup`).match(/^Pss:\s*(\d+)/m)?.[1]))) / 1024;
+  return (
+    sum(processAndChildren(pid).map((member) => Number(read(`${member}/smaps_rollup`).match(/^Pss:\s*(\d+)/m)?.[1]))) /
+    1024
+  );
 }
 
-/** The time in which any process used a core, and the time that the hypervisor took from it. */
+/** Returns a core's busy time and steal time. */
 export function coreTime(core: number): { busy: number; stolen: number } {
   const line = read("stat").match(new RegExp(`^cpu${core} (.*)`, "m"))?.[1] ?? "";
   const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0, steal = 0] = line.split(" ").map(Number);

@@ -1,4 +1,4 @@
-// Repeats an action at a steady rate, and counts its results.
+// Repeats a soak test action at a steady rate, and counts successes and failures.
 
 import { setTimeout } from "node:timers/promises";
 
@@ -16,11 +16,11 @@ export interface Outcome {
   lastError?: string;
 }
 
-/** The runs of one activity do not overlap, so a busy machine gets less traffic and not more connections. */
+/** Runs the activity until `signal` aborts. Iterations never overlap, so a busy machine lowers the rate instead of accumulating connections. */
 export async function repeat(activity: Activity, signal: AbortSignal): Promise<Outcome> {
   const outcome: Outcome = { name: activity.name, done: 0, failed: 0 };
   for (let n = 0; !signal.aborted; n++) {
-    const pause = setTimeout(1000 / activity.perSecond);
+    const interval = setTimeout(1000 / activity.perSecond);
     try {
       await activity.run(n);
       outcome.done++;
@@ -28,7 +28,7 @@ export async function repeat(activity: Activity, signal: AbortSignal): Promise<O
       outcome.failed++;
       outcome.lastError = String(error);
     }
-    await pause;
+    await interval;
   }
   return outcome;
 }

@@ -1,4 +1,4 @@
-// What operators and their tools do: changes of resources and documents, reloads and scrapes.
+// The soak test's administrative activities: resource and document changes, reloads and metrics scrapes.
 
 import assert from "node:assert/strict";
 import { setTimeout } from "node:timers/promises";
@@ -7,7 +7,7 @@ import { expectStatus, send } from "./clients.ts";
 import { type Gateway, MODIFIER } from "./gateway.ts";
 import { startUpstream, type Upstream } from "./upstream.ts";
 
-/** The numbers of applications and of documents that exist at a time. */
+/** How many applications and documents exist at a time. */
 const APPLICATIONS = 3;
 const DOCUMENTS = 100;
 
@@ -19,8 +19,8 @@ function applications(gateway: Gateway): Activity["run"] {
     // Every other application has its own namespace, because a namespace is deleted as a whole.
     const namespace = n % 2 ? name : "default";
     const upstream = await startUpstream();
-    const own = { name, namespace };
-    live.push({ ...own, upstream });
+    const identity = { name, namespace };
+    live.push({ ...identity, upstream });
     const key = `the-key-of-the-consumer-${name}`;
     const plugins = [
       "key-auth",
@@ -29,11 +29,11 @@ function applications(gateway: Gateway): Activity["run"] {
     ];
     await gateway.call("POST", "/api/v1/apply", {
       namespaces: n % 2 ? [{ name }] : [],
-      domains: [{ ...own, patterns: [`${name}.test`] }],
-      services: [{ ...own, urls: [upstream.url], health_check: { active: {} }, circuit_breaker: {} }],
-      modules: [{ ...own, source: `${MODIFIER} // ${name}`, limits: { cpu: "5s" } }],
-      consumers: [{ ...own, credentials: [{ key }] }],
-      routes: [{ ...own, paths: [`/${name}/**`], service: name, modules: [name], plugins }],
+      domains: [{ ...identity, patterns: [`${name}.test`] }],
+      services: [{ ...identity, urls: [upstream.url], health_check: { active: {} }, circuit_breaker: {} }],
+      modules: [{ ...identity, source: `${MODIFIER} // ${name}`, limits: { cpu: "5s" } }],
+      consumers: [{ ...identity, credentials: [{ key }] }],
+      routes: [{ ...identity, paths: [`/${name}/**`], service: name, modules: [name], plugins }],
     });
     const options = { headers: { host: `${name}.test`, apikey: key } };
     for (const status of [200, 200, 429]) await expectStatus([status], send(`${gateway.http}/${name}/page`, options));

@@ -1,4 +1,4 @@
-// The traffic: clients that behave well, clients that leave, and requests that fail.
+// The soak test's client traffic: successful requests, early disconnects and failing requests.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -13,12 +13,12 @@ import { API_KEY, type Gateway } from "./gateway.ts";
 
 const TIMEOUT = 30_000;
 const UPLOAD = Buffer.alloc(100_000, "x");
-/** The certificate of the gateway is self-signed. */
+/** The gateway's certificate is self-signed. */
 const TLS = { rejectUnauthorized: false };
 /** A masked text frame. */
 const FRAME = "\x81\x82\0\0\0\0hi";
 
-/** Sends a request and reads its response. Returns the status, or 0 if the response breaks off. */
+/** Sends a request and reads its response. Returns the status, or 0 if the response is truncated. */
 export function send(url: string, options: https.RequestOptions = {}, body?: Buffer): Promise<number> {
   return new Promise((resolve, reject) => {
     const request = (url.startsWith("https") ? https : http).request(url, { ...TLS, ...options }, (response) => {
@@ -38,14 +38,19 @@ export async function expectStatus(statuses: number[], sent: Promise<number>): P
   assert.ok(statuses.includes(status), `status ${status} instead of ${statuses.join(" or ")}`);
 }
 
-/** Writes each text and waits for a reply to it. Then it waits for `linger` ms, and closes or resets the connection. */
-async function leave(url: string, texts: [string, RegExp?][], linger: number, reset: boolean): Promise<void> {
+/** Writes each message and checks its expected reply, if any. Closes or resets the connection after `linger` ms. */
+async function sendAndDisconnect(
+  url: string,
+  messages: [string, RegExp?][],
+  linger: number,
+  reset: boolean,
+): Promise<void> {
   const signal = AbortSignal.timeout(TIMEOUT);
   const socket = connect(Number(new URL(url).port), "127.0.0.1").on("error", () => {});
   try {
     await once(socket, "connect", { signal });
-    for (const [text, reply] of texts) {
-      socket.write(text, "latin1");
+    for (const [message, reply] of messages) {
+      socket.write(message, "latin1");
       if (reply) assert.match(String((await once(socket, "data", { signal }))[0]), reply);
     }
     await setTimeout(linger);
@@ -55,7 +60,7 @@ async function leave(url: string, texts: [string, RegExp?][], linger: number, re
   }
 }
 
-/** Sends some requests on a new HTTP/2 connection, cancels an event stream, and leaves with another one open. */
+/** Sends requests on a new HTTP/2 connection, cancels an event stream, and disconnects while another is open. */
 async function useHttp2(url: string): Promise<void> {
   const signal = AbortSignal.timeout(TIMEOUT);
   const session = http2.connect(url, TLS).on("error", () => {});
@@ -83,27 +88,27 @@ export function clients(gateway: Gateway): Activity[] {
   const failures = ["reset", "broken", "unavailable", "page", "silent", "page"];
   const activity = (name: string, perSecond: number, run: Activity["run"]): Activity => ({ name, perSecond, run });
   const ok = (sent: Promise<number>) => expectStatus([200], sent);
-  const leaving = (name: string, linger: number, ...texts: [string, RegExp?][]) =>
-    activity(name, 2, (n) => leave(gateway.http, texts, linger, n % 2 === 0));
+  const disconnecting = (name: string, linger: number, ...messages: [string, RegExp?][]) =>
+    activity(name, 2, (n) => sendAndDisconnect(gateway.http, messages, linger, n % 2 === 0));
   return [
     activity("HTTP/1", 40, (n) => ok(get(`/plain/${n}`))),
     activity("upload", 2, () => ok(send(`${gateway.http}/plain/upload`, { agent, method: "POST" }, UPLOAD))),
     activity("HTTP/1 with TLS", 2, () => ok(send(`${gateway.https}/plain/page`, { agent: false }))),
     activity("HTTP/2 with TLS", 1, () => useHttp2(gateway.https)),
     activity("event stream", 0.5, () => ok(get("/plain/events"))),
-    leaving("WebSocket", 200, [handshake, /^HTTP\/1.1 101/], [FRAME, /hi$/], [FRAME, /hi$/]),
-    leaving("leaves in the head", 20, ["GET /plain/page HTTP/1.1\r\nHo"]),
-    leaving("leaves in the upload", 50, [`${head("POST /plain/upload", "Content-Length: 9999\r\n")}part`]),
-    leaving("leaves in the response", 20, [head("GET /modified/events"), /^HTTP\/1.1 200/]),
-    leaving("leaves before the response", 50, [head("GET /plain/silent")]),
-    leaving("malformed request", 0, ["GET / HTTP/1.1\r\nno header\r\n\r\n", /^HTTP\/1.1 400/]),
-    activity("failed handshake", 1, () => leave(gateway.https, [["\x16\x03\x01\0\x04none"]], 20, false)),
+    disconnecting("WebSocket", 200, [handshake, /^HTTP\/1.1 101/], [FRAME, /hi$/], [FRAME, /hi$/]),
+    disconnecting("aborts in the headers", 20, ["GET /plain/page HTTP/1.1\r\nHo"]),
+    disconnecting("aborts in the upload", 50, [`${head("POST /plain/upload", "Content-Length: 9999\r\n")}part`]),
+    disconnecting("aborts in the response", 20, [head("GET /modified/events"), /^HTTP\/1.1 200/]),
+    disconnecting("aborts before the response", 50, [head("GET /plain/silent")]),
+    disconnecting("malformed request", 0, ["GET / HTTP/1.1\r\nno header\r\n\r\n", /^HTTP\/1.1 400/]),
+    activity("failed handshake", 1, () => sendAndDisconnect(gateway.https, [["\x16\x03\x01\0\x04none"]], 20, false)),
     activity("no route", 2, (n) => expectStatus([404], get(`/missing-${n}`, { host: `host-${n}.test` }))),
     activity("failing upstream", 6, (n) =>
       expectStatus([0, 200, 502, 503, 504], get(`/failing/${failures[n % failures.length]}`)),
     ),
     activity("cache", 20, (n) => ok(get(`/cached/${n >> 1}`, { "accept-encoding": "gzip" }))),
-    // The table of a rate limit takes hours to fill, so its keys repeat.
+    // Reuse keys, because the rate limiter's table would otherwise keep growing for hours.
     activity("rate-limit", 10, (n) => expectStatus([200, 429], get("/limited/page", { "x-client": `${n % 100}` }))),
     activity("key-auth", 10, (n) =>
       expectStatus([n % 4 ? 200 : 401], get("/private/page", { apikey: n % 4 ? API_KEY : `wrong-${n}` })),
@@ -114,7 +119,7 @@ export function clients(gateway: Gateway): Activity[] {
   ];
 }
 
-/** Fills the cache and the buffers of recent log lines, which the steady traffic can take minutes to do. */
+/** Fills the cache and log buffers in advance, because the steady traffic can take minutes to fill them. */
 export async function fillBuffers(gateway: Gateway): Promise<void> {
   const repeat = async (times: number, path: (n: number) => string) => {
     for (let n = 0; n < times; n++) await expectStatus([200], send(gateway.http + path(n)));

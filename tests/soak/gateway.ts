@@ -66,7 +66,7 @@ export class Gateway {
   http = "";
   https = "";
   admin = "";
-  /** The newest log records of the level `error`. */
+  /** The most recent error log lines. */
   readonly errors: string[] = [];
   readonly process: ChildProcess;
   readonly ready: Promise<void>;
@@ -118,7 +118,7 @@ export class Gateway {
     return `file-${this.#version}`;
   }
 
-  /** Calls the Admin API, and throws if it refuses. */
+  /** Calls the Admin API, and throws on an error status. */
   async call(method: string, path: string, body?: object, headers: Record<string, string> = {}): Promise<string> {
     const response = await fetch(this.admin + path, {
       method,

@@ -1,4 +1,4 @@
-// The measurements, and the rule that decides whether one of them grows.
+// Samples the gateway's resource usage during the soak test, and detects leaks.
 
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -6,9 +6,9 @@ import type { Gateway } from "./gateway.ts";
 
 const MIB = 1 << 20;
 
-export interface Measure {
+export interface UsageMetric {
   name: string;
-  /** The increase that still counts as noise, for a measure that began at `first`. */
+  /** The increase that is tolerated as noise, given the initial value. */
   allowed(first: number): number;
   read(gateway: Gateway): number | Promise<number>;
 }
@@ -24,9 +24,9 @@ function size(path: string): number {
   return readdirSync(path).reduce((sum, name) => sum + size(join(path, name)), 0);
 }
 
-export const MEASURES: Measure[] = [
+export const USAGE_METRICS: UsageMetric[] = [
   {
-    // Pages of the binary are left out, because the kernel drops and loads them as other processes need memory.
+    // Exclude file-backed pages, because the kernel evicts and reloads them under memory pressure.
     name: "memory MiB",
     allowed: (first) => Math.max(2, 0.05 * first),
     read: (gateway) => (status(gateway, "RssAnon") + status(gateway, "VmSwap")) / 1024,
@@ -40,7 +40,7 @@ export const MEASURES: Measure[] = [
     read: (gateway) => size(join(gateway.folder, "storage")) / MIB,
   },
   {
-    // The series of one application, which may or may not exist at the time of a sample.
+    // Allow for one application's time series, which may or may not exist when a sample is taken.
     name: "series",
     allowed: () => 100,
     read: async (gateway) => (await gateway.call("GET", "/metrics")).match(/^[a-z]/gm)?.length ?? 0,
@@ -52,10 +52,10 @@ export function median(values: number[]): number {
 }
 
 /** Compares the medians of the first and the last third of the samples, so that single peaks do not count. */
-export function judge(measure: Measure, samples: number[]) {
+export function checkGrowth(metric: UsageMetric, samples: number[]) {
   const third = Math.ceil(samples.length / 3);
   const first = median(samples.slice(0, third));
   const last = median(samples.slice(-third));
-  const allowed = measure.allowed(first);
+  const allowed = metric.allowed(first);
   return { first, last, allowed, steady: last - first <= allowed };
 }

@@ -1,7 +1,6 @@
 // The soak test: `just soak [MINUTES]`, on Linux.
 //
-// One gateway gets light traffic, changes and reloads. The first third of the time is the warm-up. The test fails if
-// memory, descriptors, threads, storage or series grow after that, or if more than 1 % of an activity fails.
+// Runs one gateway under light traffic, configuration changes and reloads. The first third of the run is a warm-up. The test fails if memory, file descriptors, threads, storage or metric series grow after the warm-up, or if any activity's failure rate exceeds 1 %.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -11,7 +10,7 @@ import { type Outcome, repeat } from "./activity.ts";
 import { changes } from "./changes.ts";
 import { clients, fillBuffers } from "./clients.ts";
 import { Gateway } from "./gateway.ts";
-import { judge, MEASURES, median } from "./growth.ts";
+import { checkGrowth, median, USAGE_METRICS } from "./growth.ts";
 import { startUpstream } from "./upstream.ts";
 
 const ROWS = 30;
@@ -19,23 +18,23 @@ const WARM_UP_ROWS = ROWS / 3;
 const SAMPLES_PER_ROW = 5;
 
 function print(label: string, cells: (string | number)[], note = ""): void {
-  const texts = cells.map((cell) => (typeof cell === "number" ? String(Math.round(cell * 10) / 10) : cell));
-  console.log(`${label.padEnd(28)}${texts.map((text) => text.padStart(13)).join("")}  ${note}`.trimEnd());
+  const columns = cells.map((cell) => (typeof cell === "number" ? String(Math.round(cell * 10) / 10) : cell));
+  console.log(`${label.padEnd(28)}${columns.map((text) => text.padStart(13)).join("")}  ${note}`.trimEnd());
 }
 
-/** Prints the medians of each period, and returns the samples of each measure after the warm-up. */
+/** Prints each period's medians, and returns each metric's samples after the warm-up. */
 async function watch(gateway: Gateway, minutes: number): Promise<number[][]> {
   const start = Date.now();
-  const samples: number[][] = MEASURES.map(() => []);
+  const samples: number[][] = USAGE_METRICS.map(() => []);
   print(
     "minute",
-    MEASURES.map(({ name }) => name),
+    USAGE_METRICS.map(({ name }) => name),
   );
   for (let n = 1; n <= ROWS * SAMPLES_PER_ROW; n++) {
     const row = n / SAMPLES_PER_ROW;
     await setTimeout(Math.max(0, start + (minutes * 60_000 * row) / ROWS - Date.now()));
     if (!gateway.running) throw new Error(`the gateway has ended:\n${gateway.errors.join("\n")}`);
-    for (const [i, measure] of MEASURES.entries()) samples[i]?.push(await measure.read(gateway));
+    for (const [i, metric] of USAGE_METRICS.entries()) samples[i]?.push(await metric.read(gateway));
     if (!Number.isInteger(row)) continue;
     const medians = samples.map((values) => median(values.slice(-SAMPLES_PER_ROW)));
     print(((minutes * row) / ROWS).toFixed(1), medians, row <= WARM_UP_ROWS ? "warm-up" : "");
@@ -49,16 +48,16 @@ function report(outcomes: Outcome[], samples: number[][]): boolean {
   console.log();
   print("activity", ["done", "failed"]);
   for (const { name, done, failed, lastError } of outcomes) {
-    // Without this check, a gateway that refuses everything would pass.
+    // Without this check, a gateway that rejects every request would pass.
     const works = done > 0 && failed <= done / 100;
     print(name, [done, failed], `${works ? "" : "FAILS "}${lastError ?? ""}`);
     passed &&= works;
   }
   console.log();
   print("after the warm-up", ["first third", "last third", "may grow by"]);
-  for (const [i, measure] of MEASURES.entries()) {
-    const { first, last, allowed, steady } = judge(measure, samples[i] ?? []);
-    print(measure.name, [first, last, allowed], steady ? "steady" : "GROWS");
+  for (const [i, metric] of USAGE_METRICS.entries()) {
+    const { first, last, allowed, steady } = checkGrowth(metric, samples[i] ?? []);
+    print(metric.name, [first, last, allowed], steady ? "steady" : "GROWS");
     passed &&= steady;
   }
   return passed;

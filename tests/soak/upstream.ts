@@ -1,4 +1,4 @@
-// The application behind the gateway. The last segment of the path selects its behaviour.
+// The soak test's mock upstream. The last path segment selects its behaviour.
 
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
@@ -39,7 +39,7 @@ function respond(request: IncomingMessage, response: ServerResponse): void {
 
 export async function startUpstream(): Promise<Upstream> {
   const server = createServer({ keepAliveTimeout: 120_000 }, respond);
-  // The gateway passes frames on unchanged, so an echo of the bytes is enough for a WebSocket.
+  // The gateway forwards WebSocket frames unchanged, so echoing the raw bytes is sufficient.
   server.on("upgrade", (_, socket) => {
     socket.on("error", () => socket.destroy());
     socket.write("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");

@@ -1,7 +1,7 @@
-//! Lists the public items of crates, from the JSON of rustdoc: `dgate-api-list JSON_FOLDER LIST_FOLDER CRATE…`.
+//! Lists crates' public items from rustdoc JSON: `dgate-api-list JSON_FOLDER LIST_FOLDER CRATE…`.
 //! `just api` compares the lists with `tests/golden/api`.
 //!
-//! The other crates in the first folder are inner crates. Their items count where one of the named crates exports them.
+//! The other crates in `JSON_FOLDER` are internal. Their items are listed only where one of the named crates re-exports them.
 
 mod merge;
 
@@ -14,11 +14,11 @@ use std::process::ExitCode;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// The auto traits that programs rely on. Only their absence is listed, so losing one adds a line.
-const AUTO: [&str; 5] = ["Send", "Sync", "Unpin", "UnwindSafe", "RefUnwindSafe"];
+/// The auto traits that applications rely on. Only their absence is listed, so losing one adds a line.
+const AUTO_TRAITS: [&str; 5] = ["Send", "Sync", "Unpin", "UnwindSafe", "RefUnwindSafe"];
 
-/// Auto traits and markers that programs cannot name.
-const UNSTABLE: [&str; 3] = ["Freeze", "UnsafeUnpin", "StructuralPartialEq"];
+/// Auto traits and markers that stable Rust cannot name.
+const UNSTABLE_TRAITS: [&str; 3] = ["Freeze", "UnsafeUnpin", "StructuralPartialEq"];
 
 fn main() -> ExitCode {
     let Err(error) = write_lists() else {
@@ -43,7 +43,7 @@ fn write_lists() -> Result<()> {
     Ok(())
 }
 
-/// The public items of one crate, one in a line.
+/// Lists a crate's public items, one per line.
 fn list(folder: &Path, name: &str, public_crates: &[String]) -> Result<String> {
     let mut document = Document::read(&folder.join(name).with_extension("json"))?;
     let inner: Vec<_> = document
@@ -63,12 +63,15 @@ fn list(folder: &Path, name: &str, public_crates: &[String]) -> Result<String> {
     })?;
     require_documentation(&document, api.items())?;
     let mut lines: Vec<_> = api.items().map(ToString::to_string).collect();
-    lines.retain(|line| matters(line));
+    lines.retain(|line| should_list(line));
     lines.dedup();
-    Ok(lines.iter().map(|line| shortened(line) + "\n").collect())
+    Ok(lines
+        .iter()
+        .map(|line| strip_std_paths(line) + "\n")
+        .collect())
 }
 
-/// Inner crates allow `missing_docs`, because most of their `pub` items are only for other inner crates.
+/// Fails if a re-exported item is undocumented. The compiler does not check this: internal crates allow `missing_docs`, because most of their `pub` items are not public API.
 fn require_documentation<'a>(
     document: &Document,
     items: impl Iterator<Item = &'a PublicItem>,
@@ -84,7 +87,7 @@ fn require_documentation<'a>(
     Err(format!("document these items, or hide them with #[doc(hidden)]:\n{items}").into())
 }
 
-fn matters(line: &str) -> bool {
+fn should_list(line: &str) -> bool {
     let Some((head, _)) = line
         .split_once(" for ")
         .filter(|_| line.starts_with("impl"))
@@ -92,12 +95,13 @@ fn matters(line: &str) -> bool {
         return true;
     };
     let name = head.rsplit("::").next().unwrap_or(head);
-    let is_given = AUTO.contains(&name) && !head.contains('!') && !line.contains(" where ");
-    !is_given && !UNSTABLE.contains(&name)
+    let is_implied =
+        AUTO_TRAITS.contains(&name) && !head.contains('!') && !line.contains(" where ");
+    !is_implied && !UNSTABLE_TRAITS.contains(&name)
 }
 
-/// Leaves out the modules of the standard library, which change from one release of Rust to the next.
-fn shortened(line: &str) -> String {
+/// Removes standard library module paths, which change between Rust releases.
+fn strip_std_paths(line: &str) -> String {
     let words = line.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
     let short = |word| {
         if ["core::", "alloc::", "std::"]

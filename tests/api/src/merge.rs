@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
-/// The ids of each added crate get their own range of this size.
-const RANGE: u64 = 1_000_000;
+/// The size of the ID range that is reserved for each added crate.
+const IDS_PER_CRATE: u64 = 1_000_000;
 
-/// The fields whose numbers are ids of items, also within a list or a map.
+/// The JSON fields that contain item IDs, directly or in an array or map.
 const ID_FIELDS: [&str; 8] = [
     "fields",
     "id",
@@ -23,7 +23,7 @@ const ID_FIELDS: [&str; 8] = [
     "variants",
 ];
 
-/// The rustdoc JSON of a crate, and of those that were added to it.
+/// A crate's rustdoc JSON, including any crates that were merged into it.
 pub struct Document {
     json: Value,
     added: u64,
@@ -42,36 +42,36 @@ impl Document {
         Ok(fs::write(path, serde_json::to_vec(&self.json)?)?)
     }
 
-    /// The names of all crates below this one.
+    /// Returns the names of the crate's direct and transitive dependencies.
     pub fn dependencies(&self) -> impl Iterator<Item = String> {
         let crates = entries(&self.json["external_crates"]);
-        crates.filter_map(|(_, one)| one["name"].as_str().map(str::to_owned))
+        crates.filter_map(|(_, dependency)| dependency["name"].as_str().map(str::to_owned))
     }
 
-    /// Adds the items of another crate, with new ids.
+    /// Adds another crate's items under new IDs.
     pub fn add(&mut self, mut other: Self) {
         self.added += 1;
-        let offset = self.added * RANGE;
-        change_ids(&mut other.json["index"], &|id| id + offset);
+        let offset = self.added * IDS_PER_CRATE;
+        remap_ids(&mut other.json["index"], &|id| id + offset);
         for table in ["index", "paths"] {
             for (id, entry) in entries(&other.json[table]) {
-                self.json[table][(number(id) + offset).to_string()] = entry.clone();
+                self.json[table][(parse_id(id) + offset).to_string()] = entry.clone();
             }
         }
     }
 
-    /// Lets each reference to an item of an added crate name that item.
+    /// Resolves cross-crate references to the added items' definitions.
     pub fn link(&mut self) {
-        // Each crate has an id of its own for an item, but all know its path. The crate that defines it has the number 0.
+        // Item IDs differ between crates, so match by path. A `crate_id` of 0 marks the defining crate.
         let name = |entry: &Value| format!("{} {}", entry["kind"], entry["path"]);
         let definitions: HashMap<_, _> = entries(&self.json["paths"])
             .filter(|(_, entry)| entry["crate_id"] == 0)
-            .map(|(id, entry)| (name(entry), number(id)))
+            .map(|(id, entry)| (name(entry), parse_id(id)))
             .collect();
         let links: HashMap<_, _> = entries(&self.json["paths"])
-            .filter_map(|(id, entry)| Some((number(id), *definitions.get(&name(entry))?)))
+            .filter_map(|(id, entry)| Some((parse_id(id), *definitions.get(&name(entry))?)))
             .collect();
-        change_ids(&mut self.json["index"], &|id| {
+        remap_ids(&mut self.json["index"], &|id| {
             *links.get(&id).unwrap_or(&id)
         });
     }
@@ -79,7 +79,7 @@ impl Document {
     /// Whether `missing_docs` would report an item of an added crate.
     pub fn lacks_documentation(&self, id: u32, parent: Option<u32>) -> bool {
         let item = |id: u32| &self.json["index"][id.to_string()];
-        let is_added = u64::from(id) >= RANGE;
+        let is_added = u64::from(id) >= IDS_PER_CRATE;
         let is_impl = item(id)["inner"].get("impl").is_some();
         let implements_trait =
             parent.is_some_and(|parent| !item(parent)["inner"]["impl"]["trait"].is_null());
@@ -97,20 +97,20 @@ fn entries(table: &Value) -> impl Iterator<Item = (&String, &Value)> {
     table.as_object().into_iter().flat_map(Map::iter)
 }
 
-fn number(id: &str) -> u64 {
+fn parse_id(id: &str) -> u64 {
     id.parse().expect("the keys of the tables are ids")
 }
 
-/// Replaces each id below a value.
-fn change_ids(value: &mut Value, change: &dyn Fn(u64) -> u64) {
+/// Recursively replaces every item ID in `value`.
+fn remap_ids(value: &mut Value, change: &dyn Fn(u64) -> u64) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| change_ids(item, change)),
+        Value::Array(items) => items.iter_mut().for_each(|item| remap_ids(item, change)),
         Value::Object(fields) => {
             for (name, field) in fields {
                 if ID_FIELDS.contains(&name.as_str()) {
-                    change_numbers(field, change);
+                    remap_numbers(field, change);
                 }
-                change_ids(field, change);
+                remap_ids(field, change);
             }
         }
         _ => {}
@@ -118,7 +118,7 @@ fn change_ids(value: &mut Value, change: &dyn Fn(u64) -> u64) {
 }
 
 /// Replaces a number, or the numbers directly in a list or a map.
-fn change_numbers(field: &mut Value, change: &dyn Fn(u64) -> u64) {
+fn remap_numbers(field: &mut Value, change: &dyn Fn(u64) -> u64) {
     let replace = |value: &mut Value| {
         if let Some(id) = value.as_u64() {
             *value = change(id).into();

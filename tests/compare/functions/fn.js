@@ -1,4 +1,4 @@
-// The functions of nginx with njs.
+// The benchmark functions for nginx with njs.
 
 function json(r, value) {
   r.headersOut["Content-Type"] = "application/json";
@@ -25,8 +25,8 @@ function compute(r) {
 }
 
 async function fetch(r) {
-  const answer = await r.subrequest("/hello");
-  json(r, Object.assign(JSON.parse(answer.responseText), { merged: true }));
+  const upstreamResponse = await r.subrequest("/hello");
+  json(r, Object.assign(JSON.parse(upstreamResponse.responseText), { merged: true }));
 }
 
 export default { hello, request, response, compute, fetch };

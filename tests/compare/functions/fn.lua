@@ -1,4 +1,4 @@
--- The functions of nginx with Lua.
+-- The benchmark functions for nginx with Lua.
 
 local cjson = require "cjson"
 local M = {}

@@ -1,4 +1,4 @@
-// Tells bots from browsers with isbot, and finds the browser and the device with ua-parser-js.
+// Detects bots with isbot, and identifies the browser and device with ua-parser-js.
 
 import { isbot } from "isbot";
 import { UAParser } from "ua-parser-js";

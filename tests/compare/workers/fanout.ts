@@ -1,4 +1,4 @@
-// Asks three services at once, validates their responses with zod, and merges them.
+// Calls three services concurrently, validates their responses with zod, and merges them.
 
 import * as z from "zod/mini";
 
@@ -7,11 +7,11 @@ const SERVICES = ["users", "orders", "stock"];
 
 export default {
   async fetch(_request: Request, env: { UPSTREAM: string }): Promise<Response> {
-    const ask = async (service: string) => {
+    const fetchStatus = async (service: string) => {
       const response = await fetch(`${env.UPSTREAM}/${service}/status`);
       const { version, tags } = Status.parse(await response.json());
       return [service, { version, tags }];
     };
-    return Response.json(Object.fromEntries(await Promise.all(SERVICES.map(ask))));
+    return Response.json(Object.fromEntries(await Promise.all(SERVICES.map(fetchStatus))));
   },
 };

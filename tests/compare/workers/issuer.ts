@@ -1,4 +1,4 @@
-// What the signatures of the load and their checks in jose.ts and webhook.ts agree on.
+// Signing parameters shared by the sample requests and their verifiers in jose.ts and webhook.ts.
 
 export const SECRET = "a-secret-only-for-the-comparison";
 export const ISSUER = "https://login.example.com";

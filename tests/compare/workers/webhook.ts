@@ -1,4 +1,4 @@
-// Checks the signature of a webhook of GitHub with Octokit, and sums up its commits.
+// Verifies a GitHub webhook's signature with Octokit, and summarizes its commits.
 
 import { verify } from "@octokit/webhooks-methods";
 import { SECRET } from "./issuer.ts";

@@ -1,7 +1,6 @@
 //! Runs one fuzz target of DGate with libFuzzer. `just fuzz` builds and starts it.
 //!
-//! `DGATE_FUZZ` names the target. If `DGATE_FUZZ_DIR` names a folder, the program first writes the target's seeds to
-//! `corpus` in it, and its words to `words`. The arguments are those of libFuzzer.
+//! `DGATE_FUZZ` selects the target. If `DGATE_FUZZ_DIR` is set, the target's seeds are first written to `corpus` in that directory, and its dictionary to `words`. Arguments are passed to libFuzzer.
 
 #![no_main]
 
@@ -37,13 +36,13 @@ static TARGET: LazyLock<FuzzTarget> = LazyLock::new(|| {
 libfuzzer_sys::fuzz_target!(
     init: {
         if let Some(folder) = env::var_os("DGATE_FUZZ_DIR") {
-            write_examples(&TARGET, folder.as_ref()).expect("DGATE_FUZZ_DIR must be writable");
+            write_corpus_and_dictionary(&TARGET, folder.as_ref()).expect("DGATE_FUZZ_DIR must be writable");
         }
     },
     |input: &[u8]| check(input)
 );
 
-fn write_examples(target: &FuzzTarget, folder: &Path) -> io::Result<()> {
+fn write_corpus_and_dictionary(target: &FuzzTarget, folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder.join("corpus"))?;
     for (number, seed) in target.seeds.iter().enumerate() {
         fs::write(folder.join(format!("corpus/seed-{number}")), seed)?;
@@ -57,25 +56,26 @@ fn write_examples(target: &FuzzTarget, folder: &Path) -> io::Result<()> {
 }
 
 fn check(input: &[u8]) {
-    LARGEST.store(0, Relaxed);
+    LARGEST_ALLOCATION.store(0, Relaxed);
     (TARGET.check)(input);
-    // Inputs have a few KiB, so a parser that needs more trusts a length in its input.
-    let largest = LARGEST.load(Relaxed);
+    // Inputs are only a few KiB, so a large allocation means that the parser trusts a length field.
+    let largest = LARGEST_ALLOCATION.load(Relaxed);
     assert!(largest <= 4 << 20, "an allocation of {largest} bytes");
 }
 
 /// The size of the largest allocation for the current input. libFuzzer's own limit needs a sanitizer.
-static LARGEST: AtomicUsize = AtomicUsize::new(0);
+static LARGEST_ALLOCATION: AtomicUsize = AtomicUsize::new(0);
 
-struct Measured;
+/// Wraps the system allocator to record the largest allocation.
+struct TrackingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Measured = Measured;
+static ALLOCATOR: TrackingAllocator = TrackingAllocator;
 
-// SAFETY: all memory comes from the system's allocator and returns to it, with the layouts of the caller.
-unsafe impl GlobalAlloc for Measured {
+// SAFETY: every call is delegated to the system allocator with the caller's layout.
+unsafe impl GlobalAlloc for TrackingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        LARGEST.fetch_max(layout.size(), Relaxed);
+        LARGEST_ALLOCATION.fetch_max(layout.size(), Relaxed);
         unsafe { System.alloc(layout) }
     }
 

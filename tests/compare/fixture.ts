@@ -1,4 +1,4 @@
-// The folder, the ports and the certificate of one run.
+// Creates the fixture for one benchmark run: a temporary directory, free ports and a certificate.
 
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
@@ -10,7 +10,7 @@ import { FILES, range, type Setup } from "./scenarios.ts";
 /** All TLS clients request this group. Some systems prefer P-384, which makes OpenSSL's handshakes several times as expensive. */
 export const KEY_EXCHANGE = "X25519";
 
-export interface Site {
+export interface Fixture {
   folder: string;
   /** Addresses such as `127.0.0.1:40123`. */
   http: string;
@@ -25,7 +25,7 @@ export interface Site {
   write(name: string, text: string): string;
 }
 
-/** All ports are held at once, so that they differ. */
+/** Binds all ports before releasing any, so that they are distinct. */
 async function freeAddresses(count: number): Promise<string[]> {
   const servers = range(count).map(() => createServer().listen(0, "127.0.0.1"));
   await Promise.all(servers.map((server) => once(server, "listening")));
@@ -34,7 +34,7 @@ async function freeAddresses(count: number): Promise<string[]> {
   return addresses;
 }
 
-export async function createSite(parent: string): Promise<Site> {
+export async function createFixture(parent: string): Promise<Fixture> {
   const folder = mkdtempSync(join(parent, "run-"));
   const [http = "", tls = "", h2c = "", admin = "", upstream = "", h2Upstream = ""] = await freeAddresses(6);
   const request = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost
@@ -60,12 +60,12 @@ export async function createSite(parent: string): Promise<Site> {
   };
 }
 
-/** Where the requests of a scenario go. */
-export function address(site: Site, { tls, h2 }: Setup): string {
-  if (tls) return site.tls;
-  return h2 ? site.h2c : site.http;
+/** Returns the listener address for a scenario's protocol. */
+export function address(fixture: Fixture, { tls, h2 }: Setup): string {
+  if (tls) return fixture.tls;
+  return h2 ? fixture.h2c : fixture.http;
 }
 
-export function origin(site: Site, setup: Setup): string {
-  return `${setup.tls ? "https" : "http"}://${address(site, setup)}`;
+export function origin(fixture: Fixture, setup: Setup): string {
+  return `${setup.tls ? "https" : "http"}://${address(fixture, setup)}`;
 }
