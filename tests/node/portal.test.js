@@ -97,6 +97,8 @@ test("a customer reads the reference, creates a key, reaches the quota and revok
   assert.match(await run(block("plan=pro")), /ann +module\/portal-keys/);
   assert.match(await call(key), /^HTTP\S+ 200/);
 
+  const passphrase = "DGATE_BACKUP_PASSPHRASE=passphrase-for-the-portal-test";
+  await run(`${passphrase} dgate backup portal.backup`);
   await follow("API keys");
   await press("Revoke Laptop");
   await page.getByText("Laptop").waitFor({ state: "detached" });
@@ -104,6 +106,10 @@ test("a customer reads the reference, creates a key, reaches the quota and revok
   assert.match(await call(key), /^HTTP\S+ 401/);
   assert.deepEqual(pageErrors, []);
   await page.close();
+
+  await run(`${passphrase} dgate restore --prune portal.backup`);
+  assert.match(await call(key), /^HTTP\S+ 401/);
+  assert.match(await call(secondKey), /^HTTP\S+ 200/);
 
   // Revision 2 precedes the sign-up, the revocation and the suspension.
   await run(`${block("suspended")}dgate rollback 2`);

@@ -28,6 +28,8 @@ export interface Customer {
   plan: string;
   suspended?: boolean;
   keys: ApiKey[];
+  /** How many keys the customer has created, including revoked keys. */
+  keys_created?: number;
 }
 
 interface Config {
@@ -39,6 +41,13 @@ export const customers = collection<Customer>("developer-portal-customers");
 
 /** An index from a key's hash to its customer's ID. */
 export const keyOwners = collection<string>("developer-portal-key-owners");
+
+/**
+ * The customer's ID for each revoked key's hash. `dgate restore` overwrites customers but deletes
+ * no documents, so these records survive it. They never expire, because a restored customer can
+ * list a revoked key indefinitely.
+ */
+export const revokedKeys = collection<string>("developer-portal-revoked-keys");
 
 /** A key has 256 random bits, so it needs neither a salt nor a slow hash. */
 export const hashKey = (key: string) => createHash("sha256").update(key).digest("hex");
@@ -67,7 +76,9 @@ export async function authenticate(ctx: Context<Config>): Promise<Authentication
   const owner = await keyOwners.get(hash);
   const customer = owner && (await customers.get(owner.data));
   const stored = customer?.data.keys.find((candidate) => candidate.hash === hash);
-  if (!customer || !stored) throw unauthorized("the API key is unknown or has been revoked");
+  if (!customer || !stored || (await revokedKeys.get(hash))) {
+    throw unauthorized("the API key is unknown or has been revoked");
+  }
 
   const { plan, suspended } = customer.data;
   if (suspended) {

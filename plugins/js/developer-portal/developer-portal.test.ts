@@ -5,7 +5,7 @@ import { type Customer, customers as customerStore } from "./developer-portal-ke
 
 const CUSTOMERS = "developer-portal-customers";
 const OWNERS = "developer-portal-key-owners";
-const collections = [CUSTOMERS, OWNERS];
+const collections = [CUSTOMERS, OWNERS, "developer-portal-revoked-keys"];
 const headers = { "x-requested-with": "fetch" };
 
 /** The portal's backend, with Ann logged in. */
@@ -50,6 +50,32 @@ test("a key identifies its customer and plan until it is revoked, and other keys
   expect(await revoke(first.id)).toBe(204);
   expect(await call(first.key)).toBe(401);
   expect(await call(second.key)).toBe(200);
+});
+
+test("a revoked key stays revoked after an older backup is restored", async () => {
+  const { call, create, gw, revoke } = portal();
+  const revoked = await create();
+  const active = await create();
+  const backup = await Promise.all(collections.map((name) => gw.collection(name).list()));
+  await revoke(revoked.id);
+  for (const [index, name] of collections.entries()) {
+    for (const { id, data } of backup[index].items) await gw.collection(name).put(id, data);
+  }
+  expect(await call(revoked.key)).toBe(401);
+  expect(await call(active.key)).toBe(200);
+  const { keys } = await (await gw.fetch("/keys")).json();
+  expect(keys.map(({ id }: { id: string }) => id)).toEqual([active.id]);
+});
+
+test("the total key limit blocks new keys until it is reset, but never a revocation", async () => {
+  const { create, patch, post, revoke } = portal();
+  const { id } = await create();
+  await patch({ keys_created: 999 });
+  expect((await post("last")).status).toBe(201);
+  expect(await revoke(id)).toBe(204);
+  expect((await post("another")).status).toBe(409);
+  await patch({ keys_created: 0 });
+  expect((await post("another")).status).toBe(201);
 });
 
 test("a key is neither stored nor shown again, and its hash is not a key", async () => {

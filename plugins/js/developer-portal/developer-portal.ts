@@ -10,10 +10,12 @@
 import { type Context, HttpError } from "dgate";
 import { randomBytes } from "dgate/crypto";
 import type { StateError } from "dgate/state";
-import { type Customer, customers, hashKey, keyOwners } from "./developer-portal-keys";
+import { type Customer, customers, hashKey, keyOwners, revokedKeys } from "./developer-portal-keys";
 
 const INITIAL_PLAN = "free";
 const MAX_KEYS = 5;
+/** Bounds each customer's permanent revocation records. */
+const MAX_KEYS_CREATED = 1000;
 const MAX_NAME_LENGTH = 60;
 /** Lets people and secret scanners recognize a leaked key. */
 const KEY_PREFIX = "key_";
@@ -88,6 +90,10 @@ async function createKey(login: Login, name: string): Promise<Response> {
     if (customer.keys.length >= MAX_KEYS) {
       throw new HttpError(409, { detail: `You can have up to ${MAX_KEYS} keys. Revoke one first.` });
     }
+    customer.keys_created = (customer.keys_created ?? 0) + 1;
+    if (customer.keys_created > MAX_KEYS_CREATED) {
+      throw new HttpError(409, { detail: "You have created too many keys. Contact the API's operator." });
+    }
     customer.keys.push({ id, name, hash, suffix: key.slice(-4), created: new Date().toISOString() });
   });
   await keyOwners.put(hash, login.subject);
@@ -96,13 +102,15 @@ async function createKey(login: Login, name: string): Promise<Response> {
 
 /** A suspended customer can still revoke a leaked key. */
 async function revokeKey(login: Login, id: string): Promise<Response> {
-  const hash = await updateCustomer(login, (customer) => {
-    const revoked = customer.keys.find((key) => key.id === id);
-    if (!revoked) throw new HttpError(404, { detail: "You have no such key." });
-    customer.keys = customer.keys.filter((key) => key !== revoked);
-    return revoked.hash;
-  });
+  const { data } = await loadCustomer(login);
+  const hash = data.keys.find((key) => key.id === id)?.hash;
+  if (!hash) throw new HttpError(404, { detail: "You have no such key." });
+  // This write revokes the key, even if the cleanup below fails.
+  await revokedKeys.put(hash, login.subject);
   await keyOwners.delete(hash);
+  await updateCustomer(login, (customer) => {
+    customer.keys = customer.keys.filter((key) => key.hash !== hash);
+  });
   return new Response(null, { status: 204 });
 }
 
@@ -114,17 +122,20 @@ async function loadCustomer({ subject, issuer, email }: Login): Promise<{ data: 
     const reason = `customer ${subject} has the issuer ${stored.data.issuer}, not ${issuer}`;
     throw new HttpError(403, { detail: "This user ID is registered with another login provider.", reason });
   }
-  return stored;
+  // After a restore, the document can list keys that have since been revoked.
+  const revocations = await Promise.all(stored.data.keys.map(({ hash }) => revokedKeys.get(hash)));
+  const keys = stored.data.keys.filter((_, index) => !revocations[index]);
+  return { data: { ...stored.data, keys }, version: stored.version };
 }
 
 /** Uses optimistic locking, so that concurrent writes cannot exceed a limit or lift a suspension. */
-async function updateCustomer<T>(login: Login, change: (customer: Customer) => T): Promise<T> {
+async function updateCustomer(login: Login, change: (customer: Customer) => void): Promise<void> {
   for (let attempt = 0; attempt < MAX_WRITE_ATTEMPTS; attempt++) {
     const { data, version } = await loadCustomer(login);
-    const result = change(data);
+    change(data);
     try {
       await customers.put(login.subject, data, { if_version: version });
-      return result;
+      return;
     } catch (error) {
       // After any other error, the write may have been applied.
       if ((error as StateError).code !== "conflict") throw error;

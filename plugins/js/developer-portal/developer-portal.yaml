@@ -17,15 +17,21 @@ collections:
         plan: { enum: [free, pro] }
         suspended: { type: boolean }
         keys: { type: array, items: { type: object, required: [id, name, hash] } }
+        keys_created: { type: integer, minimum: 0 }
   - name: developer-portal-key-owners
+  - name: developer-portal-revoked-keys
 
 modules:
   - name: developer-portal
     source_file: developer-portal.ts
-    permissions: { net: [], state: [developer-portal-customers, developer-portal-key-owners] }
+    permissions:
+      net: []
+      state: [developer-portal-customers, developer-portal-key-owners, developer-portal-revoked-keys]
   - name: developer-portal-keys
     source_file: developer-portal-keys.ts
-    permissions: { net: [], state: [developer-portal-customers, developer-portal-key-owners] }
+    permissions:
+      net: []
+      state: [developer-portal-customers, developer-portal-key-owners, developer-portal-revoked-keys]
   - name: developer-portal-site
     assets: { directory: public }
 
