@@ -116,6 +116,7 @@ struct Translation<'a> {
 struct PreflightTarget {
     pattern: String,
     service: String,
+    source_pos: SourcePos,
 }
 
 impl Translation<'_> {
@@ -129,22 +130,26 @@ impl Translation<'_> {
                 .warnings
                 .push(ImportWarning::note(source_pos, text));
         }
-        let mut by_service = BTreeMap::<&str, Vec<&str>>::new();
+        let mut by_service = BTreeMap::<&str, Vec<&PreflightTarget>>::new();
         for (shape, path) in &self.preflight_targets {
             let has_route = ["OPTIONS", "ANY"].into_iter().any(|method| {
                 self.route_lines
                     .contains_key(&(method.to_owned(), shape.clone()))
             });
             if !has_route {
-                by_service
-                    .entry(&path.service)
-                    .or_default()
-                    .push(&path.pattern);
+                by_service.entry(&path.service).or_default().push(path);
             }
         }
-        for (service, paths) in by_service {
+        for (service, targets) in by_service {
+            let name = self
+                .draft
+                .reserve_name(Kind::Route, &names::preflights(service));
+            // Overlays for a 3.3 import refer to the route by its old name.
+            let text = format!("the preflight route is named `{name}` (`preflights` before 3.4)");
+            let warning = ImportWarning::note(&targets[0].source_pos, text);
+            let paths = Vec::from_iter(targets.iter().map(|target| &target.pattern));
             let route = json!({
-                "name": self.draft.reserve_name(Kind::Route, &names::preflights(service)),
+                "name": name,
                 "paths": paths,
                 "methods": ["OPTIONS"],
                 // `Origin` also prevents a conflict with the `preflights` route of a 3.3 import.
@@ -153,7 +158,7 @@ impl Translation<'_> {
             });
             let purpose = "Forwards CORS preflight requests to the upstream.".to_owned();
             self.draft
-                .add_with_origins(Kind::Route, route, Vec::new(), vec![purpose]);
+                .add_with_origins(Kind::Route, route, vec![warning], vec![purpose]);
         }
     }
 
@@ -256,6 +261,7 @@ impl Translation<'_> {
             .or_insert_with(|| PreflightTarget {
                 pattern: template.pattern.clone(),
                 service: route["service"].as_str().unwrap_or_default().to_owned(),
+                source_pos: source_pos.clone(),
             });
         self.routes.push(UnnamedRoute {
             fields: route,
