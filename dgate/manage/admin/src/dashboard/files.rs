@@ -1,5 +1,4 @@
-//! The table of the dashboard's files, which are in the folder `page`. `tests/node/dashboard.test.js` checks that it is
-//! complete.
+//! Embeds the dashboard's static files from the `page` directory. `tests/node/dashboard.test.js` checks that the list is complete.
 
 macro_rules! files {
     ($($name:literal,)*) => { &[$(($name, include_str!(concat!("page/", $name))),)*] };
@@ -8,7 +7,7 @@ macro_rules! files {
 /// The file at `/`.
 pub(super) const PAGE: &str = "index.html";
 
-/// Names with their sources.
+/// The name and contents of each file.
 pub(super) const FILES: &[(&str, &str)] = files![
     "api.ts",
     "application/form.ts",
@@ -30,9 +29,9 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "forms/fields.ts",
     "forms/form.ts",
     "forms/forms.css",
-    "forms/leading.ts",
     "forms/order.ts",
     "forms/plugins.ts",
+    "forms/primary.ts",
     "forms/rows.ts",
     "forms/scalars.ts",
     "forms/schema.ts",
@@ -54,13 +53,13 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "overview/view.ts",
     "overview/welcome.ts",
     "resources/edit.ts",
-    "resources/found.ts",
     "resources/list.ts",
     "resources/routes.ts",
+    "resources/search.ts",
     "resources/view.ts",
     "revisions/changes.ts",
     "revisions/view.ts",
-    "rollouts/figures.ts",
+    "rollouts/stats.ts",
     "rollouts/view.ts",
     "router.ts",
     "state/access.ts",

@@ -1,7 +1,6 @@
-//! Serves the dashboard: its page at `/`, and the [files] of the page below `/dashboard/{build}/`.
+//! Serves the dashboard's HTML page at `/` and its static [files] under `/dashboard/{build}/`.
 //!
-//! `build` is a hash of all sources, so browsers keep the files for good, and an upgrade never mixes old and new ones.
-//! A file is compiled and compressed at its first request. Until then, the dashboard takes neither memory nor time.
+//! `build` is a hash of all sources, so browsers can cache the files indefinitely and never mix versions after an upgrade. Each file is compiled and compressed on first request, so an unused dashboard costs no memory or CPU time.
 
 mod files;
 
@@ -25,12 +24,12 @@ const LOG_TARGET: &str = "dgate::admin::dashboard";
 /// The routes of the dashboard.
 pub(super) const PATHS: [&str; 2] = ["/", "/dashboard/{*file}"];
 
-/// The page runs only its own files, talks only to its own origin, cannot turn text into markup, and cannot be framed.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+/// Restricts the page to its own origin, blocks HTML injection with Trusted Types, and forbids framing.
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 static BUILD: LazyLock<String> = LazyLock::new(|| {
-    // The version stands for the compiler.
+    // Include the crate version, because the TypeScript compiler's output can change between releases.
     let mut hash = Sha256::new_with_prefix(env!("CARGO_PKG_VERSION"));
     for (name, source) in FILES {
         hash.update(name);
@@ -39,7 +38,7 @@ static BUILD: LazyLock<String> = LazyLock::new(|| {
     data_encoding::HEXLOWER.encode(&hash.finalize()[..8])
 });
 
-/// In the order of [`FILES`].
+/// The cache of compiled files, in the order of [`FILES`].
 static PREPARED: [OnceLock<Result<CompiledFile, String>>; FILES.len()] =
     [const { OnceLock::new() }; FILES.len()];
 
@@ -48,7 +47,7 @@ struct CompiledFile {
     gzip: Bytes,
 }
 
-/// Logs where a browser finds the dashboard.
+/// Logs the dashboard's URL.
 pub(super) fn announce(config: &AdminConfig, mut address: SocketAddr) {
     match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
@@ -75,7 +74,7 @@ pub(super) async fn file(path: &str, headers: &HeaderMap) -> ApiResult {
     };
     let Some(index) = FILES.iter().position(|file| Some(file.0) == name) else {
         let detail = "the dashboard of this release has no such file: open its page at `/` again";
-        // During an upgrade of a cluster, another node may have it.
+        // Do not cache the 404, because another node may serve the file during a rolling upgrade.
         let uncached = [(header::CACHE_CONTROL, "no-store")];
         return Ok((uncached, ApiError::not_found(detail)).into_response());
     };
@@ -91,7 +90,7 @@ pub(super) async fn file(path: &str, headers: &HeaderMap) -> ApiResult {
         (header::CONTENT_TYPE, media_type(name)),
         (header::CACHE_CONTROL, cache_control),
         (header::VARY, "accept-encoding"),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CSP),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "same-origin"),
     ];
@@ -102,7 +101,7 @@ pub(super) async fn file(path: &str, headers: &HeaderMap) -> ApiResult {
     Ok((response_headers, coding, prepared.gzip.clone()).into_response())
 }
 
-/// The name in `{build}/{name}`. `None` for another build, and for the page, which browsers must not keep.
+/// Extracts the name from `{build}/{name}`. Returns `None` for another build, and for the HTML page, which browsers must not cache.
 fn asset_name(path: &str) -> Option<&str> {
     let name = path.strip_prefix(BUILD.as_str())?.strip_prefix('/')?;
     if name == PAGE {

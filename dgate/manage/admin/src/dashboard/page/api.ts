@@ -1,4 +1,4 @@
-// The client of the Admin API. It hides two things from the views: a login that expires, and a gateway that restarts.
+// The dashboard's Admin API client. It handles expired logins and gateway restarts transparently for the views.
 
 import { setClock } from "./format.ts";
 
@@ -29,7 +29,7 @@ export class ApiError extends Error {
 export interface Options {
   query?: Query;
   json?: unknown;
-  /** A text, with its media type in `type`. */
+  /** A raw request body, with its media type in `type`. */
   body?: string;
   type?: string;
   headers?: Record<string, string>;
@@ -70,11 +70,11 @@ export const session = {
   grants: [] as Grant[],
   /** The highest role in any namespace. */
   role: "viewer" as Grant["role"],
-  /** The only namespaces that the person sees, or null. */
+  /** The namespaces that the user can read, or null for all namespaces. */
   namespaces: null as string[] | null,
 };
 
-/** Whether the person may write resources of a kind in a namespace, or else in any. The gateway has the last word. */
+/** Whether the user may write this kind in `namespace`, or in any namespace if it is omitted. This only affects the UI, because the gateway enforces permissions. */
 export function mayWrite(kind: string, namespace?: string): boolean {
   const allows = ({ role, namespaces, hosts }: Grant) =>
     (kind === "namespace" ? role === "admin" : role !== "viewer") &&
@@ -82,32 +82,32 @@ export function mayWrite(kind: string, namespace?: string): boolean {
   return session.canWrite && session.grants.some(allows);
 }
 
-/** The namespace that a new resource starts with. */
-export function homeNamespace(): string {
-  const own = session.grants.find(({ role }) => role !== "viewer")?.namespaces?.[0];
-  return own && !mayWrite("route", "default") ? own : "default";
+/** Returns the default namespace for new resources. */
+export function defaultNamespace(): string {
+  const writable = session.grants.find(({ role }) => role !== "viewer")?.namespaces?.[0];
+  return writable && !mayWrite("route", "default") ? writable : "default";
 }
 
-/** What the client needs of the page around the views. */
+/** Callbacks into the application shell, which `main.ts` sets. */
 export const shell = {
-  /** Resolves when the person has logged in. */
+  /** Prompts for credentials, and resolves once the user has logged in. */
   logIn: async (_auth: Auth): Promise<void> => {},
-  /** Shows why the data is not current, or nothing. */
-  trouble: (_text?: string): void => {},
+  /** Shows a banner that explains why the data is stale. Without an argument, hides the banner. */
+  showBanner: (_text?: string): void => {},
   sessionChanged: (): void => {},
 };
 
-/** The address of the Admin API, with the path prefix of a proxy. */
+/** The Admin API's base URL, including any reverse proxy path prefix. */
 export const address = new URL(".", location.href);
 
 // Gateways behind one proxy share an origin, but not their credentials.
-const STORED = `dgate.authorization ${address.pathname}`;
-let authorization = stored((storage) => storage.getItem(STORED));
+const AUTH_STORAGE_KEY = `dgate.authorization ${address.pathname}`;
+let authorization = withStorage((storage) => storage.getItem(AUTH_STORAGE_KEY));
 let loggingIn: Promise<void> | undefined;
 let unreachable = false;
 
-/** Browsers that block cookies throw here. The login then lasts until the page is reloaded. */
-function stored<T>(use: (storage: Storage) => T): T | null {
+/** Accesses `sessionStorage`, which throws in browsers that block cookies. The login then lasts only until the page is reloaded. */
+function withStorage<T>(use: (storage: Storage) => T): T | null {
   try {
     return use(sessionStorage);
   } catch {
@@ -119,10 +119,10 @@ export const path = (...segments: (string | number)[]) => segments.map(encodeURI
 
 export const isAbort = (error: unknown) => error instanceof DOMException && error.name === "AbortError";
 
-/** `?a=1`, without empty values. */
+/** Builds a query string such as `?a=1`, omitting empty values. */
 export function search(query: Query = {}): string {
-  const given = Object.entries(query).filter(([, value]) => value != null && value !== "");
-  return given.length ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+  const entries = Object.entries(query).filter(([, value]) => value != null && value !== "");
+  return entries.length ? `?${new URLSearchParams(entries.map(([name, value]) => [name, String(value)]))}` : "";
 }
 
 export async function request<T>(method: string, path: string, options: Options = {}): Promise<Reply<T>> {
@@ -132,9 +132,9 @@ export async function request<T>(method: string, path: string, options: Options 
       const reply = await send<T>(method, path, options, used);
       if (unreachable) {
         unreachable = false;
-        shell.trouble();
+        shell.showBanner();
         // The gateway may have restarted with other settings.
-        identify().catch(() => {});
+        loadSession().catch(() => {});
       }
       return reply;
     } catch (error) {
@@ -147,11 +147,11 @@ export async function request<T>(method: string, path: string, options: Options 
         await loggingIn;
       } else if (error.code === "unreachable" && method === "GET") {
         unreachable = true;
-        shell.trouble(error.status === 401 ? error.message : "The gateway does not respond. Reconnecting…");
-        await pause(Math.min(250 * 2 ** attempt, 3000), options.signal);
+        shell.showBanner(error.status === 401 ? error.message : "The gateway does not respond. Reconnecting…");
+        await sleepUntilVisible(Math.min(250 * 2 ** attempt, 3000), options.signal);
       } else {
         // A reload of the configuration may have changed the role.
-        if (error.status === 403 && path !== "status") identify().catch(() => {});
+        if (error.status === 403 && path !== "status") loadSession().catch(() => {});
         throw error;
       }
     }
@@ -161,22 +161,22 @@ export async function request<T>(method: string, path: string, options: Options 
 async function send<T>(method: string, path: string, options: Options, credentials: string | null): Promise<Reply<T>> {
   // With this header, a 401 does not open the password prompt of the browser.
   const headers = new Headers({ "x-requested-with": "dgate-dashboard", ...options.headers });
-  // A key has its own header, which leaves `Authorization` to a proxy in front.
+  // API keys use a separate header, so that a reverse proxy can still use `Authorization`.
   if (credentials) headers.set(credentials.includes(" ") ? "authorization" : "x-dgate-key", credentials);
   const body = options.json === undefined ? options.body : JSON.stringify(options.json);
   if (body !== undefined) headers.set("content-type", options.type ?? "application/json");
   const url = new URL(`api/v1/${path}${search(options.query)}`, address);
-  // `fetch` rejects a URL with a password, which the address of the page can have.
+  // The page's URL may contain credentials, which `fetch` rejects.
   url.username = url.password = "";
-  const signals = [options.signal, method === "GET" && AbortSignal.timeout(15_000)].filter((one) => !!one);
-  const lost = () => {
+  const signals = [options.signal, method === "GET" && AbortSignal.timeout(15_000)].filter((item) => !!item);
+  const throwUnreachable = () => {
     options.signal?.throwIfAborted();
     const detail = "the gateway does not respond; if this was a change, check whether it was applied";
     throw new ApiError({ status: 0, code: "unreachable", detail });
   };
   const signal = AbortSignal.any(signals);
   const response = await fetch(url, { method, headers, body, signal, cache: "no-store", redirect: "manual" }).catch(
-    lost,
+    throwUnreachable,
   );
   if (response.type === "opaqueredirect") {
     const detail =
@@ -188,16 +188,16 @@ async function send<T>(method: string, path: string, options: Options, credentia
     options.signal?.throwIfAborted();
     return { status: response.status, headers: response.headers, etag: undefined, data: undefined as T };
   }
-  const text = await response.text().catch(lost);
+  const text = await response.text().catch(throwUnreachable);
   const { status } = response;
   const data = text && response.headers.get("content-type")?.includes("json") ? JSON.parse(text) : text;
   if (status >= 400) {
     if (data.code && data.detail) throw new ApiError({ ...data, status });
-    if (status >= 502 && status <= 504) lost();
+    if (status >= 502 && status <= 504) throwUnreachable();
     throw new ApiError({ status, code: "proxy", detail: `a proxy in front of the gateway responded with ${status}` });
   }
   setClock(response.headers.get("date"));
-  // A proxy that compresses responses makes their tags weak, and `If-Match` accepts only strong ones.
+  // Compressing proxies weaken ETags, but `If-Match` accepts only strong ETags.
   const etag = response.headers.get("etag")?.replace(/^W\//, "");
   return { status, headers: response.headers, etag, data };
 }
@@ -224,7 +224,7 @@ export async function get<T>(path: string, query?: Query, signal?: AbortSignal):
   return (await request<T>("GET", path, { query, signal })).data;
 }
 
-/** All pages of a list. */
+/** Fetches all pages of a list. */
 export async function list<T>(path: string, query?: Query, signal?: AbortSignal): Promise<T[]> {
   const items: T[] = [];
   let cursor: string | null = null;
@@ -242,43 +242,43 @@ export interface Identity {
   caller: { name: string; auth: Auth; can_write: boolean; grants: Grant[] };
 }
 
-export function adopt({ version, caller }: Identity): void {
+export function updateSession({ version, caller }: Identity): void {
   const { name, auth, grants } = caller;
-  const role = ["admin", "editor", "viewer"].find((role) => grants.some((one) => one.role === role));
-  const namespaces = grants.every((one) => one.namespaces) ? grants.flatMap((one) => one.namespaces) : null;
+  const role = ["admin", "editor", "viewer"].find((role) => grants.some((item) => item.role === role));
+  const namespaces = grants.every((item) => item.namespaces) ? grants.flatMap((item) => item.namespaces) : null;
   Object.assign(session, { name, auth, canWrite: caller.can_write, version, grants, role, namespaces });
   shell.sessionChanged();
 }
 
-/** Fills `session`, after a login if one is needed. */
-export async function identify(): Promise<void> {
-  adopt(await get("status"));
+/** Loads `session` from the gateway, prompting for a login if necessary. */
+export async function loadSession(): Promise<void> {
+  updateSession(await get("status"));
 }
 
-/** Checks a key or a value of `Authorization`, and keeps it for this tab. */
+/** Verifies an API key or `Authorization` value, and stores it for this tab. */
 export async function logIn(credentials: string): Promise<void> {
   const { data } = await send<Identity>("GET", "status", {}, credentials);
   authorization = credentials;
-  stored((storage) => storage.setItem(STORED, credentials));
-  adopt(data);
+  withStorage((storage) => storage.setItem(AUTH_STORAGE_KEY, credentials));
+  updateSession(data);
 }
 
 export const hasCredentials = () => authorization !== null;
 
-/** The names of all that this tab keeps for this gateway. */
-export function kept(): string[] {
-  const names = stored((storage) => Object.keys(storage)) ?? [];
+/** Returns the `sessionStorage` keys that belong to this gateway. */
+export function storageKeys(): string[] {
+  const names = withStorage((storage) => Object.keys(storage)) ?? [];
   return names.filter((name) => name.startsWith("dgate.") && name.endsWith(` ${address.pathname}`));
 }
 
-/** Also forgets edits and the headers of tries, which the next person at this tab must not get. */
+/** Logs out. Also clears drafts and test request headers, so that the tab's next user cannot read them. */
 export function logOut(): void {
-  for (const name of kept()) sessionStorage.removeItem(name);
+  for (const name of storageKeys()) sessionStorage.removeItem(name);
   location.reload();
 }
 
 /** Waits for some time, and then until the tab is visible. */
-async function pause(milliseconds: number, signal?: AbortSignal): Promise<void> {
+async function sleepUntilVisible(milliseconds: number, signal?: AbortSignal): Promise<void> {
   await new Promise((resolve) => setTimeout(resolve, milliseconds));
   while (document.hidden && !signal?.aborted) {
     await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
@@ -286,23 +286,23 @@ async function pause(milliseconds: number, signal?: AbortSignal): Promise<void> 
   signal?.throwIfAborted();
 }
 
-/** Runs `work`, and resolves. It then repeats while the tab is visible, with a pause, so runs never overlap. */
+/** Resolves after the first run of `work`, and then repeats it in the background while the tab is visible. Runs never overlap. */
 export async function poll(signal: AbortSignal, milliseconds: number, work: () => Promise<unknown>): Promise<void> {
   await work();
   void (async () => {
     let failed = false;
     while (!signal.aborted) {
       try {
-        await pause(milliseconds, signal);
+        await sleepUntilVisible(milliseconds, signal);
         await work();
-        if (failed) shell.trouble();
+        if (failed) shell.showBanner();
         failed = false;
       } catch (error) {
         if (isAbort(error)) break;
         failed = true;
-        shell.trouble(`This view is out of date: ${(error as Error).message}`);
+        shell.showBanner(`This view is out of date: ${(error as Error).message}`);
       }
     }
-    if (failed) shell.trouble();
+    if (failed) shell.showBanner();
   })();
 }

@@ -1,11 +1,10 @@
-// Builds elements. Strings always become text nodes, and the page's policy forbids `innerHTML`, so no name or log
-// line can become markup.
+// Creates and updates DOM elements. Strings always become text nodes, and the Content Security Policy forbids `innerHTML`, so names and log lines cannot inject markup.
 
 export type Child = Node | string | number | false | null | undefined | readonly Child[];
 
 type Listeners = { [K in keyof HTMLElementEventMap as `on${K}`]?: (event: HTMLElementEventMap[K]) => unknown };
 
-/** Attributes by their names in HTML. `false` and `undefined` leave one out. */
+/** HTML attributes and event listeners. Attributes set to `false` or `undefined` are omitted. */
 export type Attributes = Listeners & { [name: string]: unknown };
 
 export function h<K extends keyof HTMLElementTagNameMap>(
@@ -29,30 +28,27 @@ export function fill(element: Element, ...children: Child[]): void {
   element.replaceChildren(append(document.createDocumentFragment(), children));
 }
 
-/**
- * Like `fill`, but keeps the nodes that are still the same, with their focus, selection and scroll position. Live views
- * use it. An element that stays also keeps its listeners, so give it a `data-key` if they depend on the data.
- */
+/** Like `fill`, but patches matching nodes in place to preserve focus, selection and scroll position. Reused elements keep their old listeners, so set `data-key` if the listeners depend on the data. */
 export function update(element: Element, ...children: Child[]): void {
   merge(element, append(document.createDocumentFragment(), children));
 }
 
 function merge(old: Node, fresh: Node): void {
   const nodes = [...fresh.childNodes];
-  for (const [at, node] of nodes.entries()) {
-    const present = old.childNodes[at];
-    if (!present) {
+  for (const [index, node] of nodes.entries()) {
+    const existing = old.childNodes[index];
+    if (!existing) {
       old.appendChild(node);
-    } else if (present instanceof Text && node instanceof Text) {
-      if (present.data !== node.data) present.data = node.data;
-    } else if (present instanceof Element && node instanceof Element && identity(present) === identity(node)) {
-      for (const name of present.getAttributeNames()) if (!node.hasAttribute(name)) present.removeAttribute(name);
+    } else if (existing instanceof Text && node instanceof Text) {
+      if (existing.data !== node.data) existing.data = node.data;
+    } else if (existing instanceof Element && node instanceof Element && identity(existing) === identity(node)) {
+      for (const name of existing.getAttributeNames()) if (!node.hasAttribute(name)) existing.removeAttribute(name);
       for (const { name, value } of node.attributes) {
-        if (present.getAttribute(name) !== value) present.setAttribute(name, value);
+        if (existing.getAttribute(name) !== value) existing.setAttribute(name, value);
       }
-      merge(present, node);
+      merge(existing, node);
     } else {
-      present.replaceWith(node);
+      existing.replaceWith(node);
     }
   }
   while (old.childNodes.length > nodes.length) old.lastChild?.remove();

@@ -1,4 +1,4 @@
-// Numbers and times as the page shows them. A missing value is a dash.
+// Formats numbers and times for display. Missing values are shown as a dash.
 
 import { h } from "./dom.ts";
 
@@ -8,13 +8,13 @@ const NONE = "–";
 
 /** Three significant digits, without trailing zeros. */
 const short = (value: number) => String(Number(value.toPrecision(3)));
-const two = (value: number) => String(value).padStart(2, "0");
+const padTwo = (value: number) => String(value).padStart(2, "0");
 
 export function count(value: Maybe): string {
   return value == null ? NONE : String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
-/** A single request often costs less than a cent. */
+/** Formats a cost. Small amounts keep three significant digits, because a request often costs less than a cent. */
 export function cost(value: number): string {
   const digits = value > 0 && value < 1 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 2 };
   return value.toLocaleString("en-US", digits);
@@ -31,7 +31,7 @@ export function rate(value: Maybe): string {
   return value >= 999.5 ? `${short(value / 1000)}k` : short(Number(value.toFixed(2)));
 }
 
-/** A share from 0 to 1. Only none is 0%, and only all is 100%. */
+/** Formats a fraction from 0 to 1 as a percentage, without rounding to 0% or 100%. */
 export function percent(share: Maybe): string {
   if (share == null || Number.isNaN(share)) return NONE;
   if (share > 0 && share < 0.001) return "<0.1%";
@@ -39,13 +39,13 @@ export function percent(share: Maybe): string {
   return `${Number((share * 100).toFixed(1))}%`;
 }
 
-/** A latency. */
+/** Formats a latency given in seconds. */
 export function seconds(value: Maybe): string {
   if (value == null) return NONE;
   return value >= 0.9995 ? `${short(value)} s` : `${short(Number((value * 1000).toFixed(2)))} ms`;
 }
 
-/** A longer time in seconds, such as `4m 10s` or `3d 2h`. */
+/** Formats a duration given in seconds, such as `4m 10s` or `3d 2h`. */
 export function span(total: number): string {
   const s = Math.max(0, Math.round(total));
   const pair = (large: number, unit: string, small: number, next: string) =>
@@ -58,24 +58,24 @@ export function span(total: number): string {
 
 let skew = 0;
 
-/** Notes the `Date` of a response. It has whole seconds, so a small difference means nothing. */
+/** Updates the clock skew from a response's `Date` header. Small changes are ignored, because the header has one-second resolution. */
 export function setClock(date: string | null): void {
   const difference = Date.parse(date ?? "") + 500 - Date.now();
   if (Math.abs(difference - skew) > 3000) skew = difference;
 }
 
-/** The time of the gateway in milliseconds. The clock of the browser may be wrong. */
+/** The gateway's current time in milliseconds, because the browser's clock may be wrong. */
 export const now = () => Date.now() + skew;
 
 /** The local time of day. */
 export function clock(when: string | number): string {
   const date = new Date(when);
-  return [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(":");
+  return [date.getHours(), date.getMinutes(), date.getSeconds()].map(padTwo).join(":");
 }
 
 export function day(when: string | number): string {
   const date = new Date(when);
-  return `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())}`;
+  return `${date.getFullYear()}-${padTwo(date.getMonth() + 1)}-${padTwo(date.getDate())}`;
 }
 
 export function ago(when: string): string {
@@ -83,7 +83,7 @@ export function ago(when: string): string {
   return passed < 60 ? "just now" : `${span(passed).split(" ")[0]} ago`;
 }
 
-/** A local date and time, which stays true while the page is open. */
+/** Renders an absolute local timestamp, which does not go stale as a relative time would. */
 export function time(when: string): HTMLTimeElement {
   return h("time", { datetime: when, title: when }, `${day(when)} ${clock(when)}`);
 }

@@ -1,4 +1,4 @@
-// Asks for credentials in a dialog over the view, so that an edit survives a login that has expired.
+// The login dialog. It overlays the current view, so unsaved edits survive an expired session.
 
 import { ApiError, type Auth, hasCredentials, logIn, session } from "./api.ts";
 import { h } from "./dom.ts";
@@ -30,7 +30,7 @@ export async function askForLogin(auth: Auth): Promise<void> {
     } catch (error) {
       secret.select();
       if (!(error instanceof ApiError && error.code === "unauthorized")) throw error;
-      // A reload of the configuration has changed the method. The next request asks again.
+      // A configuration reload changed the authentication method, so the next request prompts again.
       if (error.problem.auth !== auth) return;
       if (isBasic) throw new Error("The user name or the password is wrong.");
       throw new Error(auth === "jwt" ? "The token is invalid or has expired." : "The key is wrong.");

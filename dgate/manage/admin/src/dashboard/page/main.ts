@@ -1,6 +1,6 @@
-// The page around the views: navigation, login and the state of the connection.
+// The dashboard's entry point and application shell: navigation, login and connection status.
 
-import { type Grant, hasCredentials, identify, kept, logOut, session, shell } from "./api.ts";
+import { type Grant, hasCredentials, loadSession, logOut, session, shell, storageKeys } from "./api.ts";
 import { fill, h, update } from "./dom.ts";
 import { askForLogin } from "./login.ts";
 import { type Entry, href, route } from "./router.ts";
@@ -39,14 +39,14 @@ part("skip").addEventListener("click", () => main.focus());
 
 async function leave(): Promise<void> {
   const body = h("p", {}, "This tab has changes that are not saved.");
-  const hasDraft = kept().some((name) => name.startsWith("dgate.draft "));
+  const hasDraft = storageKeys().some((name) => name.startsWith("dgate.draft "));
   if (!hasDraft || (await dialog({ title: "Discard the changes?", body, confirm: "Discard", danger: true }))) logOut();
 }
 
 const described = ({ role, namespaces }: Grant) => (namespaces ? `${role} of ${namespaces.join(", ")}` : role);
 
 shell.logIn = askForLogin;
-shell.trouble = (text) => {
+shell.showBanner = (text) => {
   if (part("trouble").textContent !== (text ?? "")) fill(part("trouble"), text);
 };
 let firstVersion: string | undefined;
@@ -64,16 +64,16 @@ shell.sessionChanged = () => {
 };
 
 try {
-  await identify();
+  await loadSession();
   route(main, VIEWS, (shown) => {
     for (const [name, link] of links) link.ariaCurrent = name === shown ? "page" : null;
   });
-  // A view that is loaded already still opens while the gateway restarts, and after an upgrade.
+  // Preload all views, so that they still open during a gateway restart or after an upgrade.
   setTimeout(() => {
     for (const view of VIEWS.values()) view.load().catch(() => {});
   }, 1000);
 } catch (error) {
   fill(main, h("div", { class: "stack" }, heading("No access"), problem(error)));
-  // A token that has lost its grants must not lock this tab.
+  // Offer logout, so that a token without grants does not lock the user out of this tab.
   if (hasCredentials()) fill(part("session"), button("Log out", logOut));
 }

@@ -1,5 +1,4 @@
-// Shows the view of the URL: `#/VIEW/a/b?q=…`. The state is in the fragment, so the page works under any path prefix,
-// and no proxy needs to know the views.
+// A hash-based router for URLs of the form `#/VIEW/a/b?q=…`. Using the fragment lets the dashboard work under any path prefix without proxy configuration.
 
 import { isAbort, path, type Query, search } from "./api.ts";
 import { fill, h } from "./dom.ts";
@@ -10,12 +9,12 @@ export interface View {
   /** The decoded segments after the name of the view. */
   path: string[];
   query: URLSearchParams;
-  /** Aborts when the person leaves the view. */
+  /** Aborts when the user leaves the view. */
   signal: AbortSignal;
   title(text: string): void;
-  /** Changes the URL without showing the view again. An empty value removes its name. */
+  /** Updates the URL's query without re-rendering. An empty value removes the parameter. */
   setQuery(values: Query): void;
-  /** Asks before leaving while `unsaved` returns true. */
+  /** Requires confirmation before navigating away while `unsaved` returns true. */
   guard(unsaved: () => boolean): void;
 }
 
@@ -30,7 +29,7 @@ export const href = (segments: (string | number)[], query?: Query) => `#/${path(
 export function resourceHref(kind: string, key: string): string {
   const parts = key.split("/");
   if (kind === "module") return href(["modules", ...parts]);
-  // An id can have empty segments, as in `/a`, which the URL of a view would lose.
+  // Encode the ID as one segment, because the router would drop the empty segment in an ID such as `/a`.
   if (kind === "document") return href(["resources", kind, ...parts.slice(0, 2), parts.slice(2).join("/")]);
   return href(["resources", kind, ...(parts.length === 1 ? ["-", key] : parts)]);
 }
@@ -39,10 +38,10 @@ const KINDS_WITH_A_VIEW = ["route", "service", "consumer", "module"];
 
 const listName = (kind = "") => (KINDS_WITH_A_VIEW.includes(kind) ? `${kind}s` : "resources");
 
-/** The link to the list that has the resources of a kind. */
+/** Returns the URL of the list for a resource kind. */
 export const listHref = (kind: string) => href([listName(kind)]);
 
-/** Navigates. The URL of the present view shows it again. */
+/** Navigates to `target`, or re-renders the view if that is already the current URL. */
 export function go(target: string): void {
   if (target === location.hash) dispatchEvent(new Event("hashchange"));
   else location.hash = target;
@@ -56,7 +55,7 @@ function decoded(segment: string): string {
   }
 }
 
-/** Shows views in `main` from now on. The first entry is the default. */
+/** Starts the router, which renders views into `main`. The first entry is the default view. */
 export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (name: string) => void): void {
   let controller: AbortController | undefined;
   let shown = location.hash;
@@ -96,7 +95,7 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
     onshow(name === "resources" ? listName(rest[0]) : name);
     view.title(entry?.title ?? "Not found");
     if (!isFirst) {
-      // Screen readers and the Tab key continue in the new view.
+      // Move focus to the new view for keyboard and screen reader users.
       main.focus({ preventScroll: true });
       scrollTo(0, 0);
     }

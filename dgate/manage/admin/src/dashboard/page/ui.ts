@@ -46,7 +46,7 @@ export function select(
   onchange?: (value: string) => unknown,
 ): HTMLSelectElement {
   const pairs = options.map((option) => (typeof option === "string" ? [option, option] : option));
-  // A value from a URL may be none of the options.
+  // A value from the URL may not be among the options.
   if (value && !pairs.some(([known]) => known === value)) pairs.push([value, value]);
   const element: HTMLSelectElement = h(
     "select",
@@ -64,7 +64,7 @@ export function table(label: string, columns: Column[], rows: Child[][]): HTMLEl
   const kind = (at: number) => typeof columns[at] === "object" && "number";
   const titles = columns.map((column) => (typeof column === "string" ? column : column.title));
   const head = titles.map((title, at) => h("th", { scope: "col", class: kind(at) }, title));
-  // On a narrow screen, some tables show `data-title` in each cell instead of their head.
+  // On narrow screens, some tables show `data-title` in each cell instead of a header row.
   const cell = (content: Child, at: number) => h("td", { class: kind(at), "data-title": titles[at] }, content);
   const body = rows.map((row) => h("tr", {}, row.map(cell)));
   return h(
@@ -74,13 +74,13 @@ export function table(label: string, columns: Column[], rows: Child[][]): HTMLEl
   );
 }
 
-/** Terms with their values. Those without a value are left out. */
-export function facts(pairs: (readonly [Child, Child])[]): HTMLElement {
-  const given = pairs.filter(([, value]) => value || value === 0);
+/** Renders a description list, omitting terms without a value. */
+export function descriptionList(pairs: (readonly [Child, Child])[]): HTMLElement {
+  const populated = pairs.filter(([, value]) => value || value === 0);
   return h(
     "dl",
     { class: "facts" },
-    given.map(([term, value]) => h("div", {}, h("dt", {}, term), h("dd", {}, value))),
+    populated.map(([term, value]) => h("div", {}, h("dt", {}, term), h("dd", {}, value))),
   );
 }
 
@@ -93,7 +93,7 @@ export function empty(title: string, ...children: Child[]): HTMLElement {
   return h("div", { class: "empty" }, h("p", {}, h("strong", {}, title)), children);
 }
 
-/** A sentence of the gateway, which has names in backticks. */
+/** Renders a message, converting text in backticks to `code` elements. */
 export function prose(text: string): Child {
   return text.split(/`([^`]*)`/).map((part, at) => (at % 2 ? h("code", {}, part) : part));
 }
@@ -115,10 +115,10 @@ export function toast(content: Child, milliseconds = 4000): void {
   setTimeout(() => element.remove(), milliseconds);
 }
 
-/** A word for a POSIX shell. It can come from a client, through the log. */
-export const shellWord = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
+/** Quotes an argument for a POSIX shell. The value may be untrusted, such as client input from the log. */
+export const shellQuote = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
-/** A command with a button that copies it. Browsers have no clipboard for plain HTTP, so there it is selected. */
+/** Renders a command with a Copy button. Over plain HTTP the Clipboard API is unavailable, so the button only selects the text. */
 export function command(text: string): HTMLElement {
   const code = h("pre", { class: "code" }, text);
   const copy = button("Copy", async () => {
@@ -141,7 +141,7 @@ export interface Dialog {
   action?: () => Promise<unknown>;
 }
 
-/** Shows a modal form, and says whether it was confirmed. */
+/** Shows a modal form, and resolves to whether the user confirmed it. */
 export function dialog(options: Dialog): Promise<boolean> {
   const id = `dialog-${++ids}`;
   const error = h("div");
@@ -176,7 +176,7 @@ export function dialog(options: Dialog): Promise<boolean> {
   );
   document.body.append(element);
   element.showModal();
-  // A dialog belongs to its view, which the Back button can replace.
+  // Close the dialog on navigation, for example with the Back button.
   if (!options.required) addEventListener("hashchange", cancel);
   return new Promise((resolve) => {
     element.addEventListener("close", () => {
@@ -188,7 +188,7 @@ export function dialog(options: Dialog): Promise<boolean> {
   });
 }
 
-/** The status of a response. Only failures have a colour. */
+/** Renders an HTTP status code. Only errors are coloured. */
 export function statusBadge(status: number): HTMLElement {
   return badge(status, status >= 500 ? "bad" : status >= 400 ? "warn" : undefined);
 }

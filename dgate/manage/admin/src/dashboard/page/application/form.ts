@@ -1,25 +1,25 @@
-// "Add an application": asks for a host and an upstream, shows the difference, and applies it as one revision.
+// The "Add an application" form. It asks for a host and an upstream, previews the changes, and applies them as one revision.
 
-import { get, homeNamespace, list, mayWrite, request } from "../api.ts";
+import { defaultNamespace, get, list, mayWrite, request } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
 import type { Status } from "../overview/status.ts";
 import { differences } from "../revisions/changes.ts";
 import type { View } from "../router.ts";
-import { announce, type Warning } from "../state/access.ts";
+import { showNewWarnings, type Warning } from "../state/access.ts";
 import { dialog, field, heading, problem, prose, select, sentence } from "../ui.ts";
-import { type Answers, type Field, FieldError, type Plan, plan } from "./plan.ts";
+import { type Field, FieldError, type FormValues, type Plan, plan } from "./plan.ts";
 import { result } from "./result.ts";
 
 export const TITLE = "Add an application";
 
-const LOGINS = [
+const AUTH_METHODS = [
   ["", "None"],
   ["key-auth", "API key"],
   ["basic-auth", "User and password"],
   ["oidc", "OpenID Connect"],
 ] as const;
 
-function question(name: Field, label: string, hint: string, control: HTMLElement): HTMLElement {
+function formField(name: Field, label: string, hint: string, control: HTMLElement): HTMLElement {
   control.id = `application-${name}`;
   control.setAttribute("name", name);
   control.setAttribute("aria-describedby", `${control.id}-error ${control.id}-hint`);
@@ -33,10 +33,10 @@ function question(name: Field, label: string, hint: string, control: HTMLElement
 
 function input(name: Field, label: string, hint: string, attributes = {}): HTMLElement {
   const plain = { required: true, spellcheck: "false", autocapitalize: "off", autocomplete: "off" };
-  return question(name, label, hint, h("input", { ...plain, ...attributes }));
+  return formField(name, label, hint, h("input", { ...plain, ...attributes }));
 }
 
-function loginQuestions(login: string): Child {
+function authFields(login: string): Child {
   const hidden = { type: "password", autocomplete: "new-password" };
   if (login === "key-auth")
     return h("p", { class: "muted" }, "The key grants access to this application only, and is shown once.");
@@ -56,7 +56,7 @@ function loginQuestions(login: string): Child {
   ];
 }
 
-function httpsQuestion({ listeners, automatic_certificates: hasAcme }: Status): HTMLElement {
+function httpsField({ listeners, automatic_certificates: hasAcme }: Status): HTMLElement {
   const hasTls = listeners.some(({ role, tls }) => role === "proxy" && tls);
   let hint = "The gateway gets a certificate, and redirects plain HTTP.";
   if (!hasTls) {
@@ -71,32 +71,32 @@ function httpsQuestion({ listeners, automatic_certificates: hasAcme }: Status): 
   return h("div", { class: "whole" }, h("label", {}, box, " HTTPS"), h("p", { id, class: "muted" }, prose(hint)));
 }
 
-function answersOf(form: HTMLFormElement): Answers {
+function readForm(form: HTMLFormElement): FormValues {
   const data = new FormData(form);
-  // Blanks can be a part of a password.
-  const texts = [...data].map(([name, value]) => [name, name === "password" ? value : String(value).trim()]);
-  return { namespace: homeNamespace(), ...Object.fromEntries(texts), https: data.has("https") };
+  // Passwords are not trimmed, because their whitespace is significant.
+  const entries = [...data].map(([name, value]) => [name, name === "password" ? value : String(value).trim()]);
+  return { namespace: defaultNamespace(), ...Object.fromEntries(entries), https: data.has("https") };
 }
 
-/** Shows the difference, and applies it. Returns the new revision, unless the person cancels. */
+/** Previews and applies the changes. Returns the new revision, or `undefined` if the user cancels. */
 async function review({ host, bundle, changes, revision, warnings }: Plan): Promise<number | undefined> {
   let created: number | undefined;
   const action = async () => {
-    // With this condition, a resource that somebody has created meanwhile is not replaced.
+    // `unchanged_since` prevents overwriting a resource that was created after the preview.
     const query = { unchanged_since: revision, message: `Add the application ${host}` };
     const { data } = await request<{ revision: number; warnings?: Warning[] }>("POST", "apply", {
       json: bundle,
       query,
     });
     created = data.revision;
-    announce(data.warnings, warnings);
+    showNewWarnings(data.warnings, warnings);
   };
   const notices = warnings.map((text) => h("p", { class: "notice warn" }, sentence(text)));
   const hasCredential = bundle.consumers || bundle.secrets;
-  const unseen = hasCredential && h("p", { class: "muted" }, "The diff does not show the new credential.");
+  const credentialNote = hasCredential && h("p", { class: "muted" }, "The diff does not show the new credential.");
   await dialog({
     title: `Add ${host}`,
-    body: [notices, unseen, differences(changes)],
+    body: [notices, credentialNote, differences(changes)],
     confirm: "Add",
     wide: true,
     action,
@@ -104,7 +104,7 @@ async function review({ host, bundle, changes, revision, warnings }: Plan): Prom
   return created;
 }
 
-/** The form, which its result replaces. Neither is kept in the tab's storage, because both can have credentials. */
+/** Builds the form, which is replaced by the result on success. Neither is saved in session storage, because both can contain credentials. */
 export async function application(status: Status, signal: AbortSignal): Promise<HTMLElement> {
   const all = await list<{ name: string }>("namespace", {}, signal);
   const namespaces = all.map(({ name }) => name).filter((name) => mayWrite("route", name));
@@ -134,12 +134,12 @@ export async function application(status: Status, signal: AbortSignal): Promise<
       control.nextElementSibling?.replaceChildren();
     }
     try {
-      const answers = answersOf(form);
-      const planned = await plan(answers, listeners);
+      const values = readForm(form);
+      const planned = await plan(values, listeners);
       signal.throwIfAborted();
       const revision = await review(planned);
       if (revision) {
-        const done = result(planned, answers, revision, listeners, signal);
+        const done = result(planned, values, revision, listeners, signal);
         form.replaceWith(done);
         done.focus();
       }
@@ -149,7 +149,7 @@ export async function application(status: Status, signal: AbortSignal): Promise<
     submit.ariaBusy = null;
   }
 
-  const logins = select(LOGINS, "", (login) => fill(details, loginQuestions(login)));
+  const authSelect = select(AUTH_METHODS, "", (login) => fill(details, authFields(login)));
   const limit = { type: "number", min: 1, required: false, placeholder: "No limit" };
   const optional = { required: false, placeholder: "The host" };
   const form: HTMLFormElement = h(
@@ -157,12 +157,12 @@ export async function application(status: Status, signal: AbortSignal): Promise<
     { class: "questions", "aria-label": TITLE, onsubmit },
     input("host", "Host", "The hostname that clients use.", { placeholder: "app.example.com" }),
     input("upstream", "Upstream", "Where the gateway reaches your application.", { placeholder: "127.0.0.1:3000" }),
-    httpsQuestion(status),
-    question("login", "Authentication", "", logins),
+    httpsField(status),
+    formField("login", "Authentication", "", authSelect),
     details,
     input("limit", "Requests per minute", "Per user, or per IP address if there is no authentication.", limit),
     input("name", "Name", "Used for the route and the other new resources.", optional),
-    namespaces.length > 1 && question("namespace", "Namespace", "", select(namespaces, homeNamespace())),
+    namespaces.length > 1 && formField("namespace", "Namespace", "", select(namespaces, defaultNamespace())),
     failure,
     h("div", { class: "whole" }, submit),
   );

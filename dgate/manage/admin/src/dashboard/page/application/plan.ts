@@ -1,4 +1,4 @@
-// Turns the answers of "Add an application" into one bundle, which only creates resources.
+// Converts the "Add an application" form values into a bundle that only creates new resources.
 
 import { ApiError, get, type Page, request, session } from "../api.ts";
 import { load } from "../editor/stored.ts";
@@ -20,14 +20,14 @@ export type Field =
   | "emails"
   | "limit";
 
-export type Answers = Record<Field, string> & { https: boolean };
+export type FormValues = Record<Field, string> & { https: boolean };
 
 export interface Plan {
   host: string;
   name: string;
   bundle: Record<string, object[]>;
   changes: Change[];
-  /** The revision in which none of the resources exists. */
+  /** The revision at which the dry run confirmed that none of the resources exists. */
   revision: number;
   warnings: string[];
   isSecure: boolean;
@@ -49,8 +49,8 @@ export class FieldError extends Error {
   }
 }
 
-/** The answer from which a place in the bundle comes. The first match counts. */
-const SOURCES: [pointer: RegExp, field: Field][] = [
+/** Maps an error's JSON pointer to the form field that caused it. The first match wins. */
+const ERROR_FIELDS: [pointer: RegExp, field: Field][] = [
   [/^\/\w+\/0\/(name$|routes|groups)/, "name"],
   [/^\/services|\/service$/, "upstream"],
   [/^\/domains|\/hosts|\/paths/, "host"],
@@ -62,8 +62,8 @@ const SOURCES: [pointer: RegExp, field: Field][] = [
   [/\/limit/, "limit"],
 ];
 
-/** People also paste a URL. */
-function hostOf(text: string, listeners: Listener[]): string {
+/** Validates a hostname, or extracts it from a pasted URL. */
+function parseHost(text: string, listeners: Listener[]): string {
   const address = `http://${text.replace(/^https?:\/\//i, "")}`;
   const url = URL.canParse(address) ? new URL(address) : undefined;
   if (!url || url.href !== `${url.origin}/` || !/^[\w.-]+$|^\[/.test(url.hostname)) {
@@ -75,14 +75,14 @@ function hostOf(text: string, listeners: Listener[]): string {
   return url.hostname.replace(/\.$/, "");
 }
 
-/** The same short forms as in `dgate serve --upstream`. */
-function upstreamOf(text: string): string {
+/** Expands the same shorthand as `dgate serve --upstream`. */
+function expandUpstream(text: string): string {
   if (/^:?\d+$/.test(text)) return `http://127.0.0.1:${text.replace(":", "")}`;
   return /:\/\/|^unix:/.test(text) ? text : `http://${text}`;
 }
 
-/** What the gateway does with a URL now. A team gets nothing for the hosts of others. */
-async function explained(url: string): Promise<Explanation | undefined> {
+/** Explains how the gateway currently handles a URL. Returns `undefined` if the host is outside the user's namespaces. */
+async function explainUrl(url: string): Promise<Explanation | undefined> {
   try {
     return (await request<Explanation>("POST", "explain", { json: { url } })).data;
   } catch (error) {
@@ -98,13 +98,13 @@ function mayClaim(host: string, namespace: string): boolean {
   );
 }
 
-/** How the requests of a host get to the namespace, and to HTTPS. `domain` has the fields of a new one. */
-async function entrance(host: string, pattern: string, { namespace, https }: Answers) {
-  const plain = await explained(`http://${host}/`);
+/** Plans how to route the host to the namespace and redirect it to HTTPS. The result's `domain` is set if a new domain resource is needed. */
+async function planHostRouting(host: string, pattern: string, { namespace, https }: FormValues) {
+  const plain = await explainUrl(`http://${host}/`);
   const redirects = plain?.outcome === "redirect" && !plain.route;
-  const present = redirects ? await explained(`https://${host}/`) : plain;
-  const route = present?.route && `route \`${present.namespace}/${present.route.name}\``;
-  if (present?.route?.host === pattern) throw new FieldError("host", `${route} serves this host already`);
+  const current = redirects ? await explainUrl(`https://${host}/`) : plain;
+  const route = current?.route && `route \`${current.namespace}/${current.route.name}\``;
+  if (current?.route?.host === pattern) throw new FieldError("host", `${route} serves this host already`);
   const warnings = route ? [`${route} gets the requests of this host now, and the application takes them over`] : [];
   const isAllowed = mayClaim(pattern, namespace);
   if (plain?.namespace !== namespace) {
@@ -117,10 +117,10 @@ async function entrance(host: string, pattern: string, { namespace, https }: Ans
     if (owner) warnings.push(`${owner}, and the new domain takes it away, also from its \`mtls\` and its redirect`);
     return { warnings, isSecure: https, domain: { redirect_https: https || undefined } };
   }
-  // With a lower priority, the present route would keep the requests, and the new login would not apply.
-  const priority = Math.max(present?.route?.priority ?? 0, 0) || undefined;
+  // Match the existing route's priority. Otherwise that route would keep the traffic, bypassing the new authentication.
+  const priority = Math.max(current?.route?.priority ?? 0, 0) || undefined;
   if (!https || redirects) return { warnings, priority, isSecure: redirects };
-  // A new domain would end the `mtls` that applies to the host now.
+  // A new domain would override the host's current `mtls` requirement.
   const asksForCertificate = plain.response?.status === 421;
   if (asksForCertificate) return { warnings, priority, isSecure: true };
   if (plain.domain || !isAllowed) {
@@ -130,7 +130,7 @@ async function entrance(host: string, pattern: string, { namespace, https }: Ans
   return { warnings, priority, isSecure: true, domain: { redirect_https: true } };
 }
 
-/** An undo leaves secrets, so that of an earlier attempt may still exist. */
+/** Finds an unused secret name. Undo does not delete secrets, so an earlier attempt may have left one behind. */
 async function freeSecretName(namespace: string, name: string): Promise<string> {
   for (let number = 1; ; number++) {
     const candidate = `${name.slice(0, 54)}-oidc${number > 1 ? `-${number}` : ""}`;
@@ -138,7 +138,7 @@ async function freeSecretName(namespace: string, name: string): Promise<string> 
   }
 }
 
-/** A group that no consumer has yet, because all its members get in. */
+/** Finds a group name that no consumer uses, because every member of the group gains access. */
 async function freeGroupName(namespace: string, name: string): Promise<string> {
   for (let number = 1; ; number++) {
     const candidate = `${name}-users${number > 1 ? `-${number}` : ""}`;
@@ -152,20 +152,20 @@ function randomKey(): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** The plugins of the login, and the resources that they need. */
-async function login(answers: Answers, name: string, key?: string): Promise<[object[], Plan["bundle"]]> {
-  const { namespace, username, password, issuer, client_id } = answers;
-  if (!answers.login) return [[], {}];
-  if (answers.login === "oidc") {
+/** Returns the authentication plugins and the resources that they need. */
+async function planAuthentication(values: FormValues, name: string, key?: string): Promise<[object[], Plan["bundle"]]> {
+  const { namespace, username, password, issuer, client_id } = values;
+  if (!values.login) return [[], {}];
+  if (values.login === "oidc") {
     const secret = await freeSecretName(namespace, name);
-    const emails = answers.emails.match(/[^\s,]+/g) ?? undefined;
+    const emails = values.emails.match(/[^\s,]+/g) ?? undefined;
     const config = { issuer, client_id, client_secret: `\${secret:${secret}}`, emails };
-    return [[{ name: "oidc", config }], { secrets: [{ name: secret, namespace, data: answers.client_secret }] }];
+    return [[{ name: "oidc", config }], { secrets: [{ name: secret, namespace, data: values.client_secret }] }];
   }
   // `acl` keeps other consumers out of this route, and `routes` keeps this consumer out of all other routes.
   const groups = [await freeGroupName(namespace, name)];
   const credentials = [key ? { key } : { basic: { username, password } }];
-  const plugins = [{ name: answers.login }, { name: "acl", config: { allow: groups } }];
+  const plugins = [{ name: values.login }, { name: "acl", config: { allow: groups } }];
   return [plugins, { consumers: [{ name, namespace, groups, routes: [name], credentials }] }];
 }
 
@@ -174,30 +174,30 @@ async function dryRun(bundle: Plan["bundle"]): Promise<DryRun> {
     return (await request<DryRun>("POST", "apply", { json: bundle, query: { dry_run: true } })).data;
   } catch (error) {
     const [first] = (error instanceof ApiError && error.problem.errors) || [];
-    const source = SOURCES.find(([pointer]) => pointer.test(first?.pointer ?? ""));
+    const source = ERROR_FIELDS.find(([pointer]) => pointer.test(first?.pointer ?? ""));
     throw first && source ? new FieldError(source[1], first.detail) : error;
   }
 }
 
-export async function plan(answers: Answers, listeners: Listener[]): Promise<Plan> {
-  const { namespace } = answers;
-  const host = hostOf(answers.host, listeners);
+export async function plan(values: FormValues, listeners: Listener[]): Promise<Plan> {
+  const { namespace } = values;
+  const host = parseHost(values.host, listeners);
   const pattern = host.replace(/[[\]]/g, "");
-  const name = answers.name || pattern.replaceAll(":", "").slice(0, 64);
-  const { domain, priority, warnings, isSecure } = await entrance(host, pattern, answers);
-  const key = answers.login === "key-auth" ? randomKey() : undefined;
-  const [plugins, needed] = await login(answers, name, key);
-  if (answers.limit) {
-    const config = { limit: Number(answers.limit), window: "1m", by: answers.login ? "consumer" : undefined };
+  const name = values.name || pattern.replaceAll(":", "").slice(0, 64);
+  const { domain, priority, warnings, isSecure } = await planHostRouting(host, pattern, values);
+  const key = values.login === "key-auth" ? randomKey() : undefined;
+  const [plugins, needed] = await planAuthentication(values, name, key);
+  if (values.limit) {
+    const config = { limit: Number(values.limit), window: "1m", by: values.login ? "consumer" : undefined };
     plugins.push({ name: "rate-limit", config });
   }
-  const url = upstreamOf(answers.upstream);
-  // An upstream with HTTPS is usually another site, which expects its own name.
+  const url = expandUpstream(values.upstream);
+  // An HTTPS upstream is usually an external site that expects its own `Host` header.
   const preserve_host = !url.startsWith("https:");
   const bundle: Plan["bundle"] = {
     ...needed,
     domains: domain ? [{ name, namespace, patterns: [pattern], ...domain }] : [],
-    services: [{ name, namespace, urls: [url], require_auth: answers.login ? true : undefined }],
+    services: [{ name, namespace, urls: [url], require_auth: values.login ? true : undefined }],
     routes: [{ name, namespace, hosts: [pattern], paths: ["/**"], priority, service: name, preserve_host, plugins }],
   };
   const checked = await dryRun(bundle);

@@ -1,5 +1,4 @@
-// A code editor: a transparent `textarea` on top of its coloured copy. Selection, undo, input methods and screen
-// readers are therefore those of the browser.
+// A code editor made of a transparent `textarea` over a syntax-highlighted copy of its text. This preserves the browser's native selection, undo, input methods and screen reader support.
 
 import { fill, h } from "../dom.ts";
 import { prose } from "../ui.ts";
@@ -19,10 +18,10 @@ export interface Options {
   oninput?: (text: string) => void;
 }
 
-/** Larger texts are usually bundles, and get no colours. */
-const COLOURED = 100_000;
-/** The height of a line in editor.css. */
-const LINE = 20;
+/** Longer sources are usually bundled code, and are not highlighted. */
+const MAX_HIGHLIGHT_LENGTH = 100_000;
+/** The line height in pixels. It must match editor.css. */
+const LINE_HEIGHT = 20;
 
 let editors = 0;
 
@@ -36,10 +35,10 @@ export class Editor {
   readonly #list = h("ul", { class: "marks" });
   readonly #cursor = h("span");
   readonly #frame: HTMLElement;
-  /** What each line of the copy shows. */
+  /** The serialized tokens of each rendered line, used to detect changed lines. */
   #drawn: string[] = [];
-  /** Tab leaves the editor until the person clicks or types in it, and again after Escape. */
-  #indents = false;
+  /** Whether Tab indents instead of moving focus. Clicking or typing enables it, and Escape disables it. */
+  #tabIndents = false;
 
   constructor(options: Options) {
     this.#options = options;
@@ -54,14 +53,14 @@ export class Editor {
       autocomplete: "off",
       autocorrect: "off",
       oninput: () => {
-        this.#indents = true;
+        this.#tabIndents = true;
         this.#draw();
         options.oninput?.(this.input.value);
       },
-      onkeydown: (event) => this.#pressed(event),
-      onpointerdown: () => (this.#indents = true),
-      onblur: () => (this.#indents = false),
-      onselectionchange: () => this.#moved(),
+      onkeydown: (event) => this.#onKeyDown(event),
+      onpointerdown: () => (this.#tabIndents = true),
+      onblur: () => (this.#tabIndents = false),
+      onselectionchange: () => this.#updateCursor(),
     });
     const sheet = h("div", { class: "sheet" }, this.#bands, this.#copy, this.input);
     this.#frame = h("div", { class: "frame" }, h("div", {}, this.#numbers, sheet));
@@ -86,7 +85,7 @@ export class Editor {
       const [, word, rest] = /^([\w$]+|.?)(.*)/s.exec(letters.slice(column - 1).join("")) ?? [];
       const ghost = h("span", {}, letters.slice(0, column - 1).join(""), h("u", {}, word), rest);
       const element = h("div", { class: tone, "data-line": row + 1 }, ghost, h("em", {}, text.replaceAll("`", "")));
-      element.style.top = `${row * LINE}px`;
+      element.style.top = `${row * LINE_HEIGHT}px`;
       return element;
     };
     fill(this.#bands, placed.map(band));
@@ -105,12 +104,12 @@ export class Editor {
 
   goTo(line: number, column = 1): void {
     const lines = this.input.value.split("\n").slice(0, Math.max(line, 1));
-    // The gateway counts characters, and a string counts UTF-16 units.
+    // The gateway counts columns in code points, but string offsets are in UTF-16 code units.
     const left = [...(lines.pop() ?? "")].slice(0, column - 1).join("");
     const offset = [...lines, left].join("\n").length;
     this.input.setSelectionRange(offset, offset);
     this.input.focus({ preventScroll: true });
-    this.#frame.scrollTop = lines.length * LINE - this.#frame.clientHeight / 2;
+    this.#frame.scrollTop = lines.length * LINE_HEIGHT - this.#frame.clientHeight / 2;
     this.#frame.scrollIntoView({ block: "nearest" });
   }
 
@@ -118,7 +117,7 @@ export class Editor {
     const text = this.input.value;
     const count = text.split("\n").length;
     if (count !== this.#drawn.length) fill(this.#numbers, Array.from({ length: count }, (_, at) => at + 1).join("\n"));
-    if (text.length > COLOURED) {
+    if (text.length > MAX_HIGHLIGHT_LENGTH) {
       fill(this.#copy, h("div", {}, `${text}\n`));
       this.#drawn = Array(count).fill("");
     } else {
@@ -127,7 +126,8 @@ export class Editor {
       const lines = tokenize(text, this.#options.language);
       const fresh = lines.map((tokens) => JSON.stringify(tokens));
       const shorter = Math.min(old.length, fresh.length);
-      let [start, end] = [0, 0];
+      let start = 0;
+      let end = 0;
       while (start < shorter && old[start] === fresh[start]) start++;
       while (end < shorter - start && old.at(-1 - end) === fresh.at(-1 - end)) end++;
       for (let gone = old.length - start - end; gone > 0; gone--) this.#copy.children[start]?.remove();
@@ -136,39 +136,39 @@ export class Editor {
       this.#copy.insertBefore(rows, this.#copy.children[start] ?? null);
       this.#drawn = fresh;
     }
-    // The browser has scrolled the text to the cursor before the copy made room for it.
+    // The browser scrolled the textarea before the highlighted copy grew, so transfer that offset to the frame.
     this.#frame.scrollBy(this.input.scrollLeft, this.input.scrollTop);
     this.input.scrollTo(0, 0);
   }
 
-  #moved(): void {
+  #updateCursor(): void {
     const before = this.input.value.slice(0, this.input.selectionStart).split("\n");
     fill(this.#cursor, `Ln ${before.length}, Col ${(before.at(-1)?.length ?? 0) + 1}`);
   }
 
-  #pressed(event: KeyboardEvent): void {
-    if (event.key === "Escape") this.#indents = false;
+  #onKeyDown(event: KeyboardEvent): void {
+    if (event.key === "Escape") this.#tabIndents = false;
     if (this.#options.readOnly || event.isComposing || event.ctrlKey || event.metaKey || event.altKey) return;
     const { value, selectionStart: from, selectionEnd: to } = this.input;
     const start = from && value.lastIndexOf("\n", from - 1) + 1;
     if (event.key === "Enter") {
       const line = value.slice(start, from);
       const opens = this.#options.language === "yaml" ? /[:|]$|^\s*- \S+: / : /[{[(]$/;
-      this.#type(`\n${/^[ \t]*/.exec(line)?.[0]}${opens.test(line) ? "  " : ""}`);
+      this.#insert(`\n${/^[ \t]*/.exec(line)?.[0]}${opens.test(line) ? "  " : ""}`);
     } else if (event.key === "}" && from === to && /^ {2,}$/.test(value.slice(start, from))) {
       this.input.setSelectionRange(from - 2, from);
-      this.#type("}");
-    } else if (event.key !== "Tab" || !this.#indents) {
+      this.#insert("}");
+    } else if (event.key !== "Tab" || !this.#tabIndents) {
       return;
     } else if (from === to && !event.shiftKey) {
-      this.#type("  ");
+      this.#insert("  ");
     } else {
       const end = `${value}\n`.indexOf("\n", Math.max(to - 1, from));
       const lines = value.slice(start, end);
       const moved = event.shiftKey ? lines.replace(/^( {1,2}|\t)/gm, "") : lines.replace(/^(?=.)/gm, "  ");
       if (moved !== lines) {
         this.input.setSelectionRange(start, end);
-        this.#type(moved);
+        this.#insert(moved);
         const cursor = Math.max(start, from + moved.length - lines.length);
         this.input.setSelectionRange(from === to ? cursor : start, from === to ? cursor : start + moved.length);
       }
@@ -176,8 +176,8 @@ export class Editor {
     event.preventDefault();
   }
 
-  /** No other way to insert text keeps the browser's undo history. */
-  #type(text: string): void {
+  /** Inserts text with `execCommand`, the only method that preserves the browser's undo history. */
+  #insert(text: string): void {
     document.execCommand("insertText", false, text);
   }
 }

@@ -1,4 +1,4 @@
-// The difference of two texts by lines, its view, and the merge of two edits of one text.
+// Line-based diffing, diff rendering and three-way merging.
 
 import { type Child, h } from "../dom.ts";
 
@@ -9,19 +9,19 @@ export interface Line {
   after?: number;
 }
 
-/** Beyond this number of edits, the changed part counts as replaced. The search takes its square in time. */
-const EDITS = 1500;
-const CONTEXT = 3;
-/** Rows that are drawn at once. */
-const ROWS = 1000;
+/** Beyond this edit distance, the changed region is treated as replaced, because the search takes quadratic time. */
+const MAX_EDITS = 1500;
+const CONTEXT_LINES = 3;
+/** The number of rows rendered per batch. */
+const ROWS_PER_BATCH = 1000;
 
 const split = (text: string) => (text ? text.replace(/\n$/, "").split("\n") : []);
 
-/** Any other character could end the comment, and a reviewer would not see the code after it. */
+/** Matches an inline source map. The character set is strict, because other characters could end the comment and hide code from a reviewer. */
 const SOURCE_MAP = /\n\/\/# sourceMappingURL=data:[A-Za-z0-9+/=;,-]*\s*$/;
 
 /** The source of a bundled module without its source map, which is long and changes with every edit. */
-export const withoutMap = (source: string) => source.replace(SOURCE_MAP, "\n//# sourceMappingURL=(not shown)\n");
+export const withoutSourceMap = (source: string) => source.replace(SOURCE_MAP, "\n//# sourceMappingURL=(not shown)\n");
 
 export const onlyMapDiffers = () => h("p", { class: "muted" }, "Only the source map differs.");
 
@@ -45,17 +45,20 @@ function compare(a: string[], b: string[]): Line[] {
   });
 }
 
-/** The kinds of all lines, by the algorithm of Myers. Each path has the furthest point of its diagonal. */
+/** Computes an edit script with the Myers algorithm, as one space, `+` or `-` per line. `paths` holds the furthest point on each diagonal. */
 function edits(a: string[], b: string[]): string {
   let paths: { x: number; kinds: string }[] = [];
-  for (let count = 0; count <= EDITS; count++) {
+  for (let count = 0; count <= MAX_EDITS; count++) {
     const next: typeof paths = [];
     for (let at = 0; at <= count; at++) {
-      const [left, above] = [paths[at - 1], paths[at]];
-      let [x, kinds] = [0, ""];
+      const left = paths[at - 1];
+      const above = paths[at];
+      let x = 0;
+      let kinds = "";
       if (above && (!left || left.x < above.x)) [x, kinds] = [above.x, `${above.kinds}+`];
       else if (left) [x, kinds] = [left.x + 1, `${left.kinds}-`];
-      const [from, diagonal] = [x, 2 * at - count];
+      const from = x;
+      const diagonal = 2 * at - count;
       while (x < a.length && a[x] === b[x - diagonal]) x++;
       kinds += " ".repeat(x - from);
       if (x === a.length && x - diagonal === b.length) return kinds;
@@ -85,26 +88,28 @@ export function diffView(before: string, after: string, label: string): HTMLElem
     const rest = lines.slice(open);
     const onclick = () => {
       view.focus();
-      more.replaceWith(...h("div", {}, rows(rest, ROWS, what)).childNodes);
+      more.replaceWith(...h("div", {}, rows(rest, ROWS_PER_BATCH, what)).childNodes);
     };
     const more = h("button", { type: "button", onclick }, `Show ${rest.length} ${what} lines`);
     return [lines.slice(0, open).map(row), rest.length > 0 && more];
   };
   const runs: { near: boolean; lines: Line[] }[] = [];
   for (const [at, line] of all.entries()) {
-    const near = all.slice(Math.max(at - CONTEXT, 0), at + CONTEXT + 1).some(changes);
+    const near = all.slice(Math.max(at - CONTEXT_LINES, 0), at + CONTEXT_LINES + 1).some(changes);
     if (runs.at(-1)?.near !== near) runs.push({ near, lines: [] });
     runs.at(-1)?.lines.push(line);
   }
   const view: HTMLElement = h(
     "div",
     { class: "diff", role: "group", "aria-label": label, tabindex: -1 },
-    runs.map(({ near, lines }) => (near || lines.length < 4 ? rows(lines, ROWS, "more") : rows(lines, 0, "unchanged"))),
+    runs.map(({ near, lines }) =>
+      near || lines.length < 4 ? rows(lines, ROWS_PER_BATCH, "more") : rows(lines, 0, "unchanged"),
+    ),
   );
   return view;
 }
 
-/** New lines in place of those of the base from `from` up to `to`. */
+/** Replaces the base lines in the range `from..to` with `lines`. */
 interface Hunk {
   from: number;
   to: number;
@@ -125,18 +130,18 @@ function hunks(base: string[], edited: string): Hunk[] {
   return found;
 }
 
-/** Applies both edits of `base`. Where they change the same lines, `mine` wins, and `lost` counts the place. */
-export function merge(base: string, mine: string, theirs: string): { text: string; lost: number } {
+/** Performs a three-way merge. `mine` wins conflicts, and `conflicts` counts the discarded hunks from `theirs`. */
+export function merge(base: string, mine: string, theirs: string): { text: string; conflicts: number } {
   const lines = base.split("\n");
   const own = hunks(lines, mine);
   const same = (a: Hunk, b: Hunk) => JSON.stringify(a) === JSON.stringify(b);
   const other = hunks(lines, theirs).filter((a) => !own.some((b) => same(a, b)));
-  const kept = other.filter((a) => !own.some((b) => a.from < b.to && b.from < a.to));
+  const compatible = other.filter((a) => !own.some((b) => a.from < b.to && b.from < a.to));
   const parts: string[][] = [];
   let at = 0;
-  for (const hunk of [...kept, ...own].sort((a, b) => a.from - b.from || a.to - b.to)) {
+  for (const hunk of [...compatible, ...own].sort((a, b) => a.from - b.from || a.to - b.to)) {
     parts.push(lines.slice(at, hunk.from), hunk.lines);
     at = hunk.to;
   }
-  return { text: [...parts.flat(), ...lines.slice(at)].join("\n"), lost: other.length - kept.length };
+  return { text: [...parts.flat(), ...lines.slice(at)].join("\n"), conflicts: other.length - compatible.length };
 }

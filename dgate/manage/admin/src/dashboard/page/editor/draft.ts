@@ -1,13 +1,13 @@
-// The edit of one resource. The tab keeps it until it is saved or discarded, and the gateway checks it while it changes.
+// An unsaved edit of one resource. It is kept in session storage until it is saved or discarded, and the gateway validates it as the user types.
 
 import { ApiError, mayWrite, path, request } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import type { View } from "../router.ts";
 import { badge } from "../ui.ts";
 import type { Mark } from "./code.ts";
-import { draftName, type Resource, recall, remember, type Stored } from "./stored.ts";
+import { draftName, loadFromSession, type Resource, type Stored, saveToSession } from "./stored.ts";
 
-/** The texts of an edit by their names, such as the source and the settings of a module. */
+/** A draft's named text buffers, such as a module's source and settings. */
 export type Parts = Record<string, string>;
 
 export interface Position {
@@ -20,17 +20,17 @@ export interface Finding {
   detail: string;
   position?: Position | null;
   source_position?: Position | null;
-  /** Only for a warning that strangers get in. */
+  /** Set only for warnings about unauthenticated access. */
   code?: string;
 }
 
-export interface Checked {
+export interface CheckResult {
   errors: Finding[];
   warnings: Finding[];
   key: string | null;
   resource: Resource | null;
   sensitive: string | null;
-  /** The values of the YAML, also of invalid fields, if the check was asked for them. */
+  /** The parsed YAML, including invalid fields. Present if the request set `parsed`. */
   parsed?: unknown;
   /** The plugins of a valid route, in the order in which they run. */
   plugins?: { name: string; origin: string; runs: boolean; moved?: string }[];
@@ -38,76 +38,76 @@ export interface Checked {
   config_schema?: object;
 }
 
-/** What a view says about the resource that it edits. */
-export interface Subject {
+/** The resource being edited, and the callbacks that connect the draft to its view. */
+export interface DraftTarget {
   kind: string;
   /** Absent for a new resource, which starts with `template`. */
   key?: string;
   stored?: Stored;
   template?: Parts;
-  /** Keeps the drafts of new resources apart that start with different templates. */
+  /** Distinguishes drafts of new resources that use different templates. */
   templateName?: string;
   fromFile?: boolean;
   partsOf(resource: Resource): Parts;
-  /** The YAML for the gateway. */
+  /** Builds the YAML request body. */
   body(parts: Parts): string;
   /** Whether the view has input that is not in the parts. */
-  hasMore?(): boolean;
-  /** Whether the parts have a sensitive field, as far as the view knows before the check. */
+  hasExtraInput?(): boolean;
+  /** Whether the parts appear to contain a sensitive field, before the gateway has validated them. */
   hasSensitive?(parts: Parts): boolean;
-  /** Whether the parts have all input. If not, the view shows what is missing. */
+  /** Whether the parts reflect all user input. If not, the view highlights what is missing. */
   isComplete?(): boolean;
   showParts(parts: Parts): void;
-  showChecked?(checked: Checked): void;
+  showChecked?(checked: CheckResult): void;
   showFindings(findings: (Finding & Pick<Mark, "tone">)[]): void;
   focusError(error: Finding): void;
 }
 
-/** The version from which an edit has started. It has no tag if the resource did not exist. */
+/** The version that a draft is based on. It has no ETag if the resource did not exist. */
 interface Base {
   parts: Parts;
   etag?: string;
 }
 
-/** The pause in typing after which the gateway checks the text. */
-const PAUSE = 300;
+/** The delay between the last keystroke and validation. */
+const DEBOUNCE_MS = 300;
 
 export const sameParts = (a: Parts, b: Parts) => Object.keys(a).every((name) => a[name] === b[name]);
 
 export class Draft {
-  readonly subject: Subject;
+  readonly subject: DraftTarget;
   readonly view: View;
-  /** Says whether the edit is saved and valid. */
+  /** Shows whether the draft is unsaved and whether it is valid. */
   readonly status = h("span", { class: "row verdict", role: "status" });
   base: Base;
   parts: Parts;
   readonly #name: string;
-  #isKept = true;
-  /** Whether the text has a credential or a private key. Browsers write the storage of a tab to the disk. */
+  #isPersisted = true;
+  /** Whether the draft contains a credential or private key. It is then not persisted, because browsers write session storage to disk. */
   #isSensitive = false;
   #timer = 0;
   #checking?: AbortController;
   #verdict?: HTMLElement;
 
-  constructor(view: View, subject: Subject) {
+  constructor(view: View, subject: DraftTarget) {
     this.view = view;
     this.subject = subject;
     this.#name = draftName(subject.kind, subject.key ?? subject.templateName);
     const { stored, template = {} } = subject;
-    const kept = recall<{ base: Base; parts: Parts }>(this.#name);
-    this.base = kept?.base ?? { parts: stored ? subject.partsOf(stored.resource) : template, etag: stored?.etag };
-    this.parts = kept?.parts ?? { ...this.base.parts };
-    // Other views can be visited meanwhile, so only what the tab cannot keep needs a question.
-    view.guard(() => (this.isChanged && !this.#isKept) || !!subject.hasMore?.());
+    const saved = loadFromSession<{ base: Base; parts: Parts }>(this.#name);
+    this.base = saved?.base ?? { parts: stored ? subject.partsOf(stored.resource) : template, etag: stored?.etag };
+    this.parts = saved?.parts ?? { ...this.base.parts };
+    // Persisted drafts survive navigation, so prompt only if input would be lost.
+    view.guard(() => (this.isChanged && !this.#isPersisted) || !!subject.hasExtraInput?.());
     addEventListener("beforeunload", (event) => this.isChanged && event.preventDefault(), { signal: view.signal });
     view.signal.addEventListener("abort", () => clearTimeout(this.#timer));
   }
 
   get isChanged(): boolean {
-    return !sameParts(this.parts, this.base.parts) || !!this.subject.hasMore?.();
+    return !sameParts(this.parts, this.base.parts) || !!this.subject.hasExtraInput?.();
   }
 
-  /** Whether the edit must stay out of the storage of the tab, which would also get its base. */
+  /** Whether the draft must stay out of session storage. Its base is checked too, because both are stored together. */
   get isSensitive(): boolean {
     return this.#isSensitive || [this.parts, this.base.parts].some((parts) => this.subject.hasSensitive?.(parts));
   }
@@ -118,24 +118,24 @@ export class Draft {
     this.edit({}, 0);
   }
 
-  edit(parts: Parts, pause = PAUSE): void {
+  edit(parts: Parts, delay = DEBOUNCE_MS): void {
     Object.assign(this.parts, parts);
-    this.#keep();
+    this.#persist();
     this.#report(this.#verdict);
     this.#checking?.abort();
-    this.#checkIn(pause);
+    this.#scheduleCheck(delay);
   }
 
-  /** Forgets the edit. */
+  /** Discards the draft and stops validation. */
   end(): void {
     this.base = { parts: this.parts };
-    this.subject.hasMore = undefined;
+    this.subject.hasExtraInput = undefined;
     clearTimeout(this.#timer);
-    remember(this.#name, undefined);
+    saveToSession(this.#name, undefined);
   }
 
-  /** The result for the present text, with the focus at its first error. `undefined` if it has one. */
-  async valid(): Promise<(Checked & { key: string; resource: Resource; body: string }) | undefined> {
+  /** Validates the draft and returns the result. If it is invalid, focuses the first error and returns `undefined`. */
+  async valid(): Promise<(CheckResult & { key: string; resource: Resource; body: string }) | undefined> {
     if (this.subject.isComplete?.() === false) return;
     clearTimeout(this.#timer);
     const body = this.subject.body(this.parts);
@@ -145,25 +145,25 @@ export class Draft {
     else if (key && resource) return { ...checked, key, resource, body };
   }
 
-  #keep(): void {
+  #persist(): void {
     const { isSensitive } = this;
-    const isWanted = !isSensitive && !sameParts(this.parts, this.base.parts);
-    const edit = isWanted ? { base: this.base, parts: this.parts } : undefined;
-    this.#isKept = remember(this.#name, edit) && !isSensitive;
+    const shouldPersist = !isSensitive && !sameParts(this.parts, this.base.parts);
+    const edit = shouldPersist ? { base: this.base, parts: this.parts } : undefined;
+    this.#isPersisted = saveToSession(this.#name, edit) && !isSensitive;
   }
 
-  #checkIn(pause: number): void {
+  #scheduleCheck(delay: number): void {
     clearTimeout(this.#timer);
     // The status already shows why a check has failed.
-    this.#timer = setTimeout(() => this.#check().catch(() => {}), pause);
+    this.#timer = setTimeout(() => this.#check().catch(() => {}), delay);
   }
 
-  /** Asks the gateway. What the role does not allow is an error of the text, because the person can correct it. */
-  async #ask(signal: AbortSignal): Promise<Checked> {
+  /** Requests validation. A permission error is reported as a validation error, because the user can fix it by editing the draft. */
+  async #requestCheck(signal: AbortSignal): Promise<CheckResult> {
     const { subject } = this;
     const options = { body: subject.body(this.parts), type: "application/yaml", signal };
     try {
-      return (await request<Checked>("POST", path("check", subject.kind), options)).data;
+      return (await request<CheckResult>("POST", path("check", subject.kind), options)).data;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (error.code === "forbidden" && mayWrite(subject.kind)) {
@@ -171,23 +171,23 @@ export class Draft {
         return { errors, warnings: [], key: null, resource: null, sensitive: null };
       }
       this.#report(badge(`Not checked: ${error.status ? error.message : "no connection"}`, "warn"));
-      if (!error.status || error.status >= 500) this.#checkIn(2000);
+      if (!error.status || error.status >= 500) this.#scheduleCheck(2000);
       throw error;
     }
   }
 
-  async #check(): Promise<Checked> {
+  async #check(): Promise<CheckResult> {
     const { subject } = this;
-    // A late response must not mark the lines of a newer text.
+    // Abort the previous request, so that a stale response cannot annotate newer content.
     this.#checking?.abort();
     this.#checking = new AbortController();
     const signal = AbortSignal.any([this.#checking.signal, this.view.signal]);
-    const data = await this.#ask(signal);
+    const data = await this.#requestCheck(signal);
     signal.throwIfAborted();
-    const isSensitive = data.resource ? !!data.sensitive && !subject.hasMore?.() : this.#isSensitive;
+    const isSensitive = data.resource ? !!data.sensitive && !subject.hasExtraInput?.() : this.#isSensitive;
     if (isSensitive !== this.#isSensitive) {
       this.#isSensitive = isSensitive;
-      this.#keep();
+      this.#persist();
     }
     if (subject.key && data.key && data.key !== subject.key) {
       const detail = `this is \`${subject.key}\`, and it cannot be renamed: create \`${data.key}\` as a new resource`;
@@ -200,9 +200,11 @@ export class Draft {
     subject.showChecked?.(data);
     const { length } = data.errors;
     const verdict = length ? badge(length === 1 ? "1 error" : `${length} errors`, "bad") : badge("Valid", "good");
-    const opens = data.warnings.some(({ code }) => code);
+    const allowsPublicAccess = data.warnings.some(({ code }) => code);
     this.#report(
-      opens ? h("span", { class: "row" }, verdict, badge("Allows unauthenticated access", "warn")) : verdict,
+      allowsPublicAccess
+        ? h("span", { class: "row" }, verdict, badge("Allows unauthenticated access", "warn"))
+        : verdict,
     );
     return data;
   }

@@ -1,4 +1,4 @@
-// Colours source code with one pattern for each language. A wrong guess costs only a colour.
+// Regex-based syntax highlighting for YAML and JavaScript. It is approximate, because mistakes affect only colours.
 
 import { type Child, h } from "../dom.ts";
 

@@ -1,25 +1,25 @@
-// The dialogs that end an edit: save, roll out, discard and delete. Each write names the version that it replaces.
+// The save, roll out, discard and delete dialogs for a resource. Each write first checks that the stored version has not changed.
 
 import { ApiError, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { go, href, listHref, resourceHref } from "../router.ts";
-import { announce, type Warning } from "../state/access.ts";
+import { showNewWarnings, type Warning } from "../state/access.ts";
 import { button, dialog, field, prose, sentence, toast } from "../ui.ts";
-import { diffView, merge, onlyMapDiffers, withoutMap } from "./diff.ts";
+import { diffView, merge, onlyMapDiffers, withoutSourceMap } from "./diff.ts";
 import { type Draft, type Parts, sameParts } from "./draft.ts";
 import {
   candidateName,
   draftName,
-  FROM_FILE,
+  FROM_FILE_NOTICE,
   isRounded,
   load,
   pathOf,
   type Resource,
-  remember,
   type Stored,
+  saveToSession,
 } from "./stored.ts";
 
-interface Written {
+interface WriteResult {
   warnings?: Warning[];
 }
 
@@ -31,8 +31,8 @@ function differences(before: Parts, after: Parts, label: string): Child {
   const names = Object.keys({ ...before, ...after });
   const changed = names.filter((name) => (before[name] ?? "") !== (after[name] ?? ""));
   return changed.map((name) => {
-    const old = withoutMap(before[name] ?? "");
-    const edited = withoutMap(after[name] ?? "");
+    const old = withoutSourceMap(before[name] ?? "");
+    const edited = withoutSourceMap(after[name] ?? "");
     return [
       names.length > 1 && h("h3", {}, sentence(name)),
       old === edited ? onlyMapDiffers() : diffView(old, edited, `${label} of the ${name}`),
@@ -40,7 +40,7 @@ function differences(before: Parts, after: Parts, label: string): Child {
   });
 }
 
-/** The buttons of an edit. Ctrl+S is the same as Save. */
+/** Creates the editor's action buttons, and binds Ctrl+S to Save. */
 export function actions(draft: Draft): Child {
   const { kind, key } = draft.subject;
   const save = button("Save…", () => review(draft, false), "primary");
@@ -74,17 +74,18 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
   if (!checked) return;
   const { key, resource, sensitive, warnings } = checked;
   const latest = await load(kind, key, draft.view.signal);
-  // The end of the edit would discard what the person has typed during that request.
+  // Start over if the user typed during that request, because saving would discard the new input.
   if (draft.subject.body(draft.parts) !== checked.body) return review(draft, rollsOut);
   if (!draft.subject.key && latest) throw new Error(`${kind} \`${key}\` exists already: choose another name`);
-  const [before, after] = [latest ? partsOf(latest.resource) : {}, partsOf(resource)];
+  const before = latest ? partsOf(latest.resource) : {};
+  const after = partsOf(resource);
   if (latest && sameParts(before, after) && !sensitive) {
-    // This is also the end of a write whose response was lost.
+    // This also happens when retrying a write after its response was lost.
     draft.end();
     toast("The gateway has this version already.");
     return go(resourceHref(kind, key));
   }
-  // Tags start again on a gateway without storage, so the text decides. A sensitive field has only the tag.
+  // Compare contents, because revisions restart on a gateway without storage. Sensitive fields are hidden, so only the ETag can reveal changes to them.
   const { base } = draft;
   const isCurrent = latest ? sameParts(base.parts, before) && (!sensitive || base.etag === latest.etag) : !base.etag;
   if (!isCurrent) return (await reconcile(draft, latest)) ? review(draft, rollsOut) : undefined;
@@ -94,30 +95,30 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
   const message = h("input", { maxlength: 4096, placeholder: "Why this change?", autofocus: true });
   const plan = rollsOut ? rolloutForm() : undefined;
   let target = resourceHref(kind, key);
-  let isOvertaken = false;
+  let hasConflict = false;
   const previewed = warnings.map(({ detail }) => detail);
   const save = async () => {
     const condition: Parts = latest ? { "if-match": latest.etag } : { "if-none-match": "*" };
     const headers = { ...condition, ...messageHeader(message.value) };
     try {
       const options = { body: checked.body, type: "application/yaml", headers };
-      announce((await request<Written>("PUT", pathOf(kind, key), options)).data.warnings, previewed);
+      showNewWarnings((await request<WriteResult>("PUT", pathOf(kind, key), options)).data.warnings, previewed);
     } catch (error) {
-      isOvertaken = error instanceof ApiError && error.status === 412;
-      if (!isOvertaken) throw error;
+      hasConflict = error instanceof ApiError && error.status === 412;
+      if (!hasConflict) throw error;
     }
   };
   const start = async () => {
-    // A rollout has no condition.
-    isOvertaken = (await load(kind, key))?.etag !== latest?.etag;
-    if (isOvertaken) return;
+    // Rollouts do not support `If-Match`, so compare the ETag here.
+    hasConflict = (await load(kind, key))?.etag !== latest?.etag;
+    if (hasConflict) return;
     const changes = { [`${kind}s`]: [resource] };
     const json = { ...plan?.read(), namespace: resource.namespace, message: message.value.trim(), changes };
-    const { data } = await request<Written & { id: number; created_at: string }>("POST", "rollout", { json });
+    const { data } = await request<WriteResult & { id: number; created_at: string }>("POST", "rollout", { json });
     const { id, created_at } = data;
-    announce(data.warnings, previewed);
+    showNewWarnings(data.warnings, previewed);
     const edit = { base: draft.base, parts: draft.parts };
-    remember(candidateName(kind, key), draft.isSensitive ? undefined : { created_at, edit });
+    saveToSession(candidateName(kind, key), draft.isSensitive ? undefined : { created_at, edit });
     target = href(["rollouts", id]);
   };
   const isConfirmed = await dialog({
@@ -125,7 +126,7 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
     body: [
       differences(before, after, "Changes"),
       sensitive && h("p", { class: "notice" }, prose(`This sets \`${sensitive.slice(1)}\`, which is never shown.`)),
-      fromFile && notice(FROM_FILE),
+      fromFile && notice(FROM_FILE_NOTICE),
       previewed.map((detail) => notice(sentence(detail))),
       plan?.element,
       kind !== "document" && field("Message", message),
@@ -134,14 +135,14 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
     wide: true,
     action: rollsOut ? start : save,
   });
-  if (isOvertaken) return review(draft, rollsOut);
+  if (hasConflict) return review(draft, rollsOut);
   if (!isConfirmed) return;
   draft.end();
   toast(rollsOut ? "The rollout has started." : `Saved ${kind} ${key}.`);
   go(target);
 }
 
-/** Shows what somebody else has changed, and puts the edit on top of it. */
+/** Shows a concurrent change, and rebases the draft onto it if the user confirms. */
 async function reconcile(draft: Draft, latest?: Stored): Promise<boolean> {
   const { kind, key, partsOf } = draft.subject;
   const base = draft.base.parts;
@@ -150,7 +151,7 @@ async function reconcile(draft: Draft, latest?: Stored): Promise<boolean> {
     name,
     ...merge(base[name] ?? "", mine, theirs[name] ?? ""),
   }));
-  const overlaps = merged.some(({ lost }) => lost > 0);
+  const overlaps = merged.some(({ conflicts }) => conflicts > 0);
   const outcome = overlaps
     ? notice("You have both changed the same lines. Your lines will replace theirs there.")
     : h("p", {}, "Your changes do not overlap, so both can be kept.");
@@ -174,7 +175,7 @@ async function reconcile(draft: Draft, latest?: Stored): Promise<boolean> {
   return true;
 }
 
-/** Empty fields have the defaults of the gateway. */
+/** Builds the rollout settings form. Empty fields use the gateway's defaults. */
 function rolloutForm() {
   const steps = h("input", { placeholder: "1%, 10%, 50%" });
   const interval = h("input", { placeholder: "5m" });
@@ -207,26 +208,26 @@ async function remove(kind: string, key: string, etag: string, fromFile?: boolea
     const reply = await request("DELETE", pathOf(kind, key), options).catch((error) => {
       throw error.status === 412 ? new Error("somebody has changed it meanwhile: reload the page to see how") : error;
     });
-    // The browser joins all warnings of the response to one text.
+    // The browser joins repeated warning headers into one string.
     const detail = decodeURIComponent(reply.headers.get("x-dgate-warning") ?? "");
-    const wasPreviewed = trial?.data.warnings?.some(({ code }) => code);
-    if (detail.includes("opens:") && !wasPreviewed) announce([{ code: "opened", detail }]);
+    const wasPreviewed = preview?.data.warnings?.some(({ code }) => code);
+    if (detail.includes("opens:") && !wasPreviewed) showNewWarnings([{ code: "opened", detail }]);
   };
-  // The deletion itself reports what the dry run fails for.
+  // Ignore dry run failures, because the real deletion reports the same error.
   const query = { dry_run: true, cascade: !!contents || undefined };
-  const trial = await request<Written>("DELETE", pathOf(kind, key), { query }).catch(() => undefined);
-  // For a resource of the file, `FROM_FILE` stands for the warnings that are not about access.
-  const shown = trial?.data.warnings?.filter(({ code }) => code || !fromFile);
+  const preview = await request<WriteResult>("DELETE", pathOf(kind, key), { query }).catch(() => undefined);
+  // For resources from the configuration file, `FROM_FILE_NOTICE` replaces all warnings except access warnings.
+  const shown = preview?.data.warnings?.filter(({ code }) => code || !fromFile);
   const warnings = new Set(shown?.map(({ detail }) => detail));
   const body = [
     h("p", {}, isFinal ? "A rollback cannot restore it." : "A rollback can restore it."),
-    fromFile && notice(FROM_FILE),
+    fromFile && notice(FROM_FILE_NOTICE),
     [...warnings].map((detail) => notice(sentence(detail))),
     !!contents && h("label", {}, cascade, ` Also delete ${contents}. Documents cannot be restored.`),
     kind !== "document" && field("Message", message),
   ];
   if (!(await dialog({ title: `Delete ${kind} ${key}?`, body, confirm: "Delete", danger: true, action }))) return;
-  remember(draftName(kind, key), undefined);
+  saveToSession(draftName(kind, key), undefined);
   toast(`Deleted ${kind} ${key}.`);
   go(listHref(kind));
 }

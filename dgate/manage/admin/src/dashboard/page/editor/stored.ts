@@ -1,11 +1,11 @@
-// Resources as the Admin API stores them, and what this tab remembers about their edits.
+// Loads stored resources from the Admin API, renders their metadata, and persists drafts in session storage.
 
 import { ApiError, address, get, path, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { time } from "../format.ts";
 import { href, resourceHref } from "../router.ts";
-import type { Access, SideDoor } from "../state/access.ts";
-import { badge, facts, panel } from "../ui.ts";
+import type { Access, AuthBypass } from "../state/access.ts";
+import { badge, descriptionList, panel } from "../ui.ts";
 import { toYaml } from "./yaml.ts";
 
 export type Resource = Record<string, unknown>;
@@ -31,19 +31,19 @@ export interface References {
   from_file: boolean;
   sensitive: string | null;
   access?: Access;
-  side_doors?: SideDoor[];
+  side_doors?: AuthBypass[];
 }
 
-export const FROM_FILE =
+export const FROM_FILE_NOTICE =
   "The configuration file declares this resource. A change here lasts until the file changes it, so change the file too.";
 
-/** The id of a document can contain slashes. */
+/** Builds a resource's API path. Slashes within a document ID are escaped. */
 export function pathOf(kind: string, key: string): string {
   const parts = key.split("/");
   return path(kind, ...(kind === "document" ? [...parts.slice(0, 2), parts.slice(2).join("/")] : parts));
 }
 
-/** `undefined` if the resource does not exist. */
+/** Fetches a resource, or returns `undefined` if it does not exist. */
 export async function load(kind: string, key: string, signal?: AbortSignal): Promise<Stored | undefined> {
   try {
     const { data, etag = "" } = await request<Resource>("GET", pathOf(kind, key), { signal });
@@ -56,23 +56,23 @@ export async function load(kind: string, key: string, signal?: AbortSignal): Pro
 export const referencesOf = (kind: string, key: string, signal: AbortSignal) =>
   get<References>(path("references", kind), { key }, signal);
 
-/** The fields that a person writes, with the name first. */
+/** Serializes a resource's editable fields as YAML, with the name first. */
 export function yamlOf(resource: Resource): string {
   const { revision, version, created_at, updated_at, updated_by, owner, warnings, ...fields } = resource;
   const first = ["name", "id", "collection", "namespace"].filter((name) => name in fields);
   if (Array.isArray(fields.plugins))
-    fields.plugins = fields.plugins.map((one) => (one?.name ? { name: one.name, ...one } : one));
+    fields.plugins = fields.plugins.map((entry) => (entry?.name ? { name: entry.name, ...entry } : entry));
   return toYaml({ ...Object.fromEntries(first.map((name) => [name, fields[name]])), ...fields });
 }
 
-/** Whether the browser has rounded an integer of the resource. Saving would then change it. */
+/** Whether JSON parsing may have rounded a large integer, in which case saving would corrupt it. */
 export function isRounded(value: unknown): boolean {
   if (typeof value === "number") return Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) <= 2 ** 64;
   return typeof value === "object" && value !== null && Object.values(value).some(isRounded);
 }
 
-/** The storage of the tab survives a reload. It may be full or blocked, and `remember` then returns false. */
-export function remember(name: string, value: unknown): boolean {
+/** Stores a value in session storage, or removes it for `undefined`. Returns false if storage is full or blocked. */
+export function saveToSession(name: string, value: unknown): boolean {
   try {
     const key = `dgate.${name} ${address.pathname}`;
     sessionStorage.removeItem(key);
@@ -83,7 +83,7 @@ export function remember(name: string, value: unknown): boolean {
   }
 }
 
-export function recall<T>(name: string): T | undefined {
+export function loadFromSession<T>(name: string): T | undefined {
   try {
     return JSON.parse(sessionStorage.getItem(`dgate.${name} ${address.pathname}`) ?? "");
   } catch {}
@@ -91,7 +91,7 @@ export function recall<T>(name: string): T | undefined {
 
 export const draftName = (kind: string, key = "") => `draft ${kind} ${key}`;
 
-/** The gateway drops the candidate of a rollout that fails, so the tab keeps the edit that has started it. */
+/** The storage key for the draft that started a rollout. The draft is kept because the gateway discards a failed candidate. */
 export const candidateName = (kind: string, key: string) => `candidate ${kind} ${key}`;
 
 export const linkTo = ({ kind, key }: { kind: string; key: string }, text = key) =>
@@ -101,14 +101,14 @@ export function tagLinks(tags: string[], view = "resources"): Child {
   return tags.map((tag) => h("a", { class: "badge", href: href([view], { q: `tag:${tag}` }) }, tag));
 }
 
-/** Where a resource was written. The tag `source:HTTPRoute/shop/orders` names an object of a controller. */
+/** Describes where a resource is defined. A tag such as `source:HTTPRoute/shop/orders` names the object that a controller generated it from. */
 function source({ tags }: Resource, references: References): Child {
-  const tag = (tags as string[] | undefined)?.find((one) => one.startsWith("source:"));
+  const tag = (tags as string[] | undefined)?.find((entry) => entry.startsWith("source:"));
   if (references.from_file) return badge("Configuration file", "info");
   return tag ? `from ${tag.slice("source:".length).replace("/", " ")}` : "Admin API";
 }
 
-/** The history of a resource and its references in both directions. */
+/** Renders a resource's revision metadata and its incoming and outgoing references. */
 export function about(resource: Resource, references?: References): HTMLElement {
   const { revision, version, updated_at, updated_by, owner, tags } = resource;
   const list = (title: string, items: Summary[], count = items.length) =>
@@ -134,7 +134,7 @@ export function about(resource: Resource, references?: References): HTMLElement 
     h(
       "div",
       { class: "body stack about" },
-      facts([
+      descriptionList([
         ["Revision", references && Number(revision) > 0 && h("a", { href: `#/revisions/${revision}` }, `${revision}`)],
         ["Version", version as number | undefined],
         ["Changed", typeof updated_at === "string" && time(updated_at)],

@@ -1,13 +1,13 @@
-// Writes JSON values as YAML. The gateway parses YAML, so the page never does.
+// A minimal YAML serializer for JSON values. No parser is needed, because the gateway parses YAML.
 
-/** Texts that no version of YAML takes for a number, a boolean or a structure. */
+/** Matches strings that need no quotes, because no YAML version parses them as a number, boolean or structure. */
 const PLAIN = /^(?!(?:true|false|null|yes|no|on|off|y|n)$)(?:[a-z_/]|\d+[dhkmgs])(?:[: ]?[\w./*@=+~-])*$/i;
 
-/** What JSON leaves as it is, and YAML forbids or takes for a line break. */
+/** Characters that JSON leaves unescaped, but that YAML forbids or treats as line breaks. */
 const UNSAFE = /[\u007f-\u009f\u2028\u2029\ufeff\ufffe\uffff]/g;
 
 export function quoted(text: string): string {
-  return JSON.stringify(text).replace(UNSAFE, (one) => `\\u${one.charCodeAt(0).toString(16).padStart(4, "0")}`);
+  return JSON.stringify(text).replace(UNSAFE, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
 export function toYaml(value: unknown): string {
@@ -19,7 +19,7 @@ function scalar(value: unknown): string {
   return value.length < 1000 && PLAIN.test(value) ? value : quoted(value);
 }
 
-/** The lines of a text as a block, if that keeps each of its characters. */
+/** Formats a multi-line string as a literal block scalar, if that is lossless. */
 function block(value: unknown): string[] | undefined {
   if (typeof value !== "string" || !/^\S.*\n/.test(value) || /\n\s*\n$|\n[ \t]+$/.test(value.slice(-200))) return;
   if (/[^\P{Cc}\n\t]/u.test(value) || value.search(UNSAFE) >= 0) return;

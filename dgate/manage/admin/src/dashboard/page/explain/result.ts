@@ -4,7 +4,7 @@ import { type Child, h } from "../dom.ts";
 import { count } from "../format.ts";
 import { href, resourceHref } from "../router.ts";
 import { accessLine } from "../state/access.ts";
-import { badge, facts, panel, prose, sentence, statusBadge, table } from "../ui.ts";
+import { badge, descriptionList, panel, prose, sentence, statusBadge, table } from "../ui.ts";
 
 interface Layer {
   name: string;
@@ -76,8 +76,8 @@ function state(name: string | undefined, subject = ""): Child {
   return name && badge(subject + name.replace("_", " "), tone);
 }
 
-function service(namespace: string | undefined, one: Service): Child {
-  const endpoints = one.endpoints.map(({ url, upstream_url, weight, backup, health, reason, breaker }) =>
+function service(namespace: string | undefined, entry: Service): Child {
+  const endpoints = entry.endpoints.map(({ url, upstream_url, weight, backup, health, reason, breaker }) =>
     h(
       "div",
       { class: "row" },
@@ -89,20 +89,20 @@ function service(namespace: string | undefined, one: Service): Child {
       state(breaker, "circuit "),
     ),
   );
-  const { attempts, detail } = one.retries;
-  const limits = facts([
-    ...Object.entries(one.timeouts).map(([name, value]) => [sentence(`${name} timeout`), value] as const),
+  const { attempts, detail } = entry.retries;
+  const limits = descriptionList([
+    ...Object.entries(entry.timeouts).map(([name, value]) => [sentence(`${name} timeout`), value] as const),
     ["Retries", attempts ? [attempts, detail && muted(", ", prose(detail))] : "none"],
-    ["Active check", one.active_check],
-    ["Fallback", one.fallback && link("service", namespace, one.fallback)],
+    ["Active check", entry.active_check],
+    ["Fallback", entry.fallback && link("service", namespace, entry.fallback)],
   ]);
   const name = [
-    link("service", namespace, one.name),
-    from(one.source),
-    muted(one.load_balancer),
-    state(one.breaker, "circuit "),
+    link("service", namespace, entry.name),
+    from(entry.source),
+    muted(entry.load_balancer),
+    state(entry.breaker, "circuit "),
   ];
-  return [h("div", { class: "row" }, name), endpoints, more(one.endpoints_omitted), limits];
+  return [h("div", { class: "row" }, name), endpoints, more(entry.endpoints_omitted), limits];
 }
 
 export function result(found: Explanation): Child {
@@ -154,8 +154,8 @@ export function result(found: Explanation): Child {
       ],
     ),
     stage("Access", route?.access && accessLine(route.access)),
-    found.plugins.map((one) => stage("Plugin", layer(one.name, one))),
-    found.modules.map((one) => stage("Module", layer(link("module", namespace, one.name), one))),
+    found.plugins.map((entry) => stage("Plugin", layer(entry.name, entry))),
+    found.modules.map((entry) => stage("Module", layer(link("module", namespace, entry.name), entry))),
     stage("Service", found.service && service(namespace, found.service)),
     stage(
       "Response",
@@ -170,14 +170,14 @@ export function result(found: Explanation): Child {
       ],
     ),
   ];
-  const others = found.other_routes.map((one) => [
+  const others = found.other_routes.map((entry) => [
     [
-      one.namespace !== namespace && muted(`${one.namespace}/`),
-      link("route", one.namespace, one.name),
-      from(one.source),
+      entry.namespace !== namespace && muted(`${entry.namespace}/`),
+      link("route", entry.namespace, entry.name),
+      from(entry.source),
     ],
-    code(one.path),
-    prose(one.detail),
+    code(entry.path),
+    prose(entry.detail),
   ]);
   const title = "Why other routes lost";
   return [

@@ -1,11 +1,11 @@
-// The view Explain: what the gateway would do with a request, and a debug token to time a real one.
+// The Explain view. It shows how the gateway would handle a request, and creates debug tokens for timing real requests.
 
 import { get, isAbort, request } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import { clock } from "../format.ts";
 import type { Status } from "../overview/status.ts";
 import { href, type View } from "../router.ts";
-import { button, command, empty, field, heading, panel, problem, prose, select, shellWord } from "../ui.ts";
+import { button, command, empty, field, heading, panel, problem, prose, select, shellQuote } from "../ui.ts";
 import { type Explanation, result } from "./result.ts";
 
 const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
@@ -19,7 +19,7 @@ function headersOf(text: string): [name: string, value: string][] {
   });
 }
 
-/** The address of the proxy on its own machine, for a URL that is only a path. */
+/** Returns the proxy's local base URL, for use when the user enters only a path. */
 async function proxyUrl(signal: AbortSignal): Promise<string> {
   const { listeners } = await get<Status>("status", {}, signal);
   const proxy = listeners.find(({ role, address }) => role === "proxy" && !address.startsWith("unix:"));
@@ -28,11 +28,16 @@ async function proxyUrl(signal: AbortSignal): Promise<string> {
 }
 
 export async function show(view: View): Promise<void> {
-  const given = (name: string) => view.query.get(name) ?? "";
+  const queryParam = (name: string) => view.query.get(name) ?? "";
   const plain = { spellcheck: "false", autocapitalize: "off", class: "mono" };
-  const method = select(METHODS, given("method") || "GET");
-  const url = h("input", { ...plain, required: true, value: given("url"), placeholder: "https://example.com/users/7" });
-  const client = h("input", { ...plain, value: given("client_ip"), placeholder: "127.0.0.1" });
+  const method = select(METHODS, queryParam("method") || "GET");
+  const url = h("input", {
+    ...plain,
+    required: true,
+    value: queryParam("url"),
+    placeholder: "https://example.com/users/7",
+  });
+  const client = h("input", { ...plain, value: queryParam("client_ip"), placeholder: "127.0.0.1" });
   const headers = h("textarea", { ...plain, rows: 1, placeholder: "name: value" });
   const hint = empty("Enter a URL", "See how the gateway would handle a request, without sending it.");
   const output = h("div", { class: "stack" }, h("div", { class: "panel" }, hint));
@@ -42,13 +47,13 @@ export async function show(view: View): Promise<void> {
   async function explain(): Promise<void> {
     controller.abort();
     controller = new AbortController();
-    const asked = { method: method.value, url: url.value.trim(), client_ip: client.value.trim() || undefined };
-    // Headers often have credentials, so they stay out of the URL and the history.
-    view.setQuery(asked);
+    const input = { method: method.value, url: url.value.trim(), client_ip: client.value.trim() || undefined };
+    // Headers often contain credentials, so they are kept out of the URL and browser history.
+    view.setQuery(input);
     try {
       const all = new Map<string, string[]>();
       for (const [name, value] of headersOf(headers.value)) all.set(name, [...(all.get(name) ?? []), value]);
-      const json = { ...asked, headers: Object.fromEntries(all) };
+      const json = { ...input, headers: Object.fromEntries(all) };
       const signal = AbortSignal.any([view.signal, controller.signal]);
       fill(output, result((await request<Explanation>("POST", "explain", { json, signal })).data));
     } catch (error) {
@@ -63,10 +68,10 @@ export async function show(view: View): Promise<void> {
     lines.push(`${data.header}: ${data.token}`, `x-request-id: ${id}`);
     const entered = url.value.trim();
     const target = /^(\/|$)/.test(entered) ? (await proxyUrl(view.signal)) + entered : entered;
-    const how = method.value === "HEAD" ? " -I" : method.value === "GET" ? "" : ` -X ${shellWord(method.value)}`;
+    const how = method.value === "HEAD" ? " -I" : method.value === "GET" ? "" : ` -X ${shellQuote(method.value)}`;
     fill(
       token,
-      command(`curl -ig${how}${lines.map((line) => ` -H ${shellWord(line)}`).join("")} --url ${shellWord(target)}`),
+      command(`curl -ig${how}${lines.map((line) => ` -H ${shellQuote(line)}`).join("")} --url ${shellQuote(target)}`),
       h(
         "p",
         {},

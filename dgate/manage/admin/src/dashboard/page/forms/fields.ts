@@ -1,29 +1,29 @@
-// Turns a schema into controls: objects with their fields, unions, and values that only YAML can show.
+// Generates form controls from a JSON Schema: objects, unions, and a read-only fallback for values that must be edited as YAML.
 
 import { type Child, fill, h } from "../dom.ts";
 import { summarize } from "../editor/openapi.ts";
 import { toYaml } from "../editor/yaml.ts";
 import { select } from "../ui.ts";
-import { type Lead, type Leads, SWITCHES } from "./leading.ts";
+import { FEATURE_TOGGLES, type PrimaryField, type PrimaryFields } from "./primary.ts";
 import { rows } from "./rows.ts";
 import { scalar } from "./scalars.ts";
 import { blank, fieldOf, isEmpty, isObject, type Schema, type Shape, shapeOf, shapesOf, titleOf } from "./schema.ts";
-import { action, fieldSlot, focusIn, frame, named, newId, type Slot, summaryOf } from "./slot.ts";
+import { action, fieldSlot, focusIn, frame, newId, type Slot, summaryOf, withAriaLabel } from "./slot.ts";
 
-/** Without leading fields, an object with at most this many fields folds none. */
-const FEW = 4;
+/** An object without primary fields is never collapsed if it has at most this many fields. */
+const MAX_UNCOLLAPSED_FIELDS = 4;
 
 export function control(slot: Slot, schema: Schema): HTMLElement {
   if (fieldOf(schema, "contentMediaType") === "application/openapi+yaml" && slot.get()) {
-    return foreign(slot, () => control(slot, schema), summarize(slot.get()));
+    return readOnlyValue(slot, () => control(slot, schema), summarize(slot.get()));
   }
   const shapes = shapesOf(schema, slot.context.root);
   const shape = shapeOf(slot.get(), shapes);
-  if (!shape) return foreign(slot, () => control(slot, schema));
-  return shapes.length > 1 ? union(slot, schema, shapes, shape) : shaped(slot, schema, shape);
+  if (!shape) return readOnlyValue(slot, () => control(slot, schema));
+  return shapes.length > 1 ? union(slot, schema, shapes, shape) : controlForShape(slot, schema, shape);
 }
 
-function shaped(slot: Slot, schema: Schema, shape: Shape): HTMLElement {
+function controlForShape(slot: Slot, schema: Schema, shape: Shape): HTMLElement {
   if (shape.type === "scalar") return scalar(slot, shape, schema);
   if (shape.properties) return slot.isRequired ? object(slot, shape) : optional(slot, shape);
   const inner = shape.type === "array" ? shape.items : shape.additionalProperties;
@@ -36,8 +36,8 @@ function shaped(slot: Slot, schema: Schema, shape: Shape): HTMLElement {
   });
 }
 
-/** A value that does not match its schema, or is too long to show. It stays until somebody removes it. */
-export function foreign(slot: Slot, instead: () => Child, summary?: object): HTMLElement {
+/** Displays a value that does not match its schema or is too long to edit. The value is preserved until the user clears it. */
+export function readOnlyValue(slot: Slot, instead: () => Child, summary?: object): HTMLElement {
   const remove = () => {
     slot.set(undefined);
     fill(element, instead() || "Removed.");
@@ -58,7 +58,7 @@ export function foreign(slot: Slot, instead: () => Child, summary?: object): HTM
   return element;
 }
 
-/** `URL` becomes `{url: URL}`, and back. */
+/** Converts between a value's short and long forms, such as `URL` and `{url: URL}`. */
 function converted(value: unknown, from: Shape, to: Shape): unknown {
   const main = (shape: Shape) => (shape.required?.length === 1 ? shape.required[0] : undefined);
   const wrapper = main(to);
@@ -68,8 +68,8 @@ function converted(value: unknown, from: Shape, to: Shape): unknown {
 }
 
 function union(slot: Slot, schema: Schema, shapes: Shape[], initial: Shape): HTMLElement {
-  const body = h("div", {}, shaped(slot, schema, initial));
-  // Choosing another shape and then the first one again loses nothing.
+  const body = h("div", {}, controlForShape(slot, schema, initial));
+  // Remember each shape's value, so that switching back restores it.
   const earlier = new Map<Shape, unknown>();
   let shown = initial;
   let entered: unknown;
@@ -82,18 +82,21 @@ function union(slot: Slot, schema: Schema, shapes: Shape[], initial: Shape): HTM
     entered = next ?? (slot.isRequired || shape.type !== "scalar" ? blank(shape) : undefined);
     slot.set(entered);
     shown = shape;
-    fill(body, shaped(slot, schema, shape));
+    fill(body, controlForShape(slot, schema, shape));
   };
   const options = shapes.map((shape, at) => [String(at), titleOf(shape, shapes)] as const);
-  const chooser = named(select(options, String(shapes.indexOf(initial)), choose), () => `Type of ${slot.label()}`);
+  const chooser = withAriaLabel(
+    select(options, String(shapes.indexOf(initial)), choose),
+    () => `Type of ${slot.label()}`,
+  );
   chooser.className = "shape";
   return h("div", { class: "union" }, chooser, body);
 }
 
-/** An object that may be absent. `{}` can turn a feature on with its defaults, so a button adds and removes it. */
+/** Renders an optional object. It needs an explicit add/remove button, because `{}` can enable a feature with its defaults. */
 function optional(slot: Slot, shape: Shape): HTMLElement {
-  const isSwitch = SWITCHES.includes(slot.name);
-  if (slot.lead?.fields && !isSwitch) {
+  const isSwitch = FEATURE_TOGGLES.includes(slot.name);
+  if (slot.primary?.fields && !isSwitch) {
     return object({ ...slot, set: (value) => slot.set(isEmpty(value) ? undefined : value) }, shape);
   }
   const [add, remove] = isSwitch ? ["Enable", "Disable"] : ["Configure", "Remove"];
@@ -106,7 +109,7 @@ function optional(slot: Slot, shape: Shape): HTMLElement {
   function draw(): void {
     const isSet = isObject(slot.get());
     const label = () => `${isSet ? remove : add} ${slot.label()}`;
-    // Nested objects end at the same place, so the button says which one it removes.
+    // Name the object in the button, because the buttons of nested objects appear next to each other.
     const button = action(isSet ? label() : add, label, toggle(isSet ? undefined : blank(shape)));
     fill(element, isSet && object(slot, shape), h("div", {}, button));
   }
@@ -114,10 +117,10 @@ function optional(slot: Slot, shape: Shape): HTMLElement {
   return element;
 }
 
-/** A leading field has a title, and then its name in YAML unless that is the same word. */
-function captionOf({ name, lead }: Slot): Child {
-  if (!lead) return h("code", {}, name);
-  return [h("strong", {}, lead.title), " ", h("code", { hidden: lead.title.toLowerCase() === name }, name)];
+/** Builds a field's label. A primary field shows its title, followed by its YAML name if that differs. */
+function captionOf({ name, primary }: Slot): Child {
+  if (!primary) return h("code", {}, name);
+  return [h("strong", {}, primary.title), " ", h("code", { hidden: primary.title.toLowerCase() === name }, name)];
 }
 
 export function field(slot: Slot, schema: Schema, body = control(slot, schema)): HTMLElement {
@@ -126,44 +129,50 @@ export function field(slot: Slot, schema: Schema, body = control(slot, schema)):
   if (input) input.id = newId();
   const head = input ? h("label", { for: input.id }, title) : h("div", {}, title);
   const isHidden = slot.context.hidden === slot.pointer();
-  const kept = "This is set, and is never shown. Anything you enter replaces all of the stored value.";
+  const hiddenNote = "This is set, and is never shown. Anything you enter replaces all of the stored value.";
   const element = frame(
     slot,
     head,
-    [summaryOf({ description: slot.lead?.help ?? schema.description }), isHidden && h("strong", {}, ` ${kept}`)],
+    [
+      summaryOf({ description: slot.primary?.help ?? schema.description }),
+      isHidden && h("strong", {}, ` ${hiddenNote}`),
+    ],
     body,
   );
   if (input) return element;
   element.role = "group";
-  return named(element, slot.label);
+  return withAriaLabel(element, slot.label);
 }
 
-/** The leading fields, the required ones and those with a value come first. The others are folded. */
+/** Renders an object. Primary, required and populated fields come first, and the rest are collapsed. */
 export function object(
   slot: Slot,
   shape: Schema,
-  leads: Leads = slot.lead?.fields ?? {},
-  elsewhere: string[] = [],
+  primaryFields: PrimaryFields = slot.primary?.fields ?? {},
+  excluded: string[] = [],
 ): HTMLElement {
   const { properties = {}, required = [], additionalProperties } = shape;
   const value = slot.get();
-  const given = isObject(value) ? Object.keys(value) : [];
+  const populated = isObject(value) ? Object.keys(value) : [];
   const schemaOf = (name: string) => fieldOf(properties, name) as Schema | undefined;
-  const isShown = (name: string) => !schemaOf(name)?.readOnly && !elsewhere.includes(name);
-  const front = new Set([...Object.keys(leads).filter(schemaOf), ...required, ...given].filter(isShown));
+  const isShown = (name: string) => !schemaOf(name)?.readOnly && !excluded.includes(name);
+  const front = new Set([...Object.keys(primaryFields).filter(schemaOf), ...required, ...populated].filter(isShown));
   const rest = Object.keys(properties).filter((name) => isShown(name) && !front.has(name));
   const draw = (name: string) => {
-    const own = { ...fieldSlot(slot, name, required.includes(name)), lead: fieldOf(leads, name) as Lead | undefined };
+    const own = {
+      ...fieldSlot(slot, name, required.includes(name)),
+      primary: fieldOf(primaryFields, name) as PrimaryField | undefined,
+    };
     const schema = schemaOf(name) ?? (additionalProperties === true ? {} : additionalProperties);
     if (schema) return field(own, schema);
     return field(
       own,
       {},
-      foreign(own, () => false),
+      readOnlyValue(own, () => false),
     );
   };
-  const isLong = rest.length > 1 && front.size + rest.length > FEW;
-  const isFolded = front.size > 0 && (isEmpty(leads) ? isLong : rest.length > 0);
+  const isLong = rest.length > 1 && front.size + rest.length > MAX_UNCOLLAPSED_FIELDS;
+  const isFolded = front.size > 0 && (isEmpty(primaryFields) ? isLong : rest.length > 0);
   const more = rest.map(draw);
   if (!isFolded) return h("div", { class: "object group" }, [...front].map(draw), more);
   const summary = h("summary", {}, `More fields (${rest.length}) `, h("span", { class: "help" }, rest.join(", ")));

@@ -1,21 +1,31 @@
-// The form of one resource. It edits the values that the gateway has parsed from the YAML of the draft.
+// The form editor for a resource. It edits the values that the gateway parsed from the draft's YAML.
 
 import { get, type Page } from "../api.ts";
 import { fill, h } from "../dom.ts";
-import type { Checked } from "../editor/draft.ts";
+import type { CheckResult } from "../editor/draft.ts";
 import { panel } from "../ui.ts";
 import { object } from "./fields.ts";
-import { KIND_LEADS } from "./leading.ts";
 import { runningOrder } from "./order.ts";
 import { loadPlugins, type Plugin, pluginList } from "./plugins.ts";
+import { PRIMARY_FIELDS_BY_KIND } from "./primary.ts";
 import type { Fields, Schema } from "./schema.ts";
-import { type Context, fieldSlot, fillNotes, focusIn, frameOf, place, type Slot, type Toned, unfold } from "./slot.ts";
+import {
+  type Context,
+  expandAncestors,
+  type FindingWithTone,
+  fieldSlot,
+  fillNotes,
+  focusIn,
+  frameOf,
+  type Slot,
+  showFindings,
+} from "./slot.ts";
 
 export interface Options extends Pick<Context, "fixed" | "hidden"> {
   kind: string;
   schema: Schema;
   plugins: Plugin[];
-  /** The namespace whose modules are among `plugins`. */
+  /** The namespace that `plugins` was loaded for. */
   pluginNamespace: string;
   signal: AbortSignal;
   oninput(values: Fields): void;
@@ -27,17 +37,17 @@ export const namespaceOf = (kind: string, values: Fields = {}) =>
 export class Form {
   readonly element = h("div", { class: "stack form" });
   readonly #options: Options;
-  /** The findings without a field. */
+  /** Shows errors and warnings that do not belong to a specific field. */
   readonly #notes = h("div", { class: "notes", role: "status", tabindex: -1 });
   readonly #order = h("div", { class: "rows" });
   readonly #names = new Map<string, Promise<string[]>>();
   readonly #pluginList = h("div");
-  /** The available plugins, and the namespace whose modules they include. */
+  /** The available plugins, including the modules in `#pluginNamespace`. */
   #plugins: Plugin[];
   #pluginNamespace: string;
   #pluginSlot?: Slot;
   #values: Fields = {};
-  #findings: Toned[] = [];
+  #findings: FindingWithTone[] = [];
 
   constructor(options: Options) {
     this.#options = options;
@@ -61,7 +71,7 @@ export class Form {
       },
     };
     const hasPlugins = !!schema.properties?.plugins;
-    const fields = object(slot, schema, KIND_LEADS[kind], hasPlugins ? ["plugins"] : []);
+    const fields = object(slot, schema, PRIMARY_FIELDS_BY_KIND[kind], hasPlugins ? ["plugins"] : []);
     this.#pluginSlot = hasPlugins ? fieldSlot(slot, "plugins") : undefined;
     fill(this.#pluginList, this.#pluginSlot && pluginList(this.#pluginSlot, this.#plugins));
     fill(
@@ -78,7 +88,7 @@ export class Form {
     void this.#refreshPlugins();
   }
 
-  /** Offers the modules of another namespace after that field has changed. */
+  /** Reloads the available plugins if the resource's namespace has changed. */
   async #refreshPlugins(): Promise<void> {
     const namespace = this.#namespace;
     if (!this.#pluginSlot || namespace === this.#pluginNamespace) return;
@@ -90,12 +100,12 @@ export class Form {
     this.mark(this.#findings);
   }
 
-  mark(findings: Toned[]): void {
+  mark(findings: FindingWithTone[]): void {
     this.#findings = findings;
-    fillNotes(this.#notes, place(this.element, findings));
+    fillNotes(this.#notes, showFindings(this.element, findings));
   }
 
-  showOrder(checked: Checked): void {
+  showOrder(checked: CheckResult): void {
     if (this.#options.kind === "route") fill(this.#order, runningOrder(checked));
   }
 
@@ -105,17 +115,17 @@ export class Form {
     else this.#notes.focus();
   }
 
-  /** Whether the values have all that was typed. If not, the focus goes to the name of a row that is empty or taken. */
+  /** Whether all map keys are valid. If not, focuses the first empty or duplicate key. */
   isComplete(): boolean {
     for (const key of this.element.querySelectorAll(".key")) key.dispatchEvent(new Event("recheck"));
     const invalid = this.element.querySelector<HTMLElement>(".key:invalid");
     if (!invalid) return true;
-    unfold(invalid);
+    expandAncestors(invalid);
     invalid.focus();
     return false;
   }
 
-  /** Names are only suggestions, so a request that fails gives none. */
+  /** Loads resource names for autocompletion. A failed request yields no suggestions. */
   #namesOf(kind: string): Promise<string[]> {
     const namespace = kind === "namespace" ? undefined : this.#namespace;
     const key = `${kind} ${namespace}`;

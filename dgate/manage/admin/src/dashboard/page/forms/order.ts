@@ -1,16 +1,16 @@
-// The plugins of a route in the order in which they run. The gateway decides it, and its check reports it.
+// Renders a route's plugins in execution order, as reported by the gateway's validation endpoint.
 
 import { isAbort, mayWrite, request } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
-import type { Checked } from "../editor/draft.ts";
+import type { CheckResult } from "../editor/draft.ts";
 import { linkTo, type Resource } from "../editor/stored.ts";
 import { moduleOf } from "../format.ts";
 import { href, resourceHref, type View } from "../router.ts";
 import { badge, panel, problem, sentence } from "../ui.ts";
 
-type PluginOrder = Pick<Checked, "plugins" | "resource">;
+type PluginOrder = Pick<CheckResult, "plugins" | "resource">;
 
-/** Where a plugin is listed, as a link if that is another resource. */
+/** Shows where a plugin is configured, as a link if that is another resource. */
 function originBadge(origin: string, route: Resource | null): HTMLElement {
   const keys: Record<string, unknown> = {
     namespace: route?.namespace,
@@ -20,7 +20,7 @@ function originBadge(origin: string, route: Resource | null): HTMLElement {
   return h("a", { class: "badge", href: resourceHref(origin, `${keys[origin]}`) }, origin);
 }
 
-function overridden(plugins: Checked["plugins"] = []): Child {
+function overridden(plugins: CheckResult["plugins"] = []): Child {
   const unused = plugins.filter(({ runs }) => !runs);
   return unused.map(({ name, origin }) =>
     h("p", { class: "help" }, sentence(`\`${name}\` (${origin}) does not run: only the most specific one applies.`)),
@@ -49,7 +49,7 @@ export function runningOrder({ plugins, resource }: PluginOrder): Child {
 }
 
 /** The stages of a request on a stored route: its plugins, its modules and its service. */
-function chain(route: Resource, plugins: Checked["plugins"] = []): Child {
+function chain(route: Resource, plugins: CheckResult["plugins"] = []): Child {
   const { methods = [], hosts = [], paths = [] } = route as Record<string, string[] | undefined>;
   const { modules = [], service } = route as { modules?: (string | { name: string })[]; service?: string };
   const stage = (name: string, ...content: Child[]) =>
@@ -69,10 +69,10 @@ function chain(route: Resource, plugins: Checked["plugins"] = []): Child {
   return [h("ol", { class: "way", "aria-label": "Plugin chain" }, stages), overridden(plugins)];
 }
 
-/** The panel for a stored route. It fills itself, so that the rest of the view does not wait for it. */
+/** Creates a stored route's plugin chain panel. It loads asynchronously, so that it does not delay the view. */
 export function pluginsPanel(view: View, route: Resource): HTMLElement {
   const body = h("div", { class: "rows" });
-  request<Checked>("POST", "check/route", { json: route, signal: view.signal }).then(
+  request<CheckResult>("POST", "check/route", { json: route, signal: view.signal }).then(
     ({ data }) => fill(body, data.plugins ? chain(route, data.plugins) : runningOrder(data)),
     (error) => isAbort(error) || fill(body, problem(error)),
   );

@@ -1,12 +1,12 @@
-// The plugins of a route, a service or a namespace: a form for each, and the list to add from.
+// The plugin editor for routes, services and namespaces: a form per plugin, and a picker for adding plugins.
 
 import { get, type Page } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
 import { moduleOf } from "../format.ts";
 import { href } from "../router.ts";
 import { field as labelled, select } from "../ui.ts";
-import { control, foreign, object } from "./fields.ts";
-import { type Leads, PLUGIN_LEADS } from "./leading.ts";
+import { control, object, readOnlyValue } from "./fields.ts";
+import { PRIMARY_FIELDS_BY_PLUGIN, type PrimaryFields } from "./primary.ts";
 import { rows } from "./rows.ts";
 import { type Fields, fieldOf, isEmpty, isObject, type Schema, shapesOf } from "./schema.ts";
 import { action, frame, type Slot, summaryOf } from "./slot.ts";
@@ -33,12 +33,12 @@ const PURPOSES: Record<string, string[]> = {
   "Releases and tests": ["traffic-split", "mirror", "fault-injection"],
 };
 
-/** Says where the credentials are for the logins whose forms do not ask for any. */
+/** Explains where credentials are configured, for authentication plugins that take them from consumers. */
 function credentialsHint(plugin: string): Child {
   if (plugin !== "key-auth" && plugin !== "basic-auth") return;
   const consumers = h("a", { href: href(["resources"], { kind: "consumer" }) }, "consumers");
   const credentials = plugin === "key-auth" ? "keys" : "passwords";
-  return [` It needs no settings: the ${credentials} are those of the namespace's `, consumers, "."];
+  return [` It needs no settings: the ${credentials} come from the namespace's `, consumers, "."];
 }
 
 /** An entry is a name, or an object with `name` and `config`. */
@@ -62,20 +62,20 @@ function settings(entry: Slot, plugins: Plugin[]): HTMLElement {
       entry.set(fields);
     },
   };
-  const body = configFields(slot, schema, PLUGIN_LEADS[name]);
+  const body = configFields(slot, schema, PRIMARY_FIELDS_BY_PLUGIN[name]);
   return h("div", { class: "rows group" }, h("p", { class: "help" }, summaryOf(schema), credentialsHint(name)), body);
 }
 
 /** The controls for a plugin's `config`. */
-export function configFields(slot: Slot, schema: Schema, leads?: Leads): HTMLElement {
+export function configFields(slot: Slot, schema: Schema, primaryFields?: PrimaryFields): HTMLElement {
   const shapes = shapesOf(schema, schema);
   const [shape] = shapes;
   const hasFields = shapes.length === 1 && shape?.properties && isObject(slot.get() ?? {});
   const isOpen = !shapes.every(({ type }) => type === "object");
-  return hasFields ? object(slot, shape, leads) : control(slot, isOpen ? { type: "object" } : schema);
+  return hasFields ? object(slot, shape, primaryFields) : control(slot, isOpen ? { type: "object" } : schema);
 }
 
-/** A program can have plugins of its own, and can lack built-in ones. */
+/** Groups the available plugins by purpose. A custom build can add plugins or omit built-in ones. */
 function optionGroups(available: string[]): HTMLElement[] {
   const builtIn = Object.values(PURPOSES).flat();
   const modules = available.filter((name) => moduleOf(name));
@@ -89,11 +89,11 @@ function optionGroups(available: string[]): HTMLElement[] {
 
 function adder(plugins: Plugin[], add: (entry: unknown) => void): HTMLElement {
   const help = h("p", { class: "help", role: "status" });
-  const describe = (name: string) => fill(help, summaryOf(plugins.find((one) => one.name === name)?.schema ?? {}));
+  const describe = (name: string) => fill(help, summaryOf(plugins.find((entry) => entry.name === name)?.schema ?? {}));
   const chooser = select([["", "Choose…"]], "", describe);
   chooser.append(...optionGroups(plugins.map(({ name }) => name)));
   chooser.className = "shape";
-  // Choosing does not add, because the arrow keys choose each plugin on their way.
+  // Adding requires a button click, because arrow keys fire `change` for every option that they pass.
   const onclick = () => {
     const name = chooser.value;
     if (!name) return chooser.focus();
@@ -112,5 +112,5 @@ export function pluginList(slot: Slot, plugins: Plugin[]): HTMLElement {
       control: (entry) => settings(entry, plugins),
       adder: (add) => adder(plugins, add),
     });
-  return frame(slot, false, false, Array.isArray(slot.get() ?? []) ? list() : foreign(slot, list));
+  return frame(slot, false, false, Array.isArray(slot.get() ?? []) ? list() : readOnlyValue(slot, list));
 }

@@ -1,14 +1,23 @@
-// The form controls for lists and maps. Each row keeps its elements, so a change of one row never disturbs what was
-// typed into another.
+// Form controls for lists and maps. Rows keep their DOM elements, so editing one row never resets input in another.
 
 import { type Child, h } from "../dom.ts";
 import { type Fields, isEmpty, type Schema } from "./schema.ts";
-import { action, escaped, fillNotes, focusIn, frame, named, newId, rename, type Slot } from "./slot.ts";
+import {
+  action,
+  escapePointer,
+  fillNotes,
+  focusIn,
+  frame,
+  newId,
+  refreshAriaLabels,
+  type Slot,
+  withAriaLabel,
+} from "./slot.ts";
 
 interface Row {
-  /** The name in a map. A new row has none until a valid one is typed. */
+  /** The map key. It is unset in a new row until the user enters a valid key. */
   key?: string;
-  /** `undefined` while the input with which an empty list starts has no text. */
+  /** `undefined` for the initial blank row of an empty list. */
   value: unknown;
   element: HTMLElement;
 }
@@ -49,10 +58,10 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
   function refresh(): void {
     adder.hidden = filled().length < all.length;
     unused.hidden = filled().length > 0;
-    rename(list);
+    refreshAriaLabels(list);
   }
 
-  /** Moves the neighbour, because an element that moves loses the focus. */
+  /** Swaps a row with its neighbour. The neighbour is moved in the DOM, because a moved element loses focus. */
   function move(row: Row, step: 1 | -1): void {
     const at = all.indexOf(row);
     const other = all[at + step];
@@ -71,7 +80,7 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
     focusIn((all[at] ?? all.at(-1))?.element ?? footer);
   }
 
-  /** The input for the name of a row, and the place of its error. */
+  /** Creates a row's key input and its error container. */
   function keyInput(row: Row): [HTMLElement, HTMLElement] {
     const notes = h("div", { class: "notes", id: newId(), role: "status" });
     const oninput = () => {
@@ -87,9 +96,9 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
     };
     const attributes = { class: "key", placeholder: "Name", spellcheck: "false", "aria-errormessage": notes.id };
     const input: HTMLInputElement = h("input", { ...attributes, value: row.key, oninput });
-    // The form checks all names again before it is saved, because another row may have given up its name.
+    // Keys are revalidated before saving, because a conflicting row may have been renamed or removed.
     input.addEventListener("recheck", () => input.value !== row.key && oninput());
-    return [named(input, () => `Name of ${slot.label()} ${all.indexOf(row) + 1}`), notes];
+    return [withAriaLabel(input, () => `Name of ${slot.label()} ${all.indexOf(row) + 1}`), notes];
   }
 
   function append(key: string | undefined, value: unknown): Row {
@@ -100,9 +109,9 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
     const own: Slot = {
       context: slot.context,
       name: slot.name,
-      lead: slot.lead,
+      primary: slot.primary,
       isRequired: true,
-      pointer: () => `${slot.pointer()}/${isMap ? escaped(row.key ?? "") : filled().indexOf(row)}`,
+      pointer: () => `${slot.pointer()}/${isMap ? escapePointer(row.key ?? "") : filled().indexOf(row)}`,
       label: () => title ?? `${slot.label()} ${all.indexOf(row) + 1}`,
       get: () => row.value,
       set(value) {
@@ -125,7 +134,7 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
       row.element = frame(own, h("div", { class: "row spread" }, h("h3", {}, title), tools), false, control);
       row.element.classList.add("card");
       row.element.role = "group";
-      named(row.element, own.label);
+      withAriaLabel(row.element, own.label);
     }
     list.append(row.element);
     return row;
@@ -133,7 +142,7 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
 
   const footer = h("div", { class: "row" }, adder, unused);
   for (const [key, value] of Object.entries((slot.get() ?? {}) as Fields)) append(key, value);
-  if (all.length === 0 && slot.lead?.example) append(undefined, undefined);
+  if (all.length === 0 && slot.primary?.example) append(undefined, undefined);
   refresh();
   return h("div", { class: "rows" }, list, footer);
 }

@@ -1,9 +1,9 @@
-// The controls for texts, numbers and choices.
+// Form controls for strings, numbers, booleans and enums.
 
 import { fill, h } from "../dom.ts";
 import { select } from "../ui.ts";
 import { MASK, type Schema, type Shape } from "./schema.ts";
-import { named, newId, type Slot } from "./slot.ts";
+import { newId, type Slot, withAriaLabel } from "./slot.ts";
 
 const EXAMPLES: Record<string, string> = {
   "dgate-duration": "such as 500ms, 30s or 5m",
@@ -13,7 +13,7 @@ const EXAMPLES: Record<string, string> = {
   "date-time": "such as 2030-01-31T12:00:00Z",
 };
 
-/** The kinds of resources that fields name, by the ends of their pointers. */
+/** Maps a field's JSON pointer to the kind of resource that the field references. */
 const REFERENCES: [RegExp, string][] = [
   [/^\/namespace$/, "namespace"],
   [/(?<!\/grpc|\/headers|\/query|\/metadata)\/service$/, "service"],
@@ -24,20 +24,20 @@ const REFERENCES: [RegExp, string][] = [
   [/\/config\/anonymous$/, "consumer"],
 ];
 
-/** What limits usually count by. Their schemas have no choices, because `header:NAME` is valid too. */
+/** Suggestions for a limit's `by` setting. The schema has no enum, because `header:NAME` is also valid. */
 const LIMIT_KEYS = ["client_ip", "consumer", "route", "global"];
 
 const TAKES_SECRETS = /^\/plugins\/\d+\/config\/|^\/tls\/client_key$/;
 
 export function scalar(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
-  return shape.types?.length ? text(slot, shape, schema) : named(choice(slot, shape, schema), slot.label);
+  return shape.types?.length ? text(slot, shape, schema) : withAriaLabel(choice(slot, shape, schema), slot.label);
 }
 
-/** A flag is a choice too, because `false` differs from no value. */
+/** Renders a dropdown. Booleans use one too, because `false` differs from unset. */
 function choice(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
   const value = slot.get() ?? undefined;
-  const choices = [...new Set([...(shape.choices ?? []), value])].filter((one) => one !== undefined);
-  const options = choices.map((one): [string, string] => [JSON.stringify(one), String(one)]);
+  const choices = [...new Set([...(shape.choices ?? []), value])].filter((option) => option !== undefined);
+  const options = choices.map((option): [string, string] => [JSON.stringify(option), String(option)]);
   const fallback = schema.default ?? undefined;
   if (!slot.isRequired || value === undefined) {
     options.unshift(["", fallback === undefined ? "Not set" : `Default: ${fallback}`]);
@@ -45,19 +45,19 @@ function choice(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
   return select(options, JSON.stringify(value) ?? "", (chosen) => slot.set(chosen ? JSON.parse(chosen) : undefined));
 }
 
-/** The value of what was typed. What is not a number stays a text, so that the gateway reports it. */
+/** Parses the input. An invalid number stays a string, so that the gateway reports the error. */
 function parsed(typed: string, slot: Slot, { types = [], choices = [] }: Shape): unknown {
   if (typed === "") return slot.isRequired ? "" : undefined;
   const takesNumbers = types.includes("number") || types.includes("integer");
   const isNumber = /^\s*-?(\d+\.?\d*|\.\d+)(e-?\d+)?\s*$/i.test(typed);
   if (takesNumbers && isNumber && Math.abs(Number(typed)) <= Number.MAX_SAFE_INTEGER) return Number(typed);
-  return choices.find((one) => String(one) === typed) ?? typed;
+  return choices.find((option) => String(option) === typed) ?? typed;
 }
 
 function placeholder(slot: Slot, shape: Shape, schema: Schema): string | undefined {
   if (slot.get() === "" && !slot.isRequired) return "Empty string";
   if (slot.context.hidden === slot.pointer()) return "Leave it empty to keep the stored value";
-  if (slot.lead?.example) return `such as ${slot.lead.example}`;
+  if (slot.primary?.example) return `such as ${slot.primary.example}`;
   return (schema.default ?? "") === "" ? EXAMPLES[shape.format ?? ""] : `Default: ${schema.default}`;
 }
 
@@ -95,11 +95,11 @@ function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
         const values = await suggestions(slot, shape);
         fill(
           options,
-          values.map((one) => h("option", { value: String(one) })),
+          values.map((option) => h("option", { value: String(option) })),
         );
       },
       onpaste(event) {
-        // An input would turn the line breaks into spaces.
+        // Switch to a textarea for multi-line content, because an `input` replaces line breaks with spaces.
         const pasted = event.clipboardData?.getData("text") ?? "";
         if (isLong || element.readOnly || !pasted.trim().includes("\n")) return;
         event.preventDefault();
@@ -112,7 +112,7 @@ function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
       },
     });
     element.value = value;
-    return named(element, slot.label);
+    return withAriaLabel(element, slot.label);
   };
   const isDocument = schema["x-multiline"] || /\/(body|users)$/.test(slot.pointer());
   const isLong = isDocument || /[\r\n]/.test(initial);

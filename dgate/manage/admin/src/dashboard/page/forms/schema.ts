@@ -1,4 +1,4 @@
-// Reads JSON Schemas as far as forms need them. The gateway validates, so the page never does.
+// Interprets the subset of JSON Schema needed to generate forms. Validation is left to the gateway.
 
 export interface Schema {
   $ref?: string;
@@ -24,12 +24,12 @@ export interface Schema {
   "x-multiline"?: boolean;
 }
 
-/** One way to write a value. All scalars of a schema are one shape, because one control takes them. */
+/** One alternative form of a value. A schema's scalar types form a single shape, because they share one control. */
 export interface Shape extends Schema {
   type: "scalar" | "array" | "object";
-  /** The types of a scalar that can be typed freely. */
+  /** The scalar types that accept free-form input. */
   types?: string[];
-  /** The fixed values of a scalar. */
+  /** The scalar's enumerated values. */
   choices?: unknown[];
 }
 
@@ -43,7 +43,7 @@ export const isEmpty = (value: unknown) => typeof value === "object" && !!value 
 export const fieldOf = (value: unknown, name: string) =>
   isObject(value) && Object.hasOwn(value, name) ? value[name] : undefined;
 
-/** The shapes of a value that can be anything. */
+/** The shapes for an unconstrained value. */
 const ANY: Shape[] = [
   { type: "scalar", title: "Text", types: ["string"], choices: [] },
   { type: "scalar", title: "Number", types: ["number"], choices: [] },
@@ -57,41 +57,41 @@ function merged(base: Schema, more: Schema): Schema {
   return { ...base, ...more, properties, required: [...(base.required ?? []), ...(more.required ?? [])] };
 }
 
-/** The schemas without references and unions of which a value has to match one. */
+/** Flattens references and unions into a list of alternative schemas. */
 function alternatives(schema: Schema, root: Schema, depth = 0): Schema[] {
-  // The schema of a program's plugin can refer to itself.
+  // A custom plugin's schema can be recursive.
   if (depth > 16) return [];
   const { $ref, allOf, anyOf, oneOf, ...own } = schema;
-  const expand = (one: Schema) => alternatives(one, root, depth + 1);
+  const expand = (variant: Schema) => alternatives(variant, root, depth + 1);
   if ($ref) {
     const target = $ref === "#" ? root : root.$defs?.[$ref.replace("#/$defs/", "")];
     return expand(merged(target ?? {}, own));
   }
-  const base = (allOf ?? []).flatMap(expand).reduce((all, one) => merged(one, all), own);
+  const base = (allOf ?? []).flatMap(expand).reduce((all, variant) => merged(variant, all), own);
   const union = anyOf ?? oneOf;
-  if (union) return union.flatMap((one) => expand(merged(base, one)));
+  if (union) return union.flatMap((variant) => expand(merged(base, variant)));
   return [base.type ?? (base.properties && "object")].flat().map((type) => ({ ...base, type }));
 }
 
-const choicesOf = (one: Schema) =>
-  "const" in one ? [one.const] : (one.enum ?? (one.type === "boolean" ? [true, false] : undefined));
+const choicesOf = (variant: Schema) =>
+  "const" in variant ? [variant.const] : (variant.enum ?? (variant.type === "boolean" ? [true, false] : undefined));
 
 export function shapesOf(schema: Schema, root: Schema): Shape[] {
   const all = alternatives(schema, root).filter(({ type }) => type !== "null");
-  if (all.length === 0 || all.some((one) => !one.type && !choicesOf(one))) return ANY;
+  if (all.length === 0 || all.some((variant) => !variant.type && !choicesOf(variant))) return ANY;
   const nested = all.filter(({ type }) => type === "object" || type === "array") as Shape[];
-  const scalars = all.filter((one) => !nested.includes(one as Shape));
+  const scalars = all.filter((variant) => !nested.includes(variant as Shape));
   if (scalars.length === 0) return nested;
   const scalar: Shape = {
     type: "scalar",
     format: scalars[0]?.format,
-    types: scalars.filter((one) => !choicesOf(one)).map(({ type }) => String(type)),
-    choices: scalars.flatMap((one) => choicesOf(one) ?? []).filter((choice) => choice !== null),
+    types: scalars.filter((variant) => !choicesOf(variant)).map(({ type }) => String(type)),
+    choices: scalars.flatMap((variant) => choicesOf(variant) ?? []).filter((choice) => choice !== null),
   };
   return [scalar, ...nested];
 }
 
-/** The fields with a fixed value, which tell the objects of a union apart. */
+/** Returns the `const` fields that discriminate the members of a union. */
 export function tagsOf(shape: Shape): Fields {
   const tags = Object.entries(shape.properties ?? {}).filter(([, field]) => field.const !== undefined);
   return Object.fromEntries(tags.map(([name, field]) => [name, field.const]));
@@ -104,40 +104,40 @@ export function titleOf(shape: Shape, all: Shape[]): string {
   return String(Object.values(tagsOf(shape))[0] ?? shape.required?.at(-1) ?? `Form ${all.indexOf(shape) + 1}`);
 }
 
-/** The shape that a value has. `undefined` if the form cannot show it. */
+/** Finds the shape that best matches a value, or `undefined` if the form cannot display it. */
 export function shapeOf(value: unknown, shapes: Shape[]): Shape | undefined {
   if (value === undefined || value === null) return shapes[0];
   const type = Array.isArray(value) ? "array" : isObject(value) ? "object" : "scalar";
   const possible = shapes.filter((shape) => shape.type === type);
-  const fits = (shape: Shape) => {
+  const matches = (shape: Shape) => {
     if (!isObject(value)) return shape.types?.includes(typeof value) || shape.choices?.includes(value);
     const hasTags = Object.entries(tagsOf(shape)).every(([name, tag]) => value[name] === tag);
     return hasTags && (shape.required ?? []).every((name) => name in value);
   };
-  const knows = (shape: Shape) => Object.keys(value).every((name) => fieldOf(shape.properties, name));
-  return possible.find(fits) ?? possible.find(knows) ?? possible[0];
+  const declaresAllKeys = (shape: Shape) => Object.keys(value).every((name) => fieldOf(shape.properties, name));
+  return possible.find(matches) ?? possible.find(declaresAllKeys) ?? possible[0];
 }
 
-/** The value with which a new entry starts. */
+/** Returns the initial value for a new entry. */
 export function blank(shape?: Shape): unknown {
   if (shape?.type === "array") return [];
   if (shape?.type === "object") return tagsOf(shape);
   return shape?.types?.length === 0 ? shape.choices?.[0] : "";
 }
 
-/** The names of the fields that the gateway never shows, at any depth of a schema. */
+/** Collects the names of write-only fields at any depth of a schema. */
 function writeOnlyNames(schema: unknown): string[] {
   if (typeof schema !== "object" || schema === null) return [];
   return Object.entries(schema).flatMap(([name, part]) => (part?.writeOnly ? [name] : writeOnlyNames(part)));
 }
 
-/** What the gateway shows for a sensitive value of a plugin. A write with it keeps the stored value. */
+/** The gateway's placeholder for a sensitive plugin value. Writing it back preserves the stored value. */
 export const MASK = "<hidden>";
 
-/** A header whose value should come from a secret but can also be typed. */
+/** Headers that should reference a secret, but may contain a literal credential. */
 const CREDENTIALS = ["authorization"];
 
-/** Matches YAML that may have a credential. It reads the text, because a draft is often not valid. */
+/** Builds a pattern that detects likely credentials in YAML. It works on raw text, because drafts often do not parse. */
 export function credentialPattern(schemas: unknown[]): RegExp {
   const names = [...CREDENTIALS, ...writeOnlyNames(schemas)].map((name) => name.replace(/\W/g, "\\$&"));
   const secretReference = / *["']?(\w+ )?\$\{secret:/.source;

@@ -1,35 +1,34 @@
-// A slot reads and writes one value of the resource that a form edits. A frame is the element that shows the value with
-// its label and its errors.
+// Data binding for forms. A `Slot` is a getter and setter for one value in the edited resource. A frame is the element that wraps a slot's control with its label, help text and errors.
 //
-// A control writes only its own slot, and only when somebody uses it. All other values stay as they were read.
+// A control writes only its own slot, and only on user input, so all other values are preserved exactly.
 
 import { type Child, fill, h } from "../dom.ts";
 import type { Finding } from "../editor/draft.ts";
 import { prose, sentence } from "../ui.ts";
-import type { Lead } from "./leading.ts";
+import type { PrimaryField } from "./primary.ts";
 import { type Fields, fieldOf, type Schema } from "./schema.ts";
 
-/** What the controls know about the form around them. */
+/** State shared by all controls in a form. */
 export interface Context {
-  /** The schema with the definitions. */
+  /** The root schema, used to resolve `$ref`. */
   root: Schema;
   /** The names of the resources of a kind that the draft can refer to. */
   names(kind: string): Promise<string[]>;
-  /** The pointers of the fields that cannot change. */
+  /** The JSON pointers of read-only fields. */
   fixed: string[];
-  /** The pointer of the sensitive field that the stored resource has. */
+  /** The JSON pointer of the stored resource's sensitive field, if it is set. */
   hidden?: string | null;
 }
 
 export interface Slot {
   context: Context;
-  /** The name of the field, also for the entries of its list or map. */
+  /** The field's name. List and map entries inherit it. */
   name: string;
-  /** Whether clearing the control leaves an empty text. Otherwise it removes the value. */
+  /** Whether clearing the control sets an empty string instead of removing the value. */
   isRequired?: boolean;
-  /** How a leading field is presented. The entries of a list have that of the list. */
-  lead?: Lead;
-  /** These two are functions, because entries move. */
+  /** Display hints for a primary field. List entries inherit them. */
+  primary?: PrimaryField;
+  /** The value's JSON pointer. Like `label`, it is computed on demand because entries can be reordered. */
   pointer(): string;
   label(): string;
   get(): unknown;
@@ -37,16 +36,16 @@ export interface Slot {
   set(value: unknown): void;
 }
 
-export type Toned = Finding & { tone: "bad" | "warn" };
+export type FindingWithTone = Finding & { tone: "bad" | "warn" };
 
-export const escaped = (name: string) => name.replaceAll("~", "~0").replaceAll("/", "~1");
+export const escapePointer = (name: string) => name.replaceAll("~", "~0").replaceAll("/", "~1");
 
 export function fieldSlot(parent: Slot, name: string, isRequired = false): Slot {
   return {
     context: parent.context,
     name,
     isRequired,
-    pointer: () => `${parent.pointer()}/${escaped(name)}`,
+    pointer: () => `${parent.pointer()}/${escapePointer(name)}`,
     label: () => name,
     get: () => fieldOf(parent.get(), name),
     set(value) {
@@ -62,14 +61,14 @@ export const newId = () => `form-${++ids}`;
 
 const labels = new WeakMap<Element, () => string>();
 
-/** Gives an element a name for screen readers that follows its entry. */
-export function named<E extends HTMLElement>(element: E, label: () => string): E {
+/** Sets an element's `aria-label`, and registers the function that recomputes it after reordering. */
+export function withAriaLabel<E extends HTMLElement>(element: E, label: () => string): E {
   labels.set(element, label);
   element.setAttribute("aria-label", label());
   return element;
 }
 
-export function rename(scope: Element): void {
+export function refreshAriaLabels(scope: Element): void {
   for (const element of scope.querySelectorAll("[aria-label]")) {
     const label = labels.get(element);
     if (label) element.setAttribute("aria-label", label());
@@ -77,19 +76,19 @@ export function rename(scope: Element): void {
 }
 
 export const action = (text: string, label: () => string, onclick: () => void) =>
-  named(h("button", { type: "button", onclick }, text), label);
+  withAriaLabel(h("button", { type: "button", onclick }, text), label);
 
 const CONTROLS = "input, textarea, select";
 
 export function focusIn(scope: Element): void {
   const visible = (selector: string) =>
-    [...scope.querySelectorAll<HTMLElement>(selector)].find((one) => one.checkVisibility());
+    [...scope.querySelectorAll<HTMLElement>(selector)].find((element) => element.checkVisibility());
   (visible("[aria-invalid]") ?? visible(`:is(${CONTROLS}):not(.shape)`) ?? visible("select, button"))?.focus();
 }
 
 const frames = new WeakMap<Element, { slot: Slot; help?: HTMLElement; notes: HTMLElement }>();
 
-/** The element that gets the errors of a slot. */
+/** Wraps a control with its label, help text and error container. */
 export function frame(slot: Slot, head: Child, description: Child, body: Child): HTMLElement {
   const help = description ? h("p", { class: "help", id: newId() }, description) : undefined;
   const notes = h("div", { class: "notes", id: newId() });
@@ -100,7 +99,7 @@ export function frame(slot: Slot, head: Child, description: Child, body: Child):
   return element;
 }
 
-/** Ties the description and the errors of a frame to its own controls. */
+/** Links a frame's controls to its help text and errors for screen readers. */
 function describe(element: Element, isInvalid: boolean): void {
   const { help, notes } = frames.get(element) ?? {};
   for (const control of element.querySelectorAll(`${CONTROLS}, button`)) {
@@ -110,15 +109,15 @@ function describe(element: Element, isInvalid: boolean): void {
   }
 }
 
-/** The innermost frame that has the value of a pointer. */
+/** Finds the innermost frame that contains the value at `pointer`. */
 export function frameOf(scope: Element, pointer: string): Element | undefined {
   return [...scope.querySelectorAll(".slot")].findLast((element) =>
     `${pointer}/`.startsWith(`${frames.get(element)?.slot.pointer()}/`),
   );
 }
 
-export function fillNotes(notes: Element, findings: Toned[]): void {
-  const note = ({ tone, detail }: Toned) =>
+export function fillNotes(notes: Element, findings: FindingWithTone[]): void {
+  const note = ({ tone, detail }: FindingWithTone) =>
     h(
       "p",
       { class: `notice ${tone}` },
@@ -130,8 +129,8 @@ export function fillNotes(notes: Element, findings: Toned[]): void {
   if (fresh.textContent !== notes.textContent) fill(notes, [...fresh.children]);
 }
 
-/** Shows each finding at its field, which it unfolds. Returns those without a field. */
-export function place(scope: Element, findings: Toned[]): Toned[] {
+/** Shows each finding next to its field, expanding collapsed sections. Returns the findings that match no field. */
+export function showFindings(scope: Element, findings: FindingWithTone[]): FindingWithTone[] {
   const targets = findings.map(({ pointer }) => frameOf(scope, pointer));
   for (const element of scope.querySelectorAll(".slot")) {
     const own = findings.filter((_, at) => targets[at] === element);
@@ -141,12 +140,12 @@ export function place(scope: Element, findings: Toned[]): Toned[] {
       element,
       own.some(({ tone }) => tone === "bad"),
     );
-    if (own.length > 0) unfold(element);
+    if (own.length > 0) expandAncestors(element);
   }
   return findings.filter((_, at) => !targets[at]);
 }
 
-export function unfold(element: Element): void {
+export function expandAncestors(element: Element): void {
   for (let fold = element.closest("details"); fold; fold = fold.parentElement?.closest("details") ?? null) {
     fold.open = true;
   }

@@ -1,9 +1,8 @@
-// Switches the editor of a resource between a form and YAML. The unsaved edit is kept as YAML, which only a change in
-// the form writes anew.
+// Switches the resource editor between form and YAML modes. The draft is stored as YAML, which is regenerated only when the user edits the form.
 
 import { isAbort, path, request } from "../api.ts";
 import { fill, h } from "../dom.ts";
-import type { Checked } from "../editor/draft.ts";
+import type { CheckResult } from "../editor/draft.ts";
 import { isRounded, yamlOf } from "../editor/stored.ts";
 import type { View } from "../router.ts";
 import { button, problem } from "../ui.ts";
@@ -12,7 +11,7 @@ import { type Fields, isObject } from "./schema.ts";
 
 const COMMENTS = "A change in the form removes the comments of the YAML. The gateway does not store them either.";
 
-export class Views {
+export class EditorModes {
   readonly form: Form;
   readonly switch: HTMLElement;
   readonly notice = h("div");
@@ -23,10 +22,10 @@ export class Views {
   readonly #toYaml = button("YAML", () => this.isComplete() && this.#choose(false));
   #isForm: boolean;
   #text = "";
-  /** The text whose values the form has. */
+  /** The YAML that the form currently reflects. */
   #textOfForm?: string;
 
-  /** `yaml` is the element of that view, and `onchange` gets the YAML after each change in the form. */
+  /** `yaml` is the YAML editor's element. `onchange` receives the new YAML after each form edit. */
   constructor(view: View, yaml: HTMLElement, options: Omit<Options, "oninput">, onchange: (text: string) => void) {
     this.#view = view;
     this.#kind = options.kind;
@@ -51,7 +50,7 @@ export class Views {
     return !this.#isForm || this.form.isComplete();
   }
 
-  /** Takes a text that does not come from the form. `values` are its values, if they are known. */
+  /** Sets the YAML from outside the form. Pass `values` if it is already parsed. */
   setText(text: string, values?: Fields): void {
     this.#text = text;
     if (!this.#isForm) return;
@@ -71,12 +70,12 @@ export class Views {
     this.#toForm.ariaPressed = String(isForm);
     this.#toYaml.ariaPressed = String(!isForm);
     fill(this.notice);
-    // The URL of the default view stays as it is, because an edit ends by going to another one.
+    // Leave the URL unchanged in the default mode, because finishing an edit navigates to another URL.
     if (!isForm || this.#view.query.has("view")) this.#view.setQuery({ view: isForm ? "" : "yaml" });
   }
 
   async #openForm(): Promise<void> {
-    // Meanwhile, a change of the old values would replace the new text.
+    // Disable the form while parsing, because editing its stale values would overwrite the new YAML.
     this.form.element.inert = true;
     try {
       while (this.#textOfForm !== this.#text) {
@@ -96,7 +95,7 @@ export class Views {
 
   async #parse(body: string): Promise<Fields> {
     const options = { body, type: "application/yaml", query: { parsed: true }, signal: this.#view.signal };
-    const { parsed, errors } = (await request<Checked>("POST", path("check", this.#kind), options)).data;
+    const { parsed, errors } = (await request<CheckResult>("POST", path("check", this.#kind), options)).data;
     if (!isObject(parsed)) throw new Error(`the form cannot show this YAML, so correct it here: ${errors[0]?.detail}`);
     if (isRounded(parsed)) throw new Error("the form would round a large integer, so edit this resource as YAML");
     return parsed;

@@ -1,4 +1,4 @@
-// Lines of the log as rows of a table.
+// Renders log lines as table rows.
 
 import { type Child, h } from "../dom.ts";
 import { clock, milliseconds } from "../format.ts";
@@ -20,10 +20,10 @@ export interface Line {
   [field: string]: string | number | boolean | null | undefined;
 }
 
-/** Fields that a row shows in a column, or only in the view of its request. */
-const PLACED = /^(time|level|kind|message|exchange_id|trace_id|span_id|namespace|route|module)$/;
-/** Fields of a failure that the access record of its request has too. */
-const REPEATED = /^(status|method|path|client|revision)$/;
+/** Fields omitted from the message, because they have a column or appear in the request details. */
+const OMITTED_FIELDS = /^(time|level|kind|message|exchange_id|trace_id|span_id|namespace|route|module)$/;
+/** Error fields that duplicate the request's access log record. */
+const DUPLICATE_FIELDS = /^(status|method|path|client|revision)$/;
 
 const precise = (time: string) => `${clock(time)}.${String(new Date(time).getMilliseconds()).padStart(3, "0")}`;
 
@@ -38,7 +38,7 @@ function text(line: Line): Child {
     ];
   }
   const fields = Object.entries(line).filter(
-    ([name]) => !PLACED.test(name) && !(line.exchange_id && REPEATED.test(name)),
+    ([name]) => !OMITTED_FIELDS.test(name) && !(line.exchange_id && DUPLICATE_FIELDS.test(name)),
   );
   const rest = fields.map(([name, value]) => ` ${name}=${value}`).join("");
   return [line.message || "(no message)", h("span", { class: "muted" }, rest)];
@@ -51,7 +51,7 @@ export function traceSimilar(line: Line, label?: string): Child {
   return traceLink({ namespace, route, consumer, path, status: status >= 400 ? status : undefined }, label);
 }
 
-/** With `linked`, a line of a request opens that request. */
+/** Renders one log line. With `linked`, the row links to its request's details. */
 export function row(line: Line, linked: boolean): HTMLElement {
   const target = linked && line.exchange_id && href(["logs"], { request: line.exchange_id });
   const tone = line.level === "error" ? "bad" : line.level === "warn" ? "warn" : undefined;

@@ -1,11 +1,11 @@
-// Everything that the log has about one request.
+// The request details page, which shows one request's access log record, timings and other log lines.
 
 import { get, type Page } from "../api.ts";
 import { type Child, fill, h, svg } from "../dom.ts";
 import { milliseconds, time } from "../format.ts";
 import type { Status } from "../overview/status.ts";
 import { href, resourceHref, type View } from "../router.ts";
-import { empty, facts, heading, panel, statusBadge, table } from "../ui.ts";
+import { descriptionList, empty, heading, panel, statusBadge, table } from "../ui.ts";
 import { type Line, lines, row, traceSimilar } from "./lines.ts";
 
 /** The fields of an access record with their labels. */
@@ -45,7 +45,7 @@ const PARTS = {
   },
 };
 
-/** The entries of a `Server-Timing` header, each with a bar for its part of the longest. */
+/** Renders a `Server-Timing` header as bars scaled to the longest entry. */
 function timing(header: string): HTMLElement {
   const entries = [...header.matchAll(/([\w-]+)(?:;desc="((?:[^"\\]|\\.)*)")?;dur=([\d.]+)/g)];
   const longest = Math.max(...entries.map((entry) => Number(entry[3]))) || 1;
@@ -72,27 +72,27 @@ function details(line: Line): HTMLElement {
     return name.endsWith("_ms") ? milliseconds(Number(text)) : text;
   };
   const parts = Object.entries(PARTS).map(([title, labels]) => {
-    const given = Object.entries(labels).filter(([name]) => line[name] !== undefined);
-    const list = facts(given.map(([name, label]) => [label, value(name, String(line[name]))]));
-    return given.length > 0 && panel(title, h("div", { class: "body" }, list));
+    const populated = Object.entries(labels).filter(([name]) => line[name] !== undefined);
+    const list = descriptionList(populated.map(([name, label]) => [label, value(name, String(line[name]))]));
+    return populated.length > 0 && panel(title, h("div", { class: "body" }, list));
   });
   return h("div", { class: "panels parts" }, parts);
 }
 
-/** The log has no scheme, so the listeners have to tell it. */
+/** Builds the link to the Explain view. The scheme is inferred from the listeners, because it is not logged. */
 async function explanation(line: Line, signal: AbortSignal): Promise<string> {
   const status = await get<Status>("status", {}, signal);
   const proxies = status.listeners.filter(({ role }) => role === "proxy");
   const port = /:\d+$/.exec(String(line.host))?.[0] ?? ":443";
   const isTls = proxies.find(({ address }) => address.endsWith(port))?.tls ?? proxies.every(({ tls }) => tls);
   const url = `${isTls ? "https" : "http"}://${line.host ?? "localhost"}${line.path}`;
-  // `log.client: network` logs a network.
+  // With `log.client: network`, the client is a CIDR range.
   return href(["explain"], { method: line.method, url, client_ip: String(line.client ?? "").split("/")[0] });
 }
 
 export async function showRequest(view: View, id: string): Promise<void> {
   view.title("Request");
-  // A client can give all its requests one id.
+  // Limit the result, because a client can reuse one ID for all its requests.
   const all = (await get<Page<Line>>("logs", { exchange_id: id, limit: 500 }, view.signal)).items;
   const access = all.find(({ kind }) => kind === "access");
   const request = access ?? all.find(({ method, path }) => method && path);

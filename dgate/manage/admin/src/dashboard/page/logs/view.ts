@@ -1,5 +1,4 @@
-// The view Logs. It asks for the newest lines every two seconds. A stream would make a busy gateway format and send
-// each of its requests.
+// The Logs view. It polls for new lines every two seconds, because streaming would make a busy gateway format and send a line for every request.
 
 import { get, isAbort, type Page, poll } from "../api.ts";
 import { fill, h } from "../dom.ts";
@@ -9,7 +8,7 @@ import { button, empty, field, heading, problem, select } from "../ui.ts";
 import { type Line, lines, row } from "./lines.ts";
 import { showRequest } from "./request.ts";
 
-/** The filters of the Admin API. The page applies the others: `q`, `from` and `to`. */
+/** The server-side filters. `q`, `from` and `to` are applied in the browser. */
 const FILTERS = [
   "namespace",
   "route",
@@ -23,8 +22,8 @@ const FILTERS = [
   "min_latency",
 ];
 const PAGE = 100;
-/** The number of rows above which a live list drops its oldest. */
-const KEPT = 300;
+/** Maximum number of rows in live mode, above which the oldest rows are dropped. */
+const MAX_LIVE_ROWS = 300;
 
 interface LogPage extends Page<Line> {
   /** Set if older matching lines may have been evicted. */
@@ -35,9 +34,11 @@ export async function show(view: View): Promise<void> {
   const id = view.path[0] ?? view.query.get("request");
   if (id) return showRequest(view, id);
 
-  const given = (name: string) => view.query.get(name) ?? "";
+  const queryParam = (name: string) => view.query.get(name) ?? "";
   const body = h("tbody");
-  const [notes, below, chips] = [h("div"), h("div"), h("div", { class: "row" })];
+  const notes = h("div");
+  const below = h("div");
+  const chips = h("div", { class: "row" });
   const state = h("span", { class: "muted live" });
   const table = lines("Log lines", body);
   let live = true;
@@ -54,7 +55,7 @@ export async function show(view: View): Promise<void> {
     fill(state, live ? "Live" : "Paused");
   }
 
-  /** Rows must not move while somebody is about to click or copy one. */
+  /** Whether the user is hovering over, focusing or selecting rows. Updates pause meanwhile, so that the rows do not move. */
   function isInUse(): boolean {
     const selection = getSelection();
     const isSelected = !!selection && !selection.isCollapsed && body.contains(selection.anchorNode);
@@ -65,10 +66,11 @@ export async function show(view: View): Promise<void> {
     controller.abort();
     controller = new AbortController();
     const signal = AbortSignal.any([view.signal, controller.signal]);
-    const words = given("q").toLowerCase().split(/\s+/).filter(Boolean);
-    const [from, to] = [Date.parse(given("from")), Date.parse(given("to"))];
+    const words = queryParam("q").toLowerCase().split(/\s+/).filter(Boolean);
+    const from = Date.parse(queryParam("from"));
+    const to = Date.parse(queryParam("to"));
     const isScan = words.length > 0 || from > 0 || to > 0;
-    const filters = Object.fromEntries(FILTERS.map((name) => [name, given(name)]));
+    const filters = Object.fromEntries(FILTERS.map((name) => [name, queryParam(name)]));
     const query = { ...filters, limit: isScan ? 1000 : PAGE };
     const matches = (line: Line) => {
       const time = Date.parse(line.time);
@@ -76,10 +78,10 @@ export async function show(view: View): Promise<void> {
       const text = words.length ? [...Object.values(line), shown].join(" ").toLowerCase() : "";
       return !(time < from || time > to) && words.every((word) => text.includes(word));
     };
-    // Lines have no ids.
+    // Log lines have no IDs, so deduplicate them by content.
     const identity = (line: Line) => `${line.time} ${line.exchange_id} ${line.message}`;
     let seen = new Set<string>();
-    /** Older lines that match, and the cursor of those that are not read yet. */
+    /** Older matching lines that have been fetched but not yet displayed. */
     let waiting: Line[] = [];
     let cursor: string | null = null;
 
@@ -115,17 +117,17 @@ export async function show(view: View): Promise<void> {
     let isFirst = true;
     async function refresh(): Promise<void> {
       if (!isFirst && !live) return;
-      if (!isFirst && isInUse()) return fill(state, "Held while you point at a line");
+      if (!isFirst && isInUse()) return fill(state, "Held while you hover over a line");
       const page = await read();
       if (!isFirst && (!live || isInUse())) return;
       const since = page.complete_since;
-      const isIncomplete = since && (given("since") || from < Date.parse(since));
+      const isIncomplete = since && (queryParam("since") || from < Date.parse(since));
       fill(notes, isIncomplete && h("p", { class: "notice" }, `Lines before ${clock(since)} may have been evicted.`));
       const fresh = page.items.filter((line) => !seen.has(identity(line)));
       const hasGap = fresh.length === page.items.length && page.next !== null;
       const added = fresh.filter(matches);
       seen = new Set(page.items.map(identity));
-      const isFull = body.childElementCount + added.length > KEPT;
+      const isFull = body.childElementCount + added.length > MAX_LIVE_ROWS;
       if (isFirst || isFull || (hasGap && !isScan)) {
         begin(page);
         fill(body, await older());
@@ -139,15 +141,15 @@ export async function show(view: View): Promise<void> {
     }
 
     const remove = (label: string, ...names: string[]) =>
-      names.some(given) &&
+      names.some(queryParam) &&
       button(`${label} ×`, () => change(Object.fromEntries(names.map((name) => [name, undefined]))));
     fill(
       chips,
       remove(`From ${from > 0 ? clock(from) : "the start"} to ${to > 0 ? clock(to) : "now"}`, "from", "to"),
-      remove(`Consumer ${given("consumer")}`, "consumer"),
-      remove(`Trace ID ${given("trace_id")}`, "trace_id"),
+      remove(`Consumer ${queryParam("consumer")}`, "consumer"),
+      remove(`Trace ID ${queryParam("trace_id")}`, "trace_id"),
     );
-    // No new line can match a time that is over.
+    // Disable live updates for a range with an end time, because no new line can match.
     setLive(!(to > 0));
     fill(notes);
     try {
@@ -171,14 +173,14 @@ export async function show(view: View): Promise<void> {
       clearTimeout(timer);
       timer = setTimeout(() => change({ [name]: element.value.trim() }), 250);
     };
-    const element = h("input", { type: "search", value: given(name), spellcheck: "false", oninput });
+    const element = h("input", { type: "search", value: queryParam(name), spellcheck: "false", oninput });
     return field(label, element);
   }
 
   const choice = (name: string, label: string, options: string[]) =>
     field(
       label,
-      select([["", "All"], ...options], given(name), (value) => change({ [name]: value })),
+      select([["", "All"], ...options], queryParam(name), (value) => change({ [name]: value })),
     );
 
   const filters = h(

@@ -1,11 +1,11 @@
-// Chooses whether a trial runs its module as a plugin, and edits the plugin's configuration.
+// Test run controls for choosing whether a module runs as a plugin, and for editing its plugin configuration.
 
 import { ApiError } from "../api.ts";
 import { fill, h } from "../dom.ts";
-import type { Checked } from "../editor/draft.ts";
+import type { CheckResult } from "../editor/draft.ts";
 import { configFields } from "../forms/plugins.ts";
 import type { Schema } from "../forms/schema.ts";
-import { place, type Slot } from "../forms/slot.ts";
+import { type Slot, showFindings } from "../forms/slot.ts";
 import { field, select } from "../ui.ts";
 
 const MODES = [
@@ -16,7 +16,7 @@ const MODES = [
 
 const HELP = "Leave the form empty to use the configuration on the matching route, or the defaults.";
 
-export class TrialMode {
+export class TestRunMode {
   readonly #mode = select(MODES, "", () => this.#updateVisibility());
   readonly #fields = h("div", { class: "form trial" });
   readonly #section = h(
@@ -30,15 +30,15 @@ export class TrialMode {
   /** Never written to the tab's storage, because it may contain credentials. */
   #config: unknown;
 
-  /** The fields for the trial request. */
+  /** The fields to add to the test run request. */
   get options(): { mode?: string; config?: unknown } {
     // Clearing a required field leaves an empty string.
     const isUnset = this.#section.hidden || Object.values(this.#config ?? {}).every((value) => value === "");
     return { mode: this.#mode.value || undefined, config: isUnset ? undefined : this.#config };
   }
 
-  /** Follows the schema of the unsaved source. The form stays while the source has errors. */
-  showChecked({ config_schema: schema }: Checked): void {
+  /** Rebuilds the form when the draft's schema changes. The old form remains while the source has errors. */
+  showChecked({ config_schema: schema }: CheckResult): void {
     if (!schema || JSON.stringify(schema) === JSON.stringify(this.#schema)) return;
     this.#schema = schema;
     const slot: Slot = {
@@ -59,7 +59,7 @@ export class TrialMode {
   /** Marks the fields that the gateway has rejected. Without an error, it clears the marks. */
   mark(error?: unknown): void {
     const errors = (error instanceof ApiError && error.problem.errors) || [];
-    place(
+    showFindings(
       this.#fields,
       errors.map((finding) => ({ ...finding, tone: "bad" })),
     );

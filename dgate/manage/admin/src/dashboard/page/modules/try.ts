@@ -1,13 +1,13 @@
-// Sends a request to the text in the editor, and shows the response with everything that the module has logged.
+// The module test panel. It runs the editor's unsaved source against a request, and shows the response and log output.
 
 import { get, isAbort, path, request } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
 import type { Editor, Mark } from "../editor/code.ts";
 import type { Draft, Position } from "../editor/draft.ts";
-import { linkTo, pathOf, recall, remember, type Summary } from "../editor/stored.ts";
+import { linkTo, loadFromSession, pathOf, type Summary, saveToSession } from "../editor/stored.ts";
 import { count, seconds } from "../format.ts";
 import { badge, button, field, panel, problem, select, sentence } from "../ui.ts";
-import type { TrialMode } from "./mode.ts";
+import type { TestRunMode } from "./mode.ts";
 
 interface Entry {
   kind: string;
@@ -17,7 +17,7 @@ interface Entry {
   source_position: Position | null;
 }
 
-interface Tried {
+interface TestRunResult {
   route: string | null;
   mode: "plugin" | "module";
   response: { status: number; headers: string[][]; body: string | null; bytes: number; truncated: boolean } | null;
@@ -29,16 +29,19 @@ interface Tried {
 
 const METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
 
-const REACH = [
+const SANDBOX_NOTES = [
   "The modules of the matching route run, but no other plugins. Without such a route, this module runs alone.",
   "An echo server responds to service and fetch requests, unless you allow network access.",
   "The module reads the real documents. Its writes are discarded, and secrets are placeholders.",
   "Live traffic, metrics and the configuration do not change.",
 ];
 
-/** A request for the first route that lists the module. */
-export async function sampleRequest(users: Summary[], signal: AbortSignal): Promise<{ method: string; url: string }> {
-  const key = users.find(({ kind }) => kind === "route")?.key;
+/** Builds a sample request that matches the first route using the module. */
+export async function sampleRequest(
+  referrers: Summary[],
+  signal: AbortSignal,
+): Promise<{ method: string; url: string }> {
+  const key = referrers.find(({ kind }) => kind === "route")?.key;
   if (!key) return { method: "GET", url: "/" };
   type Route = { namespace: string; paths?: string[]; hosts?: string[]; methods?: string[]; ports?: number[] };
   const route = await get<Route>(pathOf("route", key), {}, signal);
@@ -47,31 +50,32 @@ export async function sampleRequest(users: Summary[], signal: AbortSignal): Prom
     const { items } = await get<{ items: { patterns: string[] }[] }>("domain", { namespace, limit: 10 }, signal);
     hosts.push(...items.flatMap(({ patterns }) => patterns));
   }
-  const host = hosts.find((one) => !one.startsWith("/"))?.replaceAll("*", "www");
-  const pattern = paths.find((one) => one.startsWith("/")) ?? "/";
+  const host = hosts.find((candidate) => !candidate.startsWith("/"))?.replaceAll("*", "www");
+  const pattern = paths.find((candidate) => candidate.startsWith("/")) ?? "/";
   const sample = pattern.replace(/\/\*\*$/, "").replace(/\{(?:[^{}]|\{[^{}]*\})*\}|\*/g, "1") || "/";
   const authority = ports.length > 0 ? `${host ?? "localhost"}:${ports[0]}` : host;
   return { method: methods[0] ?? "GET", url: authority ? `http://${authority}${sample}` : sample };
 }
 
-/** `onthrown` gets the exceptions that have a line in the editor. */
+/** Creates the panel. `onthrown` receives the exceptions that map to a line in the editor. */
 export function tryPanel(
   draft: Draft,
   editor: Editor,
-  mode: TrialMode,
+  mode: TestRunMode,
   sample: { method: string; url: string },
   onthrown: (marks: Mark[]) => void,
 ): HTMLElement {
   const name = `try ${draft.subject.key ?? ""}`;
-  const last = { headers: "", body: "", ...sample, ...recall<object>(name) };
+  const last = { headers: "", body: "", ...sample, ...loadFromSession<object>(name) };
   const method = select(METHODS, last.method);
   const url = h("input", { class: "mono", value: last.url, spellcheck: "false", autocapitalize: "off" });
   const area = (text: string, placeholder?: string) =>
     h("textarea", { class: "mono", rows: 3, spellcheck: "false", placeholder }, text);
-  const [headers, body] = [area(last.headers, "Content-Type: application/json"), area(last.body)];
+  const headers = area(last.headers, "Content-Type: application/json");
+  const body = area(last.body);
   const network = h("input", { type: "checkbox" });
   const result = h("div", { class: "stack result" });
-  const said = h("span", { class: "unseen", role: "status" });
+  const announcement = h("span", { class: "unseen", role: "status" });
 
   async function run(scheduled: boolean): Promise<void> {
     try {
@@ -90,10 +94,10 @@ export function tryPanel(
         ...(!scheduled && mode.options),
       };
       const to = path("module", ...checked.key.split("/"), "try");
-      const { data } = await request<Tried>("POST", to, { json, signal: draft.view.signal });
+      const { data } = await request<TestRunResult>("POST", to, { json, signal: draft.view.signal });
       mode.mark();
       fill(result, outcome(data, checked.key, editor));
-      fill(said, data.response ? `Response ${data.response.status}` : "The test run has finished");
+      fill(announcement, data.response ? `Response ${data.response.status}` : "The test run has finished");
       const thrown = data.log.filter(({ kind, source_position }) => kind === "exception" && source_position);
       const mark = ({ message, source_position }: Entry): Mark => ({
         tone: "bad",
@@ -122,7 +126,7 @@ export function tryPanel(
   editor.input.addEventListener("input", offerJob);
   offerJob();
   const oninput = () =>
-    remember(name, { method: method.value, url: url.value, headers: headers.value, body: body.value });
+    saveToSession(name, { method: method.value, url: url.value, headers: headers.value, body: body.value });
   return panel(
     "Try the unsaved source",
     h(
@@ -143,7 +147,7 @@ export function tryPanel(
         h(
           "ul",
           { class: "muted" },
-          REACH.map((text) => h("li", {}, text)),
+          SANDBOX_NOTES.map((text) => h("li", {}, text)),
         ),
       ),
       h(
@@ -152,14 +156,14 @@ export function tryPanel(
         h("label", {}, network, " Allow the network: send real service and fetch requests"),
         job,
       ),
-      said,
+      announcement,
       result,
     ),
   );
 }
 
-function outcome(tried: Tried, key: string, editor: Editor): Child {
-  const { route, mode, response, error, duration_ms, log, log_dropped } = tried;
+function outcome(result: TestRunResult, key: string, editor: Editor): Child {
+  const { route, mode, response, error, duration_ms, log, log_dropped } = result;
   const [namespace, name] = key.split("/");
   const status = response?.status ?? 0;
   const tone = error || status >= 500 ? "bad" : status >= 400 ? "warn" : "good";

@@ -1,16 +1,25 @@
-// The view Modules: the list, and the editor of one module with its settings and its tries.
+// The Modules view: the module list, and the editor with a module's source, settings and test panel.
 
-import { homeNamespace, mayWrite } from "../api.ts";
+import { defaultNamespace, mayWrite } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import { Editor, type Mark } from "../editor/code.ts";
 import { Draft, type Finding, type Parts } from "../editor/draft.ts";
 import { actions, deleteButton } from "../editor/review.ts";
-import { about, draftName, FROM_FILE, load, type Resource, recall, referencesOf, yamlOf } from "../editor/stored.ts";
+import {
+  about,
+  draftName,
+  FROM_FILE_NOTICE,
+  load,
+  loadFromSession,
+  type Resource,
+  referencesOf,
+  yamlOf,
+} from "../editor/stored.ts";
 import { quoted } from "../editor/yaml.ts";
 import { showList } from "../resources/list.ts";
 import { href, type View } from "../router.ts";
 import { field, heading, prose } from "../ui.ts";
-import { TrialMode } from "./mode.ts";
+import { TestRunMode } from "./mode.ts";
 import { sampleRequest, tryPanel } from "./try.ts";
 
 const TEMPLATE = `import type { Context } from "dgate";
@@ -24,11 +33,11 @@ export function requestHandler(ctx: Context) {
 
 const SETTINGS = "YAML with `env`, `permissions`, `limits`, `schedule`, `tags` and the other fields of a module.";
 
-/** A `textarea` has only line feeds. */
-const typed = (source: unknown) => String(source).replace(/\r\n?/g, "\n");
+/** Normalizes line endings to LF, as a `textarea` does. */
+const normalizeNewlines = (source: unknown) => String(source).replace(/\r\n?/g, "\n");
 
 function partsOf({ name, namespace, source, ...fields }: Resource): Parts {
-  return { source: typed(source), settings: yamlOf(fields).replace(/^\{\}\n$/, "") };
+  return { source: normalizeNewlines(source), settings: yamlOf(fields).replace(/^\{\}\n$/, "") };
 }
 
 export async function show(view: View): Promise<void> {
@@ -36,7 +45,7 @@ export async function show(view: View): Promise<void> {
   const key = view.path.join("/") === "new" ? undefined : view.path.join("/");
   const canWrite = mayWrite("module", key && view.path[0]);
   const stored = key ? await load("module", key, view.signal) : undefined;
-  if (!stored && key && !(canWrite && recall(draftName("module", key))))
+  if (!stored && key && !(canWrite && loadFromSession(draftName("module", key))))
     throw new Error(`module \`${key}\` does not exist`);
   if (!key && !canWrite) throw new Error("your access to modules is read-only");
   const references = key && stored ? await referencesOf("module", key, view.signal) : undefined;
@@ -71,21 +80,21 @@ export async function show(view: View): Promise<void> {
       oninput: (event) => draft.edit({ [part]: (event.target as HTMLInputElement).value }),
     });
   const names = { "/name": input("name"), "/namespace": input("namespace") };
-  // The name and the source follow the settings in the text that the gateway gets.
+  // The settings come first in the submitted YAML, so their line numbers match the settings editor.
   const inSettings = ({ position }: Finding) => !!position && position.line <= settings.input.value.split("\n").length;
-  const trialMode = new TrialMode();
+  const testRunMode = new TestRunMode();
   const draft: Draft = new Draft(view, {
     kind: "module",
     key,
     stored,
-    template: { source: TEMPLATE, settings: "", name: "hello", namespace: homeNamespace() },
+    template: { source: TEMPLATE, settings: "", name: "hello", namespace: defaultNamespace() },
     fromFile: references?.from_file,
     partsOf,
     body(parts) {
       const [namespace = "", name = ""] = key ? view.path : [parts.namespace, parts.name];
       const old = String(stored?.resource.source);
       let text = parts.source ?? "";
-      if (stored && text === typed(old)) text = old;
+      if (stored && text === normalizeNewlines(old)) text = old;
       else if (old.includes("\r\n")) text = text.replaceAll("\n", "\r\n");
       return `${parts.settings}\nname: ${quoted(name)}\nnamespace: ${quoted(namespace)}\nsource: ${quoted(text)}\n`;
     },
@@ -96,11 +105,11 @@ export async function show(view: View): Promise<void> {
       names["/name"].value = parts.name ?? "";
       names["/namespace"].value = parts.namespace ?? "";
     },
-    showChecked: (checked) => trialMode.showChecked(checked),
+    showChecked: (checked) => testRunMode.showChecked(checked),
     showFindings(all) {
-      const ofSettings = all.filter(inSettings);
-      settings.mark(ofSettings.map(({ tone, detail, position }) => ({ tone, text: detail, ...position })));
-      more.open ||= ofSettings.length > 0;
+      const settingsFindings = all.filter(inSettings);
+      settings.mark(settingsFindings.map(({ tone, detail, position }) => ({ tone, text: detail, ...position })));
+      more.open ||= settingsFindings.length > 0;
       const others = all.filter((finding) => !inSettings(finding));
       found = others.map(({ tone, detail, source_position }) => ({ tone, text: detail, ...source_position }));
       source.mark([...found, ...thrown]);
@@ -130,7 +139,7 @@ export async function show(view: View): Promise<void> {
   fill(
     view.root,
     heading(key ? [h("span", { class: "muted" }, "module "), key] : "New module", canWrite && actions(draft)),
-    canWrite && references?.from_file && h("p", { class: "notice info" }, FROM_FILE),
+    canWrite && references?.from_file && h("p", { class: "notice info" }, FROM_FILE_NOTICE),
     canWrite && isUnused && offer,
     h(
       "div",
@@ -145,7 +154,7 @@ export async function show(view: View): Promise<void> {
       h(
         "div",
         { class: "stack" },
-        canWrite && tryPanel(draft, source, trialMode, sample, onthrown),
+        canWrite && tryPanel(draft, source, testRunMode, sample, onthrown),
         key &&
           stored && [
             about(stored.resource, references),

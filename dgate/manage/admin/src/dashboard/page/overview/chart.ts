@@ -1,4 +1,4 @@
-// A chart of values over time. Its legend shows the values under the pointer, or else the newest ones.
+// An SVG time series chart. The legend shows the values under the pointer, or the latest values by default.
 
 import { type Child, fill, h, svg, update } from "../dom.ts";
 import { clock } from "../format.ts";
@@ -6,7 +6,7 @@ import { go } from "../router.ts";
 
 export interface Series<P> {
   name: string;
-  /** The class that gives it a colour. */
+  /** The CSS class for the series colour. */
   tone: string;
   value(point: P): number | null;
   href?: string;
@@ -18,25 +18,28 @@ export interface Chart<P> {
   kind: "bars" | "lines";
   series: Series<P>[];
   format(value: number | null): string;
-  /** The view with the details of a point. */
+  /** Returns the URL to open when a point is clicked. */
   details(point: P, step: number): string;
 }
 
 const HEIGHT = 168;
-const [LEFT, RIGHT, TOP, BOTTOM] = [58, 14, 8, 22];
-/** The distances of labels on the time axis, in seconds. */
-const DISTANCES = [20, 60, 120, 300];
+const LEFT = 58;
+const RIGHT = 14;
+const TOP = 8;
+const BOTTOM = 22;
+/** Candidate intervals between time axis labels, in seconds. */
+const TICK_INTERVALS = [20, 60, 120, 300];
 
 /** A line through fewer values than this is hard to see. */
 const SHORTEST_LINE = 3;
 
-/** A round distance for at most four lines of the grid. */
+/** Picks a round grid interval that yields at most four grid lines. */
 function gridStep(highest: number): number {
   const power = 10 ** Math.floor(Math.log10(highest / 4));
   return power * ([1, 2, 5].find((factor) => factor * power * 4 >= highest) ?? 10);
 }
 
-/** `draw` takes points with the end of their step in `time`, oldest first, and the length of a step in seconds. */
+/** Creates a chart. Its `draw` method takes the points, oldest first, and their interval in seconds. Each point's `time` is the end of its interval. */
 export function chart<P extends { time: string }>(options: Chart<P>, signal: AbortSignal) {
   const { title, series, format } = options;
   let points: P[] = [];
@@ -52,7 +55,7 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
   const image = svg("svg", { height: HEIGHT, "aria-hidden": "true" });
   const legend = h("div", { class: "legend" });
   const when = h("span", { class: "muted" });
-  const spoken = h("span", { class: "unseen", role: "status" });
+  const announcement = h("span", { class: "unseen", role: "status" });
 
   function select(point: P | undefined): void {
     cursor = point && timeOf(point);
@@ -79,9 +82,9 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
     select(point);
     if (point)
       fill(
-        spoken,
+        announcement,
         clock(point.time),
-        series.map((one) => `, ${one.name} ${format(one.value(point))}`),
+        series.map((entry) => `, ${entry.name} ${format(entry.value(point))}`),
       );
   }
 
@@ -108,10 +111,10 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
     const full = x(step * 1000) - x(0);
     const bar = full > 5 ? full - 1 : full;
     const base = points.map(() => 0);
-    return series.map((one) => {
+    return series.map((entry) => {
       let joined = false;
       const parts = points.map((point, at) => {
-        const value = one.value(point);
+        const value = entry.value(point);
         if (options.kind === "lines") {
           const part = value === null ? "" : `${joined ? "L" : "M"}${middle(point)} ${y(value)}`;
           joined = value !== null;
@@ -119,25 +122,25 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
         }
         if (!value) return "";
         const from = base[at] ?? 0;
-        // One error among thousands of requests stays visible.
+        // The minimum height keeps one error among thousands of requests visible.
         const height = Math.max(y(from) - y(from + value), 1.5);
         base[at] = from + height / (y(0) - y(1));
         return `M${middle(point) - bar / 2} ${y(from)}v${-height}h${bar}v${height}z`;
       });
-      return svg("path", { class: `${options.kind} ${one.tone}`, d: parts.join("") });
+      return svg("path", { class: `${options.kind} ${entry.tone}`, d: parts.join("") });
     });
   }
 
-  /** Marks the values that are too few for a visible line, and those under the pointer. */
-  function dots(one: Series<P>, y: (value: number) => number): Child {
-    const values = [...points.map(one.value), null];
+  /** Draws dots for the selected point and for runs too short to form a visible line. */
+  function dots(entry: Series<P>, y: (value: number) => number): Child {
+    const values = [...points.map(entry.value), null];
     return points.map((point, at) => {
       const value = values[at];
       if (value == null) return false;
       const start = values.lastIndexOf(null, at) + 1;
       const end = values.indexOf(null, at);
       if (end - start >= SHORTEST_LINE && timeOf(point) !== cursor) return false;
-      return svg("circle", { class: `dot ${one.tone}`, cx: middle(point), cy: y(value), r: 4 });
+      return svg("circle", { class: `dot ${entry.tone}`, cx: middle(point), cy: y(value), r: 4 });
     });
   }
 
@@ -148,13 +151,13 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
     fill(when, current && clock(current.time));
     update(
       legend,
-      series.map((one) =>
+      series.map((entry) =>
         h(
-          one.href ? "a" : "span",
-          { href: one.href },
-          h("i", { class: one.tone }),
-          `${one.name} `,
-          h("b", {}, format(shown ? one.value(shown) : null)),
+          entry.href ? "a" : "span",
+          { href: entry.href },
+          h("i", { class: entry.tone }),
+          `${entry.name} `,
+          h("b", {}, format(shown ? entry.value(shown) : null)),
         ),
       ),
     );
@@ -167,11 +170,11 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
     const end = timeOf(last);
     // The axis grows with the history.
     const length = Math.max(60, (end - timeOf(points[0] ?? last)) / 1000 + step);
-    const distance = DISTANCES.find((one) => (one / length) * (width - LEFT) >= 56) ?? 600;
+    const distance = TICK_INTERVALS.find((entry) => (entry / length) * (width - LEFT) >= 56) ?? 600;
     const start = end - length * 1000;
     x = (time) => LEFT + ((time - start) / (end - start)) * (width - LEFT - RIGHT);
     const heights = points.map((point) => {
-      const values = series.map((one) => one.value(point) ?? 0);
+      const values = series.map((entry) => entry.value(point) ?? 0);
       return options.kind === "bars" ? values.reduce((sum, value) => sum + value) : Math.max(...values);
     });
     const highest = Math.max(...heights) || 1;
@@ -197,7 +200,7 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
       labels,
       shapes(y),
       mark,
-      options.kind === "lines" && series.map((one) => dots(one, y)).reverse(),
+      options.kind === "lines" && series.map((entry) => dots(entry, y)).reverse(),
     );
   }
 
@@ -215,7 +218,7 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
       h("h2", {}, title, when),
       plot,
       legend,
-      spoken,
+      announcement,
     ),
     draw(newPoints: P[], newStep: number): void {
       [points, step] = [newPoints, newStep];

@@ -5,9 +5,9 @@ import type { Identity } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { count, now, plural, span, time } from "../format.ts";
 import { href, listHref, resourceHref } from "../router.ts";
-import { badge, type Column, facts, panel, prose, sentence, table } from "../ui.ts";
+import { badge, type Column, descriptionList, panel, prose, sentence, table } from "../ui.ts";
 
-export interface Bounded<T> {
+export interface TruncatedList<T> {
   items: T[];
   omitted: number;
 }
@@ -49,18 +49,25 @@ export interface Status extends Identity {
   listeners: Listener[];
   automatic_certificates: boolean;
   requests_in_flight?: number;
-  in_flight?: Bounded<{ namespace: string; service: string; url: string | null; requests: number }>;
-  module_memory?: Bounded<{ namespace: string; module: string; bytes: number }>;
-  endpoints_down: Bounded<Endpoint>;
-  open_circuits: Bounded<Endpoint>;
-  certificates: Bounded<Certificate>;
+  in_flight?: TruncatedList<{ namespace: string; service: string; url: string | null; requests: number }>;
+  module_memory?: TruncatedList<{ namespace: string; module: string; bytes: number }>;
+  endpoints_down: TruncatedList<Endpoint>;
+  open_circuits: TruncatedList<Endpoint>;
+  certificates: TruncatedList<Certificate>;
   cluster: { node: number; role: string; leader: number | null; voters: number; reachable_voters: number } | null;
   backups?: { newest_at: string | null };
-  rollouts: Bounded<{ id: number; namespace: string; status: string; share: string; step: number; steps: number }>;
+  rollouts: TruncatedList<{
+    id: number;
+    namespace: string;
+    status: string;
+    share: string;
+    step: number;
+    steps: number;
+  }>;
 }
 
-/** Where a person finds more about a problem. */
-const MORE: Record<string, [text: string, target: string]> = {
+/** Follow-up links by problem code or subject. */
+const FOLLOW_UP_LINKS: Record<string, [text: string, target: string]> = {
   traffic: ["Show the failed requests", href(["logs"], { status: "5xx" })],
   rollouts: ["Show the rollouts", href(["rollouts"])],
   plugins: ["Show the warnings", href(["logs"], { level: "warn" })],
@@ -68,14 +75,14 @@ const MORE: Record<string, [text: string, target: string]> = {
 };
 
 function cause(detail: string, code?: string): Child {
-  if (code === "side_door") return detail.split("\n").map((door) => h("p", { class: "muted" }, sentence(door)));
+  if (code === "side_door") return detail.split("\n").map((bypass) => h("p", { class: "muted" }, sentence(bypass)));
   return detail.includes("\n") ? h("pre", { class: "code" }, detail) : h("span", { class: "muted" }, prose(detail));
 }
 
 export function health(status: Status): Child {
   const line = (tone: string, ...text: Child[]) => h("div", { class: "health" }, h("i", { class: tone }), text);
   const problems = status.problems.map(({ severity, subject, summary, detail, code }) => {
-    const more = MORE[code ?? subject] ?? MORE[subject];
+    const more = FOLLOW_UP_LINKS[code ?? subject] ?? FOLLOW_UP_LINKS[subject];
     return line(
       severity === "error" ? "red" : "amber",
       h("span", { class: "unseen" }, `${severity}: `),
@@ -88,57 +95,62 @@ export function health(status: Status): Child {
   return problems.length ? problems : line("good", h("strong", {}, status.summary));
 }
 
-/** A link to a resource, after its namespace. */
-export function named(target: string, namespace: string, name: string): HTMLElement {
+/** Renders a link labelled `namespace/name`. */
+export function qualifiedLink(target: string, namespace: string, name: string): HTMLElement {
   return h("a", { href: target, class: "name" }, h("span", { class: "muted" }, `${namespace}/`), name);
 }
 
 const resource = (kind: string, namespace: string, name: string) =>
-  named(resourceHref(kind, `${namespace}/${name}`), namespace, name);
+  qualifiedLink(resourceHref(kind, `${namespace}/${name}`), namespace, name);
 
-function listed<T>(title: string, list: Bounded<T>, columns: Column[], row: (item: T) => Child[]): Child {
+function listPanel<T>(title: string, list: TruncatedList<T>, columns: Column[], row: (item: T) => Child[]): Child {
   const more = list.omitted > 0 && h("p", { class: "body muted" }, `and ${count(list.omitted)} more`);
   return list.items.length > 0 && panel(title, table(title, columns, list.items.map(row)), more);
 }
 
-/** A panel for each list that is not empty. */
-export function attention(status: Status): Child {
+/** Renders a panel for each non-empty list of alerts, rollouts and notices. */
+export function alertPanels(status: Status): Child {
   const endpoint = ({ namespace, service, url, state, reason }: Endpoint) => [
     resource("service", namespace, service),
     [url ? h("code", {}, url) : "all", reason && h("div", { class: "muted" }, reason)],
     badge(state.replace("_", " "), state === "half_open" ? "warn" : "bad"),
   ];
   return [
-    listed("Endpoints that are down", status.endpoints_down, ["Service", "Endpoint", "State"], endpoint),
-    listed("Open circuits", status.open_circuits, ["Service", "Endpoint", "State"], endpoint),
-    listed("Certificates", status.certificates, ["Name", "Valid until", "State"], (one) => [
-      one.namespace && one.kind !== "automatic" ? resource(one.kind, one.namespace, one.name) : one.name,
-      one.not_after && time(one.not_after),
-      [badge(one.state, one.state === "expiring" ? "warn" : "bad"), one.error && h("div", {}, one.error)],
+    listPanel("Endpoints that are down", status.endpoints_down, ["Service", "Endpoint", "State"], endpoint),
+    listPanel("Open circuits", status.open_circuits, ["Service", "Endpoint", "State"], endpoint),
+    listPanel("Certificates", status.certificates, ["Name", "Valid until", "State"], (entry) => [
+      entry.namespace && entry.kind !== "automatic" ? resource(entry.kind, entry.namespace, entry.name) : entry.name,
+      entry.not_after && time(entry.not_after),
+      [badge(entry.state, entry.state === "expiring" ? "warn" : "bad"), entry.error && h("div", {}, entry.error)],
     ]),
-    listed("Rollouts", status.rollouts, ["Rollout", "Namespace", "Share", "Status"], (one) => [
-      h("a", { href: href(["rollouts", one.id]) }, `Rollout ${one.id}`),
-      one.namespace,
-      `${one.share}, step ${one.step + 1} of ${one.steps}`,
-      badge(one.status, one.status === "paused" ? "warn" : "info"),
+    listPanel("Rollouts", status.rollouts, ["Rollout", "Namespace", "Share", "Status"], (entry) => [
+      h("a", { href: href(["rollouts", entry.id]) }, `Rollout ${entry.id}`),
+      entry.namespace,
+      `${entry.share}, step ${entry.step + 1} of ${entry.steps}`,
+      badge(entry.status, entry.status === "paused" ? "warn" : "info"),
     ]),
     notices(status),
   ];
 }
 
-/** Where requests are waiting, and which modules use memory. */
+/** Renders the panels for requests in flight and module memory. */
 export function load({ in_flight, module_memory }: Status): Child {
   return [
     in_flight &&
-      listed("Requests in flight", in_flight, ["Service", "Endpoint", { title: "Requests", number: true }], (one) => [
-        resource("service", one.namespace, one.service),
-        h("code", {}, one.url),
-        count(one.requests),
-      ]),
+      listPanel(
+        "Requests in flight",
+        in_flight,
+        ["Service", "Endpoint", { title: "Requests", number: true }],
+        (entry) => [
+          resource("service", entry.namespace, entry.service),
+          h("code", {}, entry.url),
+          count(entry.requests),
+        ],
+      ),
     module_memory &&
-      listed("Module memory", module_memory, ["Module", { title: "Memory", number: true }], (one) => [
-        resource("module", one.namespace, one.module),
-        `${(one.bytes / 2 ** 20).toFixed(1)} MiB`,
+      listPanel("Module memory", module_memory, ["Module", { title: "Memory", number: true }], (entry) => [
+        resource("module", entry.namespace, entry.module),
+        `${(entry.bytes / 2 ** 20).toFixed(1)} MiB`,
       ]),
   ];
 }
@@ -167,11 +179,11 @@ export function gateway(status: Status): HTMLElement {
     h("a", { href: listHref(kind) }, plural(resources[`${kind}s`], kind)),
   ]);
   const listeners = status.listeners.map(({ role, address, tls, protocols }) => {
-    const spoken = [tls && "TLS", ...protocols].filter(Boolean).join(", ");
-    const value = [h("code", {}, address), " ", h("span", { class: "muted" }, spoken)];
+    const protocolList = [tls && "TLS", ...protocols].filter(Boolean).join(", ");
+    const value = [h("code", {}, address), " ", h("span", { class: "muted" }, protocolList)];
     return [`${role.charAt(0).toUpperCase()}${role.slice(1)} listener`, value] as const;
   });
-  const list = facts([
+  const list = descriptionList([
     ["Version", status.version],
     ["Uptime", span((now() - Date.parse(status.started_at)) / 1000)],
     ["Revision", revision ? h("a", { href: href(["revisions", revision]) }, revision) : "0"],

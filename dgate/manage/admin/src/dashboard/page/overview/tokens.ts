@@ -1,12 +1,12 @@
-// The panel with the tokens of language models, by consumer and model.
+// The overview panel for LLM token usage by consumer and model.
 
 import { h } from "../dom.ts";
 import { cost, count } from "../format.ts";
 import { href } from "../router.ts";
 import { empty, panel, table } from "../ui.ts";
-import { type Bounded, named } from "./status.ts";
+import { qualifiedLink, type TruncatedList } from "./status.ts";
 
-export interface TokenFigures {
+export interface TokenStats {
   namespace: string;
   consumer: string | null;
   model: string;
@@ -16,12 +16,12 @@ export interface TokenFigures {
   cost: number;
 }
 
-function consumerLink({ namespace, consumer }: TokenFigures) {
+function consumerLink({ namespace, consumer }: TokenStats) {
   if (consumer === null) return h("span", { class: "muted" }, `unauthenticated in ${namespace}`);
-  return named(href(["logs"], { namespace, consumer }), namespace, consumer);
+  return qualifiedLink(href(["logs"], { namespace, consumer }), namespace, consumer);
 }
 
-export function tokens({ items, omitted }: Bounded<TokenFigures>): HTMLElement {
+export function tokens({ items, omitted }: TruncatedList<TokenStats>): HTMLElement {
   const title = "Tokens since this node started";
   const numbers = ["Input", "Cached", "Output", "Cost"].map((name) => ({ title: name, number: true as const }));
   const rows = items.map((row) => [

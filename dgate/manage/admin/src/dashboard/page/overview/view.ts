@@ -1,19 +1,19 @@
-// The view Overview: is the gateway healthy, and what does its traffic look like? The gateway computes all figures.
+// The Overview view, which shows the gateway's health and recent traffic. All statistics are computed by the gateway.
 
-import { adopt, get, mayWrite, poll, session } from "../api.ts";
+import { get, mayWrite, poll, session, updateSession } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
 import { count, milliseconds, percent, rate } from "../format.ts";
 import { href, type View } from "../router.ts";
 import { quotaPanel } from "../state/quotas.ts";
 import { empty, heading, panel, table, tile } from "../ui.ts";
 import { chart, type Series } from "./chart.ts";
-import { attention, type Bounded, gateway, health, load, named, type Status } from "./status.ts";
-import { type TokenFigures, tokens } from "./tokens.ts";
+import { alertPanels, gateway, health, load, qualifiedLink, type Status, type TruncatedList } from "./status.ts";
+import { type TokenStats, tokens } from "./tokens.ts";
 import { welcome } from "./welcome.ts";
 
 type Latencies = Record<`latency_p${50 | 95 | 99}_ms`, number | null>;
 
-interface Figures extends Latencies {
+interface RequestStats extends Latencies {
   requests: number;
   requests_per_second: number;
   errors: number;
@@ -28,20 +28,20 @@ interface Point extends Latencies {
 interface Route {
   namespace: string;
   route: string;
-  figures: Figures;
+  figures: RequestStats;
 }
 
 interface Traffic {
-  total: Figures & { upstream_errors?: number };
+  total: RequestStats & { upstream_errors?: number };
   step_seconds: number;
   history: Point[];
-  busiest: Bounded<Route>;
-  failing: Bounded<Route>;
-  tokens?: Bounded<TokenFigures>;
+  busiest: TruncatedList<Route>;
+  failing: TruncatedList<Route>;
+  tokens?: TruncatedList<TokenStats>;
 }
 
-/** The log of a point. It has a margin, because the gateway does not count a request when it logs it. */
-function logOf(point: Point, step: number, filter: { status?: string } = {}): string {
+/** Links to the logs for a point's interval. The range is padded, because requests are counted and logged at slightly different times. */
+function logsHref(point: Point, step: number, filter: { status?: string } = {}): string {
   const end = Date.parse(point.time);
   const [from, to] = [end - step * 1000 - 1000, end + 1000].map((time) => new Date(time).toISOString());
   return href(["logs"], { ...filter, from, to });
@@ -60,7 +60,8 @@ function charts(signal: AbortSignal) {
     tone,
     value: (point) => point[`latency_p${rank}_ms`],
   });
-  const failed = (point: Point, step: number) => logOf(point, step, point.per_second["5xx"] ? { status: "5xx" } : {});
+  const failed = (point: Point, step: number) =>
+    logsHref(point, step, point.per_second["5xx"] ? { status: "5xx" } : {});
   const attempts: Series<Point> = {
     name: "Failed attempts",
     tone: "red",
@@ -70,7 +71,7 @@ function charts(signal: AbortSignal) {
   const latencies = [latency(50, "blue"), latency(95, "purple"), latency(99, "grey")];
   return [
     chart({ title: "Requests per second", kind: "bars", series: statuses, format: rate, details: failed }, signal),
-    chart({ title: "Latency", kind: "lines", series: latencies, format: milliseconds, details: logOf }, signal),
+    chart({ title: "Latency", kind: "lines", series: latencies, format: milliseconds, details: logsHref }, signal),
     chart(
       { title: "Upstream errors per second", kind: "bars", series: [attempts], format: rate, details: failed },
       signal,
@@ -90,10 +91,10 @@ function tiles({ total }: Traffic): Child {
   ];
 }
 
-function routes(title: string, { items }: Bounded<Route>, none: string, status?: string): HTMLElement {
+function routes(title: string, { items }: TruncatedList<Route>, none: string, status?: string): HTMLElement {
   const numbers = ["Req/s", "Errors", "Rate", "p99"].map((title) => ({ title, number: true as const }));
   const rows = items.map(({ namespace, route, figures }) => [
-    named(href(["logs"], { namespace, route, status }), namespace, route),
+    qualifiedLink(href(["logs"], { namespace, route, status }), namespace, route),
     rate(figures.requests_per_second),
     count(figures.errors),
     h("span", { class: figures.errors ? "bad" : "muted" }, percent(figures.error_rate)),
@@ -106,17 +107,19 @@ export async function show({ root, signal }: View): Promise<void> {
   const plots = charts(signal);
   const state = h("section", { class: "panel body stack live", "aria-label": "Health" });
   const numbers = h("dl", { class: "panel tiles" });
-  const [troubled, lists] = [h("div", { class: "panels" }), h("div", { class: "columns" })];
-  const [start, about] = [h("div", { class: "stack" }), h("div")];
-  const drawn = h(
+  const alerts = h("div", { class: "panels" });
+  const lists = h("div", { class: "columns" });
+  const start = h("div", { class: "stack" });
+  const about = h("div");
+  const chartGrid = h(
     "div",
     { class: "charts" },
     plots.map(({ element }) => element),
   );
-  const spent = h("div", { class: "panels" });
+  const usage = h("div", { class: "panels" });
   const period = h("span", { class: "muted" });
   const add = h("a", { class: "button", href: href(["resources", "application"]) }, "Add an application");
-  // The form must keep what a person has typed, and later the key that it shows once.
+  // Stop re-rendering the welcome form once it is used, to preserve the input and the API key that is shown only once.
   let isStartInUse = false;
   start.addEventListener("input", () => (isStartInUse = true));
   let welcomed = "";
@@ -125,13 +128,13 @@ export async function show({ root, signal }: View): Promise<void> {
       get<Status>("status", {}, signal),
       get<Traffic>("stats/figures", {}, signal),
     ]);
-    adopt(status);
+    updateSession(status);
     const isEmpty = status.resources.routes === 0;
-    // A Rust program can serve requests without any route in its configuration.
+    // A Rust application can serve routes defined in code, even if none is configured.
     const isIdle = isEmpty && traffic.total.requests === 0;
     numbers.hidden = period.hidden = isIdle;
-    // A node of an earlier release gives a team no history.
-    drawn.hidden = isIdle || (!!session.namespaces && traffic.history.length === 0);
+    // Older nodes return no history to users who are restricted to namespaces.
+    chartGrid.hidden = isIdle || (!!session.namespaces && traffic.history.length === 0);
     add.hidden = isEmpty || !mayWrite("route");
     const wanted = isEmpty ? `${session.role} ${session.canWrite}` : "";
     if (wanted !== welcomed && !isStartInUse) {
@@ -146,11 +149,11 @@ export async function show({ root, signal }: View): Promise<void> {
       !isIdle && routes("Busiest routes", traffic.busiest, "No route has had a request"),
       !isIdle && routes("Failing routes", traffic.failing, "No route has failed", "5xx"),
     );
-    update(troubled, attention(status));
-    update(spent, load(status), traffic.tokens && tokens(traffic.tokens));
+    update(alerts, alertPanels(status));
+    update(usage, load(status), traffic.tokens && tokens(traffic.tokens));
     update(about, gateway(status));
     for (const plot of plots) plot.draw(traffic.history, traffic.step_seconds);
   });
   const quotas = quotaPanel(signal);
-  root.append(heading("Overview", period, add), state, start, numbers, drawn, troubled, lists, quotas, spent, about);
+  root.append(heading("Overview", period, add), state, start, numbers, chartGrid, alerts, lists, quotas, usage, about);
 }

@@ -1,4 +1,4 @@
-// What a gateway without routes shows: how to add the first one.
+// The onboarding panel, which explains how to add the first route.
 
 import { session } from "../api.ts";
 import { h } from "../dom.ts";

@@ -1,17 +1,17 @@
-// Creates or edits a resource in a form, or as YAML beside the fields that its kind has.
+// The page for creating or editing a resource, either in a form or as YAML alongside a field reference.
 
-import { get, homeNamespace, mayWrite, type Page, path, session } from "../api.ts";
+import { defaultNamespace, get, mayWrite, type Page, path, session } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import { Editor } from "../editor/code.ts";
 import { Draft } from "../editor/draft.ts";
 import { actions } from "../editor/review.ts";
-import { FROM_FILE, type References, type Resource, type Stored, yamlOf } from "../editor/stored.ts";
+import { FROM_FILE_NOTICE, type References, type Resource, type Stored, yamlOf } from "../editor/stored.ts";
 import { quoted } from "../editor/yaml.ts";
 import { namespaceOf } from "../forms/form.ts";
-import { KIND_LEADS } from "../forms/leading.ts";
 import { loadPlugins } from "../forms/plugins.ts";
+import { PRIMARY_FIELDS_BY_KIND } from "../forms/primary.ts";
 import { credentialPattern, type Schema } from "../forms/schema.ts";
-import { Views } from "../forms/views.ts";
+import { EditorModes } from "../forms/views.ts";
 import { go, href, type View } from "../router.ts";
 import { field, heading, panel, prose, select } from "../ui.ts";
 import { KINDS } from "./list.ts";
@@ -29,29 +29,29 @@ export interface Existing {
   references?: References;
 }
 
-/** A team may use only its own hosts, and no ports. */
-function teamTemplate(kind: string, namespace: string): Resource | undefined {
+/** Returns a template for users restricted to namespaces, who may use only their granted hosts and no ports. */
+function restrictedTemplate(kind: string, namespace: string): Resource | undefined {
   const host = session.grants.find(({ namespaces, hosts }) => namespaces?.includes(namespace) && hosts[0])?.hosts[0];
   if (!host) return;
   if (kind === "domain") return { patterns: [host] };
   if (kind === "stream") return { hosts: [host] };
 }
 
-/** A resource with the usual fields. A route names the module of the URL, or else a service that exists. */
+/** Returns a new resource's initial fields. A route targets the module in the URL, or otherwise an existing service. */
 async function template(view: View, kind: string): Promise<Resource> {
-  const namespace = view.query.get("namespace") ?? homeNamespace();
+  const namespace = view.query.get("namespace") ?? defaultNamespace();
   const module = view.query.get("module");
   if (kind === "namespace") return { name: "my-namespace" };
   if (kind === "document") return { id: "my-id", collection: view.query.get("collection"), namespace, data: {} };
   if (kind === "route" && module) return { name: module, namespace, paths: [`/${module}`], modules: [module] };
-  const fields = { name: `my-${kind}`, namespace, ...(teamTemplate(kind, namespace) ?? TEMPLATES[kind]) };
+  const fields = { name: `my-${kind}`, namespace, ...(restrictedTemplate(kind, namespace) ?? TEMPLATES[kind]) };
   if (kind !== "route" && kind !== "stream") return fields;
   const [service] = (await get<Page<{ name: string }>>("service", { namespace, limit: 1 }, view.signal)).items;
   return service ? { ...fields, service: service.name } : fields;
 }
 
 export async function showEditor(view: View, kind: string, existing?: Existing): Promise<void> {
-  const hasForm = Object.hasOwn(KIND_LEADS, kind);
+  const hasForm = Object.hasOwn(PRIMARY_FIELDS_BY_KIND, kind);
   const [schema, initial] = await Promise.all([
     get<Schema>(path("schema", kind), {}, view.signal),
     existing ? existing.stored?.resource : template(view, kind),
@@ -81,8 +81,10 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
     editor.text = resource;
     draft.edit({ resource });
   };
-  const views: Views | undefined = hasForm ? new Views(view, workbench, formOptions, onFormChange) : undefined;
-  // The value of a secret stays out of the text, which is on the screen and in the storage of the tab.
+  const views: EditorModes | undefined = hasForm
+    ? new EditorModes(view, workbench, formOptions, onFormChange)
+    : undefined;
+  // A secret's value has a separate input, because the YAML is displayed and saved in session storage.
   const secret = h("textarea", {
     class: "secret",
     rows: 2,
@@ -101,7 +103,7 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
     fromFile: existing?.references?.from_file,
     partsOf: (resource) => ({ resource: yamlOf(resource) }),
     body: ({ resource = "" }) => (secret.value ? `${resource}\ndata: ${quoted(secret.value)}\n` : resource),
-    hasMore: () => secret.value !== "",
+    hasExtraInput: () => secret.value !== "",
     hasSensitive: ({ resource = "" }) => credential.test(resource),
     isComplete: () => views?.isComplete() ?? true,
     showParts({ resource = "" }) {
@@ -149,7 +151,7 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
   fill(
     view.root,
     heading(title, actions(draft)),
-    existing?.references?.from_file && h("p", { class: "notice info" }, FROM_FILE),
+    existing?.references?.from_file && h("p", { class: "notice info" }, FROM_FILE_NOTICE),
     h("div", { class: "toolbar" }, !existing && field("Kind", select(kinds, kind, choose)), views?.switch),
     views?.notice,
     views?.form.element,

@@ -1,4 +1,4 @@
-// The list of resources with its search. The gateway searches, so the page holds one screenful of them.
+// The searchable resource list. Searching is server-side, so the browser loads only the displayed rows.
 
 import { get, isAbort, mayWrite, poll, session } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
@@ -9,8 +9,8 @@ import { href, type View } from "../router.ts";
 import { accessCell } from "../state/access.ts";
 import { certificateBadge } from "../state/certificates.ts";
 import { badge, button, empty, field, heading, problem, table } from "../ui.ts";
-import { type Found, find, healthOf, nameCell, type Results } from "./found.ts";
 import { routeTable } from "./routes.ts";
+import { find, healthOf, nameCell, type Results, type SearchHit } from "./search.ts";
 
 export const KINDS = [
   "route",
@@ -24,10 +24,10 @@ export const KINDS = [
   "namespace",
 ];
 
-/** The list starts with so many rows, and "Show more" adds as many. */
+/** The number of rows shown initially, and added by "Show more". */
 const PAGE = 100;
 
-/** What an empty list says about its kind. */
+/** The explanation shown for each kind when its list is empty. */
 const PURPOSES: Record<string, string> = {
   module: "A module is a function in TypeScript that handles requests inside the gateway.",
   route: "A route sends the requests for a host or a path to an application.",
@@ -42,9 +42,9 @@ const SEARCH_HINTS: Record<string, string> = {
 };
 
 /** The health of a service, or the certificates of a domain. */
-function stateBadge(item: Found): Child {
+function stateBadge(item: SearchHit): Child {
   if (item.kind === "domain") {
-    // A long summary is cut within a word.
+    // Drop the last pattern if the summary was truncated within it.
     const patterns = item.summary.split(" ").filter((word) => !word.endsWith("…"));
     return certificateBadge(item.state.certificates, item.key, patterns);
   }
@@ -53,7 +53,7 @@ function stateBadge(item: Found): Child {
 }
 
 /** The table for resources of any kind. */
-function resourceTable(title: string, items: Found[], showsKind: boolean): HTMLElement {
+function resourceTable(title: string, items: SearchHit[], showsKind: boolean): HTMLElement {
   const hasAccess = items.some(({ access }) => access);
   const columns = [
     "Name",
@@ -74,7 +74,7 @@ function resourceTable(title: string, items: Found[], showsKind: boolean): HTMLE
   return h("div", { class: "resources" }, table(title, columns, rows));
 }
 
-/** Lists all kinds, or only one. */
+/** Lists resources of all kinds, or of the kind given in `only`. */
 export async function showList(view: View, title: string, only?: string): Promise<void> {
   const status = await get<Status>("status", {}, view.signal);
   let kind = only ?? view.query.get("kind") ?? "";

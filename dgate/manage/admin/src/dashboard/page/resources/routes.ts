@@ -9,7 +9,7 @@ import { href } from "../router.ts";
 import { type Access, accessCell } from "../state/access.ts";
 import { type CertificateState, certificateOf, hostsBadge } from "../state/certificates.ts";
 import { badge, type Column, table } from "../ui.ts";
-import { type Found, healthOf, nameCell } from "./found.ts";
+import { healthOf, nameCell, type SearchHit } from "./search.ts";
 
 const COLUMNS: Column[] = [
   "Route",
@@ -21,31 +21,33 @@ const COLUMNS: Column[] = [
   { title: "Traffic (5 min)", number: true },
 ];
 
-/** A cell shows so many hosts, paths or URLs, and counts the others. */
-const SHOWN = 2;
+/** Maximum number of hosts, paths or URLs per cell. The rest are shown as a count. */
+const MAX_SHOWN = 2;
 
 const detail = (...content: Child[]) => h("div", { class: "detail" }, content);
 
 function shortList(texts: string[], show: (text: string) => Child = (text) => text): Child {
-  const rest = texts.slice(SHOWN);
+  const rest = texts.slice(MAX_SHOWN);
   return [
-    texts.slice(0, SHOWN).map((text, at) => [at > 0 && ", ", show(text)]),
+    texts.slice(0, MAX_SHOWN).map((text, at) => [at > 0 && ", ", show(text)]),
     rest.length > 0 && h("span", { class: "muted", title: rest.join("\n") }, ` +${rest.length}\u00a0more`),
   ];
 }
 
-/** The hosts that a route names, or else those of its namespace. `default` gets all hosts that have no domain. */
-function hostsOf({ namespace, state }: Found, { hosts }: Access): string[] {
+/** Returns a route's hosts, falling back to its namespace's hosts. The `default` namespace also receives every host without a domain. */
+function hostsOf({ namespace, state }: SearchHit, { hosts }: Access): string[] {
   return hosts.length > 0 ? hosts : (state.namespace_hosts[namespace] ?? []);
 }
 
 /** The listeners on which a route matches. */
 function listenersOf({ ports }: Access, status: Status): Listener[] {
-  return status.listeners.filter((one) => one.role === "proxy" && (!ports || ports.includes(Number(portOf(one)))));
+  return status.listeners.filter(
+    (listener) => listener.role === "proxy" && (!ports || ports.includes(Number(portOf(listener)))),
+  );
 }
 
 /** A link that opens the application, unless the host is a pattern. */
-function hostLink(host: string, { state }: Found, { paths }: Access, listeners: Listener[]): Child {
+function hostLink(host: string, { state }: SearchHit, { paths }: Access, listeners: Listener[]): Child {
   const hasCertificate = state.has_default_certificate || !!certificateOf(state.certificates, "", host)?.not_after;
   const withPort = listeners.filter(({ address }) => !address.startsWith("unix:"));
   const listener = withPort.find(({ tls }) => tls === hasCertificate) ?? withPort[0];
@@ -59,7 +61,7 @@ function hostLink(host: string, { state }: Found, { paths }: Access, listeners: 
   );
 }
 
-function addressCell(item: Found, route: Access, listeners: Listener[]): Child {
+function addressCell(item: SearchHit, route: Access, listeners: Listener[]): Child {
   const hosts = hostsOf(item, route);
   let names = shortList(hosts, (host) => hostLink(host, item, route, listeners));
   if (route.hosts.length === 0 && item.namespace === "default") names = "Any host";
@@ -69,7 +71,7 @@ function addressCell(item: Found, route: Access, listeners: Listener[]): Child {
   return [h("div", {}, names, ports), detail(h("code", {}, methods, shortList(route.paths)))];
 }
 
-/** Such as the kind `service` with the name `wiki`. */
+/** Splits destinations such as `service wiki` into a kind and a name. */
 function destinationsOf({ to }: Access): { kind: string; name: string }[] {
   return to.map((text) => {
     const [kind = "", ...words] = text.split(" ");
@@ -77,7 +79,7 @@ function destinationsOf({ to }: Access): { kind: string; name: string }[] {
   });
 }
 
-function destinationCell({ namespace, state }: Found, route: Access): Child {
+function destinationCell({ namespace, state }: SearchHit, route: Access): Child {
   return destinationsOf(route).map(({ kind, name }) => {
     const key = `${namespace}/${name}`;
     const urls = kind === "service" && state.services[key]?.urls;
@@ -88,15 +90,15 @@ function destinationCell({ namespace, state }: Found, route: Access): Child {
 }
 
 /** The state of a host that has no certificate of its own. */
-function fallbackOf({ state }: Found, status: Status): CertificateState {
-  // A team does not see the wildcard certificates of other namespaces.
+function fallbackOf({ state }: SearchHit, status: Status): CertificateState {
+  // Restricted users cannot see wildcard certificates in other namespaces.
   if (session.namespaces) return ["none of its own"];
   if (!state.has_default_certificate) return ["no certificate"];
   const alert = status.certificates.items.find(({ kind, name }) => kind === "setting" && name === "proxy.tls");
   return alert ? [`default, ${alert.state}`, alert.state === "expired" ? "bad" : "warn"] : ["default"];
 }
 
-function certificateCell(item: Found, route: Access, status: Status): Child {
+function certificateCell(item: SearchHit, route: Access, status: Status): Child {
   if (!listenersOf(route, status).some(({ tls }) => tls)) return h("span", { class: "muted" }, "HTTP only");
   const hosts = hostsOf(item, route);
   if (hosts.length === 0 && !item.state.has_default_certificate)
@@ -104,15 +106,15 @@ function certificateCell(item: Found, route: Access, status: Status): Child {
   return hostsBadge(item.state.certificates, hosts, fallbackOf(item, status));
 }
 
-/** Healthy endpoints do not make a route healthy whose requests fail, and a module has no endpoints at all. */
-function healthCell(item: Found, route: Access): Child {
+/** Combines endpoint health with recent errors, because requests can fail despite healthy endpoints, and modules have no endpoints. */
+function healthCell(item: SearchHit, route: Access): Child {
   const services = destinationsOf(route).filter(({ kind }) => kind === "service");
   const endpoints = healthOf(
     item,
     services.map(({ name }) => name),
   );
   const { requests = 0, errors = 0, client_errors = 0 } = item.state.traffic[item.key] ?? {};
-  // A request that a login has refused says nothing about the destination.
+  // Exclude 4xx responses, because requests rejected by authentication never reach the destination.
   const successes = requests - errors - client_errors;
   if (endpoints?.tone !== "bad" && errors > successes) return badge("failing", "bad");
   if (endpoints?.tone) return badge(endpoints.state, endpoints.tone);
@@ -120,16 +122,16 @@ function healthCell(item: Found, route: Access): Child {
   return successes > 0 ? badge("responding", "good") : badge("not checked");
 }
 
-function trafficCell({ key, namespace, name, state }: Found): Child {
-  const figures = state.traffic[key];
-  if (!figures?.requests) return h("span", { class: "muted" }, "No requests");
+function trafficCell({ key, namespace, name, state }: SearchHit): Child {
+  const stats = state.traffic[key];
+  if (!stats?.requests) return h("span", { class: "muted" }, "No requests");
   return [
-    h("a", { href: href(["logs"], { namespace, route: name }) }, plural(figures.requests, "request")),
-    figures.errors > 0 && h("div", { class: "detail bad" }, `${percent(figures.error_rate)} errors`),
+    h("a", { href: href(["logs"], { namespace, route: name }) }, plural(stats.requests, "request")),
+    stats.errors > 0 && h("div", { class: "detail bad" }, `${percent(stats.error_rate)} errors`),
   ];
 }
 
-function row(item: Found, status: Status): Child[] {
+function row(item: SearchHit, status: Status): Child[] {
   const namespace = item.namespace !== "default" && `in ${item.namespace}`;
   const name = [nameCell(item), detail(namespace, tagLinks(item.tags, "routes"))];
   const route = item.access;
@@ -147,7 +149,7 @@ function row(item: Found, status: Status): Child[] {
   ];
 }
 
-export function routeTable(items: Found[], status: Status): HTMLElement {
+export function routeTable(items: SearchHit[], status: Status): HTMLElement {
   const rows = items.map((item) => row(item, status));
   return h("div", { class: "routes" }, table("Routes", COLUMNS, rows));
 }

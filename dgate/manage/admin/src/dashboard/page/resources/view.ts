@@ -1,4 +1,4 @@
-// The view Resources: the list, and one resource with its live state, its YAML and its references.
+// The Resources view: the resource list, and a detail page with a resource's live state, YAML and references.
 
 import { get, mayWrite, type Page } from "../api.ts";
 import { showApplication } from "../application/form.ts";
@@ -35,7 +35,7 @@ export async function show(view: View): Promise<void> {
   if (kind === "module") return location.replace(resourceHref(kind, key));
   const found = await stored.load(kind, key, view.signal);
   const canWrite = mayWrite(kind, key.split("/")[0]);
-  const hasDraft = canWrite && !!stored.recall(stored.draftName(kind, key));
+  const hasDraft = canWrite && !!stored.loadFromSession(stored.draftName(kind, key));
   if (!found && !hasDraft) throw new Error(`${kind} \`${key}\` does not exist`);
   const references = found && kind !== "document" ? await stored.referencesOf(kind, key, view.signal) : undefined;
   const isRounded = stored.isRounded(found?.resource);
@@ -86,7 +86,7 @@ export async function show(view: View): Promise<void> {
   );
 }
 
-/** YAML in which the names of other resources are links. */
+/** Renders highlighted YAML with links to the referenced resources. */
 function listing(yaml: string, uses: stored.Summary[]): HTMLElement {
   let section = "";
   const lines = yaml.trimEnd().split("\n");
@@ -98,7 +98,7 @@ function listing(yaml: string, uses: stored.Summary[]): HTMLElement {
       (section === "plugins" ? /^(.*? "?(module)\/)([^"]+)("?)$/.exec(line) : null) ??
       (section === "modules" ? /^((?: {2}- | {2}- name: | {4}name: )"?)()([^":]+)("?)$/.exec(line) : null) ??
       [];
-    const target = uses.find((one) => one.kind === (kind || "module") && one.key.split("/").at(-1) === name);
+    const target = uses.find((entry) => entry.kind === (kind || "module") && entry.key.split("/").at(-1) === name);
     const [tokens = []] = tokenize(target ? before : line, "yaml");
     return h("div", {}, h("span", {}, coloured(tokens), target && [stored.linkTo(target, name), after]));
   });

@@ -1,15 +1,15 @@
-// The changes of resources between two revisions, and how revisions and rollouts show them.
+// Computes the resource changes between two revisions, and renders diffs for the revision and rollout views.
 
 import { ApiError, get, path } from "../api.ts";
 import { type Child, h } from "../dom.ts";
-import { diffView, onlyMapDiffers, withoutMap } from "../editor/diff.ts";
+import { diffView, onlyMapDiffers, withoutSourceMap } from "../editor/diff.ts";
 import { withSummaries } from "../editor/openapi.ts";
 import { toYaml } from "../editor/yaml.ts";
 import { count } from "../format.ts";
 import { resourceHref } from "../router.ts";
 import { badge, button, empty, panel } from "../ui.ts";
 
-/** A resource that does not exist is `null`. Lists have neither `before` nor `after`. */
+/** A change to one resource. `before` or `after` is `null` if the resource does not exist. List responses omit both. */
 export interface Change {
   kind: string;
   key: string;
@@ -30,7 +30,7 @@ export interface Revision {
 
 export const nameOf = ({ kind, key }: Change) => `${kind} ${key}`;
 
-/** A revision of other namespaces has no changes for this user. */
+/** Fetches a revision's changes, or none if it affects only namespaces that the user cannot read. */
 async function changesOf(id: number, signal: AbortSignal): Promise<Change[]> {
   try {
     return (await get<Revision>(path("revision", id), {}, signal)).changes;
@@ -40,9 +40,10 @@ async function changesOf(id: number, signal: AbortSignal): Promise<Change[]> {
   }
 }
 
-/** What the revisions after `from` up to `to` have changed together. `from` can be the later one. */
+/** Returns the net changes from revision `from` to revision `to`, in either direction. */
 export async function between(from: number, to: number, signal: AbortSignal): Promise<Change[]> {
-  const [first, last] = [Math.min(from, to) + 1, Math.max(from, to)];
+  const first = Math.min(from, to) + 1;
+  const last = Math.max(from, to);
   const all = new Map<string, Change>();
   for (let id = first; id <= last; id += 6) {
     const ids = Array.from({ length: Math.min(6, last - id + 1) }, (_, at) => id + at);
@@ -52,7 +53,7 @@ export async function between(from: number, to: number, signal: AbortSignal): Pr
     }
   }
   const changes = [...all.values()].filter(({ before, after }) => before || after);
-  return from < to ? changes : changes.map((one) => ({ ...one, before: one.after, after: one.before }));
+  return from < to ? changes : changes.map((change) => ({ ...change, before: change.after, after: change.before }));
 }
 
 /** Whether the fields that the Admin API returns are the same. Sensitive fields may still differ. */
@@ -62,7 +63,9 @@ function textOf(kind: string, spec: unknown): string {
   if (!spec) return "";
   const { source } = spec as { source?: unknown };
   return toYaml(
-    kind === "module" && typeof source === "string" ? { ...spec, source: withoutMap(source) } : withSummaries(spec),
+    kind === "module" && typeof source === "string"
+      ? { ...spec, source: withoutSourceMap(source) }
+      : withSummaries(spec),
   );
 }
 
@@ -80,7 +83,7 @@ function difference(change: Change): HTMLElement {
   return panel(title, content && h("div", { class: "body" }, content));
 }
 
-/** The difference of each resource, twenty at a time. */
+/** Renders a diff for each resource, twenty at a time. */
 export function differences(changes: Change[]): HTMLElement {
   const list = h(
     "div",
@@ -100,7 +103,7 @@ export function differences(changes: Change[]): HTMLElement {
   return list;
 }
 
-/** The first changes in one line. */
+/** Summarizes the first two changes on one line. */
 export function summary(changes: Change[], total = changes.length): string {
   const named = changes.slice(0, 2).map((change) => `${change.op} ${nameOf(change)}`);
   return named.join(", ") + (total > 2 ? ` and ${count(total - 2)} more` : "");

@@ -1,11 +1,11 @@
-// The view Revisions: the history, the difference of any two revisions, the undo and the rollback.
+// The Revisions view: history, comparison of any two revisions, undo and rollback.
 
 import { get, mayWrite, type Page, path, poll, request, session } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
 import { plural, time } from "../format.ts";
 import { go, href, type View } from "../router.ts";
-import { announce, type Warning } from "../state/access.ts";
-import { badge, button, dialog, empty, facts, field, heading, prose, table, toast } from "../ui.ts";
+import { showNewWarnings, type Warning } from "../state/access.ts";
+import { badge, button, descriptionList, dialog, empty, field, heading, prose, table, toast } from "../ui.ts";
 import { between, type Change, differences, looksSame, type Revision, summary } from "./changes.ts";
 
 interface Applied {
@@ -16,12 +16,12 @@ interface Applied {
 
 const current = async (signal: AbortSignal) => (await get<Page<Revision>>("revision", { limit: 1 }, signal)).revision;
 
-/** Shows what a rollback or an undo would change, and makes it after a confirmation. */
-async function goBack(target: { to: number } | { undo: number }, signal: AbortSignal): Promise<void> {
+/** Previews a rollback or undo, and applies it after confirmation. */
+async function revert(target: { to: number } | { undo: number }, signal: AbortSignal): Promise<void> {
   const isUndo = "undo" in target;
   const what = isUndo ? `Undo revision ${target.undo}` : `Roll back to revision ${target.to}`;
-  const trial = await request<Applied>("POST", "rollback", { query: { dry_run: true }, json: target, signal });
-  const { revision: from, changes, warnings = [] } = trial.data;
+  const preview = await request<Applied>("POST", "rollback", { query: { dry_run: true }, json: target, signal });
+  const { revision: from, changes, warnings = [] } = preview.data;
   if (changes.length === 0) return toast(`There is nothing to change. ${warnings[0]?.detail ?? ""}`);
   const message = h("input", { autofocus: true, placeholder: "Why?" });
   const previewed = warnings.map(({ detail }) => detail);
@@ -41,14 +41,15 @@ async function goBack(target: { to: number } | { undo: number }, signal: AbortSi
       differences(changes),
     ],
     async action() {
-      // The gateway itself refuses an undo whose resources have changed.
+      // An undo needs no check here, because the gateway rejects it if its resources have changed.
       if (!isUndo && (await current(signal)) !== from) {
         throw new Error("The configuration has changed since this preview. Cancel, and open the preview again.");
       }
-      const [json, query] = [{ ...target, message: message.value.trim() || what }, { unchanged_since: from }];
+      const json = { ...target, message: message.value.trim() || what };
+      const query = { unchanged_since: from };
       const { data } = await request<Applied>("POST", "rollback", { json, query });
       created = data.revision;
-      announce(data.warnings, previewed);
+      showNewWarnings(data.warnings, previewed);
     },
   });
   if (!confirmed) return;
@@ -58,15 +59,16 @@ async function goBack(target: { to: number } | { undo: number }, signal: AbortSi
 }
 
 const rollBackButton = (to: number, signal: AbortSignal) =>
-  session.canWrite && session.role === "admin" && button(`Roll back to ${to}`, () => goBack({ to }, signal));
+  session.canWrite && session.role === "admin" && button(`Roll back to ${to}`, () => revert({ to }, signal));
 
 const undoButton = ({ id, changes }: Revision, signal: AbortSignal) =>
   changes.every(({ kind, key }) => mayWrite(kind, key.split("/")[0] ?? "")) &&
-  button(`Undo ${id}`, () => goBack({ undo: id }, signal));
+  button(`Undo ${id}`, () => revert({ undo: id }, signal));
 
-function comparer(from: number, to: number, newest: number): HTMLElement {
+function compareForm(from: number, to: number, newest: number): HTMLElement {
   const number = (value: number) => h("input", { type: "number", min: 0, max: newest, required: true, value });
-  const [first, second] = [number(from), number(to)];
+  const first = number(from);
+  const second = number(to);
   const onsubmit = (event: Event) => {
     event.preventDefault();
     go(href(["revisions", second.valueAsNumber], { from: first.valueAsNumber }));
@@ -75,18 +77,19 @@ function comparer(from: number, to: number, newest: number): HTMLElement {
   return h("form", { class: "toolbar compare", onsubmit }, controls);
 }
 
-async function showOne(view: View, id: string): Promise<void> {
+async function showDetails(view: View, id: string): Promise<void> {
   const { signal } = view;
   const newest = await current(signal);
   if (view.query.get("from")) {
-    const [from, to] = [Number(view.query.get("from")), Number(id)];
-    if (![from, to].every((one) => Number.isInteger(one) && one >= 0 && one <= newest)) {
+    const from = Number(view.query.get("from"));
+    const to = Number(id);
+    if (![from, to].every((value) => Number.isInteger(value) && value >= 0 && value <= newest)) {
       throw new Error(`The revisions are numbers from 0 to ${newest}.`);
     }
     const title = `From revision ${from} to ${to}`;
     view.title(title);
     const pending = h("p", { class: "muted", role: "status" }, "Reading the revisions…");
-    fill(view.root, heading(title), comparer(from, to, newest), pending);
+    fill(view.root, heading(title), compareForm(from, to, newest), pending);
     const changes = await between(from, to, signal);
     // Over several revisions, a resource that looks the same was usually changed and changed back.
     const isShown = (change: Change) => Math.abs(to - from) === 1 || change.kind === "secret" || !looksSame(change);
@@ -95,7 +98,7 @@ async function showOne(view: View, id: string): Promise<void> {
   const revision = await get<Revision>(path("revision", id), {}, signal);
   const isCurrent = revision.id === newest;
   const back = isCurrent ? revision.id - 1 : revision.id;
-  const about = facts([
+  const about = descriptionList([
     ["Time", time(revision.created_at)],
     ["Author", revision.author],
     ["Rollout", revision.rollout && h("a", { href: href(["rollouts", revision.rollout]) }, revision.rollout)],
@@ -117,7 +120,7 @@ async function showOne(view: View, id: string): Promise<void> {
 }
 
 export async function show(view: View): Promise<void> {
-  if (view.path[0]) return showOne(view, view.path[0]);
+  if (view.path[0]) return showDetails(view, view.path[0]);
   const { signal } = view;
   const list = h("div", { class: "panel history" });
   let newest = 0;
@@ -139,5 +142,5 @@ export async function show(view: View): Promise<void> {
       older && h("div", { class: "body" }, older),
     );
   });
-  fill(view.root, heading("Revisions"), newest > 0 && comparer(newest - 1, newest, newest), list);
+  fill(view.root, heading("Revisions"), newest > 0 && compareForm(newest - 1, newest, newest), list);
 }

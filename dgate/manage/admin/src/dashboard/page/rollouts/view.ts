@@ -1,13 +1,13 @@
-// The view Rollouts: the list, and one rollout with its steps, figures, changes and controls.
+// The Rollouts view: the rollout list, and a detail page with steps, statistics, changes and controls.
 
 import { ApiError, get, mayWrite, type Page, path, poll, type Query, request } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
-import { candidateName, draftName, recall, remember } from "../editor/stored.ts";
+import { candidateName, draftName, loadFromSession, saveToSession } from "../editor/stored.ts";
 import { now, span, time } from "../format.ts";
 import { type Change, differences, type Revision, summary } from "../revisions/changes.ts";
 import { go, href, resourceHref, type View } from "../router.ts";
-import { badge, button, dialog, empty, facts, heading, prose, sentence, type Tone, table } from "../ui.ts";
-import { type Shadow, shadow, type Versions, versions } from "./figures.ts";
+import { badge, button, descriptionList, dialog, empty, heading, prose, sentence, type Tone, table } from "../ui.ts";
+import { type Shadow, shadow, type Versions, versions } from "./stats.ts";
 
 interface Rollout {
   id: number;
@@ -57,7 +57,7 @@ function steps(rollout: Rollout): HTMLElement {
 function progress(rollout: Rollout): HTMLElement {
   const { revision, deadline_at } = rollout;
   const active = isActive(rollout);
-  const about = facts([
+  const about = descriptionList([
     ["Candidate's share", active && h("strong", {}, rollout.share)],
     ["Next step", active && next(rollout)],
     ["Revision", revision && h("a", { href: href(["revisions", revision]) }, `Revision ${revision}`)],
@@ -71,7 +71,7 @@ function progress(rollout: Rollout): HTMLElement {
   return h("div", { class: "panel body stack" }, steps(rollout), about);
 }
 
-/** The resources in both versions. After the end, only a revision has them. */
+/** Fetches both versions of a rollout's resources. Once the rollout ends, they are available only from its revision. */
 async function changesOf(rollout: Rollout, signal: AbortSignal): Promise<Change[]> {
   const source = isActive(rollout) ? path("rollout", rollout.id, "changes") : path("revision", rollout.revision ?? 0);
   if (!isActive(rollout) && !rollout.revision) return rollout.changes;
@@ -83,59 +83,63 @@ async function changesOf(rollout: Rollout, signal: AbortSignal): Promise<Change[
   }
 }
 
-/** Leads back to the edit of this tab that has started a rollout. */
+/** Returns a button that restores the draft, if this tab started the rollout. */
 function editAgain({ changes: [change], status, created_at }: Rollout): Child {
   if (!change || status === "completed") return;
   const { kind, key } = change;
-  const candidate = recall<{ created_at: string; edit: unknown }>(candidateName(kind, key));
+  const candidate = loadFromSession<{ created_at: string; edit: unknown }>(candidateName(kind, key));
   if (candidate?.created_at !== created_at) return;
   return button("Edit the candidate", () => {
     const name = draftName(kind, key);
-    if (recall(name)) throw new Error(`${kind} \`${key}\` has another unsaved edit: save or discard it first`);
-    if (!remember(name, candidate.edit)) throw new Error("the storage of this tab is full");
+    if (loadFromSession(name)) throw new Error(`${kind} \`${key}\` has another unsaved edit: save or discard it first`);
+    if (!saveToSession(name, candidate.edit)) throw new Error("the storage of this tab is full");
     go(resourceHref(kind, key));
   });
 }
 
-async function showOne(view: View, id: string): Promise<void> {
+async function showDetails(view: View, id: string): Promise<void> {
   const { signal } = view;
   const live = h("div", { class: "stack" });
   let rollout: Rollout;
   let compared: Shadow | undefined;
-  /** Counts actions, so that a poll that began before one cannot bring back the old state. */
+  /** Counts user actions, so that a poll started before an action cannot overwrite its result. */
   let actions = 0;
 
-  async function steer(action: string, query?: Query): Promise<void> {
+  async function sendAction(action: string, query?: Query): Promise<void> {
     rollout = (await request<Rollout>("POST", path("rollout", id, action), { query })).data;
     actions++;
     render();
   }
 
   function controls(): Child {
-    const ask = (confirm: string, text: string, action: string, query?: Query) =>
+    const confirmAction = (confirm: string, text: string, action: string, query?: Query) =>
       dialog({
         title: `${confirm}?`,
         body: h("p", {}, text),
         confirm,
         danger: action === "abort",
-        action: () => steer(action, query),
+        action: () => sendAction(action, query),
       });
     const skip = () => {
       const { steps, step } = rollout;
       const text = steps[step + 1] ? `The next step is ${steps[step + 1]}.` : "The change is then committed.";
-      return ask(`End step ${step + 1}`, text, "next", { step });
+      return confirmAction(`End step ${step + 1}`, text, "next", { step });
     };
     const isPaused = () => rollout.status === "paused";
-    // One element has both labels, so that it keeps the focus.
-    const toggle = button(isPaused() ? "Resume" : "Pause", () => steer(isPaused() ? "resume" : "pause"));
+    // Reuse one element for Pause and Resume, so that it keeps focus.
+    const toggle = button(isPaused() ? "Resume" : "Pause", () => sendAction(isPaused() ? "resume" : "pause"));
     toggle.dataset.key = "toggle";
     return [
       toggle,
       button("Next step", skip),
       button("Promote", () =>
-        ask(`Promote rollout ${id}`, "The candidate immediately receives all requests.", "promote"),
+        confirmAction(`Promote rollout ${id}`, "The candidate immediately receives all requests.", "promote"),
       ),
-      button("Abort", () => ask(`Abort rollout ${id}`, "The live version gets all requests again.", "abort"), "danger"),
+      button(
+        "Abort",
+        () => confirmAction(`Abort rollout ${id}`, "The live version gets all requests again.", "abort"),
+        "danger",
+      ),
     ];
   }
 
@@ -178,18 +182,21 @@ async function showOne(view: View, id: string): Promise<void> {
 }
 
 export async function show(view: View): Promise<void> {
-  if (view.path[0]) return showOne(view, view.path[0]);
+  if (view.path[0]) return showDetails(view, view.path[0]);
   const list = h("div", { class: "panel history" });
   await poll(view.signal, 2000, async () => {
     const page = await get<Page<Rollout>>("rollout", { limit: 25, cursor: view.query.get("before") }, view.signal);
-    const rows = page.items.map((one) => [
-      h("a", { href: href(["rollouts", one.id]), "aria-label": `Rollout ${one.id}` }, one.id),
-      [one.message && h("div", {}, one.message), h("div", { class: one.message && "muted" }, summary(one.changes))],
-      statusOf(one),
-      isActive(one) && one.share,
-      isActive(one) && next(one),
-      one.author,
-      time(one.created_at),
+    const rows = page.items.map((rollout) => [
+      h("a", { href: href(["rollouts", rollout.id]), "aria-label": `Rollout ${rollout.id}` }, rollout.id),
+      [
+        rollout.message && h("div", {}, rollout.message),
+        h("div", { class: rollout.message && "muted" }, summary(rollout.changes)),
+      ],
+      statusOf(rollout),
+      isActive(rollout) && rollout.share,
+      isActive(rollout) && next(rollout),
+      rollout.author,
+      time(rollout.created_at),
     ]);
     const columns = ["Rollout", "Change", "Status", "Share", "Next step", "Author", "Started"];
     const older = page.next && h("a", { class: "button", href: href(["rollouts"], { before: page.next }) }, "Older");

@@ -1,16 +1,16 @@
-// Who can use a route or a stream, and the warnings about changes that let strangers in.
+// Renders the access audit for routes and streams, and warnings about changes that allow unauthenticated access.
 
 import { type Child, h } from "../dom.ts";
 import { resourceHref } from "../router.ts";
 import { badge, panel, prose, sentence, type Tone, toast } from "../ui.ts";
 
-/** A warning of the gateway. Only one about access has a `code`. */
+/** A warning from the gateway. Only access warnings have a `code`. */
 export interface Warning {
   detail: string;
   code?: string;
 }
 
-export interface SideDoor extends Warning {
+export interface AuthBypass extends Warning {
   kind: string;
   key: string;
   around: string;
@@ -22,10 +22,10 @@ export interface Access {
   paths: string[];
   methods: string[];
   ports?: number[];
-  /** What gets the requests, such as `service wiki` or `folder public`. */
+  /** The destinations, such as `service wiki` or `folder public`. */
   to: string[];
   checks: { name: string; origin: string; allow?: string[]; deny?: string[] }[];
-  warnings: SideDoor[];
+  warnings: AuthBypass[];
   protected_paths?: string[];
   not_analyzed?: string[];
 }
@@ -39,43 +39,43 @@ const LEVELS: Record<string, [meaning: string, tone?: Tone]> = {
   everyone: ["Public: no credential, certificate or allowlisted IP address is required."],
 };
 
-/** Maximum number of names in the badge for side doors. */
-const NAMED = 2;
+/** Maximum number of names in the bypass badge. */
+const MAX_BADGE_NAMES = 2;
 
-/** The panel of a route shows so many side doors of each direction. */
-const DESCRIBED = 10;
+/** Maximum number of bypasses shown in each of the panel's two lists. */
+const MAX_LISTED = 10;
 
 const accessBadge = (access: string) => badge(access, LEVELS[access]?.[1]);
 
 export const accessLine = (access: string) =>
   h("div", { class: "row" }, accessBadge(access), h("span", { class: "muted" }, LEVELS[access]?.[0]));
 
-/** The cell in a list of resources. */
+/** Renders the Access column's cell in a resource list. */
 export function accessCell({ access, warnings }: Access): HTMLElement {
   const names = warnings.map(({ around }) => around);
-  const around = names.length > NAMED ? `${names.length} protections` : names.join(", ");
-  const doors = around && badge(`bypasses ${around}`, "warn");
-  return h("div", { class: "access" }, accessBadge(access), doors);
+  const around = names.length > MAX_BADGE_NAMES ? `${names.length} protections` : names.join(", ");
+  const bypasses = around && badge(`bypasses ${around}`, "warn");
+  return h("div", { class: "access" }, accessBadge(access), bypasses);
 }
 
-function described(doors: SideDoor[], title: (door: SideDoor) => Child): Child {
-  const notice = (door: SideDoor) =>
-    h("p", { class: "notice warn" }, h("strong", {}, title(door), ". "), sentence(door.detail));
-  const omitted = doors.length > DESCRIBED;
+function bypassNotices(bypasses: AuthBypass[], title: (bypass: AuthBypass) => Child): Child {
+  const notice = (bypass: AuthBypass) =>
+    h("p", { class: "notice warn" }, h("strong", {}, title(bypass), ". "), sentence(bypass.detail));
+  const omitted = bypasses.length > MAX_LISTED;
   return [
-    doors.slice(0, DESCRIBED).map(notice),
+    bypasses.slice(0, MAX_LISTED).map(notice),
     omitted && h("p", { class: "muted" }, prose("There are more. `dgate access` lists all of them.")),
   ];
 }
 
-/** `bypasses` are the side doors of other routes and streams that lead around this one. */
-export function accessPanel(item: Access, bypasses: SideDoor[] = []): HTMLElement {
+/** Renders the Access panel. `bypasses` lists the other routes and streams that bypass this route's authentication. */
+export function accessPanel(item: Access, bypasses: AuthBypass[] = []): HTMLElement {
   const { access, checks, warnings, protected_paths, not_analyzed } = item;
   const items = checks.map(({ name, origin, allow, deny }) => {
     const lists = [allow && `allows ${allow.join(", ")}`, deny && `denies ${deny.join(", ")}`].filter(Boolean);
     return h("li", {}, h("code", {}, name), " ", badge(origin), " ", h("span", { class: "muted" }, lists.join("; ")));
   });
-  const link = ({ kind, key }: SideDoor) => h("a", { href: resourceHref(kind, key) }, `${kind} ${key}`);
+  const link = ({ kind, key }: AuthBypass) => h("a", { href: resourceHref(kind, key) }, `${kind} ${key}`);
   return panel(
     "Access",
     h(
@@ -85,14 +85,14 @@ export function accessPanel(item: Access, bypasses: SideDoor[] = []): HTMLElemen
       items.length > 0 && h("ol", { "aria-label": "Checks" }, items),
       protected_paths?.[0] && h("p", {}, `The service requires authentication for ${protected_paths.join(", ")}`),
       not_analyzed && h("p", { class: "muted" }, sentence(`not analyzed: ${not_analyzed.join("; ")}`)),
-      described(warnings, ({ around }) => `Bypasses ${around}`),
-      described(bypasses, (door) => ["Bypassed through ", link(door)]),
+      bypassNotices(warnings, ({ around }) => `Bypasses ${around}`),
+      bypassNotices(bypasses, (bypass) => ["Bypassed through ", link(bypass)]),
     ),
   );
 }
 
-/** Shows what a write has opened beyond its preview, because somebody else has changed the gateway in between. */
-export function announce(warnings: Warning[] = [], previewed: string[] = []): void {
+/** Shows access warnings that were not in the write's preview, which can result from a concurrent change. */
+export function showNewWarnings(warnings: Warning[] = [], previewed: string[] = []): void {
   const isNew = ({ code, detail }: Warning) => code && !previewed.some((text) => text.endsWith(detail));
   const [first, ...others] = warnings.filter(isNew);
   const more = others.length > 0 && ` (and ${others.length} more)`;

@@ -1,4 +1,4 @@
-// The certificates of the names of a domain, and the state of their orders.
+// Badges and a panel for the status of a domain's certificates and certificate orders.
 
 import { get } from "../api.ts";
 import { type Child, h } from "../dom.ts";
@@ -20,20 +20,20 @@ export interface Certificate {
 
 export type CertificateState = [text: string, tone?: Tone, daysLeft?: number];
 
-/** The worst comes first. */
+/** Ordered from most to least severe. */
 const TONES: (Tone | undefined)[] = ["bad", "warn", "info", undefined, "good"];
 
 async function loadCertificates(signal: AbortSignal): Promise<Certificate[]> {
   return (await get<{ items: Certificate[] }>("certificate", {}, signal)).items;
 }
 
-/** The domain's own entry for a name, or else another one that covers it. */
+/** Finds the certificate for a hostname, preferring the domain's own certificate, then an exact match, then a wildcard. */
 export function certificateOf(all: Certificate[], key: string, pattern: string): Certificate | undefined {
   const name = pattern.toLowerCase();
-  const exact = all.filter((one) => one.name === name);
+  const exact = all.filter((certificate) => certificate.name === name);
   const own = exact.find(({ namespace, domain }) => `${namespace}/${domain}` === key);
-  const wildcard = all.find((one) => one.name === name.replace(/^[^.]+/, "*"));
-  return own ?? exact[0] ?? wildcard ?? all.find((one) => one.name === "*");
+  const wildcard = all.find((certificate) => certificate.name === name.replace(/^[^.]+/, "*"));
+  return own ?? exact[0] ?? wildcard ?? all.find((certificate) => certificate.name === "*");
 }
 
 const daysUntil = (when: string) => Math.floor((Date.parse(when) - now()) / 86_400_000);
@@ -45,22 +45,24 @@ function stateOf(certificate?: Certificate): CertificateState {
   const days = daysUntil(not_after);
   if (days < 0) return ["expired", "bad"];
   if (error) return ["renewal failed", "warn"];
-  // Some automatic certificates never last for 30 days.
+  // Warn only for manual certificates, because automatic certificates can have a lifetime of less than 30 days.
   return [`${plural(days, "day")} left`, source === "own" && days < 30 ? "warn" : "good", days];
 }
 
-/** The worst state, for a list. */
+/** Returns a badge with the worst state among a domain's certificates. */
 export function certificateBadge(all: Certificate[], key: string, patterns: string[]): Child {
-  // The list has only the first patterns of a domain.
+  // Include all of the domain's certificates, because `patterns` may be truncated.
   const own = all.filter(({ namespace, domain }) => `${namespace}/${domain}` === key);
   const states = [...own, ...patterns.map((pattern) => certificateOf(all, key, pattern))].map(stateOf);
   return worstBadge(states);
 }
 
-/** The worst state among the hosts of a route. `fallback` is that of a host without a certificate of its own. */
+/** Returns a badge with the worst state among a route's hosts. `fallback` applies to hosts without a certificate. */
 export function hostsBadge(all: Certificate[], hosts: string[], fallback: CertificateState): Child {
   const found = hosts.map((host) => certificateOf(all, "", host));
-  return worstBadge(found.map((one) => (one ? stateOf(one) : fallback))) ?? worstBadge([fallback]);
+  return (
+    worstBadge(found.map((certificate) => (certificate ? stateOf(certificate) : fallback))) ?? worstBadge([fallback])
+  );
 }
 
 function worstBadge(states: CertificateState[]): Child {
@@ -85,7 +87,7 @@ function row(pattern: string, certificate?: Certificate): Child[] {
       not_after && [" ", h("time", { datetime: not_after }, `until ${day(not_after)}`)],
       issuer && h("div", { class: "muted" }, `Issuer: ${issuer}`),
       error && h("div", {}, sentence(error)),
-      error && next_try && h("div", { class: "muted" }, "Next try: ", time(next_try)),
+      error && next_try && h("div", { class: "muted" }, "Next attempt: ", time(next_try)),
     ],
   ];
 }

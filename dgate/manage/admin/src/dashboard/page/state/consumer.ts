@@ -1,4 +1,4 @@
-// The support actions on a consumer's page.
+// Buttons for disabling a consumer and resetting its quotas.
 
 import { request } from "../api.ts";
 import { h } from "../dom.ts";

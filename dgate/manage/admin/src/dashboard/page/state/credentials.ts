@@ -1,4 +1,4 @@
-// The credentials of a consumer. Each change concerns one of them, so the others keep working.
+// The panel for listing, generating and revoking a consumer's credentials. Each change leaves the other credentials valid.
 
 import { list, mayWrite, path, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
@@ -15,7 +15,7 @@ interface Credential {
   last_used_at: string | null;
 }
 
-/** A key that is only on the screen. */
+/** Displays a new API key, which cannot be retrieved later. */
 export function newKey(key: string): Child {
   const warning = h("p", {}, h("strong", {}, "Copy the key now."), " It is not shown again.");
   return h("div", { class: "stack", role: "group", "aria-label": "New key" }, warning, command(key));

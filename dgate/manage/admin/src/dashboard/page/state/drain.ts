@@ -2,7 +2,7 @@
 
 import { request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
-import { FROM_FILE, pathOf } from "../editor/stored.ts";
+import { FROM_FILE_NOTICE, pathOf } from "../editor/stored.ts";
 import { plural } from "../format.ts";
 import { go } from "../router.ts";
 import { badge, button, dialog, field, prose, toast } from "../ui.ts";
@@ -84,7 +84,7 @@ export function drainButton(key: string, { url, weight }: ConfiguredEndpoint, is
       isDrained
         ? [h("p", {}, prose(`\`${url}\` will receive requests again.`)), field("Weight", input)]
         : drainEffects(service, url),
-      isFromFile && h("p", { class: "notice warn" }, FROM_FILE),
+      isFromFile && h("p", { class: "notice warn" }, FROM_FILE_NOTICE),
     ];
     if (!(await dialog({ title: `${verb} this endpoint?`, body, confirm: verb, danger: !isDrained, action }))) return;
     toast(`${isDrained ? "Restored" : "Draining"} ${url}.`);

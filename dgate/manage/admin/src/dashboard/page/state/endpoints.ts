@@ -1,4 +1,4 @@
-// The health of the endpoints of a service. Without evidence, an endpoint does not count as healthy.
+// Determines and renders the health of a service's endpoints. An endpoint is shown as healthy only if probes or traffic confirm it.
 
 import { get, mayWrite } from "../api.ts";
 import { type Child, h } from "../dom.ts";
@@ -31,12 +31,12 @@ export interface Health {
   counts: Counts[];
 }
 
-export interface Verdict {
+export interface HealthState {
   state: string;
   tone?: Tone;
 }
 
-interface Endpoint extends Verdict {
+interface Endpoint extends HealthState {
   url: string;
   reason?: string;
   counts?: Counts;
@@ -56,30 +56,34 @@ async function loadHealth(signal: AbortSignal): Promise<Health> {
   return { status, counts: stats.endpoints };
 }
 
-/** The gateway names an endpoint by its URL, by that with an address, or by a host that it cannot resolve. */
+/** Whether a reported endpoint name refers to `url`. The name is the URL, the URL plus an IP address, or an unresolved hostname. */
 function isNameOf(name: string, url: string): boolean {
   const plain = url.replace(/\/$/, "");
   return name === plain || name.startsWith(`${plain} (`) || url.split(/[/:]+/)[1] === name;
 }
 
 function endpointsOf({ status, counts }: Health, key: string, urls: string[], isProbed = false): Endpoint[] {
-  const isOwn = (one: { namespace: string; service: string }) => `${one.namespace}/${one.service}` === key;
+  const isOwn = (candidate: { namespace: string; service: string }) =>
+    `${candidate.namespace}/${candidate.service}` === key;
   const down = status.endpoints_down.items.filter(isOwn);
   const circuits = status.open_circuits.items.filter(isOwn);
-  // The counts outlive an endpoint that was removed.
-  const counted = counts.filter((one) => isOwn(one) && (one.health || urls.some((url) => isNameOf(one.url, url))));
+  // Ignore counters left over from removed endpoints.
+  const counted = counts.filter(
+    (candidate) => isOwn(candidate) && (candidate.health || urls.some((url) => isNameOf(candidate.url, url))),
+  );
   const known = [...new Set([...down, ...counted].map(({ url }) => url ?? ""))];
   const unused = urls.filter((url) => !known.some((name) => isNameOf(name, url)));
   return [...known, ...unused].sort().map((url): Endpoint => {
-    const counts = counted.find((one) => one.url === url);
+    const counts = counted.find((candidate) => candidate.url === url);
     const { requests = 0, errors = 0, health } = counts ?? {};
-    const failure = down.find((one) => one.url === url);
+    const failure = down.find((candidate) => candidate.url === url);
     const state = failure?.state ?? health;
     const row = { url, counts };
     if (state && state !== "healthy") return { ...row, state, tone: "bad", reason: failure?.reason ?? REASONS[state] };
-    if (circuits.some((one) => !one.url || one.url === url)) return { ...row, state: "circuit open", tone: "bad" };
+    if (circuits.some((candidate) => !candidate.url || candidate.url === url))
+      return { ...row, state: "circuit open", tone: "bad" };
     if (requests > 0 && errors === requests) return { ...row, state: "failing", tone: "warn" };
-    // The status lists only the first endpoints that are down.
+    // The endpoint may be down but missing from the truncated list.
     if (status.endpoints_down.omitted > 0 && !isProbed) return { ...row, state: "unknown" };
     if (!health) return { ...row, state: "not checked" };
     return isProbed || requests > 0 ? { ...row, state: health, tone: "good" } : { ...row, state: "no failures" };
@@ -91,12 +95,12 @@ export interface ListedService {
   has_active_checks: boolean;
 }
 
-/** The worst state among the endpoints of the services with these keys, for a list. */
+/** Returns the worst endpoint state among the given services. */
 export function worstHealth(
   health: Health,
   services: Record<string, ListedService>,
   keys: string[],
-): Verdict | undefined {
+): HealthState | undefined {
   const all = keys.flatMap((key) =>
     endpointsOf(health, key, services[key]?.urls ?? [], services[key]?.has_active_checks),
   );
@@ -126,7 +130,7 @@ export function endpointPanel(key: string, isFromFile: boolean, signal: AbortSig
     const canWrite = mayWrite("service", namespace);
 
     function row({ url, state, tone, reason, counts }: Endpoint): Child[] {
-      const entry = configured.find((one) => isNameOf(url, one.url));
+      const entry = configured.find((candidate) => isNameOf(url, candidate.url));
       const progress = entry?.weight === 0 && !ignoresWeights && drainProgress(service, nodes, entry.url);
       const cells: Child[] = [
         [h("code", {}, url), " ", entry?.backup && badge("backup")],

@@ -4,7 +4,7 @@ import { isAbort, poll } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
 import { panel, problem } from "../ui.ts";
 
-/** If `content` fails, the rest of the view still works. */
+/** Creates the panel. Errors from `content` do not affect the rest of the view. */
 export function livePanel(title: Child, signal: AbortSignal, content: () => Promise<Child>): HTMLElement {
   const body = h("div", { class: "live state" });
   const refresh = async () => update(body, await content());

@@ -1,4 +1,4 @@
-// Shows what is left of each quota: for all clients in the overview, and on a consumer's page.
+// The panel with remaining quotas, shown on the overview for all clients and on each consumer's page.
 
 import { ApiError, get, isAbort, type Page, poll } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
@@ -59,7 +59,7 @@ function content({ items, next }: Page<Account>, action: Child): Child {
   if (items.length === 0) return undefined;
   const lowest = [...items].sort((a, b) => shareLeft(a) - shareLeft(b)).slice(0, MAX_SHOWN);
   const among = next ? `the first ${count(MAX_READ)}` : count(items.length);
-  const rest = `These have the least left among ${among} quotas. \`dgate budgets\` lists all.`;
+  const rest = `Showing the closest to their limit among ${among} quotas. \`dgate budgets\` lists all.`;
   return panel(
     TITLE,
     table(TITLE, ["Client", "Left", "Limit"], lowest.map(row)),

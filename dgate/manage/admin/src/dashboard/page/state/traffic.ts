@@ -4,7 +4,7 @@ import { get, type Page } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { count, milliseconds, percent } from "../format.ts";
 import { type Line, lines, row } from "../logs/lines.ts";
-import { find } from "../resources/found.ts";
+import { find } from "../resources/search.ts";
 import { empty, tile } from "../ui.ts";
 import { livePanel } from "./live.ts";
 

@@ -19,7 +19,7 @@ const MONTHS = 12;
 const DAYS = 14;
 const HEIGHT = 100;
 
-/** The names of the recent months, and those of the recent days, oldest first. */
+/** Returns the recent months and the recent days as two lists, oldest first. */
 function recentPeriods(): string[][] {
   const today = new Date(now());
   const date = (month: number, day: number) => new Date(Date.UTC(today.getUTCFullYear(), month, day)).toISOString();

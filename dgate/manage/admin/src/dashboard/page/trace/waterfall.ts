@@ -3,7 +3,7 @@
 import { type Child, h, svg } from "../dom.ts";
 import { clock, milliseconds } from "../format.ts";
 import { href, resourceHref } from "../router.ts";
-import { badge, facts, prose, statusBadge } from "../ui.ts";
+import { badge, descriptionList, prose, statusBadge } from "../ui.ts";
 
 type HeaderValues = Record<string, string>;
 
@@ -156,7 +156,7 @@ export function waterfall(traced: TracedRequest, isOpen: boolean): HTMLElement {
     h("strong", {}, milliseconds(traced.duration_ms)),
     muted(clock(traced.time)),
   );
-  const about = facts([
+  const about = descriptionList([
     ["Route", link("route", traced.route)],
     ["Service", link("service", traced.service)],
     ["Consumer", traced.consumer],

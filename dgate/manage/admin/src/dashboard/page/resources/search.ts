@@ -1,14 +1,14 @@
-// Asks the gateway for the resources that match a search, together with their health, certificates and traffic.
+// Searches for resources through the Admin API, including their health, certificate and traffic data.
 
 import { get, type Query } from "../api.ts";
 import type { Child } from "../dom.ts";
-import { draftName, linkTo, recall, type Summary } from "../editor/stored.ts";
+import { draftName, linkTo, loadFromSession, type Summary } from "../editor/stored.ts";
 import type { Status } from "../overview/status.ts";
 import type { Certificate } from "../state/certificates.ts";
-import { type Counts, type ListedService, type Verdict, worstHealth } from "../state/endpoints.ts";
+import { type Counts, type HealthState, type ListedService, worstHealth } from "../state/endpoints.ts";
 import { badge } from "../ui.ts";
 
-/** The gateway sends at most so many items in one response. */
+/** The Admin API's maximum page size. */
 const MAX_PAGE = 1000;
 
 interface RouteStats extends Record<`latency_p${50 | 95 | 99}_ms`, number | null> {
@@ -29,20 +29,20 @@ interface ListState {
   traffic: Record<string, RouteStats>;
 }
 
-export interface Found extends Summary {
+export interface SearchHit extends Summary {
   namespace: string;
   name: string;
-  /** The state of all items that came in the same response. */
+  /** The runtime state shared by all items on the same page. */
   state: ListState;
 }
 
-export interface Results<Item = Found> {
+export interface Results<Item = SearchHit> {
   items: Item[];
   counts: Record<string, number>;
   next: string | null;
 }
 
-/** The first `wanted` matches. */
+/** Fetches the first `wanted` matches, following pagination. */
 export async function find(query: Query, wanted: number, signal: AbortSignal): Promise<Results> {
   const results: Results = { items: [], counts: {}, next: null };
   do {
@@ -62,13 +62,13 @@ export async function find(query: Query, wanted: number, signal: AbortSignal): P
   return results;
 }
 
-export function nameCell(item: Found): Child {
-  const isUnsaved = !!recall(draftName(item.kind, item.key));
+export function nameCell(item: SearchHit): Child {
+  const isUnsaved = !!loadFromSession(draftName(item.kind, item.key));
   return [linkTo(item, item.name), item.from_file && badge("file"), isUnsaved && badge("unsaved", "warn")];
 }
 
-/** The health of some services in the namespace of an item. */
-export function healthOf({ namespace, state }: Found, services: string[]): Verdict | undefined {
+/** Returns the worst health among the named services in the item's namespace. */
+export function healthOf({ namespace, state }: SearchHit, services: string[]): HealthState | undefined {
   const status = {
     endpoints_down: { items: state.endpoints_down, omitted: 0 },
     open_circuits: { items: state.open_circuits, omitted: 0 },

@@ -1,26 +1,25 @@
-// The fields that the forms of resources and plugins show first, with titles and examples. A schema does not say which
-// of its fields people need most. The other fields are folded, unless they are required or have a value.
+// Defines the primary fields that resource and plugin forms show first, with titles and examples, because schemas do not rank their fields. Other fields are collapsed unless they are required or set.
 
-export interface Lead {
+export interface PrimaryField {
   title: string;
-  /** The placeholder. An empty list with an example starts with an input. */
+  /** The placeholder text. An empty list with an example starts with one blank row. */
   example?: string;
-  /** A sentence in place of the description in the schema. */
+  /** Help text that overrides the schema's description. */
   help?: string;
-  /** The leading fields of an object. They are always shown, unless the object turns a feature on. */
-  fields?: Leads;
+  /** An object's nested primary fields. They are always shown, unless the object is a feature toggle. */
+  fields?: PrimaryFields;
 }
 
-/** By the names of the fields, in the order of the form. */
-export type Leads = Record<string, Lead>;
+/** Primary fields by name, in display order. */
+export type PrimaryFields = Record<string, PrimaryField>;
 
-/** The objects that turn a feature on, even if they are empty. */
-export const SWITCHES = ["active", "passive", "circuit_breaker", "max_inflight", "mtls"];
+/** Object fields that enable a feature by being present, even if they are empty. */
+export const FEATURE_TOGGLES = ["active", "passive", "circuit_breaker", "max_inflight", "mtls"];
 
-const NAMED: Leads = { name: { title: "Name", help: "" }, namespace: { title: "Namespace", help: "" } };
+const NAMED: PrimaryFields = { name: { title: "Name", help: "" }, namespace: { title: "Namespace", help: "" } };
 
 /** Only these kinds have a form. */
-export const KIND_LEADS: Record<string, Leads> = {
+export const PRIMARY_FIELDS_BY_KIND: Record<string, PrimaryFields> = {
   route: {
     ...NAMED,
     hosts: { title: "Hosts", example: "app.example.com" },
@@ -83,11 +82,14 @@ export const KIND_LEADS: Record<string, Leads> = {
   namespace: { ...NAMED, tags: { title: "Tags" } },
 };
 
-const HEADERS: Leads = { headers: { title: "Headers", help: "" } };
+const HEADERS: PrimaryFields = { headers: { title: "Headers", help: "" } };
 
-const TRANSFORM: Leads = { set: { title: "Set", fields: HEADERS }, remove: { title: "Remove", fields: HEADERS } };
+const TRANSFORM: PrimaryFields = {
+  set: { title: "Set", fields: HEADERS },
+  remove: { title: "Remove", fields: HEADERS },
+};
 
-export const PLUGIN_LEADS: Record<string, Leads> = {
+export const PRIMARY_FIELDS_BY_PLUGIN: Record<string, PrimaryFields> = {
   acl: { allow: { title: "Allowed groups", example: "staff" }, deny: { title: "Denied groups" } },
   "basic-auth": { realm: { title: "Name in the password prompt" }, users_file: { title: "Users file (htpasswd)" } },
   cache: {

@@ -1,12 +1,11 @@
-// Compares the live version and the candidate of a rollout: their errors and latencies, and the responses that have
-// differed in the step `shadow`.
+// Tables that compare a rollout's live and candidate versions: errors, latencies, and response differences from the `shadow` step.
 
 import { type Child, h } from "../dom.ts";
 import { count, milliseconds, percent } from "../format.ts";
 import { href } from "../router.ts";
 import { badge, empty, panel, table } from "../ui.ts";
 
-interface Figures {
+interface RequestStats {
   requests: number;
   errors: number;
   client_errors?: number;
@@ -14,8 +13,8 @@ interface Figures {
   module_limits: number;
 }
 
-interface Version extends Figures {
-  routes?: (Figures & { route: string; new: boolean })[];
+interface Version extends RequestStats {
+  routes?: (RequestStats & { route: string; new: boolean })[];
 }
 
 export interface Versions {
@@ -36,7 +35,7 @@ export interface Shadow {
 
 const numbers = (...titles: string[]) => titles.map((title) => ({ title, number: true as const }));
 
-function cells({ requests, errors, client_errors, latency_p99_ms, module_limits }: Figures): Child[] {
+function cells({ requests, errors, client_errors, latency_p99_ms, module_limits }: RequestStats): Child[] {
   const failed = h("span", { class: errors > 0 && "bad" }, percent(errors / requests));
   return [
     count(requests),
@@ -49,13 +48,13 @@ function cells({ requests, errors, client_errors, latency_p99_ms, module_limits 
 }
 
 export function versions(title: string, namespace: string, { live, candidate }: Versions): HTMLElement {
-  const both = (name: Child, old: Figures | undefined, changed: Figures) => [
+  const both = (name: Child, old: RequestStats | undefined, changed: RequestStats) => [
     ...(old ? [[name, badge("live"), ...cells(old)]] : []),
     [!old && name, badge("candidate", "info"), ...cells(changed)],
   ];
-  const routes = (candidate.routes ?? []).flatMap((one, at) => {
-    const name = h("a", { href: href(["logs"], { namespace, route: one.route }) }, one.route);
-    return both(name, one.new ? undefined : live.routes?.[at], one);
+  const routes = (candidate.routes ?? []).flatMap((entry, at) => {
+    const name = h("a", { href: href(["logs"], { namespace, route: entry.route }) }, entry.route);
+    return both(name, entry.new ? undefined : live.routes?.[at], entry);
   });
   const columns = ["Route", "Version", ...numbers("Requests", "Errors", "Error rate", "4xx", "p99", "Module limits")];
   const rows = [...both(h("strong", {}, "All routes"), live, candidate), ...routes];
@@ -65,9 +64,9 @@ export function versions(title: string, namespace: string, { live, candidate }: 
 export function shadow({ routes }: Shadow): HTMLElement {
   const rows = routes.flatMap(({ route, compared, statuses, headers, paths, other_bodies }) => {
     const found: [Child, number][] = [
-      ...statuses.map((one): [Child, number] => [`status ${one.live} became ${one.candidate}`, one.count]),
-      ...headers.map((one): [Child, number] => [["header ", h("code", {}, one.name)], one.count]),
-      ...paths.map((one): [Child, number] => [h("code", {}, one.path), one.count]),
+      ...statuses.map((entry): [Child, number] => [`status ${entry.live} became ${entry.candidate}`, entry.count]),
+      ...headers.map((entry): [Child, number] => [["header ", h("code", {}, entry.name)], entry.count]),
+      ...paths.map((entry): [Child, number] => [h("code", {}, entry.path), entry.count]),
     ];
     if (other_bodies) found.push(["body", other_bodies]);
     if (found.length === 0) found.push(["none", 0]);
