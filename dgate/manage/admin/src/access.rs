@@ -1,5 +1,4 @@
-//! Access to the Admin API: its current configuration ([`Policy`]) and the two checks of each request, first [`check_source`]
-//! and then [`with_authentication`].
+//! Access control for the Admin API. [`Policy`] holds the current settings. Every request passes [`check_source`] (IP allowlist and cross-site protection) and then [`with_authentication`].
 
 use super::auth::{Auth, CALLER, Denied};
 use super::endpoint::{Access, EndpointRules};
@@ -17,18 +16,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Timeout for the next part of a body.
+/// Idle timeout between the chunks of a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The current configuration with its authentication.
+/// The current `admin` configuration and the authenticator built from it.
 pub struct Policy {
     pub(super) config: AdminConfig,
     pub(super) auth: Arc<Auth>,
 }
 
 impl Policy {
-    /// Creates a policy. If `admin.auth` is unchanged, the authentication of the policy `previous` is reused, because it
-    /// caches verified passwords.
+    /// Creates a policy. If `admin.auth` is unchanged, the `previous` policy's authenticator is reused, because it caches verified passwords.
     pub(super) fn new(
         config: AdminConfig,
         previous: Option<&Self>,
@@ -46,9 +44,7 @@ impl Policy {
     }
 }
 
-/// Rejects peers outside `admin.allow`, and requests that a browser sends for another site. Otherwise a web page could
-/// configure the gateway: on loopback without authentication, even by DNS rebinding, or with a password that the
-/// browser has stored.
+/// Rejects peers outside `admin.allow` and cross-site browser requests. Otherwise a malicious web page could reconfigure the gateway, either through an unauthenticated loopback listener (including by DNS rebinding) or with a password that the browser has stored.
 pub(super) fn check_source(
     shared: &Shared,
     peer: SocketAddr,
@@ -85,9 +81,9 @@ pub(super) fn check_source(
     Ok(req)
 }
 
-/// Like [`check_source`] for the files of the dashboard. Other sites may link to them.
+/// Like [`check_source`], but for the dashboard's static files, which other sites may link to.
 #[cfg(feature = "js")]
-pub(super) fn may_load_dashboard(
+pub(super) fn check_dashboard_source(
     shared: &Shared,
     peer: SocketAddr,
     headers: &HeaderMap,
@@ -100,7 +96,7 @@ pub(super) fn may_load_dashboard(
     Ok(())
 }
 
-/// Authenticates a request unless its endpoint is public, applies the rule for roles, and writes the audit log.
+/// Authenticates a request unless its endpoint is public, checks the caller's role, and writes the audit log.
 pub(super) async fn with_authentication<F: Future<Output = Response>>(
     shared: &Shared,
     peer: SocketAddr,
@@ -123,9 +119,9 @@ pub(super) async fn with_authentication<F: Future<Output = Response>>(
             let method = req.method();
             let path = req.uri().path();
             shared
-                .refusals
+                .rejection_log
                 .log_unauthenticated(peer, method, path, reason);
-            return auth.refuse(&denied, req.headers());
+            return auth.rejection_response(&denied, req.headers());
         }
     };
     let mut audit_record = (access == Access::Write).then(|| audit::WriteRecord {
@@ -146,16 +142,16 @@ pub(super) async fn with_authentication<F: Future<Output = Response>>(
                 .scope(caller, next(Request::from_parts(head, body)))
                 .await
         }
-        Err(refusal) => {
-            // A write has its own record.
+        Err(error) => {
+            // A rejected write is already logged through `audit_record`.
             if audit_record.is_none() {
                 let method = &head.method;
                 let path = head.uri.path();
                 shared
-                    .refusals
+                    .rejection_log
                     .log_forbidden(peer, method, path, caller.name());
             }
-            refusal.into_response()
+            error.into_response()
         }
     };
     if let Some(audit_record) = &mut audit_record {
@@ -180,8 +176,7 @@ fn cross_origin(detail: &str) -> ApiError {
     ApiError::new(StatusCode::FORBIDDEN, "cross_origin", detail)
 }
 
-/// Whether a browser sends the request for a page of another site. Browsers set `Sec-Fetch-Site`, except for plain HTTP
-/// to other machines. Writes always have an `Origin`. Command line tools and programs send neither.
+/// Whether this is a cross-site browser request. Browsers set `Sec-Fetch-Site`, except over plain HTTP to remote hosts, and always set `Origin` on writes. Non-browser clients send neither header.
 fn is_cross_site(headers: &HeaderMap, public_url: Option<&str>) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         // `none` means that the user entered the URL or used a bookmark.
@@ -192,7 +187,7 @@ fn is_cross_site(headers: &HeaderMap, public_url: Option<&str>) -> bool {
     !has_origin_among(headers, &host_headers, public_url)
 }
 
-/// Whether `Origin` is absent, has the host of one of the headers `names`, or is that of the public URL.
+/// Whether `Origin` is absent, matches the host in one of the named headers, or matches the public URL.
 fn has_origin_among(headers: &HeaderMap, names: &[HeaderName], public_url: Option<&str>) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else {
         return true;
@@ -214,7 +209,7 @@ fn has_origin_among(headers: &HeaderMap, names: &[HeaderName], public_url: Optio
     public_scheme == scheme && is_host(public_host)
 }
 
-/// The scheme and the host of a URL. The host has its port unless that is the default, as in `Origin`.
+/// Returns a URL's scheme and host. As in `Origin`, the host includes any non-default port.
 fn origin_of(url: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = url.split_once("://")?;
     let host = rest.split('/').next()?;

@@ -1,26 +1,24 @@
-//! The audit log: an event with target `dgate::audit` for each write, each failed authentication and each read that a role
-//! does not allow. Many refusals in a short time are counted instead.
+//! The audit log. Every write, failed authentication and forbidden read emits an event with the target `dgate::audit`. Events for failed authentication and forbidden reads are rate limited.
 
 use dgate_core::query;
 use http::{Method, StatusCode, Uri};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Maximum number of logged refusals per [`WINDOW`].
-const MAX_REFUSALS: u32 = 10;
+/// Maximum number of rejections logged per [`WINDOW`].
+const MAX_REJECTIONS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
-/// Maximum number of logged characters of a message.
+/// Longer comments are truncated in the log.
 const MAX_COMMENT_CHARS: usize = 200;
 
-/// A write. It is logged when it is dropped, so writes whose client has disconnected are logged too.
+/// The audit record for a write. It is logged on drop, so the write is recorded even if the client disconnects.
 pub(super) struct WriteRecord {
     pub(super) author: String,
-    /// The parameter `message`. Writes of documents and purges have no revision that could keep it.
+    /// The `message` query parameter. It is logged because document writes and cache purges create no revision to store it in.
     pub(super) comment: Option<String>,
     pub(super) method: Method,
     pub(super) path: String,
     pub(super) peer: SocketAddr,
-    /// Whether the request only asks for the changes.
     pub(super) dry_run: bool,
     /// `None` until there is a response.
     pub(super) status: Option<StatusCode>,
@@ -28,7 +26,7 @@ pub(super) struct WriteRecord {
     pub(super) is_heartbeat: bool,
 }
 
-/// Marks the response to a controller that has only repeated its last report. It does so every few seconds, so this is not logged.
+/// A response extension that suppresses the audit record for a controller's unchanged report, which arrives every few seconds.
 #[derive(Clone, Copy)]
 pub(super) struct Heartbeat;
 
@@ -37,7 +35,7 @@ pub(super) fn is_write(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
-/// The start of the parameter `message`.
+/// Returns the `message` query parameter, truncated for the log.
 pub(super) fn comment(uri: &Uri) -> Option<String> {
     let message =
         query::parameters(uri.query()?).find(|parameter| parameter.name() == "message")?;
@@ -60,7 +58,7 @@ impl Drop for WriteRecord {
         let revision = if self.dry_run { None } else { self.revision };
         tracing::info!(
             target: "dgate::audit",
-            // As a string, which the log quotes. The issuer of a token chooses the text.
+            // Logged as a quoted string, because a token's issuer controls the value.
             who = self.author,
             method = %self.method,
             path = self.path,
@@ -73,20 +71,20 @@ impl Drop for WriteRecord {
     }
 }
 
-/// Logs refused requests, at most [`MAX_REFUSALS`] per [`WINDOW`], and counts the others.
+/// Logs up to [`MAX_REJECTIONS`] rejected requests per [`WINDOW`], and counts the rest.
 #[derive(Default)]
-pub(super) struct RefusalLog(parking_lot::Mutex<CurrentWindow>);
+pub(super) struct RejectionLog(parking_lot::Mutex<CurrentWindow>);
 
 #[derive(Default)]
 struct CurrentWindow {
     began: Option<Instant>,
     logged: u32,
-    /// The refusals since the last logged one, also those of earlier windows.
+    /// The number of rejections since the last logged one, including in earlier windows.
     suppressed: u64,
 }
 
-impl RefusalLog {
-    /// Logs a failed authentication, or counts it.
+impl RejectionLog {
+    /// Logs a failed authentication, subject to the rate limit.
     pub(super) fn log_unauthenticated(
         &self,
         peer: SocketAddr,
@@ -99,21 +97,21 @@ impl RefusalLog {
         }
     }
 
-    /// Logs a read that the role does not allow, or counts it.
+    /// Logs a read that the caller's role forbids, subject to the rate limit.
     pub(super) fn log_forbidden(&self, peer: SocketAddr, method: &Method, path: &str, who: &str) {
         if let Some(suppressed) = self.take_log_slot() {
             tracing::warn!(target: "dgate::audit", who, %peer, %method, path, suppressed, "read refused");
         }
     }
 
-    /// `None` if the window is full. Otherwise returns the number of refusals since the last logged one.
+    /// Returns the number of rejections suppressed since the last logged one, or `None` if the rate limit is reached.
     fn take_log_slot(&self) -> Option<u64> {
         let mut window = self.0.lock();
         if window.began.is_none_or(|began| began.elapsed() >= WINDOW) {
             window.began = Some(Instant::now());
             window.logged = 0;
         }
-        if window.logged >= MAX_REFUSALS {
+        if window.logged >= MAX_REJECTIONS {
             window.suppressed += 1;
             return None;
         }

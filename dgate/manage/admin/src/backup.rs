@@ -1,7 +1,6 @@
-//! Makes a backup: the state of one moment with its sensitive fields and its identity, encrypted.
+//! Creates encrypted point-in-time backups, including sensitive fields and the gateway's identity.
 //!
-//! A backup in one piece contains a bundle. A streamed one contains lines of JSON: first the bundle without documents,
-//! then one line for each document. [`Identity`](dgate_model::resource::Identity) describes where the rest is.
+//! A buffered backup contains a single bundle. A streamed backup contains JSON Lines: first the bundle without documents, then one line per document. See [`Identity`](dgate_model::resource::Identity) for how the metadata is stored.
 
 use crate::bundle_json::document_json;
 use dgate_gateway::Gateway;
@@ -17,66 +16,68 @@ use zeroize::Zeroizing;
 
 const LOG_TARGET: &str = "dgate::admin::backup";
 
-/// Allows one backup at a time, because each needs 64 MiB for the key derivation, and one that is not streamed keeps the
-/// whole state in memory.
-pub(crate) static TURN: Semaphore = Semaphore::const_new(1);
+/// Allows one backup at a time, because key derivation needs 64 MiB and a buffered backup holds the entire state in memory.
+pub(crate) static BACKUP_PERMIT: Semaphore = Semaphore::const_new(1);
 
-const OUTDATED: &str = "this node cannot confirm its state with a majority of its cluster, so the backup may lack the latest changes";
+const OUTDATED_WARNING: &str = "this node cannot confirm its state with a majority of its cluster, so the backup may lack the latest changes";
 
-/// The bytes of a backup. Each piece blocks, and an error is the last one.
-type Pieces = Box<dyn Iterator<Item = Result<Vec<u8>, BackupError>> + Send>;
+/// A blocking iterator over a backup's bytes. It ends after the first error.
+type Chunks = Box<dyn Iterator<Item = Result<Vec<u8>, BackupError>> + Send>;
 
-/// A backup that has begun.
+/// A backup in progress.
 pub(crate) struct Backup {
     pub(crate) is_streamed: bool,
-    /// Why it may be outdated.
+    /// Why the backup may be outdated.
     pub(crate) warning: Option<&'static str>,
-    pub(crate) pieces: Pieces,
+    pub(crate) chunks: Chunks,
 }
 
 impl Backup {
-    /// Begins a backup. With `may_stream`, a large one needs little memory. Blocks.
+    /// Starts a backup, blocking the thread. With `may_stream`, a large backup is streamed to bound memory use.
     pub(crate) fn begin(
         gateway: &Gateway,
         passphrase: &str,
         may_stream: bool,
-        turn: SemaphorePermit<'static>,
+        permit: SemaphorePermit<'static>,
     ) -> Result<Self, BackupError> {
         let ledger = gateway.control().ledger();
         let warning = catch_up(ledger)?;
-        let mut moment = ledger.moment()?;
+        let mut snapshot = ledger.moment()?;
         let mut pages = VecDeque::new();
         let mut size = 0;
-        // A small backup keeps the format that all releases read.
+        // Small backups use the buffered format, which all releases can read.
         let is_streamed = loop {
             if may_stream && size > MAX_UNSTREAMED_BYTES {
                 break true;
             }
-            let page = moment.next_documents()?;
+            let page = snapshot.next_documents()?;
             if page.is_empty() {
                 break false;
             }
-            let sizes = page.iter().map(|held| document_json(&held.stored).len());
+            let sizes = page
+                .iter()
+                .map(|document| document_json(&document.stored).len());
             size += sizes.sum::<usize>();
             pages.push_back(page);
         };
-        let mut identity = moment.identity();
+        let mut identity = snapshot.identity();
         identity.settings = Some(json!(*gateway.server_settings()));
-        let pieces: Pieces = if is_streamed {
-            in_chunks(moment, &identity, pages, passphrase, turn)
+        let chunks: Chunks = if is_streamed {
+            encrypt_streamed(snapshot, &identity, pages, passphrase, permit)
         } else {
-            Box::new(once(Ok(whole(&moment, identity, pages, passphrase))))
+            Box::new(once(Ok(encrypt_buffered(
+                &snapshot, identity, pages, passphrase,
+            ))))
         };
         Ok(Self {
             is_streamed,
             warning,
-            pieces,
+            chunks,
         })
     }
 }
 
-/// Waits for all acknowledged changes of a cluster. Returns a warning if that fails, because an older backup is better
-/// than none while the cluster is down.
+/// Waits until this node has applied all changes that the cluster acknowledged. Returns a warning on failure, because an outdated backup is better than none during an outage.
 fn catch_up(ledger: &Ledger) -> Result<Option<&'static str>, BackupError> {
     let Some(log) = ledger.log() else {
         return Ok(None);
@@ -92,26 +93,26 @@ fn catch_up(ledger: &Ledger) -> Result<Option<&'static str>, BackupError> {
     if caught_up.is_ok() {
         return Ok(None);
     }
-    tracing::warn!(target: LOG_TARGET, "{OUTDATED}");
-    Ok(Some(OUTDATED))
+    tracing::warn!(target: LOG_TARGET, "{OUTDATED_WARNING}");
+    Ok(Some(OUTDATED_WARNING))
 }
 
-fn whole(
-    moment: &Moment,
+fn encrypt_buffered(
+    snapshot: &Moment,
     mut identity: Identity,
     pages: VecDeque<Vec<HeldDocument>>,
     passphrase: &str,
 ) -> Vec<u8> {
-    for held in pages.iter().flatten() {
-        identity.set_holder(&held.stored.key, held.holder.clone());
-        identity.set_authorship(&held.stored.key, held.authorship());
+    for document in pages.iter().flatten() {
+        identity.set_holder(&document.stored.key, document.holder.clone());
+        identity.set_authorship(&document.stored.key, document.authorship());
     }
-    let mut plain = Zeroizing::new(identity.backup_head(moment.state()));
-    for (at, held) in pages.into_iter().flatten().enumerate() {
-        if at > 0 {
+    let mut plain = Zeroizing::new(identity.backup_head(snapshot.state()));
+    for (index, document) in pages.into_iter().flatten().enumerate() {
+        if index > 0 {
             plain.push(',');
         }
-        plain.push_str(&Zeroizing::new(document_json(&held.stored)));
+        plain.push_str(&Zeroizing::new(document_json(&document.stored)));
     }
     plain.push_str("]}");
     let mut sealed = seal_with_passphrase(passphrase.as_bytes(), plain.as_bytes());
@@ -119,42 +120,45 @@ fn whole(
     sealed.into_bytes()
 }
 
-/// `read` has the first pages of the documents.
-fn in_chunks(
-    moment: Moment,
+/// Encrypts the backup one page of documents at a time, starting with the pages in `prefetched`.
+fn encrypt_streamed(
+    snapshot: Moment,
     identity: &Identity,
-    mut read: VecDeque<Vec<HeldDocument>>,
+    mut prefetched: VecDeque<Vec<HeldDocument>>,
     passphrase: &str,
-    turn: SemaphorePermit<'static>,
-) -> Pieces {
+    permit: SemaphorePermit<'static>,
+) -> Chunks {
     let (mut writer, mut head) = Writer::new(passphrase.as_bytes());
-    let bundle = Zeroizing::new(identity.backup_head(moment.state()) + "]}\n");
+    let bundle = Zeroizing::new(identity.backup_head(snapshot.state()) + "]}\n");
     head.extend(writer.seal(bundle.as_bytes()));
-    let mut running = Some((moment, writer, turn));
+    let mut running = Some((snapshot, writer, permit));
     let chunks = from_fn(move || {
-        // After an error nothing is left, so an incomplete backup never gets its last chunk.
-        let (mut moment, mut writer, turn) = running.take()?;
-        let page = match read.pop_front().map_or_else(|| moment.next_documents(), Ok) {
+        // `running` stays `None` after an error, so an incomplete backup never gets its final chunk.
+        let (mut snapshot, mut writer, permit) = running.take()?;
+        let page = match prefetched
+            .pop_front()
+            .map_or_else(|| snapshot.next_documents(), Ok)
+        {
             Ok(page) if page.is_empty() => return Some(Ok(writer.finish())),
             Ok(page) => page,
             Err(error) => return Some(Err(error)),
         };
-        let lines = Zeroizing::new(page.iter().map(line).collect::<String>());
+        let lines = Zeroizing::new(page.iter().map(document_line).collect::<String>());
         let chunk = writer.seal(lines.as_bytes());
-        running = Some((moment, writer, turn));
+        running = Some((snapshot, writer, permit));
         Some(Ok(chunk))
     });
     Box::new(once(Ok(head)).chain(chunks))
 }
 
-/// The line of a document in a streamed backup.
-fn line(held: &HeldDocument) -> String {
-    let mut read_only = json!(held.authorship());
-    if held.holder != Ownership::Nobody {
-        read_only["owner"] = json!(held.holder);
+/// Serializes a document and its metadata as one line of a streamed backup.
+fn document_line(document: &HeldDocument) -> String {
+    let mut read_only = json!(document.authorship());
+    if document.holder != Ownership::Nobody {
+        read_only["owner"] = json!(document.holder);
     }
-    // Joins the two objects.
+    // Merge the two JSON objects without parsing the document.
     let mut text = read_only.to_string();
     text.pop();
-    format!("{text},{}\n", &document_json(&held.stored)[1..])
+    format!("{text},{}\n", &document_json(&document.stored)[1..])
 }

@@ -1,11 +1,11 @@
-//! Runs the work of the control plane on blocking threads, because it uses the disk and the compiler.
+//! Runs control plane operations on blocking threads, because they do disk I/O and compile the configuration.
 
 use super::Shared;
 use super::auth::{Caller, caller};
 use super::problem::ApiError;
 use dgate_control::{Applied, ChangeSet, Control, Op, Options, Rejection};
 
-/// Waits for a read with `consistent=true` until this node has every change that the cluster has acknowledged.
+/// If `is_consistent` is set, waits until this node has applied every change that the cluster has acknowledged.
 pub(super) async fn catch_up_if_consistent(
     shared: &Shared,
     is_consistent: bool,
@@ -16,7 +16,7 @@ pub(super) async fn catch_up_if_consistent(
     }
 }
 
-/// Applies a change in the name of the caller.
+/// Applies a change on behalf of the caller.
 pub(super) async fn commit(
     shared: &Shared,
     change: ChangeSet,
@@ -28,7 +28,7 @@ pub(super) async fn commit(
         ..change
     };
     let options = Options {
-        // A restored backup is stored data.
+        // Backups contain data that was already accepted, so they skip strict validation.
         strict: !options.bypass_document_validation,
         scope: caller.scope(),
         ..options
@@ -40,7 +40,7 @@ pub(super) async fn commit(
             Op::Put(spec, _) => Some(&**spec),
             _ => None,
         });
-        caller.refuse_secret_access(specs, &state)?;
+        caller.reject_secret_access(specs, &state)?;
         drop(state);
         redacted(&caller, control.apply(change, &options)).map_err(ApiError::from)
     })
@@ -57,18 +57,22 @@ pub(super) async fn run_change(
     run_blocking(move || redacted(&caller, change(&control))).await
 }
 
-/// The result of a change, without the names of resources that the caller does not see.
+/// Removes the names of resources that the caller cannot read from a change's warnings and errors.
 pub(super) fn redacted(
     caller: &Caller,
     mut result: Result<Applied, Rejection>,
 ) -> Result<Applied, Rejection> {
     match &mut result {
         Ok(applied) => {
-            applied.warnings.retain(|warning| caller.sees(&warning.key));
+            applied
+                .warnings
+                .retain(|warning| caller.can_read(&warning.key));
             for opening in &applied.openings {
                 let other = opening.other_namespace();
-                if other.is_some_and(|namespace| !caller.sees_namespace(namespace)) {
-                    applied.warnings.retain(|one| *one != opening.warning);
+                if other.is_some_and(|namespace| !caller.can_read_namespace(namespace)) {
+                    applied
+                        .warnings
+                        .retain(|warning| *warning != opening.warning);
                 }
             }
             for warning in &mut applied.warnings {

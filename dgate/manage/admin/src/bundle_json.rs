@@ -1,11 +1,11 @@
-//! Writes resources as the JSON of a bundle, which is the format of exports and backups.
+//! Serializes resources as a JSON bundle, the format of exports and backups.
 
 use dgate_control::StoredDocument;
 use dgate_model::resource::{Document, Key, Spec, Stored};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-/// A bundle without documents.
+/// Groups resources by kind into a bundle without documents.
 pub(crate) fn resources_json<'a>(
     resources: impl Iterator<Item = (&'a Key, &'a Arc<Stored>)>,
     to_json: impl Fn(&Spec) -> Value,
@@ -19,7 +19,7 @@ pub(crate) fn resources_json<'a>(
     bundle
 }
 
-/// A document as an item of a bundle, in one line. Its data is not parsed, because a tree is many times larger.
+/// Serializes a document as a single-line bundle item. The data is copied verbatim, because parsing it would use many times more memory.
 pub(crate) fn document_json(stored: &StoredDocument) -> String {
     let (collection, id) = stored.key.place();
     let mut document = Document::new(&*stored.key.namespace, collection, id, Value::Null);

@@ -1,5 +1,4 @@
-//! [`Call`] is what the handler of an Admin API endpoint gets: the request with its parsed query, and access to the
-//! gateway. The errors of a handler become problem documents (RFC 9457).
+//! Request parsing and response helpers for Admin API handlers. Each handler receives a [`Call`], which contains the parsed request and provides access to the gateway. Handler errors become problem documents (RFC 9457).
 
 use super::endpoint::{Access, EndpointRules};
 use super::problem::ApiError;
@@ -29,7 +28,7 @@ const MAX_MESSAGE_CHARS: usize = 4096;
 
 pub(super) type ApiResult<T = Response> = Result<T, ApiError>;
 
-/// A request with the query `Q`. `B` is the type of its body, if the table has one.
+/// A request with query type `Q`. `B` is the body type, if the endpoint table declares one.
 pub(super) struct Call<Q = NoQuery, B = ()> {
     pub(super) shared: Shared,
     /// The names and values of the path parameters.
@@ -37,13 +36,13 @@ pub(super) struct Call<Q = NoQuery, B = ()> {
     pub(super) query: Q,
     pub(super) head: Parts,
     pub(super) bytes: Bytes,
-    /// Present while the namespace `app` stands for `default`.
+    /// Present while the namespace `app` is an alias for `default`.
     pub(super) alias: Option<SiteAlias>,
     body: PhantomData<B>,
 }
 
 impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
-    /// The endpoint determines the type of the query.
+    /// Parses the request's path and query, and buffers its body.
     pub(super) async fn read(
         endpoint: Endpoint<Q>,
         shared: Shared,
@@ -74,16 +73,16 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
     }
 }
 
-/// Checks the head of a request, and returns the parameters of its path. It is not generic, so it is compiled once.
+/// Validates the request head and returns the path parameters. This function is not generic, so it is compiled only once.
 async fn read_head(
     head: &mut Parts,
     rules: EndpointRules,
     lenient_parameters: Option<&[&str]>,
 ) -> ApiResult<Vec<(String, String)>> {
-    if rules.access == Access::Write && !rules.has_conditions {
-        reject_conditions(&head.headers)?;
+    if rules.access == Access::Write && !rules.supports_preconditions {
+        reject_preconditions(&head.headers)?;
     }
-    // A read ignores the parameters of other endpoints, because released programs may send them.
+    // Reads ignore other endpoints' parameters, because existing clients may send them.
     if let Some(supported) = lenient_parameters
         && !head.method.is_safe()
     {
@@ -95,7 +94,7 @@ async fn read_head(
 }
 
 async fn read_body(head: &mut Parts, body: Body, rules: EndpointRules) -> ApiResult<Bytes> {
-    // The extensions contain the limit of the body.
+    // The extensions carry the body size limit.
     let mut request = Request::new(body);
     *request.extensions_mut() = std::mem::take(&mut head.extensions);
     if !rules.has_body {
@@ -106,8 +105,8 @@ async fn read_body(head: &mut Parts, body: Body, rules: EndpointRules) -> ApiRes
         .map_err(body_read_error)
 }
 
-/// Rejects the preconditions of a write that has no `ETag`, because it would ignore them. `If-Match: *` always holds.
-fn reject_conditions(headers: &HeaderMap) -> ApiResult<()> {
+/// Rejects precondition headers on endpoints without an `ETag`, instead of silently ignoring them. `If-Match: *` is always satisfied.
+fn reject_preconditions(headers: &HeaderMap) -> ApiResult<()> {
     let has_tags = headers.get_all(header::IF_MATCH).iter().any(|v| v != "*");
     if !has_tags && !headers.contains_key(header::IF_NONE_MATCH) {
         return Ok(());
@@ -118,7 +117,7 @@ fn reject_conditions(headers: &HeaderMap) -> ApiResult<()> {
     ))
 }
 
-/// The parameters of a query that ignores unknown names. `None` for a query that rejects them itself.
+/// Returns the supported parameters if `Q` ignores unknown names, or `None` if `Q` rejects them itself.
 fn lenient_parameters<Q: 'static>() -> Option<&'static [&'static str]> {
     match TypeId::of::<Q>() {
         id if id == TypeId::of::<NoQuery>() => Some(&[]),
@@ -140,7 +139,7 @@ impl<Q, B> Call<Q, B> {
         found.map_or("", |(_, value)| value.as_str())
     }
 
-    /// The comment for the revision: the parameter `message`, or else the header `X-DGate-Message`.
+    /// Returns the revision comment from the `message` parameter, falling back to the `X-DGate-Message` header.
     pub(super) fn message(&self, parameter: Option<&str>) -> ApiResult<String> {
         let header = self.head.headers.get("x-dgate-message");
         let header = percent_decode(header.map_or(&[][..], |value| value.as_bytes()));
@@ -158,7 +157,7 @@ impl<Q, B> Call<Q, B> {
         )))
     }
 
-    /// The body as a tree, for a validator.
+    /// Parses the body into a syntax tree for validation.
     pub(super) fn body_tree(&self) -> ApiResult<Node> {
         let tree = parse_body(&self.head.headers, &self.bytes)?;
         match &self.alias {
@@ -179,23 +178,23 @@ impl<Q, B: DeserializeOwned + JsonSchema + 'static> Call<Q, B> {
     }
 }
 
-/// A response with a message. Its fields are in alphabetical order, as in all other responses.
+/// Serializes a JSON response. Converting to a `Value` first sorts the fields alphabetically, as in all other responses.
 pub(super) fn json_response<T: Serialize>(message: &T) -> Response {
     axum::Json(serde_json::to_value(message).unwrap_or_default()).into_response()
 }
 
-/// The response of a dry run. It is the same for all writes.
+/// Builds the dry run response that all write endpoints share.
 pub(super) fn dry_run_response(applied: &Applied) -> Response {
     raw_json(applied.to_text())
 }
 
-/// A response with text that is JSON already.
+/// Builds a response from serialized JSON.
 pub(super) fn raw_json(text: impl Into<Bytes>) -> Response {
     let bytes: Bytes = text.into();
     ([(header::CONTENT_TYPE, "application/json")], bytes).into_response()
 }
 
-/// A page of a list whose items are JSON already. `next` is the cursor of the next page.
+/// Builds a paginated response from serialized items. `next` is the cursor for the next page.
 pub(super) fn raw_page(items: &[String], next: Option<String>, revision: u64) -> Response {
     let items = items.join(",");
     let next = serde_json::json!(next);
@@ -223,7 +222,7 @@ fn media_type(headers: &HeaderMap) -> &str {
     value.and_then(|v| v.to_str().ok()).unwrap_or("")
 }
 
-/// JSON, or YAML if the content type says so.
+/// Selects YAML if the media type names it, and JSON otherwise.
 fn format_of(media: &str) -> Format {
     if media.contains("yaml") {
         Format::Yaml
@@ -232,14 +231,14 @@ fn format_of(media: &str) -> Format {
     }
 }
 
-/// Parses the body in its format.
+/// Parses the body according to its `Content-Type`.
 fn parse_body(headers: &HeaderMap, bytes: &[u8]) -> ApiResult<Node> {
     let text = dgate_model::config::text::decode(bytes);
     let text = text.map_err(|error| ApiError::malformed(format!("the body: {error}")))?;
     let media = media_type(headers);
     let format = format_of(media);
     parse(&text, format).map_err(|errors| {
-        // Errors with a pointer are about invalid values in a document with valid syntax.
+        // If every error has a pointer, the syntax is valid and only values are invalid.
         if errors.iter().all(|error| !error.pointer.is_empty()) {
             return ApiError::invalid(errors);
         }

@@ -1,4 +1,4 @@
-//! The certificates of a gateway, automatic ones and those of domains, for the Admin API and the metrics.
+//! Lists the gateway's automatic and manually configured certificates for the Admin API and the expiry metrics.
 
 use super::status::Status;
 use dgate_api::messages::{CertificateSource, CertificateStatus};
@@ -7,7 +7,7 @@ use dgate_model::resource::{Kind, Spec, rfc3339};
 use dgate_model::tls::{CertificateFacts, Served};
 use time::OffsetDateTime;
 
-/// A certificate that expires within this time needs a successor.
+/// How long before its expiry a certificate triggers a warning.
 const EXPIRY_WARNING: time::Duration = time::Duration::days(30);
 
 fn status(
@@ -30,7 +30,7 @@ fn status(
     }
 }
 
-/// Each name with a certificate or an order, in alphabetical order. The time grows with their number.
+/// Lists every name with a certificate or a pending order, alphabetically. The cost grows with the number of names.
 pub(super) fn certificate_statuses(gateway: &Gateway) -> Vec<CertificateStatus> {
     let mut all = Vec::new();
     for (domain, served) in gateway.control().snapshot().load().own_certificates() {
@@ -69,7 +69,7 @@ pub(super) fn automatic(gateway: &Gateway) -> impl Iterator<Item = dgate_acme::S
     gateway.acme().into_iter().flat_map(|acme| acme.statuses())
 }
 
-/// The automatic certificates for which an operator is responsible. A customer's name often does not point here yet.
+/// The automatic certificates to alert on. On-demand names that were never issued are excluded, because a customer's DNS often does not point to the gateway yet.
 #[cfg(feature = "run")]
 pub(super) fn monitored(gateway: &Gateway) -> impl Iterator<Item = dgate_acme::Status> {
     automatic(gateway).filter(|status| !status.on_demand || status.facts.is_some())
@@ -80,7 +80,7 @@ fn domain_of(status: &dgate_acme::Status) -> Option<&str> {
     (status.owner.kind == Kind::Domain).then_some(&status.owner.name)
 }
 
-/// The certificate of an item of [`all`] with its chain.
+/// Returns the PEM-encoded chain for an item from `certificate_statuses`.
 pub(super) fn pem(gateway: &Gateway, item: &CertificateStatus) -> Option<String> {
     #[cfg(feature = "run")]
     if item.source != CertificateSource::Own {
@@ -91,7 +91,7 @@ pub(super) fn pem(gateway: &Gateway, item: &CertificateStatus) -> Option<String>
     let (_, served) = own.find(|(domain, _)| {
         domain.namespace == item.namespace && item.domain.as_ref() == Some(&domain.name)
     })?;
-    // The text of `cert` may contain the key too.
+    // Re-encode the chain, because the domain's `cert` field may also contain the private key.
     let blocks = served.cert.cert.iter().map(|der| {
         let lines = data_encoding::BASE64_MIME.encode(der).replace('\r', "");
         format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
@@ -102,9 +102,9 @@ pub(super) fn pem(gateway: &Gateway, item: &CertificateStatus) -> Option<String>
 /// A certificate that the user has to replace before it expires.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ConfiguredCertificate {
-    /// The setting, or the kind of the resource.
+    /// Where the certificate is configured: a setting name or a resource kind.
     pub place: &'static str,
-    /// The namespace and the name of the resource. They are empty for a setting.
+    /// The resource's namespace. Like `name`, it is empty for a setting.
     pub namespace: String,
     pub name: String,
     pub not_after: OffsetDateTime,
@@ -159,7 +159,7 @@ pub fn expiring(gateway: &Gateway, status: &Status) -> Vec<ConfiguredCertificate
         .collect()
 }
 
-/// The labels of the gauge for the expiry of one certificate.
+/// The labels of a certificate's expiry gauge.
 struct ExpiryLabels<'a> {
     namespace: &'a str,
     domain: &'a str,
@@ -180,7 +180,7 @@ fn set_expiry(labels: &ExpiryLabels<'_>, timestamp: i64) {
     metrics::gauge!("dgate_certificate_expiry_timestamp_seconds", &pairs).set(timestamp as f64);
 }
 
-/// Sets the time at which each certificate expires.
+/// Updates the expiry gauge for each certificate.
 pub(super) fn publish(gateway: &Gateway, status: &Status) {
     for certificate in configured(gateway, status) {
         let (domain, extra) = match certificate.place {
@@ -201,7 +201,7 @@ pub(super) fn publish(gateway: &Gateway, status: &Status) {
     for certificate in monitored(gateway) {
         let timestamp = match &certificate.facts {
             Some(facts) => facts.not_after.unix_timestamp(),
-            // With 0, an alert on the expiry also finds a name that has never got a certificate.
+            // Report 0, so that expiry alerts also fire for a name that was never issued a certificate.
             None if certificate.error.is_some() => 0,
             None => continue,
         };

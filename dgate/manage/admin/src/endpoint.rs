@@ -13,27 +13,26 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 /// The access that an endpoint requires.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// Everybody, also from addresses outside `admin.allow`.
+    /// Any client, even from IP addresses outside `admin.allow`.
     Public,
     /// An authenticated caller.
     Read,
-    /// An authenticated caller. The request is in the audit log, and `admin.watch_only` rejects it.
+    /// An authenticated caller. The request is audited, and `admin.watch_only` rejects it.
     Write,
 }
 
-/// Which roles may use an endpoint. Each entry of the table has one. In addition, a write needs an editor, and the parameter
-/// `namespace` of the query needs a grant for that namespace.
+/// The roles that may use an endpoint. In addition, writes require at least the `editor` role, and a `namespace` query parameter requires a grant for that namespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RoleRule {
-    /// Every caller, because the endpoint has nothing of a namespace.
+    /// Any caller, because the endpoint exposes no namespaced data.
     Anyone,
     /// Callers with a grant for the namespace in the path.
     InPath,
-    /// Every caller, and the handler shows and changes only what the [`Caller`](super::auth::Caller) allows.
+    /// Any caller. The handler restricts reads and writes to the [`Caller`](super::auth::Caller)'s grants.
     Filtered,
-    /// Callers without `namespaces`.
-    Unlimited,
-    /// The role `admin`.
+    /// Callers with a grant for all namespaces.
+    AllNamespaces,
+    /// Callers with the `admin` role.
     Admins,
 }
 
@@ -45,7 +44,7 @@ pub(super) struct EndpointRules {
     /// Whether `dry_run=true` turns the write into a read. Other writes reject the flag.
     pub(super) has_dry_run: bool,
     /// Whether the handler of a write applies `If-Match` and `If-None-Match`. Other writes reject these headers.
-    pub(super) has_conditions: bool,
+    pub(super) supports_preconditions: bool,
     /// Whether a node that has no state yet rejects the request.
     pub(super) needs_state: bool,
     /// Whether a write acts only on this node, and therefore works without a quorum.
@@ -59,7 +58,7 @@ impl EndpointRules {
             access,
             rule,
             has_dry_run: false,
-            has_conditions: false,
+            supports_preconditions: false,
             needs_state: true,
             is_node_local: false,
             has_body: false,
@@ -67,7 +66,7 @@ impl EndpointRules {
     }
 }
 
-/// Reads the query of a request, and answers it.
+/// A type-erased function that parses and handles a request.
 pub(super) type Handler =
     fn(Shared, Request, EndpointRules) -> BoxFuture<'static, Result<Response, ApiError>>;
 
@@ -90,9 +89,9 @@ pub(super) enum Content {
 /// The schema of a body.
 #[derive(Clone, Copy)]
 pub(super) enum BodySchema {
-    /// A Rust type, usually of [`messages`](super::messages).
+    /// A Rust type, usually from `dgate_api::messages`.
     Typed(GenerateSchema),
-    /// A schema of `openapi/schemas.rs`, for JSON that the control plane reads or writes.
+    /// A schema defined in `openapi/schemas.rs`, for JSON that the control plane reads or writes.
     Named(&'static str),
     /// A resource of the kind in the path.
     Resource,
@@ -106,13 +105,13 @@ pub(super) fn typed<T: JsonSchema>() -> BodySchema {
     BodySchema::Typed(SchemaGenerator::subschema_for::<T>)
 }
 
-/// Everything about an endpoint.
+/// An endpoint's route, access rules, handler and OpenAPI metadata.
 pub(super) struct Operation {
     pub(super) name: &'static str,
     /// The OpenAPI document leaves out an operation without a summary.
     pub(super) summary: &'static str,
     pub(super) method: Method,
-    /// Whether the handler also gets all other methods.
+    /// Whether the handler accepts every HTTP method.
     pub(super) any_method: bool,
     pub(super) path: &'static str,
     /// Other spellings of the first segment below `/api/v1`.
@@ -122,7 +121,7 @@ pub(super) struct Operation {
     pub(super) query: GenerateSchema,
     pub(super) body: Content,
     pub(super) responses: Vec<(u16, Content)>,
-    /// The statuses of errors, if they are not the usual ones for the access.
+    /// The error status codes, if they differ from the defaults for the access level.
     pub(super) errors: Option<&'static [u16]>,
 }
 
@@ -181,8 +180,8 @@ impl Operation {
         self
     }
 
-    pub(super) fn with_conditions(mut self) -> Self {
-        self.rules.has_conditions = true;
+    pub(super) fn with_preconditions(mut self) -> Self {
+        self.rules.supports_preconditions = true;
         self
     }
 
@@ -197,8 +196,7 @@ impl Operation {
     }
 }
 
-/// Declares `operations()` with all entries. The compiler checks the query of an endpoint and the types of its entry
-/// against the handler.
+/// Generates the `operations()` function from a table of endpoints. The compiler checks each entry's query, body and response types against its handler.
 macro_rules! operations {
     ($(
         $name:ident $(if $feature:literal)? = $access:ident($rule:ident),

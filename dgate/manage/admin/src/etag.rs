@@ -1,8 +1,6 @@
-//! Entity tags and the preconditions that name them (RFC 9110 sections 8.8.3 and 13).
+//! ETags and conditional requests (RFC 9110 sections 8.8.3 and 13).
 //!
-//! The tag is the revision of a resource or the version of a document: `"7"`. A gateway without storage counts from 1
-//! again after a restart, so its tags also name the run: `"7-1f0c99ab"`. `If-Match` takes the number alone there too,
-//! because programs build it from the field `revision`.
+//! An ETag is a resource's revision or a document's version, such as `"7"`. Without storage, numbering restarts with the process, so the ETag also includes a run ID: `"7-1f0c99ab"`. `If-Match` still accepts the bare number, because clients build it from the `revision` field.
 
 use super::problem::ApiError;
 use dgate_control::Control;
@@ -10,7 +8,7 @@ use http::header::{self, HeaderMap, HeaderName};
 
 /// Creates and compares the tags of one gateway.
 pub(super) struct EntityTags {
-    /// What follows the number. It is empty with storage.
+    /// The run ID suffix. Empty if the gateway has persistent storage.
     suffix: String,
 }
 
@@ -61,8 +59,7 @@ impl EntityTags {
         }))
     }
 
-    /// Whether `If-None-Match` of a read names this revision or version. Weak tags count (section 13.1.2), because
-    /// proxies that compress make them weak. An invalid header is ignored.
+    /// Whether `If-None-Match` matches this revision or version. Uses weak comparison (section 13.1.2), because compressing proxies weaken ETags. An invalid header is ignored.
     pub(super) fn matches_if_none_match(&self, number: u64, headers: &HeaderMap) -> bool {
         let text = joined_lines(headers, header::IF_NONE_MATCH).unwrap_or_default();
         let current = format!("{number}{}", self.suffix);
@@ -93,7 +90,7 @@ enum TagList<'a> {
 
 struct Tag<'a> {
     is_weak: bool,
-    /// Without its quotes.
+    /// The tag's value, without quotes.
     text: &'a str,
 }
 

@@ -22,7 +22,7 @@
 //!   streams log and revision events, and rechecks the credential while the stream is open.
 //! - **Statistics.** While the Admin API runs, each worker counts its recent requests by route. The
 //!   `dgate-figures` thread collects the counts every 5 s, and keeps five minutes of per-route data
-//!   plus the history (`figures`). Rollouts use the same failure categories and percentiles.
+//!   plus the history (`traffic`). Rollouts use the same failure categories and percentiles.
 //!   `conditions` decides what to report as a problem.
 //! - **`sandbox`** runs an unsaved module. It looks up the route in the live router, and builds a
 //!   separate engine and upstream that record no metrics. Document writes go to a temporary
@@ -51,7 +51,6 @@ mod dashboard;
 mod endpoint;
 pub(crate) mod endpoints;
 mod etag;
-mod figures;
 mod listener;
 mod logs;
 mod metrics;
@@ -72,6 +71,7 @@ mod status;
 #[cfg(feature = "run")]
 mod status_listener;
 mod stream;
+mod traffic;
 mod unread_body;
 
 #[cfg(feature = "tls")]
@@ -95,7 +95,7 @@ use dgate_server::acceptor::Listener;
 use dgate_server::{Inherited, Listen};
 use dgate_telemetry::metrics::Metrics;
 use dgate_telemetry::ring::LogRing;
-use listener::Keys;
+use listener::TlsIdentity;
 use router::router;
 use running::warn_of_unsafe_settings;
 use std::path::{Path, PathBuf};
@@ -103,7 +103,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 
-/// The OpenAPI document, with the configurations of these plugins.
+/// Generates the OpenAPI document, including the configuration schemas of these plugins.
 pub fn openapi(plugins: &Registry) -> serde_json::Value {
     openapi::document(&endpoints::operations(), plugins)
 }
@@ -117,10 +117,10 @@ pub struct Admin {
     pub logs: Option<LogRing>,
     /// The plugins that the OpenAPI document describes.
     built_in_plugins: fn() -> Registry,
-    /// The configuration file, for errors in its values.
+    /// The configuration file's path, for error messages.
     source: Option<PathBuf>,
-    /// Whether the proxy holds all requests at the start.
-    held: bool,
+    /// Whether the proxy starts by holding requests until it has a valid configuration.
+    awaiting_config: bool,
 }
 
 impl Admin {
@@ -132,17 +132,17 @@ impl Admin {
             config: AdminConfig::default(),
             logs: None,
             source: None,
-            held: false,
+            awaiting_config: false,
         }
     }
 
-    /// Serves these lines, unless the program has set its own.
+    /// Sets the log buffer, unless the application has already set one.
     pub fn with_default_log_ring(mut self, lines: LogRing) -> Self {
         self.logs.get_or_insert(lines);
         self
     }
 
-    /// Creates the Admin API from a configuration. Relative paths in it start at `base`.
+    /// Creates the Admin API from a configuration, resolving relative paths against `base`.
     pub fn configured(
         address: ListenAddr,
         mut config: AdminConfig,
@@ -161,10 +161,10 @@ impl Admin {
         }
     }
 
-    /// Makes `/readyz` answer 503 until [`Running::release`].
+    /// Makes `/readyz` respond with 503 until [`Running::release`] is called.
     #[cfg(all(feature = "run", feature = "js"))]
     pub fn not_ready_until_released(mut self) -> Self {
-        self.held = true;
+        self.awaiting_config = true;
         self
     }
 
@@ -213,7 +213,7 @@ impl Admin {
             None => self.bind(&mut Inherited::none())?,
         };
         let address = listener.address().socket_addr();
-        // An inherited listener may have another address than the configured one.
+        // An inherited listener's address may differ from the configured address.
         if policy.auth.is_none() && !address.ip().to_canonical().is_loopback() {
             return Err(needs_auth());
         }
@@ -225,18 +225,18 @@ impl Admin {
         status.share_admin_access(policy.auth.is_none());
         #[cfg(feature = "js")]
         dashboard::announce(&policy.config, address);
-        // Starts the metrics with the gateway, not with its first request.
+        // Initialize the metrics' start time now, rather than on the first request.
         dgate_core::metrics::since();
         let policy = Arc::new(ArcSwap::from_pointee(policy));
         let (open, closed) = watch::channel(());
-        status.held.store(self.held, Relaxed);
+        status.awaiting_config.store(self.awaiting_config, Relaxed);
         let shared = Shared {
             _monitor: conditions::monitor::start(gateway, &status),
             gateway: gateway.clone(),
             status: status.clone(),
             is_public: false,
             policy: policy.clone(),
-            refusals: Arc::default(),
+            rejection_log: Arc::default(),
             metrics: Metrics::install(),
             logs: self.logs.unwrap_or_default(),
             built_in_plugins: self.built_in_plugins,
@@ -245,7 +245,7 @@ impl Admin {
         };
         status.add_listener(ListenerRole::Admin, listener.address(), tls.is_some());
         status
-            .keep_history()
+            .start_traffic_history()
             .map_err(StartError::io(what.clone()))?;
         status.certificate.set(tls);
         let tls = status.certificate.clone();
@@ -267,7 +267,10 @@ impl Admin {
 }
 
 /// Reads the files of `admin.tls`. Errors refer to the configuration file `source`.
-fn certificate(config: &AdminConfig, source: Option<&Path>) -> Result<Option<Keys>, StartError> {
+fn certificate(
+    config: &AdminConfig,
+    source: Option<&Path>,
+) -> Result<Option<TlsIdentity>, StartError> {
     let Some(tls) = &config.tls else {
         return Ok(None);
     };
@@ -277,32 +280,32 @@ fn certificate(config: &AdminConfig, source: Option<&Path>) -> Result<Option<Key
 }
 
 #[cfg(feature = "tls")]
-fn keys(tls: &AdminTlsConfig) -> Result<Keys, dgate_core::BoxError> {
+fn keys(tls: &AdminTlsConfig) -> Result<TlsIdentity, dgate_core::BoxError> {
     let keys = dgate_server::TlsKeys::read(&tls.cert_file, &tls.key_file)?;
     let not_after = keys.not_after();
-    Ok(Keys {
+    Ok(TlsIdentity {
         config: keys.config(),
         not_after,
     })
 }
 
 #[cfg(not(feature = "tls"))]
-fn keys(_: &AdminTlsConfig) -> Result<Keys, dgate_core::BoxError> {
+fn keys(_: &AdminTlsConfig) -> Result<TlsIdentity, dgate_core::BoxError> {
     Err("this build has no TLS: build with feature `tls`".into())
 }
 
-/// Returns an error once the Admin API is closed.
+/// A shutdown signal: `changed()` returns an error once the Admin API is closed.
 type Closed = watch::Receiver<()>;
 
-/// What all requests of one listener share.
+/// The state shared by all requests on one listener.
 #[derive(Clone)]
 struct Shared {
     gateway: Gateway,
     status: Arc<Status>,
-    /// Whether this is the status listener, which anybody can ask.
+    /// Whether this is the unauthenticated status listener.
     is_public: bool,
     policy: Arc<ArcSwap<Policy>>,
-    refusals: Arc<audit::RefusalLog>,
+    rejection_log: Arc<audit::RejectionLog>,
     metrics: Metrics,
     logs: LogRing,
     built_in_plugins: fn() -> Registry,

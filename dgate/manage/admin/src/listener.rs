@@ -1,5 +1,4 @@
-//! The connections of the Admin API, with or without TLS (`admin.tls`). Their number and their idle time are limited,
-//! because anybody can connect, and each connection uses a file descriptor that the proxy may need.
+//! Accepts and serves Admin API connections, optionally over TLS (`admin.tls`). The connection count and idle time are limited, because anyone can connect, and each connection uses a file descriptor that the proxy may need.
 
 use super::unread_body;
 use axum::Router;
@@ -17,16 +16,15 @@ use tower_service::Service;
 
 const LOG_TARGET: &str = "dgate::admin::listener";
 
-/// Timeout for the head of a request, also for the next one on the same connection. It is longer than the usual
-/// interval of monitoring systems, so that they can reuse a connection.
+/// Timeout for reading a request head, which is also the keep-alive timeout. It exceeds typical scrape intervals, so that monitoring systems can reuse connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(25);
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of a request head, and of the buffer of a connection.
+/// Maximum size of a request head and of a connection's buffer.
 const MAX_BUFFER_BYTES: usize = 408 * 1024;
-/// Maximum number of connections. Further ones wait in the kernel.
+/// Maximum number of connections. Additional connections wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 1024;
-/// One address gets the maximum divided by this, so that it cannot block the others.
+/// Limits each IP address to a fraction of the connections, so that one client cannot starve the others.
 const PER_IP_DIVISOR: usize = 4;
 
 /// How long a client may leave a response unread.
@@ -36,23 +34,23 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// A certificate with its key, and when it expires.
 #[derive(Clone)]
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]
-pub(super) struct Keys {
+pub(super) struct TlsIdentity {
     pub(super) config: TlsConfig,
     pub(super) not_after: Option<OffsetDateTime>,
 }
 
 /// The certificate for new connections. `None` without TLS.
 #[derive(Default)]
-pub(super) struct Certificate(parking_lot::Mutex<Option<Keys>>);
+pub(super) struct Certificate(parking_lot::Mutex<Option<TlsIdentity>>);
 
 impl Certificate {
-    pub(super) fn set(&self, tls: Option<Keys>) {
+    pub(super) fn set(&self, tls: Option<TlsIdentity>) {
         #[cfg(feature = "tls")]
-        let tls = tls.map(|Keys { config, not_after }| {
+        let tls = tls.map(|TlsIdentity { config, not_after }| {
             let mut config = (*config).clone();
-            // The other settings are those of the proxy. rustls rejects a client that offers only other protocols.
+            // The TLS settings come from the proxy, but this listener supports only HTTP/1. rustls rejects clients that offer only other protocols.
             config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-            Keys {
+            TlsIdentity {
                 config: TlsConfig::new(config),
                 not_after,
             }
@@ -70,8 +68,7 @@ impl Certificate {
     }
 }
 
-/// Serves connections until the future is dropped. Open connections then finish their responses and close. `max` can
-/// lower their number.
+/// Serves connections until the future is dropped. Open connections then finish their responses and close. `max` can lower the connection limit.
 pub(super) async fn serve(
     listener: Listener,
     tls: Arc<Certificate>,
@@ -101,22 +98,22 @@ async fn serve_connection(accepted: Accepted, tls: Option<TlsConfig>, app: Route
             response
         }
     });
-    // The limit of 100 headers is hyper's own. Any other number costs an allocation per request.
+    // Keep hyper's default limit of 100 headers, because any other value costs an allocation per request.
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_header_size(MAX_BUFFER_BYTES)
         .max_buf_size(MAX_BUFFER_BYTES)
-        // The end of a client's stream frees its place among the readers of the log at once.
+        // Close on EOF, so that a disconnected log follower releases its slot immediately.
         .half_close(false)
-        // A proxy in front might understand such a request in another way.
+        // Parse strictly, because a proxy in front might interpret a malformed request differently.
         .ignore_invalid_headers(false)
         .allow_multiple_spaces_in_request_line_delimiters(false)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,
-        // The clients of kept connections then connect to the next process.
+        // Close keep-alive connections, so that their clients reconnect to the new process.
         () = accepted.guard.draining() => {
             connection.as_mut().graceful_shutdown();
             connection.await

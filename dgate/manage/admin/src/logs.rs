@@ -24,7 +24,7 @@ pub(super) async fn logs(call: Call<LogQuery>) -> ApiResult {
         .since(since)
         .within(caller().visible_namespaces());
     if stream::is_requested(&call.head.headers) {
-        // A stream starts with new lines. A limit adds earlier ones.
+        // A stream sends only new lines, unless `limit` requests earlier lines too.
         let limit = query.limit.unwrap_or(0).min(MAX_LIMIT);
         let tail = shared.logs.follow(filter, limit).ok_or_else(|| {
             ApiError::unavailable("too_many_readers", "too many clients follow the log")
@@ -43,14 +43,14 @@ pub(super) async fn logs(call: Call<LogQuery>) -> ApiResult {
     });
     fields["next"] = next.map(|number| number.to_string()).into();
     fields["revision"] = revision.into();
-    // The lines are JSON already, so they replace the opening brace of the other fields.
+    // The lines are already serialized, so splice them in at the object's opening brace.
     let start = format!(r#"{{"items":[{}],"#, items.join(","));
     Ok(raw_json(fields.to_string().replacen('{', &start, 1)))
 }
 
-/// The time for a duration before now, or for a time in RFC 3339.
+/// Parses `since` as either a duration before now or an RFC 3339 timestamp.
 fn parse_since(text: &str) -> Result<SystemTime, String> {
-    // Lines have the time of the system's clock.
+    // Log lines are timestamped with the system clock.
     let now = SystemTime::now();
     if let Ok(duration) = text.parse::<Duration>() {
         return Ok(now.checked_sub(duration.get()).unwrap_or(UNIX_EPOCH));
@@ -69,7 +69,7 @@ fn parse_since(text: &str) -> Result<SystemTime, String> {
     Ok(time)
 }
 
-/// An event for each line, and `lost` with a count if the client was too slow.
+/// Yields an event for each line, and a `lost` event with a count if the client falls behind.
 fn events(tail: Tail) -> impl Stream<Item = Event> {
     unfold(tail, async |mut tail| {
         let event = match tail.lost() {

@@ -1,5 +1,4 @@
-//! Applies the [`RoleRule`] of an endpoint to its caller. This happens before the body is read and before any lookup, so a refusal
-//! does not tell whether a resource exists.
+//! Enforces an endpoint's [`RoleRule`]. The check runs before the body is read and before any lookup, so a rejection does not reveal whether a resource exists.
 
 use super::auth::Caller;
 use super::call::ApiResult;
@@ -13,14 +12,14 @@ use http::request::Parts;
 type PathParameters = Vec<(String, String)>;
 
 pub(super) async fn check(caller: &Caller, rule: RoleRule, head: &mut Parts) -> ApiResult<()> {
-    // For an endpoint of admins, a viewer must not be told that the role `editor` is enough.
+    // Skip this check on admin-only endpoints, because its error would suggest that the `editor` role is sufficient.
     if rule != RoleRule::Admins || caller.role().is_none() {
         caller.require_grant()?;
     }
     let describe = |head: &Parts| format!("{} {}", head.method, head.uri.path());
     match rule {
         RoleRule::Anyone | RoleRule::Filtered => {}
-        RoleRule::Unlimited => caller.require_all_namespaces(&describe(head))?,
+        RoleRule::AllNamespaces => caller.require_all_namespaces(&describe(head))?,
         RoleRule::Admins => caller.require_admin(&describe(head))?,
         RoleRule::InPath => {
             let path = Path::<PathParameters>::from_request_parts(head, &()).await;
@@ -28,7 +27,7 @@ pub(super) async fn check(caller: &Caller, rule: RoleRule, head: &mut Parts) -> 
             require_path_namespace(caller, head.uri.path(), &path)?;
         }
     }
-    if caller.sees_all_namespaces() {
+    if caller.can_read_all_namespaces() {
         return Ok(());
     }
     for parameter in query::parameters(head.uri.query().unwrap_or_default()) {
@@ -40,7 +39,7 @@ pub(super) async fn check(caller: &Caller, rule: RoleRule, head: &mut Parts) -> 
     Ok(())
 }
 
-/// The first parameter after the kind is the namespace, also in the path of a namespace.
+/// Requires a grant for the namespace in the path. It is always the first parameter after the kind, even for a namespace resource.
 fn require_path_namespace(caller: &Caller, uri_path: &str, path: &PathParameters) -> ApiResult<()> {
     let names = path.iter().filter(|(name, _)| name != "kind");
     let names: Vec<_> = names.map(|(_, value)| value.as_str()).collect();

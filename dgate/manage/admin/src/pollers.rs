@@ -1,39 +1,38 @@
-//! The clients that poll `/readyz`, such as load balancers. They send traffic until they have seen a 503, so a shutdown
-//! waits for them.
+//! Tracks clients that poll `/readyz`, such as load balancers. They keep sending traffic until they receive a 503, so graceful shutdown waits for their next poll.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// An address polls if it got 200 twice within this time.
+/// A client counts as a poller if it received two 200 responses within this window.
 const WINDOW: Duration = Duration::from_secs(15);
-/// Responses that are closer together count as one, as those to a script that waits for the start.
+/// Polls closer together than this count as one, to exclude scripts that wait for startup.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of addresses. Anybody can ask.
+/// Maximum number of tracked IP addresses, because the endpoint is public.
 const MAX_CLIENTS: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct ReadinessPollers(Mutex<HashMap<IpAddr, Client>>);
 
 struct Client {
-    /// The times of its last two 200s that count.
+    /// When the client's most recent counted 200 response was sent.
     last: Instant,
     previous: Option<Instant>,
-    /// Whether its last response was 200.
+    /// Whether the client's last response was 200.
     sends_traffic: bool,
 }
 
 impl Client {
-    fn polls(&self, at: Instant) -> bool {
+    fn is_polling(&self, at: Instant) -> bool {
         self.previous
             .is_some_and(|previous| at - previous <= WINDOW)
     }
 }
 
 impl ReadinessPollers {
-    /// Notes a response of `/readyz`.
-    pub(super) fn note(&self, address: IpAddr, is_ready: bool, now: Instant) {
+    /// Records a `/readyz` response.
+    pub(super) fn record(&self, address: IpAddr, is_ready: bool, now: Instant) {
         let address = address.to_canonical();
         let mut clients = self.0.lock();
         if let Some(client) = clients.get_mut(&address) {
@@ -48,7 +47,7 @@ impl ReadinessPollers {
             return;
         }
         if clients.len() >= MAX_CLIENTS {
-            let inactive = clients.iter().filter(|(_, client)| !client.polls(now));
+            let inactive = clients.iter().filter(|(_, client)| !client.is_polling(now));
             let oldest = inactive.min_by_key(|(_, client)| client.last);
             let Some(oldest) = oldest.map(|(address, _)| *address) else {
                 return;
@@ -63,12 +62,12 @@ impl ReadinessPollers {
         clients.insert(address, client);
     }
 
-    /// The number of addresses that polled at the time `at`, and whose last response was 200.
-    pub(super) fn unaware(&self, at: Instant) -> usize {
+    /// Counts the pollers that were active at `at` and still consider the gateway ready.
+    pub(super) fn count_sending_traffic(&self, at: Instant) -> usize {
         let clients = self.0.lock();
         clients
             .values()
-            .filter(|client| client.sends_traffic && client.polls(at))
+            .filter(|client| client.sends_traffic && client.is_polling(at))
             .count()
     }
 }
@@ -78,11 +77,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_only_addresses_that_ask_regularly() {
+    fn counts_only_regular_pollers() {
         let start = Instant::now();
         let address = IpAddr::from([10, 0, 0, 1]);
         let at = |millis| start + Duration::from_millis(millis);
-        for (asked, end, unaware) in [
+        for (poll_times, end, expected) in [
             (&[0][..], 1000, 0),
             (&[0, 200, 400], 1000, 0),
             (&[0, 200, 400, 600], 1000, 1),
@@ -91,12 +90,16 @@ mod tests {
             (&[0, 30_000, 60_000], 60_001, 0),
         ] {
             let pollers = ReadinessPollers::default();
-            for time in asked {
-                pollers.note(address, true, at(*time));
+            for time in poll_times {
+                pollers.record(address, true, at(*time));
             }
-            assert_eq!(pollers.unaware(at(end)), unaware, "{asked:?}");
-            pollers.note(address, false, at(end));
-            assert_eq!(pollers.unaware(at(end)), 0);
+            assert_eq!(
+                pollers.count_sending_traffic(at(end)),
+                expected,
+                "{poll_times:?}"
+            );
+            pollers.record(address, false, at(end));
+            assert_eq!(pollers.count_sending_traffic(at(end)), 0);
         }
     }
 
@@ -106,16 +109,16 @@ mod tests {
         let pollers = ReadinessPollers::default();
         let balancer = IpAddr::from([10, 0, 0, 1]);
         let now = start + MIN_POLL_INTERVAL;
-        pollers.note(balancer, true, start);
-        pollers.note(balancer, true, now);
+        pollers.record(balancer, true, start);
+        pollers.record(balancer, true, now);
         for number in 0..2 * MAX_CLIENTS as u32 {
-            pollers.note(
+            pollers.record(
                 IpAddr::from(number.to_be_bytes()),
                 true,
                 now + MIN_POLL_INTERVAL,
             );
         }
         assert_eq!(pollers.0.lock().len(), MAX_CLIENTS);
-        assert_eq!(pollers.unaware(now), 1);
+        assert_eq!(pollers.count_sending_traffic(now), 1);
     }
 }

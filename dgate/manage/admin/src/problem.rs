@@ -11,14 +11,14 @@ use dgate_store::StoreError;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Value as Json, json};
 
-/// An error response. A [`Rejection`], which says why the ledger did not accept a change, converts into one.
+/// An Admin API error response. A control plane [`Rejection`] converts into this type.
 #[derive(Debug)]
 pub(super) struct ApiError {
     status: StatusCode,
     code: &'static str,
     detail: String,
     errors: Vec<Diagnostic>,
-    /// The name and the value of a field of [`Problem`] that only some errors have.
+    /// An optional extension field of [`Problem`], as its name and value.
     extension: Option<(&'static str, Json)>,
 }
 
@@ -83,7 +83,7 @@ impl ApiError {
         self.status == StatusCode::PRECONDITION_FAILED
     }
 
-    /// Adds what the request has done before the error.
+    /// Prefixes the message with the changes that the request made before it failed.
     pub(super) fn with_effects(mut self, effects: Option<String>) -> Self {
         if let Some(effects) = effects {
             self.detail = format!("{effects}, but the next part has failed: {}", self.detail);
@@ -91,7 +91,7 @@ impl ApiError {
         self
     }
 
-    /// Shortens the pointers of its errors.
+    /// Rewrites the JSON pointer of each field error.
     pub(super) fn with_pointers(mut self, shorten: fn(&str) -> &str) -> Self {
         for error in &mut self.errors {
             error.pointer = shorten(&error.pointer).to_owned();
@@ -99,15 +99,15 @@ impl ApiError {
         self
     }
 
-    /// Removes the errors of `owned`. With errors, the command line has the exit code for invalid files.
-    pub(super) fn without_errors_of_owners(mut self) -> Self {
+    /// Removes the field errors from an ownership conflict, because they would make the CLI exit with its code for invalid files.
+    pub(super) fn without_ownership_errors(mut self) -> Self {
         if self.code == "owned" {
             self.errors.clear();
         }
         self
     }
 
-    /// Adds a field to the document.
+    /// Sets the problem document's extension field.
     pub(super) fn with_field(mut self, name: &'static str, value: Json) -> Self {
         self.extension = Some((name, value));
         self
@@ -203,7 +203,7 @@ impl IntoResponse for ApiError {
             ..Problem::default()
         };
 
-        // A JSON value has its fields in alphabetical order, as all other responses do.
+        // Converting to a `Value` sorts the fields alphabetically, as in all other responses.
         let mut body = json!(problem);
         if let Some((name, value)) = self.extension {
             body[name] = value;
@@ -211,9 +211,11 @@ impl IntoResponse for ApiError {
         let media = [(header::CONTENT_TYPE, PROBLEM_JSON)];
         let mut response = (self.status, media, body.to_string()).into_response();
         if self.code == "no_quorum" {
-            // About as long as an election takes.
-            let soon = HeaderValue::from_static("2");
-            response.headers_mut().insert(header::RETRY_AFTER, soon);
+            // A leader election takes about two seconds.
+            let retry_after = HeaderValue::from_static("2");
+            response
+                .headers_mut()
+                .insert(header::RETRY_AFTER, retry_after);
         }
         response
     }
@@ -252,9 +254,9 @@ mod tests {
             (large, 422, "too_large"),
         ] {
             let detail = error.to_string();
-            let refusal = ApiError::from(Rejection::Storage(error));
-            assert_eq!((refusal.status.as_u16(), refusal.code), (status, code));
-            assert_eq!(refusal.detail, detail);
+            let api_error = ApiError::from(Rejection::Storage(error));
+            assert_eq!((api_error.status.as_u16(), api_error.code), (status, code));
+            assert_eq!(api_error.detail, detail);
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-/// A request to reload the configuration file. It receives the result.
+/// A request to reload the configuration file, in the form of a channel for the result.
 pub type ReloadRequest = oneshot::Sender<ReloadOutcome>;
 
 /// The result of a reload.

@@ -1,6 +1,4 @@
-//! Builds the router from the [table of endpoints](super::endpoints). Each request passes the access rules, the
-//! authentication, the rule for roles and [`guard`], in this order, also if its path or its method is unknown. The files of the
-//! dashboard have no data, so they need no authentication.
+//! Builds the router from the [endpoint table](super::endpoints). Every request passes the source check, authentication, the role check and [`guard`], in that order, even if its path or method is unknown. The dashboard's static files contain no data, so they need no authentication.
 
 use super::auth::caller;
 use super::blocking::catch_up_if_consistent;
@@ -24,10 +22,10 @@ use http::{HeaderValue, StatusCode, header};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Maximum size of the resources of a backup. They have arrived in many requests, so `admin.max_body` says nothing about it.
-const MAX_RESTORE: Size = Size::mib(16 * 1024);
+/// Maximum body size for a restore. A backup's resources were created by many requests, so together they can exceed `admin.max_body`.
+const MAX_RESTORE_SIZE: Size = Size::mib(16 * 1024);
 
-/// What `{key}` stands for.
+/// The path patterns that `{key}` expands to.
 const KEY_PATTERNS: [&str; 3] = [
     "{name}",
     "{namespace}/{name}",
@@ -40,7 +38,7 @@ pub(super) fn router(shared: Shared) -> Router {
               ConnectInfo(peer): ConnectInfo<SocketAddr>,
               req: Request| serve(shared, peer, rules, handler, req)
     };
-    // For unknown endpoints and those of plugins, the method says whether a request is a write.
+    // For unknown endpoints and plugin endpoints, the HTTP method determines whether a request is a write.
     let with_access_by_method = |rules: EndpointRules, handler: Handler| {
         move |State(shared): State<Shared>,
               ConnectInfo(peer): ConnectInfo<SocketAddr>,
@@ -59,8 +57,8 @@ pub(super) fn router(shared: Shared) -> Router {
         }
     };
     let wrong_method: Handler = |_, req, _| {
-        let refusal = method_not_allowed(req.uri().path());
-        Box::pin(async { Err(refusal) })
+        let error = method_not_allowed(req.uri().path());
+        Box::pin(async { Err(error) })
     };
     let unknown: Handler =
         |_, _, _| Box::pin(async { Err(ApiError::not_found("unknown endpoint")) });
@@ -116,7 +114,7 @@ pub(super) fn router(shared: Shared) -> Router {
 
 fn method_not_allowed(path: &str) -> ApiError {
     let mut detail = "the endpoint does not support this method".to_owned();
-    // DGate 1 wrote to the path of the list, with the name in the body.
+    // DGate 1 clients write to the list URL with the name in the body, so point them to the new URL.
     if let Some(api_path) = path.strip_prefix(API)
         && let Some(segment) = api_path.strip_prefix('/')
         && let Some(kind) = Kind::parse(segment)
@@ -154,7 +152,7 @@ async fn serve(
 ) -> Response {
     let req = match access::check_source(&shared, peer, rules.access, req) {
         Ok(req) => req,
-        Err(refusal) => return refusal.into_response(),
+        Err(error) => return error.into_response(),
     };
     let dry_run = rules.has_dry_run && Flags::from_uri(req.uri()).is_ok_and(|flags| flags.dry_run);
     let api_path = req.uri().path().strip_prefix(API);
@@ -179,7 +177,7 @@ async fn dashboard(
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     head: http::request::Parts,
 ) -> super::call::ApiResult {
-    access::may_load_dashboard(&shared, peer, &head.headers)?;
+    access::check_dashboard_source(&shared, peer, &head.headers)?;
     super::dashboard::file(head.uri.path(), &head.headers).await
 }
 
@@ -191,13 +189,13 @@ async fn guard(
     mut req: Request,
 ) -> Response {
     if is_oversized_restore(&req) {
-        DefaultBodyLimit::max(MAX_RESTORE.as_usize()).apply(&mut req);
+        DefaultBodyLimit::max(MAX_RESTORE_SIZE.as_usize()).apply(&mut req);
     }
-    let answer = match admit(&shared, rules, &req) {
+    let result = match admit(&shared, rules, &req) {
         Ok(flags) => call_handler(&shared, rules, handler, flags, req).await,
-        Err(refusal) => Err(refusal),
+        Err(error) => Err(error),
     };
-    let mut response = answer.into_response();
+    let mut response = result.into_response();
     let revision = shared.gateway.control().state().revision();
     response
         .headers_mut()
@@ -206,27 +204,27 @@ async fn guard(
     response
 }
 
-/// Whether an admin asks for [`MAX_RESTORE`] as the limit of the body.
+/// Whether an admin requests the larger [`MAX_RESTORE_SIZE`] body limit.
 fn is_oversized_restore(req: &Request) -> bool {
     req.uri().path() == APPLY.path
         && super::query::read::<ApplyQuery>(req.uri()).is_ok_and(|query| query.oversized)
         && caller().require_admin("a restore").is_ok()
 }
 
-/// Returns the flags of a request that may reach its handler.
+/// Checks that a request may reach its handler, and returns its flags.
 fn admit(shared: &Shared, rules: EndpointRules, req: &Request) -> Result<Flags, ApiError> {
     let flags = Flags::from_uri(req.uri());
     let dry_run = flags.as_ref().is_ok_and(|flags| flags.dry_run);
-    if let Some(refusal) = early_refusal(&shared.policy.load().config, rules, req, dry_run) {
-        return Err(refusal);
+    if let Some(error) = early_rejection(&shared.policy.load().config, rules, req, dry_run) {
+        return Err(error);
     }
     // An invalid flag is reported only if the request is allowed otherwise.
     let flags = flags?;
     #[cfg(feature = "cluster")]
     if rules.needs_state
-        && let Some(refusal) = without_state(shared)
+        && let Some(error) = missing_state_error(shared)
     {
-        return Err(refusal);
+        return Err(error);
     }
     Ok(flags)
 }
@@ -289,7 +287,7 @@ async fn write_on_current_state(
 }
 
 /// Rejects requests before their bodies are read, so that clients with `Expect: 100-continue` do not send them.
-fn early_refusal(
+fn early_rejection(
     config: &AdminConfig,
     rules: EndpointRules,
     req: &Request,
@@ -301,13 +299,14 @@ fn early_refusal(
         return Some(ApiError::new(StatusCode::FORBIDDEN, "watch_only", detail));
     }
     if is_write && dry_run {
-        let detail = "this endpoint has no dry_run, so nothing was done; POST /api/v1/apply?dry_run=true tries a bundle";
+        let detail = "this endpoint has no dry_run, so nothing was done; POST /api/v1/apply?dry_run=true previews a bundle";
         return Some(ApiError::malformed(detail));
     }
     let length = req.headers().get(header::CONTENT_LENGTH);
     let length = length.and_then(|v| v.to_str().ok()?.parse::<u64>().ok())?;
     let limit = config.max_body.as_usize() as u64;
-    if length <= limit || is_oversized_restore(req) && length <= MAX_RESTORE.as_usize() as u64 {
+    if length <= limit || is_oversized_restore(req) && length <= MAX_RESTORE_SIZE.as_usize() as u64
+    {
         return None;
     }
     let detail = format!("the body has {length} bytes, more than admin.max_body: {limit}");
@@ -318,9 +317,9 @@ fn early_refusal(
     ))
 }
 
-/// The error while this node has no state. Responses would say that nothing exists, and a backup would be empty.
+/// Returns an error if this node has not received the cluster's state yet, because reads and backups would wrongly be empty.
 #[cfg(feature = "cluster")]
-fn without_state(shared: &Shared) -> Option<ApiError> {
+fn missing_state_error(shared: &Shared) -> Option<ApiError> {
     let cluster = shared.status.cluster().filter(|c| !c.has_state())?;
     let reason = cluster.why_not_ready().unwrap_or_default();
     let detail = format!("this node has no state yet, so ask another node: {reason}");

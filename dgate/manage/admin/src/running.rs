@@ -21,17 +21,17 @@ pub struct Running {
     #[cfg(feature = "run")]
     pub(super) tls: ReloadableTls,
     pub(super) task: JoinHandle<()>,
-    /// Ends endless responses, such as log streams, when it is dropped.
+    /// Ends streaming responses, such as log streams, on drop.
     pub(super) _open: watch::Sender<()>,
 }
 
-/// The certificate of the listener, and what is needed to read it again.
+/// The listener's certificate and the settings needed to reload it.
 #[cfg(feature = "run")]
 pub(super) struct ReloadableTls {
     pub(super) certificate: Arc<super::listener::Certificate>,
-    /// The configuration that names the files of the certificate.
+    /// The configuration that contains the certificate's file paths.
     pub(super) config: AdminConfig,
-    /// The file of that configuration.
+    /// The configuration file's path, for error messages.
     pub(super) source: Option<std::path::PathBuf>,
 }
 
@@ -52,7 +52,7 @@ impl Running {
     }
 }
 
-// For inner crates only.
+// Public only for `dgate-program`.
 #[doc(hidden)]
 impl Running {
     /// The bound address, if the Admin API has no authentication.
@@ -60,11 +60,11 @@ impl Running {
         self.policy.load().auth.is_none().then_some(self.address)
     }
 
-    /// Makes `/readyz` report that the proxy has begun to answer.
+    /// Makes `/readyz` report that the proxy has started serving requests.
     #[cfg(all(feature = "run", feature = "js"))]
     pub fn release(&self) {
         use std::sync::atomic::Ordering::Relaxed;
-        self.status.held.store(false, Relaxed);
+        self.status.awaiting_config.store(false, Relaxed);
     }
 
     /// Closes the listener and all connections, and waits until they are closed.
@@ -99,7 +99,7 @@ impl Running {
         self.policy.store(Arc::new(policy));
     }
 
-    /// Reads the files of `admin.tls` again. The function makes new connections use them.
+    /// Rereads the `admin.tls` files. Calling the returned closure activates the certificate for new connections.
     #[cfg(feature = "run")]
     pub fn read_certificate(&self) -> Result<impl FnOnce(), StartError> {
         let tls = &self.tls;

@@ -1,6 +1,6 @@
-//! Resolves the namespace `app` in requests, while it is an [alias](dgate_model::site) for the site of
-//! `dgate serve --domain`. [`Call`](super::call::Call) does this for the path, the query and the body, so handlers see only
-//! `default`.
+//! Rewrites the namespace `app` to `default` in Admin API requests.
+//!
+//! `dgate serve --domain` creates a "site" (a domain, route and service) in `default`, and `app` is a compatibility [alias](dgate_model::site) for it. [`Call`](super::call::Call) resolves the alias in the path, query and body, so handlers see only `default`.
 
 use super::auth::caller;
 use super::bundle_tree::in_namespace;
@@ -19,41 +19,41 @@ use http::{Uri, header};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The parameters of queries whose values are `NAMESPACE/NAME`.
+/// Query parameters with values of the form `NAMESPACE/NAME`.
 const KEY_PARAMETERS: [&str; 5] = ["cursor", "key", "module", "route", "service"];
 
-/// A bundle with one of these flags is the whole content of its namespaces, which `app` is not of `default`.
+/// Flags that make a bundle define its namespaces' entire contents. They disable the alias, because `app` covers only part of `default`.
 const WHOLE_NAMESPACE_FLAGS: [&str; 3] = ["bypass_document_validation", "prune", "restore"];
 
-/// The alias, for one request.
+/// Resolves the alias for one request.
 pub(super) struct SiteAlias {
     state: Arc<State>,
     /// See [`site::is_undecided`].
     is_undecided: bool,
-    content: Content,
+    content: BodyKind,
 }
 
-/// What the body of the request has.
-enum Content {
-    /// Nothing that names the alias.
+/// The kind of request body, which determines how it is rewritten.
+enum BodyKind {
+    /// A body that needs no rewriting.
     Other,
     Bundle,
     Rollout,
-    /// A resource at a path with the alias.
-    Resource(Write),
+    /// A single resource, addressed through the alias.
+    Resource(ResourceWrite),
 }
 
 /// A `PUT` or a `PATCH` of a resource.
-struct Write {
+struct ResourceWrite {
     kind: Kind,
     name: String,
     is_put: bool,
-    /// Whether it has `If-Match`. The client has then read what it changes.
+    /// Whether the request has `If-Match`, which shows that the client has read the resource it overwrites.
     is_conditional: bool,
 }
 
 impl SiteAlias {
-    /// `None` without the alias, and for a caller without a grant for `default`.
+    /// Returns `None` if the alias is inactive or the caller has no grant for `default`.
     pub(super) fn find(control: &Control) -> Option<Self> {
         let state = control.state();
         if !site::has_alias(&state) || caller().require_namespace(DEFAULT, NAME).is_err() {
@@ -62,11 +62,11 @@ impl SiteAlias {
         Some(Self {
             is_undecided: site::is_undecided(&state),
             state,
-            content: Content::Other,
+            content: BodyKind::Other,
         })
     }
 
-    /// Resolves the parameters of a path, and notes what the body has. `body` reads that.
+    /// Rewrites the path parameters and records the kind of body. `body` parses the request body on demand.
     pub(super) fn resolve_path(
         &mut self,
         endpoint: &str,
@@ -78,9 +78,9 @@ impl SiteAlias {
         if is_bundle || endpoint == START_ROLLOUT.name || endpoint == APPLY_WITH_ROLLOUTS.name {
             if !has_whole_namespaces(&head.uri) {
                 self.content = if is_bundle {
-                    Content::Bundle
+                    BodyKind::Bundle
                 } else {
-                    Content::Rollout
+                    BodyKind::Rollout
                 };
             }
             return;
@@ -101,7 +101,7 @@ impl SiteAlias {
         let is_conditional = head.headers.contains_key(header::IF_MATCH);
         let may_create = is_put && !is_conditional;
         let means_default = match kind {
-            // `default` has more than the site, so it is not deleted. A namespace without plugins is created as asked.
+            // A new namespace without plugins is really created as `app`. Deletion never targets `default`, which contains more than the site.
             Some(Kind::Namespace) if may_create => {
                 body().is_some_and(|body| site::has_plugins(&body))
             }
@@ -120,7 +120,7 @@ impl SiteAlias {
         if let Some(kind) = kind
             && (is_put || endpoint == PATCH_RESOURCE.name)
         {
-            self.content = Content::Resource(Write {
+            self.content = BodyKind::Resource(ResourceWrite {
                 kind,
                 name: name.to_owned(),
                 is_put,
@@ -141,7 +141,7 @@ impl SiteAlias {
         }
     }
 
-    /// The URI for reading the query.
+    /// Returns the URI with the alias resolved in its query.
     pub(super) fn resolve_query(&self, uri: &Uri) -> Uri {
         let Some(text) = uri.query().filter(|_| !self.is_undecided) else {
             return uri.clone();
@@ -153,28 +153,28 @@ impl SiteAlias {
 
     /// Whether [`Self::resolve_body`] may change the body.
     pub(super) fn applies_to_body(&self) -> bool {
-        !matches!(self.content, Content::Other)
+        !matches!(self.content, BodyKind::Other)
     }
 
     pub(super) fn resolve_body(&self, mut body: Node) -> Result<Node, Vec<Diagnostic>> {
         match &self.content {
-            Content::Other => {}
-            Content::Bundle => {
+            BodyKind::Other => {}
+            BodyKind::Bundle => {
                 if let Some(resolved) = self.resolve_bundle(&body)? {
                     body = resolved;
                     resolve_deletions(&mut body);
                 }
             }
-            Content::Rollout => self.resolve_rollout(&mut body)?,
-            Content::Resource(write) if write.kind == Kind::Namespace => {
+            BodyKind::Rollout => self.resolve_rollout(&mut body)?,
+            BodyKind::Resource(write) if write.kind == Kind::Namespace => {
                 self.resolve_namespace(write, &mut body);
             }
-            Content::Resource(write) => self.resolve_resource(write, &mut body)?,
+            BodyKind::Resource(write) => self.resolve_resource(write, &mut body)?,
         }
         Ok(body)
     }
 
-    /// `None` if the bundle stays as it is.
+    /// Returns the rewritten bundle, or `None` if it is unchanged.
     fn resolve_bundle(&self, bundle: &Node) -> Result<Option<Node>, Vec<Diagnostic>> {
         Ok(
             match site::resolve_bundle(&self.state, bundle, Origin::Request)? {
@@ -184,7 +184,7 @@ impl SiteAlias {
         )
     }
 
-    fn resolve_namespace(&self, write: &Write, body: &mut Node) {
+    fn resolve_namespace(&self, write: &ResourceWrite, body: &mut Node) {
         site::resolve_field(body, "name");
         site::keep_default_tags(&self.state, body);
         if !write.is_conditional {
@@ -192,8 +192,13 @@ impl SiteAlias {
         }
     }
 
-    fn resolve_resource(&self, write: &Write, body: &mut Node) -> Result<(), Vec<Diagnostic>> {
-        let (kind, name) = (write.kind, write.name.as_str());
+    fn resolve_resource(
+        &self,
+        write: &ResourceWrite,
+        body: &mut Node,
+    ) -> Result<(), Vec<Diagnostic>> {
+        let kind = write.kind;
+        let name = write.name.as_str();
         site::resolve_field(body, "namespace");
         if !write.is_put {
             if site::is_site(kind, name) {
@@ -229,7 +234,7 @@ fn has_whole_namespaces(uri: &Uri) -> bool {
     })
 }
 
-/// Resolves one `name=value` of a query, which stays encoded.
+/// Rewrites one `name=value` query pair, preserving its percent-encoding.
 fn resolve_parameter(pair: &str) -> String {
     let Some((name, value)) = pair.split_once('=') else {
         return pair.to_owned();
@@ -245,7 +250,7 @@ fn resolve_parameter(pair: &str) -> String {
     pair.to_owned()
 }
 
-/// Resolves the keys that an owner no longer declares.
+/// Resolves the alias in the bundle's `x-delete` list.
 fn resolve_deletions(bundle: &mut Node) {
     let Some(mut list) = bundle.get(Deletion::FIELD).cloned() else {
         return;
@@ -263,7 +268,7 @@ fn resolve_deletions(bundle: &mut Node) {
     bundle.set(&[Deletion::FIELD], list);
 }
 
-/// The change that deletes a resource. For the alias with its contents, it deletes the site.
+/// Builds the change that deletes a resource. A cascading deletion of the alias deletes the site's resources.
 pub(super) fn deletion(alias: Option<&SiteAlias>, key: Key, cascade: bool) -> ChangeSet {
     match alias {
         Some(alias) if cascade && !alias.is_undecided && key == Key::namespace(NAME) => {

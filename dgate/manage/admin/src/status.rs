@@ -1,11 +1,11 @@
 //! The state of the process that health checks and `GET /api/v1/status` report, such as its readiness. The Admin API
 //! and the status listener share it.
 
-use super::figures::History;
 use super::listener::Certificate;
 use super::pollers::ReadinessPollers;
 use super::problem::ApiError;
 use super::reload::ReloadRequest;
+use super::traffic::TrafficHistory;
 use axum::extract::Request;
 use dgate_api::messages::{
     CertificateAlert, EndpointDown, OpenCircuit, OpenListener, ResourceCounts, Shortened,
@@ -27,7 +27,7 @@ use time::OffsetDateTime;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Lists the signals of the telemetry whose last export has failed, each with its cause.
+/// Returns each telemetry signal that failed its last export, with the cause.
 type ExportFailures = Box<dyn Fn() -> Vec<(Signal, String)> + Send>;
 
 /// Describes a storage directory that the configuration does not use, if there is one.
@@ -36,8 +36,8 @@ type UnusedStorageCheck = Box<dyn Fn() -> Option<String> + Send + Sync>;
 #[derive(Default)]
 pub struct Status {
     pub(super) draining: AtomicBool,
-    /// The proxy holds all requests, because it has nothing to serve yet.
-    pub(super) held: AtomicBool,
+    /// Whether the proxy is holding requests until it has a valid configuration.
+    pub(super) awaiting_config: AtomicBool,
     /// The error of the last reload.
     pub(super) reload: Mutex<Option<String>>,
     /// Set if the process can reload its configuration file.
@@ -49,36 +49,36 @@ pub struct Status {
     pub(super) export_failures: Mutex<Option<ExportFailures>>,
     /// The certificate of the Admin API.
     pub(super) certificate: Arc<Certificate>,
-    /// The last result for a large configuration.
+    /// The cached resource health, used only for large configurations.
     pub(super) resource_health: Mutex<Option<Arc<ResourceHealth>>>,
     pub(super) owner_reports: Mutex<BTreeMap<String, OwnerReport>>,
     pub(super) server: ServerConditions,
-    /// The task that reads the conditions, which the listeners own.
+    /// The condition monitor's task. The listeners hold the strong references.
     pub(super) monitor: Mutex<Weak<JoinSet<()>>>,
     /// Every condition that the monitor has seen, by code, and whether it is still raised.
     pub(super) known_conditions: Mutex<BTreeMap<(&'static str, Severity), bool>>,
     listeners: Mutex<Vec<Listener>>,
-    /// The addresses of the proxy that have HTTP/3.
+    /// The proxy addresses that serve HTTP/3.
     http3: Vec<String>,
-    history: OnceLock<Arc<History>>,
+    history: OnceLock<Arc<TrafficHistory>>,
     pollers: ReadinessPollers,
     /// Set once if the process is part of a cluster.
     #[cfg(feature = "cluster")]
     node: OnceLock<Arc<Node>>,
 }
 
-/// What an owner cannot apply.
+/// A controller's report of the resources that it could not apply.
 pub(super) struct OwnerReport {
     pub(super) at: Instant,
     pub(super) count: usize,
-    /// The first ones.
+    /// The first few problems. `count` is the total.
     pub(super) problems: Vec<String>,
-    /// The time within which its controller has promised the next report.
+    /// The controller is considered lost if no new report arrives within this time.
     pub(super) lost_after: Option<Duration>,
 }
 
 impl OwnerReport {
-    /// A controller that is gone cannot take back its report.
+    /// Reports without `lost_after` expire, because a stopped controller cannot withdraw its report.
     const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
     pub(super) fn is_current(&self) -> bool {
@@ -101,13 +101,13 @@ impl OwnerReport {
 #[derive(Clone)]
 pub(super) struct BackupProgress {
     pub(super) newest: Option<OffsetDateTime>,
-    /// In the past while a backup is being made, or fails.
+    /// When the next backup is due. This is in the past while a backup is running or failing.
     pub(super) next_at: OffsetDateTime,
-    /// Why the last try has failed.
+    /// Why the last attempt failed.
     pub(super) error: Option<String>,
 }
 
-/// The parts of the status whose cost grows with the configuration.
+/// The parts of the status that are expensive to compute for a large configuration.
 pub(super) struct ResourceHealth {
     pub(super) at: Instant,
     pub(super) revision: u64,
@@ -115,7 +115,7 @@ pub(super) struct ResourceHealth {
     pub(super) endpoints_down: Shortened<EndpointDown>,
     pub(super) open_circuits: Shortened<OpenCircuit>,
     pub(super) certificates: Shortened<CertificateAlert>,
-    /// Those of the complete lists.
+    /// The conditions, computed before the lists were truncated.
     pub(super) problems: Vec<Condition>,
 }
 
@@ -138,7 +138,7 @@ pub enum ListenerRole {
 }
 
 impl Status {
-    /// The status of a process with this proxy.
+    /// Creates the status and registers the server's listeners.
     pub fn for_server(server: &Server) -> Arc<Self> {
         let status = Arc::new(Self {
             server: server.conditions(),
@@ -154,13 +154,13 @@ impl Status {
         status
     }
 
-    /// Makes the Admin API report on this node, and change its cluster.
+    /// Attaches the cluster node, which enables the cluster status and membership endpoints.
     #[cfg(feature = "cluster")]
     pub fn set_node(&self, node: Arc<Node>) {
         let _ = self.node.set(node);
     }
 
-    /// Tells the other nodes whether the Admin API lacks authentication.
+    /// Advertises to the other nodes whether the Admin API is unauthenticated.
     #[cfg(feature = "cluster")]
     pub(super) fn share_admin_access(&self, is_open: bool) {
         let Some(node) = self.node.get() else {
@@ -215,16 +215,16 @@ impl Status {
         self.listeners.lock().iter().map(describe).collect()
     }
 
-    /// Starts to collect the figures of recent requests. Only the Admin API needs them.
-    pub(super) fn keep_history(&self) -> std::io::Result<()> {
-        let _ = self.history.set(History::shared()?);
+    /// Starts collecting recent traffic statistics, which only the Admin API needs.
+    pub(super) fn start_traffic_history(&self) -> std::io::Result<()> {
+        let _ = self.history.set(TrafficHistory::shared()?);
         Ok(())
     }
 
-    pub(super) fn history(&self) -> Result<&Arc<History>, ApiError> {
+    pub(super) fn history(&self) -> Result<&Arc<TrafficHistory>, ApiError> {
         self.history
             .get()
-            .ok_or_else(|| ApiError::not_found("only the Admin API has figures"))
+            .ok_or_else(|| ApiError::not_found("statistics are only available on the Admin API"))
     }
 
     /// Makes `/readyz` report that the gateway is shutting down.
@@ -249,17 +249,17 @@ impl Status {
         let _ = self.unused_storage.set(check);
     }
 
-    /// Starts or ends the report on the export of telemetry.
+    /// Sets or removes the callback that reports telemetry export failures.
     pub fn set_export_failures(&self, failures: Option<ExportFailures>) {
         *self.export_failures.lock() = failures;
     }
 
-    /// The number of addresses that polled `/readyz` at the time `at`, and still think that the gateway is ready.
+    /// Counts the clients that were polling `/readyz` at `at` and still consider the gateway ready.
     pub fn unaware_pollers(&self, at: Instant) -> usize {
-        self.pollers.unaware(at)
+        self.pollers.count_sending_traffic(at)
     }
 
-    /// A function that takes the status of the response, and notes it if the request is for `/readyz`.
+    /// Returns a callback that records the response status if the request is for `/readyz`.
     pub(super) fn readiness_poll_recorder(
         self: &Arc<Self>,
         req: &Request,
@@ -271,7 +271,7 @@ impl Status {
                 && matches!(code, StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE)
             {
                 let is_ready = code == StatusCode::OK;
-                status.pollers.note(peer.ip(), is_ready, Instant::now());
+                status.pollers.record(peer.ip(), is_ready, Instant::now());
             }
         }
     }

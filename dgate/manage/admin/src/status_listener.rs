@@ -1,5 +1,4 @@
-//! The listener of `admin.status_listen`: the endpoints for probes and Prometheus, without authentication and for any
-//! `Host`. It can open before the gateway exists, so that a slow start does not look like a dead process.
+//! The `admin.status_listen` listener, which serves health probes and Prometheus metrics without authentication or `Host` checks. It can open before the gateway is built, so that a slow startup does not fail liveness probes.
 
 use super::access::Policy;
 use super::call::json_response;
@@ -28,7 +27,7 @@ const LOG_TARGET: &str = "dgate::admin::status_listener";
 
 const PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// The status endpoints. Dropping them closes the listener.
+/// Serves the status endpoints. Dropping it closes the listener.
 #[derive(Default)]
 pub struct StatusListener {
     /// Empty until the gateway has started.
@@ -38,7 +37,7 @@ pub struct StatusListener {
 }
 
 impl StatusListener {
-    /// Begins to answer. The gateway is alive and not ready until [`Self::report`].
+    /// Starts serving. The gateway is reported as live but not ready until [`Self::report`] is called.
     pub fn listen(&mut self, listener: Listener) {
         tracing::info!(target: LOG_TARGET, address = %listener.address(), "status endpoints listen");
         let shared = &self.shared;
@@ -60,7 +59,7 @@ impl StatusListener {
         self.task = Some(tokio::spawn(listener::serve(
             listener,
             Arc::default(),
-            // Anybody can connect, and must not take the descriptors of upstreams.
+            // Unauthenticated clients must not exhaust the file descriptors needed for upstreams.
             dgate_server::status_connections(),
             router,
         )));
@@ -81,7 +80,7 @@ impl StatusListener {
             status,
             is_public: true,
             policy: Arc::new(ArcSwap::from_pointee(policy)),
-            refusals: Arc::default(),
+            rejection_log: Arc::default(),
             metrics: Metrics::install(),
             logs,
             built_in_plugins: dgate_core::Registry::default,

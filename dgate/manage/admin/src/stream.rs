@@ -1,7 +1,6 @@
-//! Responses that stay open and send server-sent events: the log and the revisions.
+//! Server-sent event responses for logs, revisions and traces.
 //!
-//! Such a response outlives the check of its request. It therefore ends when the Admin API closes, and when the
-//! credential of the request no longer gives the same rights. A client that connects again is checked as usual.
+//! A stream outlives its initial authentication, so it ends when the request's credential no longer grants the same permissions, or when the Admin API closes. A client that reconnects is authenticated again.
 
 use super::Shared;
 use super::access::Policy;
@@ -17,16 +16,16 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-/// The longest pause of a stream. Proxies close connections that are idle for longer than about a minute.
+/// The keep-alive interval. Proxies close connections that are idle for more than about a minute.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// How long a check of the credential is valid, unless the configuration changes. Tokens expire without an event.
+/// How often the credential is rechecked, because tokens expire without notice. A configuration change also triggers a check.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of clients that follow the revisions, because each reads all of them.
+/// Maximum number of concurrent revision streams, because each reads every revision.
 const MAX_FOLLOWERS: usize = 64;
 
-/// The places for those that follow the revisions. The log counts its own readers.
+/// Limits the number of concurrent revision streams. Log streams have a separate limit.
 #[derive(Clone)]
 pub(super) struct FollowerLimit(Arc<Semaphore>);
 
@@ -37,8 +36,8 @@ impl Default for FollowerLimit {
 }
 
 impl FollowerLimit {
-    /// Takes a place until the result is dropped.
-    pub(super) fn take_place(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+    /// Acquires a permit for one stream, or fails with 503.
+    pub(super) fn try_acquire(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         self.0.clone().try_acquire_owned().map_err(|_| {
             let detail =
                 format!("{MAX_FOLLOWERS} clients follow the revisions already: try again later");
@@ -47,7 +46,7 @@ impl FollowerLimit {
     }
 }
 
-/// Whether a request asks for a stream.
+/// Whether the request accepts `text/event-stream`.
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(header::ACCEPT).iter();
     lines
@@ -55,13 +54,13 @@ pub(super) fn is_requested(headers: &HeaderMap) -> bool {
         .any(|line| line.contains("text/event-stream"))
 }
 
-/// The event that stands for others that cannot be sent. `count` is `None` if their number is unknown.
+/// Builds the `lost` event, which reports dropped events. `count` is `None` if their number is unknown.
 pub(super) fn lost_event(count: Option<u64>) -> Event {
     let data = serde_json::json!({"lost": count});
     Event::default().event("lost").data(data.to_string())
 }
 
-/// Sends events to the caller of the present request, which has these headers.
+/// Streams events to the current caller. `headers` are the request headers, used to reauthenticate.
 pub(super) fn respond(
     shared: &Shared,
     headers: HeaderMap,
@@ -93,12 +92,12 @@ pub(super) fn respond(
     ([("x-accel-buffering", "no")], events).into_response()
 }
 
-/// The right of a caller to go on reading.
+/// The state needed to reauthenticate a stream's caller.
 struct Authorization {
     shared: Shared,
     headers: HeaderMap,
     caller: Caller,
-    /// The configuration of the last check.
+    /// The policy used for the last check.
     policy: Arc<Policy>,
     valid_until: Instant,
 }

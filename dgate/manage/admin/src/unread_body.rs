@@ -1,5 +1,4 @@
-//! Reads the rest of request bodies after early responses, such as a 401. Otherwise hyper closes the connection without
-//! a notice, and the next request of the client on it fails.
+//! Drains request bodies after an early response, such as a 401. Otherwise hyper closes the keep-alive connection without warning, and the client's next request fails.
 
 use bytes::Bytes;
 use http::{Request, header};
@@ -12,20 +11,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// A longer rest is not worth the time, so the connection is closed.
+/// If more than this remains, the connection is closed instead of drained.
 const MAX_DISCARDED_BYTES: usize = 64 * 1024;
 /// Maximum time by which a slow client delays its own response.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request body whose rest can be read after its request was dropped.
+/// A request body that can still be drained after the handler drops the request.
 pub(super) struct SharedBody(Arc<Mutex<Incoming>>);
 
-/// The rest of a body.
+/// A handle for draining the part of a body that the handler did not read.
 pub(super) struct UnreadBody(Option<Arc<Mutex<Incoming>>>);
 
-/// Keeps the body of a request.
+/// Wraps the request's body, and returns a handle for draining it later.
 pub(super) fn share(request: Request<Incoming>) -> (Request<SharedBody>, UnreadBody) {
-    // Reading the body would ask such a client to send it.
+    // Draining would send `100 Continue`, prompting the client to upload an unwanted body.
     let expects_continue = request.headers().contains_key(header::EXPECT);
     let (head, body) = request.into_parts();
     let is_empty = body.is_end_stream();
@@ -39,7 +38,7 @@ pub(super) fn share(request: Request<Incoming>) -> (Request<SharedBody>, UnreadB
 }
 
 impl UnreadBody {
-    /// Reads the rest, unless it is still in use.
+    /// Drains the body, unless the handler still holds it.
     pub(super) async fn discard(self) {
         let Some(body) = self.0.and_then(Arc::into_inner) else {
             return;

@@ -1,4 +1,4 @@
-//! Authentication by user name and password.
+//! HTTP Basic authentication for the Admin API.
 
 use super::{Caller, Denied, credential};
 use dgate_core::password::{self, Limits, Verdict, Verifier};
@@ -7,26 +7,26 @@ use dgate_model::config::{AdminUser, Diagnostic, Span};
 use http::HeaderMap;
 use std::collections::HashMap;
 
-/// Clients have no separate limit, because all of them may use the same load balancer.
+/// Concurrency limits for password verification. There is no per-client limit, because all clients may be behind the same load balancer.
 const LIMITS: Limits = Limits {
     at_once: 2,
     waiting: 64,
     of_one: usize::MAX,
 };
 /// Longer passwords are rejected without hashing them.
-const MAX_PASSWORD: usize = 1024;
+const MAX_PASSWORD_BYTES: usize = 1024;
 
-/// The users of the Admin API.
+/// Authenticates requests against `admin.auth.users`.
 pub(crate) struct Basic {
     /// The password hashes and callers by user name.
     users: HashMap<String, (String, Caller)>,
-    /// Verified for unknown users, so that they take the same time as known ones.
-    decoy: String,
+    /// The hash to verify for unknown users, so that timing does not reveal whether a user exists.
+    dummy_hash: String,
     verifier: Verifier,
 }
 
 impl Basic {
-    /// `grants` has one item for each user.
+    /// Validates the password hashes. `grants` contains one grant per user, in the same order.
     pub(super) fn new(users: &[AdminUser], grants: Vec<Grant>) -> Result<Self, Vec<Diagnostic>> {
         let mut errors = Vec::new();
         for (index, user) in users.iter().enumerate() {
@@ -44,7 +44,7 @@ impl Basic {
             (user.username.clone(), (hash(user), caller))
         };
         Ok(Self {
-            decoy: users.first().map(hash).unwrap_or_default(),
+            dummy_hash: users.first().map(hash).unwrap_or_default(),
             users: users.iter().zip(grants).map(entry).collect(),
             verifier: Verifier::new(LIMITS),
         })
@@ -55,11 +55,11 @@ impl Basic {
         let Some((user, password)) = password::of_header(text.as_bytes()) else {
             return Err(Denied::Unauthenticated("malformed credential"));
         };
-        if password.len() > MAX_PASSWORD {
+        if password.len() > MAX_PASSWORD_BYTES {
             return Err(Denied::Unauthenticated("password too long"));
         }
         let found = self.users.get(&user);
-        let hash = found.map_or(&self.decoy, |(hash, _)| hash);
+        let hash = found.map_or(&self.dummy_hash, |(hash, _)| hash);
         let verdict = self.verifier.verify(hash, password, found.is_some(), 0);
         match (verdict.await, found) {
             (Verdict::Right, Some((_, caller))) => Ok(caller.clone()),

@@ -1,5 +1,4 @@
-//! The authenticated sender of an Admin API request, and what its roles allow. The router checks the
-//! [role](crate::endpoint::RoleRule) that an endpoint needs. Handlers ask the [`Caller`] about single resources.
+//! The identity and permissions of an authenticated Admin API client. The router checks the [role](crate::endpoint::RoleRule) that an endpoint requires, and handlers use [`Caller`] to authorize access to individual resources.
 
 use super::{redact, secrets};
 use crate::problem::ApiError;
@@ -15,13 +14,13 @@ use std::sync::Arc;
 pub(crate) struct Caller {
     name: Arc<str>,
     grants: Arc<[Grant]>,
-    /// Whether the request changes nothing, so that the grants of a viewer apply to its changes.
-    changes_nothing: bool,
-    /// `admin.watch_only`.
+    /// Whether the request is a read or a dry run, for which a `viewer` grant is sufficient.
+    is_read_only: bool,
+    /// Whether `admin.watch_only` makes the API read-only.
     is_watch_only: bool,
 }
 
-/// Callers are equal if they have the same name and grants, whatever they ask for.
+/// Compares the name and grants, and ignores the per-request flags.
 impl PartialEq for Caller {
     fn eq(&self, other: &Self) -> bool {
         (&self.name, &self.grants) == (&other.name, &other.grants)
@@ -33,7 +32,7 @@ impl Caller {
         Self {
             name: name.into(),
             grants: grants.into(),
-            changes_nothing: false,
+            is_read_only: false,
             is_watch_only: false,
         }
     }
@@ -47,7 +46,7 @@ impl Caller {
         Self::new(name, vec![all])
     }
 
-    /// An unnamed reader of these namespaces. `None` stands for all.
+    /// Creates an anonymous viewer of these namespaces, or of all namespaces for `None`.
     pub(crate) fn viewer(namespaces: Option<&BTreeSet<String>>) -> Self {
         let grant = Grant {
             role: AdminRole::Viewer,
@@ -57,10 +56,10 @@ impl Caller {
         Self::new("", vec![grant])
     }
 
-    /// The caller within one request.
-    pub(crate) fn for_request(self, changes_nothing: bool, is_watch_only: bool) -> Self {
+    /// Sets the per-request flags.
+    pub(crate) fn for_request(self, is_read_only: bool, is_watch_only: bool) -> Self {
         Self {
-            changes_nothing,
+            is_read_only,
             is_watch_only,
             ..self
         }
@@ -80,30 +79,30 @@ impl Caller {
         self.grants.iter().map(|grant| grant.role).max()
     }
 
-    pub(crate) fn sees_all_namespaces(&self) -> bool {
+    pub(crate) fn can_read_all_namespaces(&self) -> bool {
         self.grants.iter().any(|grant| grant.namespaces.is_none())
     }
 
-    pub(crate) fn sees_namespace(&self, namespace: &str) -> bool {
+    pub(crate) fn can_read_namespace(&self, namespace: &str) -> bool {
         self.grants.iter().any(|grant| grant.covers(namespace))
     }
 
-    pub(crate) fn sees(&self, key: &Key) -> bool {
-        self.sees_namespace(&key.namespace)
+    pub(crate) fn can_read(&self, key: &Key) -> bool {
+        self.can_read_namespace(&key.namespace)
     }
 
-    /// The namespaces that the caller can read. `None` stands for all.
+    /// The namespaces that the caller can read, or `None` for all namespaces.
     pub(crate) fn visible_namespaces(&self) -> Option<BTreeSet<String>> {
         let lists = self.grants.iter().map(|grant| grant.namespaces.clone());
         let lists: Vec<_> = lists.collect::<Option<_>>()?;
         Some(lists.into_iter().flatten().collect())
     }
 
-    /// The grants that apply to this request. Those of a viewer do not apply to a write.
+    /// The grants that apply to this request. `viewer` grants do not apply to writes.
     fn active_grants(&self) -> impl Iterator<Item = &Grant> {
         self.grants
             .iter()
-            .filter(|grant| self.changes_nothing || grant.role > AdminRole::Viewer)
+            .filter(|grant| self.is_read_only || grant.role > AdminRole::Viewer)
     }
 
     /// The namespaces of the grants that apply to this request, or `None` for all namespaces.
@@ -113,7 +112,7 @@ impl Caller {
         Some(lists.into_iter().flatten().collect())
     }
 
-    /// What the changes of this request may touch. `None` for an admin.
+    /// The scope that restricts this request's changes. `None` for an admin, who is unrestricted.
     pub(crate) fn scope(&self) -> Option<Scope> {
         if self.role() == Some(AdminRole::Admin) {
             return None;
@@ -135,11 +134,11 @@ impl Caller {
         }
     }
 
-    /// Requires a grant for the namespace of `what`: to read it, or in a write to change it.
+    /// Requires read access to the namespace, or write access if the request is a write. `target` names the target in the error message.
     pub(crate) fn require_namespace(
         &self,
         namespace: &str,
-        what: impl std::fmt::Display,
+        target: impl std::fmt::Display,
     ) -> Result<(), ApiError> {
         if self.active_grants().any(|grant| grant.covers(namespace)) {
             return Ok(());
@@ -149,13 +148,9 @@ impl Caller {
             .flat_map(|grant| grant.namespaces.iter());
         let allowed: BTreeSet<_> = allowed.flatten().map(String::as_str).collect();
         Err(ApiError::forbidden(format!(
-            "{what} is outside the namespaces that `{}` may {} (admin.auth): {}",
+            "{target} is outside the namespaces that `{}` may {} (admin.auth): {}",
             self.name,
-            if self.changes_nothing {
-                "read"
-            } else {
-                "change"
-            },
+            if self.is_read_only { "read" } else { "change" },
             Vec::from_iter(allowed).join(", ")
         )))
     }
@@ -165,36 +160,36 @@ impl Caller {
         self.require_namespace(&key.namespace, key)
     }
 
-    /// Requires a grant without `namespaces`.
-    pub(crate) fn require_all_namespaces(&self, what: &str) -> Result<(), ApiError> {
+    /// Requires a grant that is not restricted to specific namespaces.
+    pub(crate) fn require_all_namespaces(&self, target: &str) -> Result<(), ApiError> {
         if self.active_grants().any(|grant| grant.namespaces.is_none()) {
             Ok(())
         } else {
             Err(ApiError::forbidden(format!(
-                "{what} concerns all namespaces, and `{}` is limited to some (admin.auth)",
+                "{target} concerns all namespaces, and `{}` is limited to some (admin.auth)",
                 self.name
             )))
         }
     }
 
-    pub(crate) fn require_admin(&self, what: &str) -> Result<(), ApiError> {
+    pub(crate) fn require_admin(&self, target: &str) -> Result<(), ApiError> {
         if self.role() == Some(AdminRole::Admin) {
             Ok(())
         } else if self.role() == Some(AdminRole::Viewer) {
             Err(ApiError::forbidden(format!(
-                "{what} needs the role `admin`, and `{}` has the role `viewer` (admin.auth)",
+                "{target} needs the role `admin`, and `{}` has the role `viewer` (admin.auth)",
                 self.name
             )))
         } else {
             Err(ApiError::forbidden(format!(
-                "{what} needs the role `admin`, which `{}` does not have (admin.auth)",
+                "{target} needs the role `admin`, which `{}` does not have (admin.auth)",
                 self.name
             )))
         }
     }
 
-    /// Refuses the dry run of a reader if it would run code of the reader's choice with secrets. This may take long.
-    pub(crate) fn refuse_secret_access<'a>(
+    /// Rejects a dry run that would let a read-only caller execute its own code with access to secrets. This check can be slow.
+    pub(crate) fn reject_secret_access<'a>(
         &self,
         specs: impl IntoIterator<Item = &'a Spec>,
         state: &'a State,
@@ -204,14 +199,14 @@ impl Caller {
                 |grant: &Grant| grant.role > AdminRole::Viewer && grant.covers(namespace);
             !self.is_watch_only && self.grants.iter().any(is_editor)
         };
-        // The scope refuses those of other namespaces, and the answer must not depend on their secrets.
+        // Skip modules in hidden namespaces. The scope check rejects them later, and the response must not depend on their secrets.
         let specs: Vec<_> = specs.into_iter().collect();
         let modules = specs.iter().copied().filter_map(|spec| match spec {
             Spec::Module(module) => Some(&**module),
             _ => None,
         });
         let modules =
-            modules.filter(|m| self.sees_namespace(&m.namespace) && !may_write(&m.namespace));
+            modules.filter(|m| self.can_read_namespace(&m.namespace) && !may_write(&m.namespace));
         let Some(key) = secrets::first_exposing_module(modules, &specs, state) else {
             return Ok(());
         };
@@ -231,8 +226,10 @@ impl Caller {
 
     /// Removes the names of other namespaces and of their resources from an error or a warning.
     pub(crate) fn hide_other_namespaces(&self, text: &mut String) {
-        if !self.sees_all_namespaces() {
-            *text = redact::without_others(text, |namespace| self.sees_namespace(namespace));
+        if !self.can_read_all_namespaces() {
+            *text = redact::redact_hidden_namespaces(text, |namespace| {
+                self.can_read_namespace(namespace)
+            });
         }
     }
 }

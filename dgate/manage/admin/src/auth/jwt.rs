@@ -10,25 +10,25 @@ use http::HeaderMap;
 use serde_json::{Map, Value};
 use std::time::Duration;
 
-/// The tolerated difference between the clocks of the issuer and the gateway.
+/// The tolerated clock skew between the issuer and the gateway.
 const LEEWAY: units::Duration = units::Duration::from_secs(30);
 /// A key that the issuer has removed is rejected after 10 minutes at most.
 const REFRESH: Refresh = Refresh {
     age: Duration::from_secs(300),
     apart: Duration::from_secs(10),
 };
-/// Maximum length of a name, because each revision stores its author.
-const MAX_NAME: usize = 256;
+/// Maximum length of a caller's name, which every revision stores as its author.
+const MAX_NAME_BYTES: usize = 256;
 
-/// The accepted tokens.
-pub(crate) struct Tokens {
+/// Verifies bearer tokens and maps their claims to grants.
+pub(crate) struct JwtAuth {
     issuer: Issuer,
-    /// Each grant with its condition. `None` makes every token an admin.
+    /// Each grant with the claim that it requires. With `None`, every valid token gets the `admin` role.
     grants: Option<Vec<(AdminGrant, Grant)>>,
 }
 
-impl Tokens {
-    /// `grants` has one item for each of the configuration.
+impl JwtAuth {
+    /// Creates the verifier. `grants` contains one grant per entry of `config.grants`, in the same order.
     pub(super) fn new(config: &Jwt, grants: Vec<Grant>) -> Result<Self, Diagnostic> {
         let invalid = |field: &str, detail: &str| {
             Diagnostic::new(format!("/admin/auth/{field}"), Span::NONE, detail)
@@ -72,8 +72,8 @@ impl Tokens {
         let token =
             credential(headers, "bearer").ok_or(Denied::Unauthenticated("no credential"))?;
         let claims = self.issuer.verify(token.as_bytes()).await;
-        let claims = claims.map_err(|refused| match refused {
-            Refused::Rejected(why) => Denied::Unauthenticated(why.text()),
+        let claims = claims.map_err(|error| match error {
+            Refused::Rejected(reason) => Denied::Unauthenticated(reason.text()),
             Refused::Unavailable => {
                 Denied::Unavailable("the keys behind admin.auth.jwks_url cannot be fetched")
             }
@@ -85,7 +85,7 @@ impl Tokens {
             Some(_) => return Err(Denied::Unauthenticated("the claim `sub` is not a string")),
         };
         name.retain(|c| !c.is_control());
-        name.truncate(name.floor_char_boundary(MAX_NAME));
+        name.truncate(name.floor_char_boundary(MAX_NAME_BYTES));
         let Some(grants) = &self.grants else {
             return Ok(Caller::admin(&name));
         };
@@ -97,7 +97,7 @@ impl Tokens {
     }
 }
 
-/// Whether a token has the claim of a grant. The name of a claim may itself have dots, as the URLs of Auth0 do.
+/// Whether a token carries the claim that a grant requires. The literal name is tried before a dotted path, because claim names can contain dots, such as Auth0's URLs.
 fn has_claim(claims: &Map<String, Value>, AdminGrant { claim, value, .. }: &AdminGrant) -> bool {
     let nested = || {
         let mut steps = claim.split('.');
@@ -112,9 +112,11 @@ fn has_claim(claims: &Map<String, Value>, AdminGrant { claim, value, .. }: &Admi
     };
     match claims.get(claim).or_else(nested) {
         Some(Value::Array(items)) => items.iter().any(has_value),
-        // RFC 8693 section 4.2.
-        Some(Value::String(words)) if claim == "scope" => words.split(' ').any(|one| one == value),
-        one => one.is_some_and(has_value),
+        // `scope` is a space-separated list (RFC 8693 section 4.2).
+        Some(Value::String(words)) if claim == "scope" => {
+            words.split(' ').any(|entry| entry == value)
+        }
+        entry => entry.is_some_and(has_value),
     }
 }
 

@@ -1,5 +1,4 @@
-//! Authentication by key, in `X-DGate-Key` or as a bearer token. A key is compared with all configured keys in constant
-//! time, so the duration reveals nothing about them.
+//! API key authentication for the Admin API, using `X-DGate-Key` or a bearer token. The key is compared with all configured keys in constant time to prevent timing attacks.
 
 use super::{Caller, Denied, credential};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -11,18 +10,18 @@ use http::HeaderMap;
 /// Shorter keys could be guessed.
 const MIN_LENGTH: usize = 16;
 
-/// The callers, with the digests of their keys.
-pub(crate) struct Keys(Vec<(Caller, Digest)>);
+/// The configured callers, each with the SHA-256 digest of its key.
+pub(crate) struct KeyAuth(Vec<(Caller, Digest)>);
 
-impl Keys {
-    /// `grants` has one item for each key.
+impl KeyAuth {
+    /// Validates and hashes the keys. `grants` contains one grant per key, in the same order.
     pub(super) fn new(keys: &[AdminKey], grants: Vec<Grant>) -> Result<Self, Vec<Diagnostic>> {
-        // The schema does not check keys that a program sets.
+        // Keys set through the Rust API have not passed schema validation.
         let mut errors = Vec::new();
         for (index, key) in keys.iter().enumerate() {
             if key.key.reveal().len() < MIN_LENGTH {
                 let pointer = format!("/admin/auth/keys/{index}/key");
-                let detail = format!("a key has at least {MIN_LENGTH} characters");
+                let detail = format!("a key must have at least {MIN_LENGTH} characters");
                 errors.push(Diagnostic::new(pointer, Span::NONE, detail));
             }
         }
@@ -39,15 +38,15 @@ impl Keys {
     }
 
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<Caller, Denied> {
-        let given = match headers.get("x-dgate-key") {
+        let presented = match headers.get("x-dgate-key") {
             Some(key) => Some(key.as_bytes()),
             None => credential(headers, "bearer").map(str::as_bytes),
         };
-        let given = given.ok_or(Denied::Unauthenticated("no credential"))?;
-        let given = digest(&SHA256, given);
+        let presented = presented.ok_or(Denied::Unauthenticated("no credential"))?;
+        let presented = digest(&SHA256, presented);
         let mut found = None;
         for (caller, key) in &self.0 {
-            if verify_slices_are_equal(key.as_ref(), given.as_ref()).is_ok() {
+            if verify_slices_are_equal(key.as_ref(), presented.as_ref()).is_ok() {
                 found = Some(caller);
             }
         }

@@ -1,7 +1,6 @@
 //! Authentication of the Admin API (`admin.auth`).
 //!
-//! [`Auth::check`] returns the [`Caller`], whose name revisions have as their author. [`caller()`] returns it within
-//! the call. The reason of a rejection goes to the audit log only.
+//! [`Auth::check`] authenticates a request and returns the [`Caller`], whose name becomes the author of any revision. Handlers retrieve it with [`caller()`]. The exact reason for a rejection appears only in the audit log.
 
 mod basic;
 mod caller;
@@ -18,14 +17,14 @@ use dgate_ledger::Grant;
 use dgate_model::config::{AdminAuth, Diagnostic, Span};
 use http::{HeaderMap, StatusCode, header};
 
-/// The author of changes without authentication.
+/// The author recorded for changes when authentication is disabled.
 const ANONYMOUS_AUTHOR: &str = "admin";
 
 tokio::task_local! {
     pub(super) static CALLER: Caller;
 }
 
-/// The caller of the present request. In other tasks and threads, it is one without any grant.
+/// Returns the current request's caller. Outside the request's task, returns a caller with no grants.
 pub(super) fn caller() -> Caller {
     CALLER
         .try_with(Caller::clone)
@@ -40,7 +39,7 @@ pub(super) fn author() -> String {
 /// The reason why a request is rejected.
 #[derive(Debug)]
 pub(super) enum Denied {
-    /// The credential is missing or invalid. The text is for the log.
+    /// The credential is missing or invalid. The message is only logged.
     Unauthenticated(&'static str),
     /// The credential cannot be checked at the moment.
     Unavailable(&'static str),
@@ -51,8 +50,8 @@ pub(super) enum Auth {
     /// No authentication.
     None,
     Basic(Box<basic::Basic>),
-    Key(key::Keys),
-    Jwt(Box<jwt::Tokens>),
+    Key(key::KeyAuth),
+    Jwt(Box<jwt::JwtAuth>),
 }
 
 impl Auth {
@@ -61,7 +60,7 @@ impl Auth {
     /// # Errors
     /// Invalid fields that the schema does not detect, with pointers into the configuration file.
     pub(super) fn new(config: &AdminAuth) -> Result<Self, Vec<Diagnostic>> {
-        // Nothing has checked the values that a program sets.
+        // Values set through the Rust API have not been validated yet.
         let errors: Vec<_> = config
             .conflicting_rights()
             .into_iter()
@@ -84,8 +83,8 @@ impl Auth {
             AdminAuth::Basic { users } => {
                 basic::Basic::new(users, grants).map(|b| Self::Basic(Box::new(b)))
             }
-            AdminAuth::Key { keys } => key::Keys::new(keys, grants).map(Self::Key),
-            AdminAuth::Jwt(jwt) => jwt::Tokens::new(jwt, grants)
+            AdminAuth::Key { keys } => key::KeyAuth::new(keys, grants).map(Self::Key),
+            AdminAuth::Jwt(jwt) => jwt::JwtAuth::new(jwt, grants)
                 .map(|t| Self::Jwt(Box::new(t)))
                 .map_err(|e| vec![e]),
             _ => unreachable!("the inner crates have the same variants"),
@@ -108,7 +107,7 @@ impl Auth {
     }
 
     /// The response to a rejected request.
-    pub(super) fn refuse(&self, denied: &Denied, headers: &HeaderMap) -> Response {
+    pub(super) fn rejection_response(&self, denied: &Denied, headers: &HeaderMap) -> Response {
         match denied {
             Denied::Unauthenticated(_) => {
                 let client = headers.get("x-requested-with");
@@ -116,7 +115,7 @@ impl Auth {
                     Self::Basic(_) => (
                         "basic",
                         if client.is_some_and(|client| client == "dgate-dashboard") {
-                            // With `Basic`, the browser would cover the login of the dashboard with its own.
+                            // A `Basic` challenge would open the browser's password dialog over the dashboard's login form.
                             r#"Form realm="DGate Admin API""#
                         } else {
                             r#"Basic realm="DGate Admin API", charset="UTF-8""#
@@ -134,19 +133,19 @@ impl Auth {
                         "the token is missing, or not valid now (Authorization: Bearer)",
                     ),
                 };
-                let refusal = ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", detail);
-                let refusal = refusal.with_field("auth", method.into());
-                ([(header::WWW_AUTHENTICATE, challenge)], refusal).into_response()
+                let error = ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", detail);
+                let error = error.with_field("auth", method.into());
+                ([(header::WWW_AUTHENTICATE, challenge)], error).into_response()
             }
             Denied::Unavailable(reason) => {
-                let refusal = ApiError::unavailable("auth_unavailable", *reason);
-                ([(header::RETRY_AFTER, "1")], refusal).into_response()
+                let error = ApiError::unavailable("auth_unavailable", *reason);
+                ([(header::RETRY_AFTER, "1")], error).into_response()
             }
         }
     }
 }
 
-/// The credentials after the scheme in `Authorization`. Requests with several such headers have none.
+/// Returns the credentials that follow `scheme` in the `Authorization` header, or `None` if the header is repeated.
 fn credential<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let value = values.next()?;

@@ -1,11 +1,10 @@
-//! Removes the names of other teams' namespaces from the errors and warnings that a caller of the Admin API gets.
+//! Redacts errors and warnings, so that they do not reveal namespaces that the caller cannot read.
 
 use dgate_model::resource::Kind;
 
-/// Replaces each resource of another namespace, as a [`Key`](dgate_model::resource::Key) is written. A text that starts with one is
-/// about that resource, and is replaced as a whole.
-pub(super) fn without_others(text: &str, sees: impl Fn(&str) -> bool) -> String {
-    let mut shown = String::new();
+/// Replaces each [`Key`](dgate_model::resource::Key) from a hidden namespace with a generic phrase. A message that starts with such a key describes that resource, so the entire message is replaced.
+pub(super) fn redact_hidden_namespaces(text: &str, can_read: impl Fn(&str) -> bool) -> String {
+    let mut redacted = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('`')
         && let Some((path, after)) = after.split_once('`')
@@ -20,19 +19,19 @@ pub(super) fn without_others(text: &str, sees: impl Fn(&str) -> bool) -> String 
             (Some(_), Some((namespace, _))) => Some(namespace),
             _ => None,
         };
-        let is_hidden = namespace.is_some_and(|name| !name.is_empty() && !sees(name));
+        let is_hidden = namespace.is_some_and(|name| !name.is_empty() && !can_read(name));
         let hidden_kind = if is_hidden { kind } else { None };
         match hidden_kind {
-            Some(kind) if shown.is_empty() && words == word && after.starts_with(':') => {
+            Some(kind) if redacted.is_empty() && words == word && after.starts_with(':') => {
                 return format!("the change conflicts with a {kind} of another team: ask an admin");
             }
             Some(kind) => {
-                shown.push_str(&words[..words.len() - word.len()]);
-                shown.push_str(&format!("a {kind} of another team"));
+                redacted.push_str(&words[..words.len() - word.len()]);
+                redacted.push_str(&format!("a {kind} of another team"));
             }
-            None => shown.push_str(&rest[..rest.len() - after.len()]),
+            None => redacted.push_str(&rest[..rest.len() - after.len()]),
         }
         rest = after;
     }
-    shown + rest
+    redacted + rest
 }

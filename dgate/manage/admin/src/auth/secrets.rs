@@ -1,13 +1,11 @@
 //! Finds modules that could reveal a secret in a dry run.
 //!
-//! A dry run executes the top level of a changed module with the secrets of its `env`, and returns its error. Modules that
-//! import each other share an engine, so the secrets of one are within reach of all. A `configSchema` can also probe the
-//! secrets in the configuration of a plugin entry, with `pattern`.
+//! A dry run executes a changed module's top-level code with the secrets in its `env`, and returns any error to the caller. Modules that import each other share an engine, so each can reach the others' secrets. A `configSchema` can also use `pattern` to probe the secrets in a plugin's configuration.
 
 use dgate_model::resource::{EnvValue, Key, Kind, Module, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first of these modules whose code or `env` has changed, and that would run with a secret.
+/// Returns the first module that has changed code or `env` and would run with access to a secret.
 pub(super) fn first_exposing_module<'a>(
     modules: impl Iterator<Item = &'a Module>,
     input: &[&'a Spec],
@@ -35,7 +33,7 @@ pub(super) fn first_exposing_module<'a>(
             .filter(|module| !names.contains(&module.name))
             .collect();
         all.extend(&changed);
-        // The candidate of a rollout is compiled on top of the change.
+        // Rollout candidates are recompiled on top of the change.
         let candidates = state
             .active_rollouts()
             .flat_map(|rollout| rollout.candidate.0.iter());
@@ -49,7 +47,7 @@ pub(super) fn first_exposing_module<'a>(
     })
 }
 
-/// The modules of a namespace for which a plugin entry has a secret, in the input, the state or a rollout.
+/// Returns the namespace's modules that are used as plugins with a secret in their configuration. Searches the input, the stored state and active rollouts.
 fn configured_with_secrets<'a>(
     namespace: &str,
     input: &[&'a Spec],
@@ -75,7 +73,7 @@ fn configured_with_secrets<'a>(
     names
 }
 
-/// The names of the modules with a secret, and of those that imports connect with them.
+/// Returns the modules that receive a secret, and all modules connected to them by imports in either direction.
 fn with_access_to_secrets<'a>(all: &[&'a Module], configured: Vec<&'a str>) -> BTreeSet<&'a str> {
     let is_secret = |value: &EnvValue| value.secret().is_some();
     let with_secret = all

@@ -1,5 +1,4 @@
-//! Finds the certificates about which `GET /api/v1/status` warns. A configured one is listed 30 days before it expires.
-//! An automatic one is listed only if its order fails or it has expired, because some never last for 30 days.
+//! Finds the certificate alerts for `GET /api/v1/status`. Manually configured certificates are listed 30 days before they expire. Automatic certificates are listed only after expiry or a failed order, because some have a lifetime of less than 30 days.
 
 use super::Components;
 use crate::auth::Caller;
@@ -8,42 +7,48 @@ use dgate_api::messages::CertificateAlert;
 use dgate_model::resource::rfc3339;
 use time::OffsetDateTime;
 
-/// Those without a certificate come first, and then those that end first.
+/// Returns the alerts in order of expiry, starting with names that have no certificate.
 pub(super) fn alerts(node: &Components, caller: &Caller) -> Vec<CertificateAlert> {
     let now = OffsetDateTime::now_utc();
     let mut all = Vec::new();
-    for one in expiring(&node.gateway, &node.status) {
-        let (kind, namespace, name) = if one.name.is_empty() {
-            ("setting", None, one.place.to_owned())
+    for certificate in expiring(&node.gateway, &node.status) {
+        let (kind, namespace, name) = if certificate.name.is_empty() {
+            ("setting", None, certificate.place.to_owned())
         } else {
-            (one.place, Some(one.namespace), one.name)
+            (
+                certificate.place,
+                Some(certificate.namespace),
+                certificate.name,
+            )
         };
-        let has_expired = one.not_after < now;
+        let has_expired = certificate.not_after < now;
         all.push(CertificateAlert {
             kind: kind.to_owned(),
             namespace,
             name,
             state: if has_expired { "expired" } else { "expiring" }.to_owned(),
-            not_after: Some(rfc3339(one.not_after)),
+            not_after: Some(rfc3339(certificate.not_after)),
             error: None,
         });
     }
     #[cfg(feature = "run")]
-    for one in crate::certificates::monitored(&node.gateway) {
-        let not_after = one.facts.map(|facts| facts.not_after);
+    for certificate in crate::certificates::monitored(&node.gateway) {
+        let not_after = certificate.facts.map(|facts| facts.not_after);
         let has_expired = not_after.is_some_and(|end| end < now);
-        if has_expired || one.error.is_some() {
+        if has_expired || certificate.error.is_some() {
             all.push(CertificateAlert {
                 kind: "automatic".to_owned(),
-                namespace: Some(one.owner.namespace),
-                name: one.name,
+                namespace: Some(certificate.owner.namespace),
+                name: certificate.name,
                 state: if has_expired { "expired" } else { "failing" }.to_owned(),
                 not_after: not_after.map(rfc3339),
-                error: one.error.map(super::brief),
+                error: certificate.error.map(super::truncate_detail),
             });
         }
     }
-    all.retain(|one| caller.sees_namespace(one.namespace.as_deref().unwrap_or_default()));
+    all.retain(|certificate| {
+        caller.can_read_namespace(certificate.namespace.as_deref().unwrap_or_default())
+    });
     all.sort_by(|a, b| (&a.not_after, &a.name).cmp(&(&b.not_after, &b.name)));
     all
 }

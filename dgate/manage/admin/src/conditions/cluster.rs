@@ -1,10 +1,10 @@
-//! The conditions of the cluster, as this node last saw it.
+//! Status checks for the cluster, based on this node's latest view of it.
 
-use super::{Check, Components, counted, problem};
+use super::{Check, Components, format_count, problem};
 use dgate_api::messages::StatusProblem;
 use dgate_core::condition::{Condition, Severity};
 
-pub(super) const CHECKS: &[Check] = &[check_cluster, check_snapshot_space, check_admin_of_nodes];
+pub(super) const CHECKS: &[Check] = &[check_cluster, check_snapshot_space, check_admin_auth];
 
 fn check_cluster(node: &Components) -> Option<Condition> {
     let cluster = node.status.cluster()?;
@@ -13,23 +13,23 @@ fn check_cluster(node: &Components) -> Option<Condition> {
     } else if let Some(cause) = cluster.why_no_changes() {
         Condition::error("cluster_read_only", "the cluster accepts no changes").with_detail(cause)
     } else if let Some(cause) = cluster.warning() {
-        Condition::warning("node_degraded", "this node does not work normally").with_detail(cause)
+        Condition::warning("node_degraded", "this node is degraded").with_detail(cause)
     } else {
         let (reachable, voters) = cluster.voter_counts();
-        let summary = counted(
+        let summary = format_count(
             voters - reachable,
             "voter is unavailable",
             "voters are unavailable",
         )?;
         Condition::warning("voters_unavailable", summary)
-            .with_detail("`dgate cluster status` says why")
+            .with_detail("`dgate cluster status` shows the cause")
     };
     Some(condition.with_subject("cluster"))
 }
 
 fn check_snapshot_space(node: &Components) -> Option<Condition> {
     let causes = node.status.cluster()?.snapshot_space_problems();
-    let count = counted(causes.len(), "node lacks", "nodes lack")?;
+    let count = format_count(causes.len(), "node lacks", "nodes lack")?;
     let summary = format!("{count} the disk space for a snapshot");
     problem(
         Severity::Warning,
@@ -40,7 +40,7 @@ fn check_snapshot_space(node: &Components) -> Option<Condition> {
     )
 }
 
-fn check_admin_of_nodes(node: &Components) -> Option<Condition> {
+fn check_admin_auth(node: &Components) -> Option<Condition> {
     let cause = node.status.cluster()?.admin_warning()?;
     let condition = Condition::warning(StatusProblem::OPEN_ADMIN, "not all nodes have admin.auth");
     Some(condition.with_subject("cluster").with_detail(cause))

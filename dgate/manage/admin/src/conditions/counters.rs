@@ -1,4 +1,4 @@
-//! The conditions of rate limits and quotas.
+//! Status checks for rate limit counters, quota accounts and the Redis server that stores them.
 
 use super::{Check, Components, problem};
 use dgate_core::condition::{Condition, Severity};
@@ -18,7 +18,7 @@ pub(super) const CHECKS: &[Check] = &[
 
 fn check_counters(node: &Components) -> Option<Condition> {
     let cause = node.gateway.control().quota().store()?.failure()?;
-    let summary = "Redis is unavailable, so this gateway counts its limits alone";
+    let summary = "Redis is unavailable, so this gateway enforces its limits locally";
     problem(
         Severity::Warning,
         "counters",

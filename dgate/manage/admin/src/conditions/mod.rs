@@ -1,8 +1,6 @@
 //! Connects the gateway's components to its [registry of conditions](dgate_core::condition).
 //!
-//! A condition that follows from a component's state is a check in one of these files, so it cannot
-//! be left raised by mistake. `monitor` registers the checks, next to the flags that plugins raise.
-//! The status, the log and the `dgate_condition` metric read only the registry.
+//! Conditions that can be derived from a component's state are computed by checks in the submodules, so they clear automatically. `monitor` registers these checks alongside the flags that plugins raise. The status endpoint, the log and the `dgate_condition` metric read only the registry.
 
 pub(crate) mod bypasses;
 #[cfg(feature = "tls")]
@@ -23,10 +21,10 @@ use dgate_core::condition::{Condition, Severity};
 use dgate_gateway::Gateway;
 use std::sync::Arc;
 
-/// Maximum number of items in a list.
-pub(crate) const LISTED: usize = 20;
-/// Maximum number of characters of a cause.
-const CAUSE: usize = 2000;
+/// Maximum number of items in each list of the status response.
+pub(crate) const MAX_LISTED: usize = 20;
+/// Maximum length of a condition's detail.
+const MAX_DETAIL_CHARS: usize = 2000;
 
 /// The parts of this node that checks read.
 #[derive(Clone)]
@@ -50,20 +48,20 @@ fn problem(
     Some(condition)
 }
 
-/// A number with its words, unless it is 0.
-pub(crate) fn counted(count: usize, one: &str, several: &str) -> Option<String> {
-    let words = if count == 1 { one } else { several };
+/// Formats a count with its singular or plural phrase. Returns `None` for 0.
+pub(crate) fn format_count(count: usize, singular: &str, plural: &str) -> Option<String> {
+    let words = if count == 1 { singular } else { plural };
     (count > 0).then(|| format!("{count} {words}"))
 }
 
 pub(crate) fn shortened<T>(all: Vec<T>) -> Shortened<T> {
     let count = all.len();
-    Shortened::new(all.into_iter().take(LISTED), count)
+    Shortened::new(all.into_iter().take(MAX_LISTED), count)
 }
 
-/// The start of a cause. A file with thousands of errors has a long one.
-pub(crate) fn brief(mut cause: String) -> String {
-    if let Some((end, _)) = cause.char_indices().nth(CAUSE) {
+/// Truncates a detail message, which can be very long for a file with thousands of errors.
+pub(crate) fn truncate_detail(mut cause: String) -> String {
+    if let Some((end, _)) = cause.char_indices().nth(MAX_DETAIL_CHARS) {
         cause.truncate(end);
         cause.push('…');
     }

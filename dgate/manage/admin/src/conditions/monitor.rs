@@ -1,6 +1,8 @@
 //! Registers the built-in checks, and reads the registry periodically for the log and the metric.
 
-use super::{Components, brief, bypasses, counters, node, notices, resource_health, traffic};
+use super::{
+    Components, bypasses, counters, node, notices, resource_health, traffic, truncate_detail,
+};
 use crate::auth::Caller;
 use crate::status::Status;
 use dgate_core::condition::{Condition, ConditionWatch, Severity};
@@ -16,9 +18,8 @@ const NOTICE_TARGET: &str = "dgate::condition::notice";
 
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause is this multiple of the time that the checks took, which limits their CPU share on a
-/// large configuration.
-const PAUSE_FACTOR: u32 = 200;
+/// The interval is this multiple of the checks' run time, which limits their CPU use on a large configuration.
+const INTERVAL_FACTOR: u32 = 200;
 
 /// Owns the monitoring task. The built-in checks stay registered until the last clone is dropped.
 pub(crate) type Monitor = Arc<JoinSet<()>>;
@@ -38,15 +39,15 @@ pub(crate) fn start(gateway: &Gateway, status: &Arc<Status>) -> Monitor {
     let mut task = JoinSet::new();
     task.spawn(async move {
         let _watches = watches;
-        let mut pause = MIN_INTERVAL;
+        let mut interval = MIN_INTERVAL;
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(interval).await;
             let started = Instant::now();
             let registry = registry.clone();
             if let Ok(conditions) = spawn_blocking(move || registry.current(None)).await {
                 record_changes(&components.status, conditions);
             }
-            pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
+            interval = (started.elapsed() * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
     });
     let monitor = Arc::new(task);
@@ -87,7 +88,7 @@ fn check_resources(components: &Components, caller: &Caller) -> Vec<Condition> {
     found.extend(dgate_js::module_conditions(|namespace, name| {
         use dgate_model::resource::{Key, Kind};
         let key = Key::new(Kind::Module, namespace, name);
-        caller.sees_namespace(namespace) && state.get(&key).is_some()
+        caller.can_read_namespace(namespace) && state.get(&key).is_some()
     }));
     found.extend(traffic::check_rollouts(components, caller));
     found.extend(bypasses::check(components, caller));
@@ -100,7 +101,7 @@ fn record_changes(status: &Status, conditions: Vec<Condition>) {
     let mut known = status.known_conditions.lock();
     let current: BTreeSet<_> = conditions
         .iter()
-        .map(|one| (one.code, one.severity))
+        .map(|condition| (condition.code, condition.severity))
         .collect();
     for (&(code, severity), is_raised) in known.iter_mut() {
         if !*is_raised || current.contains(&(code, severity)) {
@@ -127,7 +128,7 @@ fn record_changes(status: &Status, conditions: Vec<Condition>) {
         if severity == Severity::Notice {
             tracing::info!(target: NOTICE_TARGET, code, summary, "notice raised");
         } else {
-            let detail = detail.map(brief);
+            let detail = detail.map(truncate_detail);
             tracing::warn!(target: LOG_TARGET, code, health = severity.as_str(), summary, detail, "condition raised");
         }
     }

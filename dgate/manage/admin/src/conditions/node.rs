@@ -1,6 +1,6 @@
-//! The conditions of this node's proxy, configuration, storage, exports and controllers.
+//! Status checks for this node's proxy, configuration, storage, telemetry export and controllers.
 
-use super::{Check, Components, counted, problem};
+use super::{Check, Components, format_count, problem};
 use dgate_core::condition::{Condition, Severity};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -27,7 +27,7 @@ fn check_proxy(Components { status, .. }: &Components) -> Option<Condition> {
             None,
         );
     }
-    if !status.held.load(Relaxed) {
+    if !status.awaiting_config.load(Relaxed) {
         return None;
     }
     let summary = "the proxy waits for a valid configuration";
@@ -116,7 +116,7 @@ fn check_controllers(node: &Components) -> Option<Condition> {
              or restart the gateway if you have removed it on purpose"
         ));
     }
-    let summary = counted(lines.len(), "controller is lost", "controllers are lost")?;
+    let summary = format_count(lines.len(), "controller is lost", "controllers are lost")?;
     problem(
         Severity::Warning,
         "owners",
@@ -130,7 +130,7 @@ fn check_owners(node: &Components) -> Option<Condition> {
     let mut reports = node.status.owner_reports.lock();
     reports.retain(|_, report| report.is_current());
     let count = reports.values().map(|report| report.count).sum();
-    let summary = counted(
+    let summary = format_count(
         count,
         "problem was reported by an owner",
         "problems were reported by owners",

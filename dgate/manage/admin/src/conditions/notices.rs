@@ -1,7 +1,7 @@
 //! Finds the notices of `GET /api/v1/status`. A notice reports a condition that may be intended, so it affects neither
 //! `health` nor the exit code of `dgate status`.
 
-use super::{Check, Components, LISTED, counted};
+use super::{Check, Components, MAX_LISTED, format_count};
 use crate::auth::Caller;
 use dgate_core::condition::Condition;
 
@@ -33,15 +33,15 @@ pub(super) fn check_drift(node: &Components, caller: &Caller) -> Option<Conditio
     let drift = node.gateway.control().drift();
     let visible: Vec<_> = drift
         .iter()
-        .filter(|drift| caller.sees(&drift.key))
+        .filter(|drift| caller.can_read(&drift.key))
         .collect();
-    let count = counted(visible.len(), "resource differs", "resources differ")?;
+    let count = format_count(visible.len(), "resource differs", "resources differ")?;
     let mut detail = String::new();
-    for drift in visible.iter().take(LISTED) {
+    for drift in visible.iter().take(MAX_LISTED) {
         detail += &format!("{} {}\n", drift.key, drift.describe());
     }
-    if visible.len() > LISTED {
-        detail += &format!("and {} more\n", visible.len() - LISTED);
+    if visible.len() > MAX_LISTED {
+        detail += &format!("and {} more\n", visible.len() - MAX_LISTED);
     }
     detail += "a reload keeps these changes: `dgate diff -f FILE` shows them, and `dgate apply -f FILE` reverts them";
     Some(notice(
@@ -69,7 +69,7 @@ fn check_file_changed(node: &Components) -> Option<Condition> {
 fn check_pending_restart(node: &Components) -> Option<Condition> {
     let settings = node.gateway.server_settings();
     let pending = &settings.pending_restart;
-    let count = counted(
+    let count = format_count(
         pending.len(),
         "changed setting needs",
         "changed settings need",

@@ -1,6 +1,6 @@
-//! The parts of the status whose cost grows with the configuration: endpoints, circuits and certificates.
+//! Computes and caches the health of endpoints, circuit breakers and certificates. These are the parts of the status response that get more expensive as the configuration grows.
 
-use super::{Components, brief, resources, shortened};
+use super::{Components, resources, shortened, truncate_detail};
 use crate::auth::Caller;
 use crate::status::ResourceHealth;
 use dgate_api::messages::{EndpointDown, OpenCircuit, ResourceCounts};
@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// With more resources, the result is reused for [`MAX_AGE`], so that the number of open dashboards does not matter.
-const FEW_RESOURCES: usize = 500;
+/// Above this number of resources, the result is cached for [`MAX_AGE`], so that the cost does not grow with the number of open dashboards.
+const CACHE_THRESHOLD: usize = 500;
 const MAX_AGE: Duration = Duration::from_secs(5);
 
 pub(crate) fn current(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHealth> {
-    if !caller.sees_all_namespaces() {
+    if !caller.can_read_all_namespaces() {
         return compute(node, state, caller);
     }
     let mut last = node.status.resource_health.lock();
@@ -28,7 +28,7 @@ pub(crate) fn current(node: &Components, state: &State, caller: &Caller) -> Arc<
         return last.clone();
     }
     let resource_health = compute(node, state, caller);
-    let is_large = state.all().nth(FEW_RESOURCES).is_some();
+    let is_large = state.all().nth(CACHE_THRESHOLD).is_some();
     *last = is_large.then(|| resource_health.clone());
     resource_health
 }
@@ -38,20 +38,20 @@ fn compute(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHea
     let count = |kind| {
         state
             .of_kind(kind)
-            .filter(|(key, _)| caller.sees(key))
+            .filter(|(key, _)| caller.can_read(key))
             .count()
     };
     let states = watched();
     let mut endpoints = endpoints_down(&states);
     let mut circuits = open_circuits(&states);
-    endpoints.retain(|one| caller.sees_namespace(&one.namespace));
-    circuits.retain(|one| caller.sees_namespace(&one.namespace));
+    endpoints.retain(|entry| caller.can_read_namespace(&entry.namespace));
+    circuits.retain(|entry| caller.can_read_namespace(&entry.namespace));
     #[cfg(feature = "tls")]
     let certificates = super::certificates::alerts(node, caller);
     #[cfg(not(feature = "tls"))]
     let certificates = Vec::new();
     let mut unreached_streams = node.gateway.control().stream_port_warnings();
-    unreached_streams.retain(|warning| caller.sees(&warning.key));
+    unreached_streams.retain(|warning| caller.can_read(&warning.key));
     let found = [
         // Without authentication, every caller sees all routes.
         resources::check_admin_routes(&node.gateway.control().admin_route_warnings()),
@@ -77,27 +77,30 @@ fn compute(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHea
     })
 }
 
-/// The domains that redirect to HTTPS although nothing serves it.
+/// Returns the domains that redirect to HTTPS although there is no HTTPS listener.
 fn unserved_redirects(node: &Components, state: &State, caller: &Caller) -> Vec<Key> {
     if !node.gateway.control().snapshot().load().lacks_https() {
         return Vec::new();
     }
     let redirects = |spec: &Spec| matches!(spec, Spec::Domain(domain) if domain.redirect_https);
     let domains = state.of_kind(Kind::Domain);
-    let unserved = domains.filter(|(key, stored)| caller.sees(key) && redirects(&stored.spec));
+    let unserved = domains.filter(|(key, stored)| caller.can_read(key) && redirects(&stored.spec));
     unserved.map(|(key, _)| key.clone()).collect()
 }
 
-/// In alphabetical order. An endpoint with several states has that of its health checks.
+/// Lists the endpoints that are down, alphabetically. A health check result takes precedence over `unreachable`.
 pub(crate) fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
     let mut down = BTreeMap::new();
     for failure in unreachable_endpoints() {
         down.insert(failure.names, ("unreachable", Some(failure.reason)));
     }
-    for (names, seen) in states {
-        if let Some(state) = seen.health.filter(|state| *state != "healthy") {
+    for (names, observed) in states {
+        if let Some(state) = observed.health.filter(|state| *state != "healthy") {
             let last_failure = down.remove(names).and_then(|(_, reason)| reason);
-            down.insert(names.clone(), (state, seen.reason.clone().or(last_failure)));
+            down.insert(
+                names.clone(),
+                (state, observed.reason.clone().or(last_failure)),
+            );
         }
     }
     let mut unresolved: BTreeMap<_, _> = unresolved_hosts()
@@ -122,22 +125,22 @@ pub(crate) fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
             service,
             url,
             state: state.to_owned(),
-            reason: reason.map(brief),
+            reason: reason.map(truncate_detail),
         }
     });
     items.collect()
 }
 
-/// The names of an endpoint's host. An endpoint's label is its URL, followed by any resolved address.
+/// Replaces the endpoint label in a metric key with its hostname. The label is the URL, followed by any resolved IP address.
 fn host_names([namespace, service, label]: &Names) -> Option<Names> {
     let target = Target::service_endpoint(label.split(' ').next()?).ok()?;
     Some([namespace.clone(), service.clone(), target.host().into()])
 }
 
-/// The open ones come before the half-open ones.
+/// Lists the open circuits, followed by the half-open circuits.
 pub(crate) fn open_circuits(states: &[(Names, Seen)]) -> Vec<OpenCircuit> {
-    let open = states.iter().filter_map(|(names, seen)| {
-        let state = seen.breaker.filter(|state| *state != "closed")?;
+    let open = states.iter().filter_map(|(names, observed)| {
+        let state = observed.breaker.filter(|state| *state != "closed")?;
         let [namespace, service, url] = names.each_ref().map(ToString::to_string);
         Some(OpenCircuit {
             namespace,

@@ -1,14 +1,14 @@
-//! Describes the conditions of the resources that `resource_health` has examined.
+//! Converts the findings of `resource_health` into status conditions.
 
-use super::{counted, problem};
+use super::{format_count, problem};
 use dgate_api::messages::{CertificateAlert, EndpointDown, OpenCircuit};
 use dgate_core::condition::{Condition, Severity};
 use dgate_model::problem::Warning;
 use dgate_model::resource::Key;
 
-/// Only a warning, because another program may serve HTTPS.
+/// Reports HTTPS redirects without an HTTPS listener. This is only a warning, because another server may handle HTTPS.
 pub(super) fn check_redirects(domains: &[Key]) -> Option<Condition> {
-    let count = counted(domains.len(), "domain redirects", "domains redirect")?;
+    let count = format_count(domains.len(), "domain redirects", "domains redirect")?;
     let summary = format!("{count} to HTTPS, but the gateway has no HTTPS listener");
     let detail = format!(
         "start the gateway with `proxy.tls` or `dgate serve --domain NAME[:PORT] --upstream URL`, or change or delete {}",
@@ -23,9 +23,9 @@ pub(super) fn check_redirects(domains: &[Key]) -> Option<Condition> {
     )
 }
 
-/// Only a warning, because another node may have the listener.
+/// Reports streams without a listener. This is only a warning, because another node may listen on the port.
 pub(super) fn check_stream_ports(warnings: &[Warning]) -> Option<Condition> {
-    let count = counted(warnings.len(), "stream lacks", "streams lack")?;
+    let count = format_count(warnings.len(), "stream lacks", "streams lack")?;
     let summary = format!("{count} a listener on this node");
     let Warning { key, detail } = warnings.first()?;
     problem(
@@ -38,7 +38,7 @@ pub(super) fn check_stream_ports(warnings: &[Warning]) -> Option<Condition> {
 }
 
 pub(super) fn check_admin_routes(warnings: &[Warning]) -> Option<Condition> {
-    let count = counted(warnings.len(), "route leads", "routes lead")?;
+    let count = format_count(warnings.len(), "route leads", "routes lead")?;
     let summary = format!("{count} to the Admin API, which has no authentication");
     let Warning { key, detail } = warnings.first()?;
     problem(
@@ -51,7 +51,7 @@ pub(super) fn check_admin_routes(warnings: &[Warning]) -> Option<Condition> {
 }
 
 pub(super) fn check_endpoints(down: &[EndpointDown]) -> Option<Condition> {
-    let summary = counted(down.len(), "endpoint is down", "endpoints are down")?;
+    let summary = format_count(down.len(), "endpoint is down", "endpoints are down")?;
     problem(
         Severity::Warning,
         "endpoints",
@@ -64,7 +64,7 @@ pub(super) fn check_endpoints(down: &[EndpointDown]) -> Option<Condition> {
 /// Ignores half-open circuits, which accept requests and stay half-open while idle.
 pub(super) fn check_circuits(circuits: &[OpenCircuit]) -> Option<Condition> {
     let open = circuits.iter().filter(|circuit| circuit.state == "open");
-    let summary = counted(open.count(), "circuit is open", "circuits are open")?;
+    let summary = format_count(open.count(), "circuit is open", "circuits are open")?;
     problem(
         Severity::Warning,
         "circuits",
@@ -84,14 +84,15 @@ pub(super) fn check_certificates(alerts: &[CertificateAlert]) -> Option<Conditio
             "expire within 30 days",
         ),
     ];
-    let parts = states.into_iter().filter_map(|(state, one, several)| {
+    let parts = states.into_iter().filter_map(|(state, singular, plural)| {
         let count = alerts.iter().filter(|alert| alert.state == state).count();
-        let one = format!("certificate {one}");
-        let several = format!("certificates {several}");
-        counted(count, &one, &several)
+        let singular = format!("certificate {singular}");
+        let plural = format!("certificates {plural}");
+        format_count(count, &singular, &plural)
     });
     let summary = parts.reduce(|all, part| all + ", " + &part)?;
-    let is_unusable = |one: &CertificateAlert| one.state == "expired" || one.not_after.is_none();
+    let is_unusable =
+        |alert: &CertificateAlert| alert.state == "expired" || alert.not_after.is_none();
     let severity = if alerts.iter().any(is_unusable) {
         Severity::Error
     } else {

@@ -1,6 +1,6 @@
-//! The conditions of recent traffic: failing routes, hanging requests and paused rollouts.
+//! Status checks for recent traffic: failing routes, hanging requests and paused rollouts.
 
-use super::{Components, counted, problem};
+use super::{Components, format_count, problem};
 use crate::auth::Caller;
 use dgate_core::condition::{Condition, Severity};
 use dgate_core::internal::metrics::{EndpointLoad, busy_endpoints};
@@ -11,22 +11,22 @@ use std::time::Duration;
 /// The shortest time without any response after which an endpoint's requests count as hanging.
 const MIN_SILENCE: Duration = Duration::from_secs(10);
 /// Fewer hanging requests are only a notice, because they may be uploads or long polls.
-const MANY_REQUESTS: u64 = 5;
+const MIN_REQUESTS_FOR_WARNING: u64 = 5;
 
-/// Each route is judged alone, because a busy route would hide a broken one in the total.
+/// Reports routes with a high error rate. Routes are evaluated separately, because a busy route would mask a failing route in the total.
 pub(super) fn check_errors(node: &Components, caller: &Caller) -> Option<Condition> {
     let report = node.status.history().ok()?.report(caller);
     let broken = &report.broken;
     let worst = broken.items.first()?;
     let route = format!("{}/{}", worst.namespace, worst.route);
-    let figures = &worst.figures;
-    let summary = match counted(broken.omitted, "other", "others") {
+    let stats = &worst.figures;
+    let summary = match format_count(broken.omitted, "other", "others") {
         None => format!("route {route} has errors"),
         Some(others) => format!("route {route} and {others} have errors"),
     };
     let detail = format!(
         "{} of {} requests to {route} have failed in the last 5 minutes",
-        figures.errors, figures.requests
+        stats.errors, stats.requests
     );
     problem(
         Severity::Error,
@@ -37,7 +37,7 @@ pub(super) fn check_errors(node: &Components, caller: &Caller) -> Option<Conditi
     )
 }
 
-/// Requests are counted when they end, so hanging requests appear in no error rate.
+/// Reports unresponsive endpoints. Error rates miss them, because requests are counted only on completion.
 pub(super) fn check_hanging(node: &Components, caller: &Caller) -> Option<Condition> {
     let state = node.gateway.control().state();
     let mut total = 0;
@@ -45,17 +45,17 @@ pub(super) fn check_hanging(node: &Components, caller: &Caller) -> Option<Condit
     let mut lines = Vec::new();
     for load in busy_endpoints() {
         let [namespace, service, endpoint] = &load.names;
-        if load.silent_for < MIN_SILENCE || !caller.sees_namespace(namespace) {
+        if load.silent_for < MIN_SILENCE || !caller.can_read_namespace(namespace) {
             continue;
         }
-        if load.waiting >= MANY_REQUESTS && !is_expected(&load, &state) {
+        if load.waiting >= MIN_REQUESTS_FOR_WARNING && !is_expected_delay(&load, &state) {
             severity = Severity::Warning;
         }
         total += load.waiting as usize;
         let seconds = load.silent_for.as_secs();
         lines.push(format!("{endpoint} of service {namespace}/{service} has sent no response for at least {seconds}s"));
     }
-    let count = counted(total, "request is", "requests are")?;
+    let count = format_count(total, "request is", "requests are")?;
     let summary = format!("{count} waiting for an upstream that does not respond");
     problem(
         severity,
@@ -67,7 +67,7 @@ pub(super) fn check_hanging(node: &Components, caller: &Caller) -> Option<Condit
 }
 
 /// A long request timeout shows that a service is expected to be slow.
-fn is_expected(load: &EndpointLoad, state: &State) -> bool {
+fn is_expected_delay(load: &EndpointLoad, state: &State) -> bool {
     let key = Key::new(Kind::Service, &*load.names[0], &*load.names[1]);
     let Some(Spec::Service(service)) = state.get(&key).map(|stored| &stored.spec) else {
         return false;
@@ -86,13 +86,13 @@ pub(super) fn check_rollouts(node: &Components, caller: &Caller) -> Option<Condi
     let mut reasons = Vec::new();
     for rollout in state.rollouts().values() {
         if matches!(rollout.status, Status::Paused)
-            && caller.sees_namespace(&rollout.settings.namespace)
+            && caller.can_read_namespace(&rollout.settings.namespace)
             && let Some(reason) = &rollout.reason
         {
             reasons.push(format!("rollout {}: {reason}", rollout.id));
         }
     }
-    let summary = counted(reasons.len(), "rollout was paused", "rollouts were paused")?;
+    let summary = format_count(reasons.len(), "rollout was paused", "rollouts were paused")?;
     problem(
         Severity::Warning,
         "rollouts",

@@ -1,13 +1,12 @@
-//! `GET /api/v1/access`: who can use each route and stream. The search, the references and the status show parts of the
-//! same table.
+//! `GET /api/v1/access`: the access audit, which lists who can reach each route and stream. The search, references and status endpoints reuse parts of the result.
 //!
-//! The first question to a snapshot searches it for side doors, so all functions here run on a blocking thread.
+//! The first query on a snapshot scans it for authentication bypasses, so the work must run on a blocking thread.
 
-use super::lists::{is_among, namespaces};
+use super::lists::{is_in_namespaces, namespaces};
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call, raw_page};
-use crate::conditions::bypasses::INCOMPLETE;
+use crate::conditions::bypasses::INCOMPLETE_AUDIT_WARNING;
 use crate::problem::ApiError;
 use dgate_api::WARNING_HEADER;
 use dgate_api::messages::{AccessItem, AccessQuery, page_size};
@@ -21,7 +20,7 @@ use serde_json::json;
 pub(super) async fn list(call: Call<AccessQuery>) -> ApiResult {
     let snapshot = call.control().snapshot().load_full();
     let query = call.query;
-    let after = query.cursor.as_deref().map(key_in_cursor).transpose()?;
+    let after = query.cursor.as_deref().map(parse_cursor).transpose()?;
     let limit = page_size(query.limit);
     let namespaces = namespaces(query.namespace);
     let caller = caller();
@@ -29,7 +28,7 @@ pub(super) async fn list(call: Call<AccessQuery>) -> ApiResult {
         let keys = snapshot.access_keys();
         let remaining = keys
             .iter()
-            .filter(|key| is_among(key, namespaces.as_ref()))
+            .filter(|key| is_in_namespaces(key, namespaces.as_ref()))
             .filter(|key| after.as_ref().is_none_or(|after| *key > after));
         let mut items = Vec::new();
         let mut bytes = 0;
@@ -50,7 +49,7 @@ pub(super) async fn list(call: Call<AccessQuery>) -> ApiResult {
         }
         let mut response = raw_page(&items, next, snapshot.revision());
         if after.is_none() && !snapshot.side_doors().is_complete {
-            let warning = HeaderValue::from_static(INCOMPLETE);
+            let warning = HeaderValue::from_static(INCOMPLETE_AUDIT_WARNING);
             response.headers_mut().insert(WARNING_HEADER, warning);
         }
         Ok(response)
@@ -58,13 +57,13 @@ pub(super) async fn list(call: Call<AccessQuery>) -> ApiResult {
     run_blocking(page).await
 }
 
-/// A route and a stream can have the same name, so the cursor has the kind.
+/// Builds a cursor that includes the kind, because a route and a stream can share a name.
 fn cursor_after(key: &Key) -> String {
     format!("{}/{}", key.kind.singular(), key.path())
 }
 
-fn key_in_cursor(cursor: &str) -> ApiResult<Key> {
-    // The name of a program's route contains slashes.
+fn parse_cursor(cursor: &str) -> ApiResult<Key> {
+    // Routes defined in Rust code have slashes in their names.
     let parts: Vec<_> = cursor.splitn(3, '/').collect();
     match parts[..] {
         ["route", namespace, name] => Ok(Key::new(Kind::Route, namespace, name)),
@@ -75,14 +74,14 @@ fn key_in_cursor(cursor: &str) -> ApiResult<Key> {
     }
 }
 
-/// The access of a route or a stream, without what the caller may not see. Other kinds have none.
+/// Returns the audit result for a route or stream, redacted for the caller. Returns `None` for other kinds.
 pub(super) fn visible_item(snapshot: &Snapshot, caller: &Caller, key: &Key) -> Option<AccessItem> {
     if !matches!(key.kind, Kind::Route | Kind::Stream) {
         return None;
     }
-    let mut item = snapshot.access_of(key, &|namespace| caller.sees_namespace(namespace))?;
+    let mut item = snapshot.access_of(key, &|namespace| caller.can_read_namespace(namespace))?;
     for check in &mut item.checks {
-        if check.origin == "global" && !caller.sees_all_namespaces() {
+        if check.origin == "global" && !caller.can_read_all_namespaces() {
             check.allow.clear();
             check.deny.clear();
         }
@@ -93,10 +92,10 @@ pub(super) fn visible_item(snapshot: &Snapshot, caller: &Caller, key: &Key) -> O
     Some(item)
 }
 
-/// Whether a side door leads around this protected route.
-pub(super) fn leads_around(door: &Opening, route: &Key) -> bool {
-    match door.other_namespace() {
-        Some(_) => door.around == route.path(),
-        None => door.warning.key.namespace == route.namespace && door.around == route.name,
+/// Whether the finding bypasses this route's authentication.
+pub(super) fn bypasses_route(bypass: &Opening, route: &Key) -> bool {
+    match bypass.other_namespace() {
+        Some(_) => bypass.around == route.path(),
+        None => bypass.warning.key.namespace == route.namespace && bypass.around == route.name,
     }
 }

@@ -1,4 +1,4 @@
-//! Applies a bundle as one change, or shows what it or a reload would change.
+//! `POST /api/v1/apply`: applies a bundle of resources atomically, or previews the changes from a bundle or a reload.
 
 use super::deletions;
 use super::restore::{self, Restore};
@@ -14,15 +14,14 @@ use dgate_model::config::Format;
 use dgate_model::resource::{Bundle, Identity, Key, read_bundle, read_json_bundle};
 use std::sync::Arc;
 
-/// Maximum length of the name of an owner.
-const MAX_OWNER: usize = 128;
+const MAX_OWNER_LENGTH: usize = 128;
 
 pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
-    check(&call.query).map_err(ApiError::malformed)?;
+    validate_query(&call.query).map_err(ApiError::malformed)?;
     if call.query.reload {
         return super::settings::preview_reload(call).await;
     }
-    // Commands of earlier releases mark a backup only with the second parameter.
+    // Older CLI releases mark a backup only with `bypass_document_validation`.
     let is_backup = call.query.restore || call.query.bypass_document_validation;
     let ledger = call.control().ledger().clone();
     let shared = call.shared.clone();
@@ -35,15 +34,15 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     drop(call);
     let mut restore = Restore::default();
     if is_backup {
-        // `prune` deletes them already.
+        // `prune` already deletes the replaced resources.
         if !query.prune {
-            deleted = restore::replaced_site(&ledger.committed(), &bundle);
+            deleted = restore::conflicting_site_resources(&ledger.committed(), &bundle);
         }
         let is_admin = caller().require_admin("a restore").is_ok();
         (restore, bundle) =
             run_blocking(move || Restore::prepare(&ledger, bundle, identity, is_admin)).await?;
     } else if query.prune {
-        deleted = restore::give_way_to_pruning_site(&ledger.committed(), &mut bundle);
+        deleted = restore::prepare_site_for_prune(&ledger.committed(), &mut bundle);
     }
     let options = Options {
         dry_run: query.dry_run,
@@ -70,18 +69,18 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
         .extend(deleted.into_iter().map(ledger::Op::Delete));
     let mut applied = commit(&shared, change, options).await;
     if query.part != Some(Part::Changes) {
-        applied = applied.map_err(ApiError::without_errors_of_owners);
+        applied = applied.map_err(ApiError::without_ownership_errors);
     }
     respond(applied?, restore.warnings).await
 }
 
-/// The identity of the backup that a request restores.
+/// Reads the keys and ownership metadata from the backup, if the request is a restore.
 fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
     if !call.query.restore {
         return Ok(None);
     }
     let mut identity = restore::read_identity(&call.bytes)?;
-    // A cluster cannot use `--domain`, and its nodes must plan the restore alike whatever their release.
+    // Clusters do not support `--domain`, and all nodes must plan the restore identically, regardless of their release.
     if call.control().ledger().log().is_some() {
         identity.site_hosts.clear();
     }
@@ -96,7 +95,7 @@ fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
 
 /// Reads the bundle and the keys that it deletes.
 fn read(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
-    // A tree of all documents would be as large as the bundle. Other formats and invalid syntax take the usual way.
+    // Avoid building a syntax tree for all documents, which would be as large as the bundle. Other formats and invalid syntax fall back to the general parser.
     if call.format() == Format::Json
         && call.query.part != Some(Part::Changes)
         && !call.alias.as_ref().is_some_and(SiteAlias::applies_to_body)
@@ -112,24 +111,27 @@ fn read(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
     Ok((bundle, deleted))
 }
 
-/// The response to a large dry run takes time.
+/// Serializes the result on a blocking thread, because that is slow for a large dry run.
 async fn respond(applied: Applied, warnings: Vec<ChangeWarning>) -> ApiResult {
-    let warnings = warnings.iter().map(|one| serde_json::json!(one)).collect();
+    let warnings = warnings
+        .iter()
+        .map(|warning| serde_json::json!(warning))
+        .collect();
     let text = run_blocking(move || Ok::<_, ApiError>(applied.to_text_with(warnings))).await?;
     Ok(raw_json(text))
 }
 
-/// Checks the parameters against each other.
-fn check(query: &ApplyQuery) -> Result<(), String> {
+/// Rejects incompatible combinations of query parameters.
+fn validate_query(query: &ApplyQuery) -> Result<(), String> {
     let has_owner = query.owner.is_some();
-    let wrong = if query.reload && !query.dry_run {
+    let error = if query.reload && !query.dry_run {
         "reload only shows the changes of a reload: add dry_run=true"
     } else if query.reload && (has_owner || query.unchanged_since.is_some()) {
         "reload cannot be combined with owner or unchanged_since: remove them"
     } else if query.restore && (has_owner || query.reload) {
         "restore cannot be combined with owner or reload: remove them"
     } else if has_owner && query.prune {
-        "owner cannot be combined with prune: remove prune, because owner deletes what has left its files"
+        "owner cannot be combined with prune: remove prune, because owner already deletes resources that are missing from the bundle"
     } else if query.bypass_document_validation && query.part == Some(Part::Changes) {
         "part=changes cannot be combined with bypass_document_validation, which is for backups: remove that"
     } else if !has_owner && (query.take || query.part.is_some()) {
@@ -137,14 +139,14 @@ fn check(query: &ApplyQuery) -> Result<(), String> {
     } else {
         return query.owner.as_deref().map_or(Ok(()), check_owner);
     };
-    Err(wrong.to_owned())
+    Err(error.to_owned())
 }
 
 pub(super) fn check_owner(name: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
-    if name.is_empty() || name.len() > MAX_OWNER || !name.chars().all(is_allowed) {
+    if name.is_empty() || name.len() > MAX_OWNER_LENGTH || !name.chars().all(is_allowed) {
         return Err(format!(
-            "invalid owner: use 1 to {MAX_OWNER} letters, digits and `._-/:@`, such as `shop-orders`"
+            "invalid owner: use 1 to {MAX_OWNER_LENGTH} letters, digits and `._-/:@`, such as `shop-orders`"
         ));
     }
     match name {

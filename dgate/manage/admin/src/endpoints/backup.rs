@@ -1,7 +1,7 @@
-//! Sends a [backup](crate::backup) to an admin.
+//! `POST /api/v1/backup`: returns an encrypted [backup](crate::backup). Requires the `admin` role.
 
 use super::export::streamed;
-use crate::backup::{Backup, TURN};
+use crate::backup::{BACKUP_PERMIT, Backup};
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
 use crate::problem::ApiError;
@@ -13,23 +13,22 @@ use dgate_ledger::BackupError;
 use http::header;
 use zeroize::Zeroizing;
 
-/// This is a write, although it changes nothing. It is therefore rejected with `watch_only`, is in the audit log, and is
-/// not cached.
+/// Creates a backup. Although it changes nothing, it is treated as a write, so it is audited, rejected under `watch_only` and never cached.
 pub(super) async fn backup(call: Call<BackupQuery, messages::Backup>) -> ApiResult {
     let passphrase = Zeroizing::new(call.body()?.passphrase);
-    let Ok(turn) = TURN.try_acquire() else {
+    let Ok(permit) = BACKUP_PERMIT.try_acquire() else {
         let busy = ApiError::unavailable("backup_in_progress", "another backup is in progress");
         return Ok(([(header::RETRY_AFTER, "5")], busy).into_response());
     };
     let gateway = call.shared.gateway.clone();
     let may_stream = call.query.stream;
-    // The work continues if the client disconnects, so it keeps the permit.
+    // The blocking task owns the permit, because it continues even if the client disconnects.
     let mut backup =
-        run_blocking(move || Backup::begin(&gateway, &passphrase, may_stream, turn)).await?;
+        run_blocking(move || Backup::begin(&gateway, &passphrase, may_stream, permit)).await?;
     let (media, body) = if backup.is_streamed {
-        ("application/octet-stream", streamed(backup.pieces))
+        ("application/octet-stream", streamed(backup.chunks))
     } else {
-        let text = backup.pieces.next().transpose()?.unwrap_or_default();
+        let text = backup.chunks.next().transpose()?.unwrap_or_default();
         ("text/plain; charset=utf-8", Body::from(text))
     };
     let head = [

@@ -1,4 +1,4 @@
-//! Restores one consumer's allowance in all budgets and quotas that apply to its namespace.
+//! The `reset-budgets` endpoint: resets a consumer's balance in every budget and quota that applies to its namespace.
 
 use super::usage::current_sources;
 use crate::call::{ApiResult, Call, json_response};
@@ -29,7 +29,7 @@ pub(super) async fn reset(call: Call<ResetQuery>) -> ApiResult {
     let source = match call.query.source {
         Some(source) => IdentitySource::from(source.as_str()),
         None if declared.is_some() => IdentitySource::Declared,
-        None => only_source(&control, &views, &namespace, &name).await?,
+        None => infer_source(&control, &views, &namespace, &name).await?,
     };
     let declared = declared.filter(|consumer| consumer.source == source);
     let is_declared = declared.is_some();
@@ -42,7 +42,7 @@ pub(super) async fn reset(call: Call<ResetQuery>) -> ApiResult {
     let account = BudgetAccount::Consumer(namespace.as_str().into(), consumer);
     let mut budgets = BTreeSet::new();
     for view in views {
-        // Only its spending distinguishes an external identity from a misspelled name.
+        // An undeclared name with no recorded usage is probably misspelled, so it is not reset.
         let has_account = is_declared || view.clone().balance(account.clone()).await.spent > 0.0;
         if has_account && view.clone().reset(account.clone()).await {
             budgets.insert(view.terms().place);
@@ -57,8 +57,8 @@ pub(super) async fn reset(call: Call<ResetQuery>) -> ApiResult {
     Ok(json_response(&BudgetsReset { budgets }))
 }
 
-/// The source of an identity that the configuration does not declare.
-async fn only_source(
+/// Infers an undeclared consumer's identity source from recorded usage. Fails if several sources use the name.
+async fn infer_source(
     control: &Arc<Control>,
     views: &[Arc<dyn BudgetView>],
     namespace: &str,

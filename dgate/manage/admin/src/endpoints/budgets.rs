@@ -1,6 +1,6 @@
-//! `GET /api/v1/budgets`: how many tokens or how much money each client has left under the plugin `rate-limit`.
+//! `GET /api/v1/budgets`: lists each client's remaining balance in the `rate-limit` plugin's budgets.
 //!
-//! A page is chosen by names, and only its accounts are read. It then loses those that are not worth a row, so it can be short.
+//! Accounts are paginated by name, and balances are fetched only for the selected page. Most unused accounts are then omitted, so a page can contain fewer items than the limit.
 
 use super::lists::namespaces;
 use crate::blocking::run_blocking;
@@ -23,7 +23,7 @@ pub(super) async fn list(call: Call<BudgetQuery>) -> ApiResult {
     let revision = snapshot.revision();
     let query = call.query;
     let after = match &query.cursor {
-        Some(cursor) => position_in(cursor).ok_or_else(|| {
+        Some(cursor) => parse_cursor(cursor).ok_or_else(|| {
             ApiError::malformed("invalid cursor: use `next` of the previous page")
         })?,
         None => Position::default(),
@@ -39,9 +39,9 @@ pub(super) async fn list(call: Call<BudgetQuery>) -> ApiResult {
     let mut next = None;
     if rows.len() > limit {
         rows.truncate(limit);
-        next = rows.last().map(UnreadAccount::cursor);
+        next = rows.last().map(AccountEntry::cursor);
     }
-    let items = join_all(rows.into_iter().map(UnreadAccount::read)).await;
+    let items = join_all(rows.into_iter().map(AccountEntry::read)).await;
     let items: Vec<_> = items
         .iter()
         .flatten()
@@ -50,10 +50,10 @@ pub(super) async fn list(call: Call<BudgetQuery>) -> ApiResult {
     Ok(raw_page(&items, next, revision))
 }
 
-/// The sort keys of a budget and of an account in it.
+/// A pagination position: the budget's sort key and the account's sort key.
 type Position = [String; 2];
 
-fn position_in(cursor: &str) -> Option<Position> {
+fn parse_cursor(cursor: &str) -> Option<Position> {
     let json = BASE64URL_NOPAD.decode(cursor.as_bytes()).ok()?;
     serde_json::from_slice(&json).ok()
 }
@@ -85,17 +85,17 @@ impl ListedBudget {
     }
 }
 
-/// An account that has not been read yet.
-struct UnreadAccount {
+/// An account to list, before its balance is fetched.
+struct AccountEntry {
     budget: Arc<ListedBudget>,
     holder: BudgetHolder,
     account: BudgetAccount,
-    /// Whether it is listed while it is full.
+    /// Whether to list the account even if nothing has been spent.
     is_always_listed: bool,
 }
 
-impl UnreadAccount {
-    /// The account of a consumer or a route, or one without a name.
+impl AccountEntry {
+    /// Creates an entry, taking the holder's name from the account if it belongs to a consumer or route.
     fn new(budget: &Arc<ListedBudget>, account: BudgetAccount, is_always_listed: bool) -> Self {
         let named = match &account {
             BudgetAccount::Consumer(namespace, consumer) => {
@@ -131,7 +131,7 @@ impl UnreadAccount {
         format!("{namespace} {} {name}\0{source}", self.holder.by)
     }
 
-    /// Calendar quotas keep all sources apart, and windows only modules.
+    /// The identity source, if it is part of the account's key. Calendar quotas distinguish all sources, but window-based budgets distinguish only modules.
     fn source(&self) -> Option<String> {
         let source = self.holder.source.as_ref()?;
         let is_separate =
@@ -175,10 +175,10 @@ impl UnreadAccount {
     }
 }
 
-/// What the caller has asked for and may see.
+/// Selects the accounts that match the query and that the caller may read.
 struct AccountFilter {
     snapshot: Arc<Snapshot>,
-    /// `None` for all.
+    /// `None` selects all namespaces.
     namespaces: Option<BTreeSet<String>>,
     consumer: Option<String>,
 }
@@ -188,7 +188,7 @@ impl AccountFilter {
         &self,
         [last_budget, last_account]: &Position,
         limit: usize,
-    ) -> Vec<UnreadAccount> {
+    ) -> Vec<AccountEntry> {
         let mut rows = Vec::new();
         for (key, budget) in self.budgets().split_off(last_budget) {
             let accounts = self.accounts(&budget).into_iter();
@@ -202,11 +202,11 @@ impl AccountFilter {
         rows
     }
 
-    /// By their sort keys, so a zone is there once.
+    /// Returns the matching budgets by sort key, which deduplicates shared zones.
     fn budgets(&self) -> BTreeMap<String, Arc<ListedBudget>> {
         let mut budgets = BTreeMap::new();
         for (namespace, view) in self.snapshot.budgets() {
-            if namespace.is_none() || self.has_namespace(namespace) {
+            if namespace.is_none() || self.matches_namespace(namespace) {
                 let budget = ListedBudget {
                     namespace: namespace.map(Arc::from),
                     terms: view.terms(),
@@ -218,31 +218,31 @@ impl AccountFilter {
         budgets
     }
 
-    /// By their sort keys.
-    fn accounts(&self, budget: &Arc<ListedBudget>) -> BTreeMap<String, UnreadAccount> {
-        // A later row replaces an earlier one of the same holder, because it knows the limit better.
-        let mut rows = self.asked_consumer(budget);
+    /// Returns a budget's matching accounts by sort key.
+    fn accounts(&self, budget: &Arc<ListedBudget>) -> BTreeMap<String, AccountEntry> {
+        // Later rows overwrite earlier rows for the same holder, because their limits are more accurate.
+        let mut rows = self.requested_consumer(budget);
         for (holder, key) in budget.view.recent_holders() {
-            rows.push(UnreadAccount {
+            rows.push(AccountEntry {
                 holder,
-                ..UnreadAccount::new(budget, BudgetAccount::Recent(key), false)
+                ..AccountEntry::new(budget, BudgetAccount::Recent(key), false)
             });
         }
         match budget.terms.by {
             "consumer" => rows.extend(self.declared_consumers(budget)),
             "route" => rows.extend(self.routes(budget)),
-            "global" => rows.push(UnreadAccount::new(budget, BudgetAccount::Global, true)),
+            "global" => rows.push(AccountEntry::new(budget, BudgetAccount::Global, true)),
             _ => {}
         }
         if !rows.iter().any(|row| row.is_always_listed) {
-            rows.push(UnreadAccount::new(budget, BudgetAccount::Unused, true));
+            rows.push(AccountEntry::new(budget, BudgetAccount::Unused, true));
         }
-        rows.retain(|row| self.has_row(row));
+        rows.retain(|row| self.matches_row(row));
         rows.into_iter().map(|row| (row.sort_key(), row)).collect()
     }
 
-    /// A user of an identity provider is in no list, and may have spent on other nodes only.
-    fn asked_consumer(&self, budget: &Arc<ListedBudget>) -> Vec<UnreadAccount> {
+    /// Returns the possible accounts of the consumer named in the query. Users of an external identity provider are not declared, and may have sent requests only to other nodes.
+    fn requested_consumer(&self, budget: &Arc<ListedBudget>) -> Vec<AccountEntry> {
         let (Some(name), "consumer") = (&self.consumer, budget.terms.by) else {
             return Vec::new();
         };
@@ -252,11 +252,11 @@ impl AccountFilter {
         self.snapshot
             .keys_of(Kind::Namespace, budget.namespace.as_deref())
             .map(|key| BudgetAccount::Consumer(key.name.as_str().into(), consumer.clone()))
-            .map(|account| UnreadAccount::new(budget, account, false))
+            .map(|account| AccountEntry::new(budget, account, false))
             .collect()
     }
 
-    fn declared_consumers(&self, budget: &Arc<ListedBudget>) -> Vec<UnreadAccount> {
+    fn declared_consumers(&self, budget: &Arc<ListedBudget>) -> Vec<AccountEntry> {
         self.snapshot
             .keys_of(Kind::Consumer, budget.namespace.as_deref())
             .filter(|key| self.consumer.as_ref().is_none_or(|name| *name == key.name))
@@ -267,13 +267,13 @@ impl AccountFilter {
                     .by_name(&key.name)?;
                 let account =
                     BudgetAccount::Consumer(key.namespace.as_str().into(), consumer.clone());
-                Some(UnreadAccount::new(budget, account, true))
+                Some(AccountEntry::new(budget, account, true))
             })
             .collect()
     }
 
-    /// Any route may use the budget of a service, through a module.
-    fn routes(&self, budget: &Arc<ListedBudget>) -> Vec<UnreadAccount> {
+    /// Returns the per-route accounts. A service's budget includes all routes, because any route can call the service through a module.
+    fn routes(&self, budget: &Arc<ListedBudget>) -> Vec<AccountEntry> {
         let owner = budget.terms.place.strip_prefix("route/");
         self.snapshot
             .keys_of(Kind::Route, budget.namespace.as_deref())
@@ -281,17 +281,18 @@ impl AccountFilter {
             .map(|key| {
                 BudgetAccount::Route(key.namespace.as_str().into(), key.name.as_str().into())
             })
-            .map(move |account| UnreadAccount::new(budget, account, owner.is_some()))
+            .map(move |account| AccountEntry::new(budget, account, owner.is_some()))
             .collect()
     }
 
-    fn has_row(&self, row: &UnreadAccount) -> bool {
-        let is_asked_consumer = row.holder.by == "consumer" && row.holder.name == self.consumer;
-        self.has_namespace(row.namespace()) && (self.consumer.is_none() || is_asked_consumer)
+    fn matches_row(&self, row: &AccountEntry) -> bool {
+        let is_requested_consumer = row.holder.by == "consumer" && row.holder.name == self.consumer;
+        self.matches_namespace(row.namespace())
+            && (self.consumer.is_none() || is_requested_consumer)
     }
 
-    /// `None` stands for what all namespaces share.
-    fn has_namespace(&self, namespace: Option<&str>) -> bool {
+    /// Whether the filter includes a namespace. `None` denotes an account shared by all namespaces.
+    fn matches_namespace(&self, namespace: Option<&str>) -> bool {
         match &self.namespaces {
             Some(selected) => namespace.is_some_and(|name| selected.contains(name)),
             None => true,

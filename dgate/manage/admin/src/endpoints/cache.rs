@@ -1,4 +1,4 @@
-//! `/api/v1/cache`: checks the names of a purge, and passes it to the plugin `cache`.
+//! `DELETE /api/v1/cache/…`: checks that the namespace or route exists, and forwards the purge to the `cache` plugin.
 
 use super::plugins;
 use crate::call::{ApiResult, Call};

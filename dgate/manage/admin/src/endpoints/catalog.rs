@@ -1,4 +1,4 @@
-//! What this build of the gateway offers: the schemas of the kinds and files, the plugins, and the OpenAPI document.
+//! Discovery endpoints: the JSON Schemas for resources and files, the available plugins, and the OpenAPI document.
 
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call, json_response, raw_json};
@@ -12,7 +12,7 @@ use serde_json::json;
 use std::sync::OnceLock;
 
 pub(super) async fn schema(call: Call) -> ApiResult {
-    let of_file = match call.parameter("kind") {
+    let file_schema = match call.parameter("kind") {
         "bundle" => schema::bundle,
         "config" => schema::config,
         name => {
@@ -21,7 +21,7 @@ pub(super) async fn schema(call: Call) -> ApiResult {
         }
     };
     let plugins = call.shared.gateway.control().registry().clone();
-    run_blocking(move || ApiResult::Ok(json_response(&of_file(&plugins)))).await
+    run_blocking(move || ApiResult::Ok(json_response(&file_schema(&plugins)))).await
 }
 
 fn unknown_schema(name: &str) -> ApiError {
@@ -44,7 +44,7 @@ pub(super) async fn plugins(call: Call<PluginsQuery>) -> ApiResult<Plugins> {
         return Ok(Plugins { items });
     };
     let snapshot = call.control().snapshot().load_full();
-    // The first use of a schema compiles it.
+    // Use a blocking thread, because module schemas are compiled on first use.
     run_blocking(move || {
         items.extend(module_plugins(&snapshot, &namespace));
         ApiResult::Ok(Plugins { items })

@@ -1,4 +1,4 @@
-//! The endpoints for certificates: their state, and renewals on request.
+//! `/api/v1/certificate`: reports certificate status and triggers manual renewals.
 
 use crate::auth::caller;
 use crate::blocking::run_blocking;
@@ -11,11 +11,11 @@ pub(super) async fn list(call: Call) -> ApiResult<Certificates> {
     let mut items =
         run_blocking(move || ApiResult::Ok(certificate_statuses(&call.shared.gateway))).await?;
     let caller = caller();
-    items.retain(|item| caller.sees_namespace(&item.namespace));
+    items.retain(|item| caller.can_read_namespace(&item.namespace));
     Ok(Certificates { items })
 }
 
-/// The item for the name in the path.
+/// Looks up the certificate named in the request path.
 async fn requested_certificate(call: &Call) -> ApiResult<CertificateStatus> {
     let gateway = call.shared.gateway.clone();
     let name = call
@@ -24,11 +24,11 @@ async fn requested_certificate(call: &Call) -> ApiResult<CertificateStatus> {
         .to_ascii_lowercase();
     let caller = caller();
     run_blocking(move || {
-        // Domains of several namespaces can have the same name.
+        // Several namespaces can use the same hostname, so prefer one that the caller can read.
         let with_name = certificate_statuses(&gateway)
             .into_iter()
             .filter(|item| item.name == name);
-        let found = with_name.min_by_key(|item| !caller.sees_namespace(&item.namespace));
+        let found = with_name.min_by_key(|item| !caller.can_read_namespace(&item.namespace));
         let found = found.ok_or_else(|| {
             ApiError::not_found(format!("`{name}` is not in the list of certificates"))
         })?;

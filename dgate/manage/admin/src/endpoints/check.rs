@@ -1,4 +1,4 @@
-//! `/api/v1/check/{kind}`: a dry run of one resource that reports each error at its line, for editors.
+//! `/api/v1/check/{kind}`: validates one resource with a dry run, and reports each error's line and column for display in a text editor.
 
 use super::resources::kind;
 use crate::auth::{Caller, caller};
@@ -14,12 +14,12 @@ use dgate_snapshot::Snapshot;
 use http::StatusCode;
 use tokio::sync::Semaphore;
 
-/// A check holds the lock of writers. Editors check while people type, and a write must not queue behind all of them.
-static ONE_CHECK: Semaphore = Semaphore::const_new(1);
+/// Allows one check at a time. Checks hold the write lock and run as users type, so writes could otherwise queue behind many of them.
+static CHECK_PERMIT: Semaphore = Semaphore::const_new(1);
 
 pub(super) async fn check(call: Call<CheckQuery>) -> ApiResult<Checked> {
     let kind = kind(call.parameter("kind"))?;
-    // The top level of a module runs with the secrets of its `env`, so readers must not choose its code.
+    // A module's top-level code runs with the secrets in its `env`, so read-only callers must not supply that code.
     if kind == Kind::Module && call.shared.policy.load().config.watch_only {
         let detail = "this Admin API is read-only (admin.watch_only), and a check runs the module";
         return Err(ApiError::new(StatusCode::FORBIDDEN, "watch_only", detail));
@@ -29,7 +29,7 @@ pub(super) async fn check(call: Call<CheckQuery>) -> ApiResult<Checked> {
     let wants_parsed = call.query.parsed;
     let bytes = call.bytes;
     let caller = caller();
-    let permit = ONE_CHECK.acquire().await;
+    let permit = CHECK_PERMIT.acquire().await;
     run_blocking(move || {
         let _permit = permit;
         let text = text::decode(&bytes);
@@ -59,7 +59,7 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
     };
     let key = spec.key();
     caller.require_visible(&key)?;
-    caller.refuse_secret_access([&spec], &control.state())?;
+    caller.reject_secret_access([&spec], &control.state())?;
     let resource = spec.to_json();
     let schemas = control.plugin_schemas();
     let own_sensitive = spec.sensitive().map(|(pointer, _)| pointer.to_owned());
@@ -86,7 +86,7 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
         }
     };
     let apply = || control.apply_and_inspect(ChangeSet::put(spec), &options, &mut inspect);
-    // The top level of a half-written module may print a secret of its `env`, and would do so at each pause in typing.
+    // Suppress console output, because an unfinished module might log a secret from its `env` on every check.
     #[cfg(feature = "js")]
     let apply = || dgate_js::quietly(apply);
     match redacted(caller, apply()) {
@@ -111,7 +111,7 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
     Ok(checked)
 }
 
-/// An exception at the top level of a module may quote a value of its `env`.
+/// Redacts secret values, because an exception from a module's top-level code may quote its `env`.
 fn hide_secrets(errors: &mut [Finding], state: &State, namespace: &str) {
     for (key, stored) in state.of_kind(Kind::Secret) {
         let Spec::Secret(secret) = &stored.spec else {
@@ -129,7 +129,7 @@ fn hide_secrets(errors: &mut [Finding], state: &State, namespace: &str) {
     }
 }
 
-/// Adds the position to an error of the compiler, which knows only the pointer.
+/// Adds a line and column to a compiler error, which carries only a JSON pointer.
 fn with_position(mut error: Diagnostic, node: &Node, key: &Key) -> Diagnostic {
     if let Some(rest) = error.detail.strip_prefix(&format!("{key}: ")) {
         error.detail = rest.to_owned();
@@ -141,7 +141,7 @@ fn with_position(mut error: Diagnostic, node: &Node, key: &Key) -> Diagnostic {
 }
 
 fn finding(error: Diagnostic) -> Finding {
-    // With another pointer, the position is in a module that imports this one.
+    // For any other pointer, the position refers to a module that imports this module.
     let within = if error.pointer == "/source" {
         error.within
     } else {

@@ -1,4 +1,4 @@
-//! The endpoints for the cluster: what its nodes do, and who belongs to it.
+//! `/api/v1/cluster`: reports node status and changes cluster membership.
 
 use crate::auth::caller;
 use crate::call::{ApiResult, Call};
@@ -18,12 +18,14 @@ pub(super) async fn status(call: Call) -> ApiResult {
     let cluster = call.shared.status.cluster().ok_or_else(no_cluster)?;
     let mut status = cluster.status().await;
     let caller = caller();
-    // A node that cannot compile the state names the resource.
+    // Redact node problems, because compilation errors can name resources in other namespaces.
     let nodes = status["nodes"].as_array_mut().into_iter().flatten();
-    for node in nodes.filter(|node| !caller.sees_all_namespaces() && node["problem"].is_string()) {
-        node["problem"] = "the node does not work normally: ask an admin".into();
+    for node in
+        nodes.filter(|node| !caller.can_read_all_namespaces() && node["problem"].is_string())
+    {
+        node["problem"] = "the node is degraded: ask an admin".into();
     }
-    if !caller.sees_all_namespaces() && status["warning"].is_string() {
+    if !caller.can_read_all_namespaces() && status["warning"].is_string() {
         status["warning"] = "a node has unsafe settings: ask an admin".into();
     }
     Ok(Json(status).into_response())

@@ -1,6 +1,6 @@
-//! Adds and removes single credentials of a consumer, so that callers do not need to know the others.
+//! Lists, adds and removes a consumer's individual credentials, without requiring the caller to resend the other credentials.
 
-use super::resources::conditions;
+use super::resources::precondition_options;
 use super::warning_headers::warning_headers;
 use crate::blocking::{catch_up_if_consistent, commit, run_blocking};
 use crate::call::{ApiResult, Call, dry_run_response, json_response};
@@ -47,15 +47,15 @@ pub(super) async fn add(call: Call<WriteQuery>) -> ApiResult {
             (Credential::Key(key.clone()), Some(key))
         }
     };
-    // Before the attempts, because hashing is slow.
-    let credential = run_blocking(move || hashed(credential)).await?;
+    // Hash once, outside the retry loop, because hashing is slow.
+    let credential = run_blocking(move || hash_password(credential)).await?;
     let WriteQuery { dry_run, message } = &call.query;
     let applied = change(&call, *dry_run, message.as_deref(), |consumer, _| {
         consumer.add_credential(credential.clone(), requested.expires_at);
         Ok(Options::default())
     })
     .await?;
-    // A generated key is left out, because it would never work.
+    // A dry run omits the generated key, because the key is not stored.
     if *dry_run {
         return Ok(dry_run_response(&applied));
     }
@@ -69,9 +69,9 @@ pub(super) async fn add(call: Call<WriteQuery>) -> ApiResult {
         ))
     })?;
     item.key = generated_key;
-    let mut answer = serde_json::json!(item);
-    applied.add_warnings(&mut answer);
-    Ok((StatusCode::CREATED, json_response(&answer)).into_response())
+    let mut body = serde_json::json!(item);
+    applied.add_warnings(&mut body);
+    Ok((StatusCode::CREATED, json_response(&body)).into_response())
 }
 
 pub(super) async fn remove(call: Call<CredentialQuery>) -> ApiResult {
@@ -136,8 +136,7 @@ fn find_credential(
     }
 }
 
-/// Changes a consumer. If another writer changes it at the same time, `edit` is applied again, so no change is lost.
-/// The preconditions of the request are about the consumer.
+/// Updates a consumer with optimistic concurrency control: after a conflict, `edit` runs again, so no update is lost. The request's preconditions apply to the consumer.
 async fn change<Q>(
     call: &Call<Q>,
     dry_run: bool,
@@ -146,8 +145,8 @@ async fn change<Q>(
 ) -> Result<Applied, ApiError> {
     let key = consumer_key(call);
     let message = call.message(message)?;
-    let preconditions = conditions(&call.shared, &key, &call.head.headers)?;
-    // A node that is behind would edit an older version than the one in `If-Match`.
+    let preconditions = precondition_options(&call.shared, &key, &call.head.headers)?;
+    // A lagging node would edit an older version than `If-Match` specifies.
     catch_up_if_consistent(&call.shared, preconditions.if_match.is_some()).await?;
     let may_retry = preconditions.if_match.is_none() && !preconditions.if_none_match;
     let mut attempts = 1;
@@ -168,16 +167,16 @@ async fn change<Q>(
             ..ChangeSet::put(Spec::Consumer(consumer))
         };
         match commit(&call.shared, change, options).await {
-            Err(refusal) if may_retry && refusal.is_precondition() && attempts < MAX_ATTEMPTS => {
+            Err(error) if may_retry && error.is_precondition() && attempts < MAX_ATTEMPTS => {
                 attempts += 1
             }
-            done => return done.map_err(|refusal| refusal.with_pointers(within_entry)),
+            result => return result.map_err(|error| error.with_pointers(strip_credential_prefix)),
         }
     }
 }
 
-/// Makes a pointer relative to the entry of `credentials`, which is all that the request contains.
-fn within_entry(pointer: &str) -> &str {
+/// Strips `/credentials/N` from a JSON pointer, because the request body contains only that entry.
+fn strip_credential_prefix(pointer: &str) -> &str {
     let rest = pointer.strip_prefix("/credentials/");
     rest.map_or(pointer, |rest| {
         rest.trim_start_matches(|c: char| c.is_ascii_digit())
@@ -214,21 +213,21 @@ fn stored_credentials(
 /// Generates a key of 32 bytes in hex.
 fn random_key() -> Result<String, ApiError> {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|_| no_randomness())?;
+    getrandom::fill(&mut bytes).map_err(|_| crypto_error())?;
     Ok(data_encoding::HEXLOWER.encode(&bytes))
 }
 
 /// Replaces the password of a credential with its hash.
-fn hashed(mut credential: Credential) -> Result<Credential, ApiError> {
+fn hash_password(mut credential: Credential) -> Result<Credential, ApiError> {
     if let Credential::Basic(basic) = &mut credential
         && let Some(password) = basic.password.take()
     {
-        let hash = password::hash(&password).ok_or_else(no_randomness)?;
+        let hash = password::hash(&password).ok_or_else(crypto_error)?;
         basic.password_hash = Some(hash);
     }
     Ok(credential)
 }
 
-fn no_randomness() -> ApiError {
-    ApiError::internal("the system has no random numbers or no memory")
+fn crypto_error() -> ApiError {
+    ApiError::internal("the system cannot provide random numbers or enough memory")
 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-const SHORTEST: Duration = Duration::from_secs(1);
-const DEFAULT: Duration = Duration::from_secs(10 * 60);
-/// A token cannot be revoked.
-const LONGEST: Duration = Duration::from_secs(60 * 60);
+const MIN_TTL: Duration = Duration::from_secs(1);
+const DEFAULT_TTL: Duration = Duration::from_secs(10 * 60);
+/// The lifetime is short because tokens cannot be revoked.
+const MAX_TTL: Duration = Duration::from_secs(60 * 60);
 
 pub(super) async fn create(call: Call<DebugTokenQuery>) -> ApiResult<DebugToken> {
-    let ttl = call.query.ttl.map_or(DEFAULT, Into::into);
-    if !(SHORTEST..=LONGEST).contains(&ttl) {
+    let ttl = call.query.ttl.map_or(DEFAULT_TTL, Into::into);
+    if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
         return Err(ApiError::malformed(
             "the query: ttl: expected a duration from 1s to 1h",
         ));

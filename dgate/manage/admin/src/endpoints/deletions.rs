@@ -1,5 +1,4 @@
-//! Reads a list of resources to delete, which is the field `x-delete` of an owner's bundle or `delete` of a rollout:
-//! `[{"kind": "route", "key": "default/old"}]`.
+//! Parses a list of resources to delete, such as `[{"kind": "route", "key": "default/old"}]`. The list appears in a bundle's `x-delete` field or a rollout's `delete` field.
 
 use crate::call::ApiResult;
 use crate::problem::ApiError;
@@ -8,7 +7,7 @@ use dgate_model::config::{Diagnostic, Node, Span, typed_at};
 use dgate_model::resource::{Bundle, Key, Kind};
 use std::collections::BTreeSet;
 
-/// The keys in the order of the list. `tree` is the body from which `bundle` was read.
+/// Returns the keys in `x-delete`, in order. `tree` is the request body that `bundle` was parsed from.
 pub(super) fn read(tree: &Node, part: Option<Part>, bundle: &Bundle) -> ApiResult<Vec<Key>> {
     let Some(list) = tree.get(Deletion::FIELD) else {
         return Ok(Vec::new());
@@ -22,7 +21,7 @@ pub(super) fn read(tree: &Node, part: Option<Part>, bundle: &Bundle) -> ApiResul
     read_list(list, &pointer, bundle)
 }
 
-/// The keys of the list at `pointer`. None of them may also be in `bundle`.
+/// Parses the list at `pointer`, rejecting any key that is also in `bundle`.
 pub(super) fn read_list(list: &Node, pointer: &str, bundle: &Bundle) -> ApiResult<Vec<Key>> {
     let deletions: Vec<Deletion> = typed_at(list, pointer).map_err(ApiError::invalid)?;
     let written: BTreeSet<Key> = bundle.iter().map(|(spec, _)| spec.key()).collect();
@@ -61,7 +60,7 @@ fn parse_key(Deletion { kind, key }: &Deletion) -> Result<Key, String> {
     let is_complete = !names.contains(&"") && !key.contains(char::is_control);
     match (kind, names.as_slice()) {
         (Kind::Document, _) => {
-            Err("this list deletes no documents: use `DELETE /api/v1/document/…`".to_owned())
+            Err("this list cannot delete documents: use `DELETE /api/v1/document/…`".to_owned())
         }
         (Kind::Namespace, [name]) if is_complete => Ok(Key::namespace(name)),
         (Kind::Namespace, _) => Err("the key of a namespace is its name".to_owned()),

@@ -1,4 +1,4 @@
-//! The endpoint for the diff of a rollout: how the responses of its two versions differ in the step `shadow`.
+//! `GET /api/v1/rollout/{id}/diff`: reports how the live and candidate responses differed during a rollout's `shadow` step.
 
 use super::rollouts;
 use crate::auth::caller;
@@ -49,7 +49,7 @@ pub(super) async fn get(call: Call<DiffQuery>) -> ApiResult<RolloutDiff> {
     })
 }
 
-/// One route, with the most frequent differences first.
+/// Summarizes a route's differences, most frequent first.
 fn route(name: &str, diff: &RouteDiff, ignored: &[IgnoreRule]) -> RouteDifferences {
     let statuses = diff
         .statuses
@@ -93,8 +93,7 @@ fn route(name: &str, diff: &RouteDiff, ignored: &[IgnoreRule]) -> RouteDifferenc
     route
 }
 
-/// One item of `ignore`: the name of a header, or a JSON path with everything below it. A path without `$` matches at any
-/// depth, and `*` matches any key.
+/// An item of the `ignore` parameter: a header name, or a JSON path including its descendants. A path without `$` matches at any depth, and `*` matches any key.
 struct IgnoreRule<'a> {
     text: &'a str,
     keys: Vec<&'a str>,
@@ -115,7 +114,7 @@ impl<'a> IgnoreRule<'a> {
     }
 }
 
-/// The segments of a path, without those for arrays.
+/// Splits a JSON path into object keys, dropping array subscripts.
 fn keys(path: &str) -> Vec<&str> {
     let keys = path.split('.').filter_map(|key| key.split('[').next());
     keys.filter(|key| !key.is_empty()).collect()

@@ -1,4 +1,4 @@
-//! Says what the gateway would do with a request. This file turns the URL into the request that a client would send.
+//! `POST /api/v1/explain`: explains how the gateway would handle a request. This module builds the request from a URL, as a client would, and redacts the result.
 
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
@@ -18,7 +18,7 @@ use std::net::{IpAddr, Ipv4Addr};
 /// Maximum number of header lines. It is far above the default of `proxy.limits.max_headers`.
 const MAX_HEADERS: usize = 10_000;
 
-// Clients or the listener encode these characters, and all that are not ASCII.
+// Clients or the listener percent-encode these characters and all non-ASCII characters.
 const ENCODED_IN_PATH: &AsciiSet = &CONTROLS.add(b' ').add(b'<').add(b'>').add(b'`');
 const ENCODED_IN_QUERY: &AsciiSet = &CONTROLS.add(b' ').add(b'<').add(b'>').add(b'"');
 
@@ -34,7 +34,7 @@ pub(super) async fn explain(call: Call<NoQuery, Explain>) -> ApiResult<Explanati
     let gateway = call.shared.gateway.clone();
     let port = url.port;
     let server_name = url.server_name;
-    // It blocks, because the search for routes that almost match reads all routes.
+    // Use a blocking thread, because finding near matches scans all routes.
     let report = run_blocking(move || {
         ApiResult::Ok(gateway.explain(req, peer, port, server_name.as_deref()))
     })
@@ -43,7 +43,7 @@ pub(super) async fn explain(call: Call<NoQuery, Explain>) -> ApiResult<Explanati
     without_secrets(restrict_to_caller(report, &caller())?, &snapshot)
 }
 
-/// Removes secrets. An explanation has no settings of plugins, but it has the paths that they serve.
+/// Redacts secrets. An explanation omits plugin settings, but includes the paths that plugins serve.
 fn without_secrets(report: Explanation, snapshot: &Snapshot) -> ApiResult<Explanation> {
     if !secrets::exist() {
         return Ok(report);
@@ -61,7 +61,7 @@ fn without_secrets(report: Explanation, snapshot: &Snapshot) -> ApiResult<Explan
 
 fn hide_in_json(value: &mut Value, scope: Scope<'_>) {
     match value {
-        // Single words are the names of resources, and the constants of the API.
+        // Single words are resource names or API constants, so they are not redacted.
         Value::String(text) if text.contains(['/', ' ']) => secrets::hide_in(text, scope),
         Value::Array(items) => items.iter_mut().for_each(|item| hide_in_json(item, scope)),
         Value::Object(fields) => fields
@@ -71,7 +71,7 @@ fn hide_in_json(value: &mut Value, scope: Scope<'_>) {
     }
 }
 
-/// Refuses the explanation for a host of another team, and removes the routes of other namespaces.
+/// Rejects the request if the host belongs to a namespace that the caller cannot read, and removes routes in such namespaces.
 fn restrict_to_caller(mut report: Explanation, caller: &Caller) -> ApiResult<Explanation> {
     if let Some(namespace) = &report.namespace {
         let host = format!("the host `{}`", report.request.host);
@@ -80,7 +80,7 @@ fn restrict_to_caller(mut report: Explanation, caller: &Caller) -> ApiResult<Exp
     let listed = report.other_routes.len();
     report
         .other_routes
-        .retain(|route| caller.sees_namespace(&route.namespace));
+        .retain(|route| caller.can_read_namespace(&route.namespace));
     if report.other_routes.len() < listed {
         // The count may include routes that the caller must not know of.
         report.other_routes_omitted = 0;
@@ -98,7 +98,7 @@ struct Url {
 }
 
 impl Url {
-    /// The errors do not quote the URL, which may have credentials.
+    /// Parses a URL. Errors do not quote it, because it may contain credentials.
     fn parse(text: &str) -> Result<Self, &'static str> {
         let without_fragment = text.trim().split('#').next().unwrap_or_default();
         let (is_https, rest) = split_scheme(without_fragment)?;
@@ -127,7 +127,7 @@ impl Url {
     }
 }
 
-/// Whether the scheme has TLS, and the rest of the URL. The scheme defaults to `http`, and the host to `localhost`.
+/// Returns whether the scheme uses TLS, and the rest of the URL. The scheme defaults to `http`, and the host to `localhost`.
 fn split_scheme(url: &str) -> Result<(bool, String), &'static str> {
     if url.starts_with('/') {
         return Ok((false, format!("localhost{url}")));

@@ -1,7 +1,7 @@
-//! Exports the namespaces that the caller can see, as a bundle without sensitive fields. [`Contents`] reads the
+//! Exports the namespaces that the caller can see, as a bundle without sensitive fields. [`ExportReader`] reads the
 //! documents in pages, so that a large response needs little memory.
 
-use super::lists::{documents_in, is_among, namespaces};
+use super::lists::{documents_in, is_in_namespaces, namespaces};
 use crate::blocking::run_blocking;
 use crate::bundle_json::{document_json, resources_json};
 use crate::call::{ApiResult, Call};
@@ -35,10 +35,10 @@ pub(super) async fn export(call: Call<ExportQuery>) -> ApiResult {
             let detail = format!("namespace `{name}` does not exist");
             return Err(ApiError::not_found(detail));
         }
-        let mut contents = Contents::new(control, namespaces);
+        let mut contents = ExportReader::new(control, namespaces);
         let is_small = contents.fits_in(PAGE_BYTES)?;
         if !is_small {
-            // Any of the documents that are not read yet may need it.
+            // Always add the marker, because a document that has not been read yet may need it.
             export_mark::add(&mut contents.resources);
         }
         Ok(match (format, is_small) {
@@ -57,24 +57,22 @@ pub(super) async fn export(call: Call<ExportQuery>) -> ApiResult {
     Ok(([(header::CONTENT_TYPE, media)], body).into_response())
 }
 
-/// A body that computes each piece on a blocking thread, when the client has taken the previous one. An error aborts
-/// the response, so the client notices that it is incomplete.
+/// Creates a streaming body that produces each chunk on demand on a blocking thread. An error aborts the response, so the client can detect the truncation.
 pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static, E: Error + Send + Sync + 'static>(
-    pieces: impl Iterator<Item = Result<T, E>> + Send + 'static,
+    chunks: impl Iterator<Item = Result<T, E>> + Send + 'static,
 ) -> Body {
-    Body::from_stream(stream::try_unfold(pieces, |mut pieces| async move {
-        let (piece, pieces) =
-            dgate_model::blocking::spawn_blocking(move || (pieces.next(), pieces)).await?;
-        let piece = piece
+    Body::from_stream(stream::try_unfold(chunks, |mut chunks| async move {
+        let (chunk, chunks) =
+            dgate_model::blocking::spawn_blocking(move || (chunks.next(), chunks)).await?;
+        let chunk = chunk
             .transpose()
             .inspect_err(|error| tracing::error!(target: LOG_TARGET, %error, "an export or a backup was aborted"))?;
-        Ok::<_, BoxError>(piece.map(|piece| (Into::<Vec<u8>>::into(piece), pieces)))
+        Ok::<_, BoxError>(chunk.map(|chunk| (Into::<Vec<u8>>::into(chunk), chunks)))
     }))
 }
 
-/// All resources and documents, or those of some namespaces. As an iterator, it returns the documents in pages that are
-/// not empty.
-struct Contents {
+/// The resources and documents to export. Iterating yields the documents in non-empty pages.
+struct ExportReader {
     /// The bundle without documents.
     resources: Value,
     control: Arc<Control>,
@@ -86,13 +84,13 @@ struct Contents {
     ended: bool,
 }
 
-impl Contents {
+impl ExportReader {
     fn new(control: Arc<Control>, namespaces: Option<BTreeSet<String>>) -> Self {
         let state = control.state();
         let schemas = control.plugin_schemas();
         let visible = state
             .all()
-            .filter(|(key, _)| is_among(key, namespaces.as_ref()));
+            .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()));
         Self {
             resources: resources_json(visible, |spec: &Spec| {
                 masks::hidden(spec.to_json_with_assets(), &schemas)
@@ -107,7 +105,7 @@ impl Contents {
         }
     }
 
-    /// Reads ahead to find out whether the documents have at most this size as JSON.
+    /// Prefetches pages to determine whether the documents' JSON fits in `limit` bytes.
     fn fits_in(&mut self, limit: usize) -> Result<bool, LedgerError> {
         let mut size = 0;
         while size <= limit
@@ -132,7 +130,7 @@ impl Contents {
             )?;
             self.ended = page.next.is_none();
             self.after = page.next;
-            // Skips the records of plugins, and documents whose collection was created after the state was read.
+            // Skip plugin records, and documents in collections created after the state was read.
             page.items.retain(|StoredDocument { key, .. }| {
                 let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
                 self.state.get(&collection).is_some()
@@ -144,12 +142,12 @@ impl Contents {
         Ok(None)
     }
 
-    /// The whole bundle.
+    /// Builds the entire bundle in memory.
     fn bundle(mut self) -> Result<Value, LedgerError> {
         let mut bundle = self.resources.take();
         let mut documents = Vec::new();
         for page in self {
-            documents.extend(page?.iter().map(tree_of));
+            documents.extend(page?.iter().map(document_value));
         }
         if !documents.is_empty() {
             bundle[Kind::Document.plural()] = documents.into();
@@ -158,7 +156,7 @@ impl Contents {
         Ok(bundle)
     }
 
-    /// The bundle as JSON, in pieces.
+    /// Serializes the bundle as JSON chunks.
     fn json(mut self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
         let mut head = self.resources.take().to_string();
         let mut pages = self.peekable();
@@ -177,13 +175,13 @@ impl Contents {
             .chain(has_documents.then(|| Ok("]}".to_owned())))
     }
 
-    /// The bundle as YAML, in pieces. There must be documents.
+    /// Serializes the bundle as YAML chunks. The export must contain at least one document.
     fn yaml(self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
         const LIST: &str = "documents:\n";
         let head = to_yaml(&self.resources) + LIST;
         once(Ok(head)).chain(self.map(|page| {
             let items = page?.into_iter().map(|document| {
-                let text = to_yaml(&json!({"documents": [tree_of(&document)]}));
+                let text = to_yaml(&json!({"documents": [document_value(&document)]}));
                 text.strip_prefix(LIST).unwrap_or(&text).to_owned()
             });
             Ok(items.collect())
@@ -191,7 +189,7 @@ impl Contents {
     }
 }
 
-impl Iterator for Contents {
+impl Iterator for ExportReader {
     type Item = Result<Vec<StoredDocument>, LedgerError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -202,6 +200,6 @@ impl Iterator for Contents {
     }
 }
 
-fn tree_of(stored: &StoredDocument) -> Value {
+fn document_value(stored: &StoredDocument) -> Value {
     Spec::Document(Box::new(stored.document())).to_json()
 }

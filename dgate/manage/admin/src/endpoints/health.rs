@@ -1,4 +1,4 @@
-//! The checks of load balancers and containers: whether the gateway runs, and whether it accepts requests.
+//! The liveness (`/healthz`) and readiness (`/readyz`) probes for load balancers and container orchestrators.
 
 use crate::call::{ApiResult, Call, json_response};
 use axum::response::IntoResponse;
@@ -13,9 +13,9 @@ pub(super) async fn alive(_: Call) -> ApiResult {
 
 pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
     let draining = shared.status.draining.load(Relaxed);
-    let held = shared.status.held.load(Relaxed);
+    let awaiting_config = shared.status.awaiting_config.load(Relaxed);
     let control = shared.gateway.control();
-    // This endpoint needs no authentication, so the details are only returned if the whole API needs none.
+    // This endpoint is public, so it returns details only if the entire Admin API is unauthenticated.
     let shows_details = !shared.is_public && shared.policy.load().auth.is_none();
     let redact = |reason: String| {
         if shows_details {
@@ -26,13 +26,12 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
     };
     let proxy = if draining {
         "draining"
-    } else if held {
+    } else if awaiting_config {
         "waits for a valid configuration"
     } else {
         "ok"
     };
-    // After a failed reload, the gateway uses the old configuration and stays ready. With an older revision, it also
-    // stays ready, because removing it from service would make things worse.
+    // The gateway stays ready after a failed reload or while serving an older revision, because removing it from service would make things worse.
     let reload = shared.status.reload.lock().clone();
     let configuration = match control.stale() {
         Some(stale) if shows_details => stale.to_string(),
@@ -46,7 +45,7 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
         ("proxy".to_owned(), proxy.to_owned()),
         ("configuration".to_owned(), configuration),
     ]);
-    // Traffic needs no disk, so the gateway stays ready.
+    // Proxying does not need the disk, so storage errors do not affect readiness.
     let disk = control.ledger().storage().0.disk();
     if let Some(refusal) = disk.and_then(|disk| disk.refusal) {
         checks.insert("storage".to_owned(), redact(refusal.to_string()));
@@ -59,7 +58,7 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
         Some(node) => (node.why_not_ready(), node.warning(), Some(node.summary())),
         None => (not_ready, warning, cluster),
     };
-    let ready = !draining && !held && not_ready.is_none();
+    let ready = !draining && !awaiting_config && not_ready.is_none();
     let problem = not_ready.or(warning);
     checks.extend(problem.map(|problem| ("cluster".to_owned(), redact(problem))));
     let body = Ready {

@@ -1,6 +1,6 @@
-//! Adds to a counter in a document as one change.
+//! The endpoint that atomically increments a counter in a document.
 
-use super::resources::{conditions, document_key, not_found_error};
+use super::resources::{document_key, not_found_error, precondition_options};
 use crate::auth::{author, caller};
 use crate::blocking::run_change;
 use crate::call::{ApiResult, Call, dry_run_response, json_response};
@@ -29,7 +29,7 @@ pub(super) async fn increment(call: Call<WriteQuery>) -> ApiResult {
     let options = Options {
         dry_run: call.query.dry_run,
         scope: caller().scope(),
-        ..conditions(&call.shared, &key, &call.head.headers)?
+        ..precondition_options(&call.shared, &key, &call.head.headers)?
     };
     let counter = key.clone();
     let author = author();

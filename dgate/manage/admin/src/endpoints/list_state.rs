@@ -1,5 +1,4 @@
-//! Collects the health, the certificates and the traffic of the resources on one page of a search. The dashboard polls
-//! this for its lists, so the response grows with the page, and not with the configuration.
+//! Collects health, certificate and traffic data for one page of search results. The dashboard's lists poll this data, so its size depends on the page rather than on the entire configuration.
 
 use super::stats::endpoint_rows;
 use crate::Shared;
@@ -11,10 +10,10 @@ use dgate_core::metrics::{Subject, tallies, watched};
 use dgate_model::resource::{Key, Kind, Spec, State};
 use std::collections::BTreeSet;
 
-/// Maximum number of hosts that stand for a namespace.
+/// Maximum number of hosts listed per namespace.
 const MAX_NAMESPACE_HOSTS: usize = 100;
 
-/// The caller must be allowed to see the `items`.
+/// Collects the runtime state for `items`, which must already be filtered by the caller's permissions.
 #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
 pub(super) fn collect(
     shared: &Shared,
@@ -41,8 +40,8 @@ pub(super) fn collect(
                     let hosts = listed.namespace_hosts.entry(namespace.to_owned());
                     hosts.or_insert_with(|| namespace_hosts(state, namespace));
                 }
-                if let Some(figures) = history.route_figures(&[namespace.into(), name.into()]) {
-                    listed.traffic.insert(item.key.clone(), figures);
+                if let Some(stats) = history.route_stats(&[namespace.into(), name.into()]) {
+                    listed.traffic.insert(item.key.clone(), stats);
                 }
             }
             _ => {}
@@ -56,16 +55,16 @@ pub(super) fn collect(
         let names = certificate_names(&listed, state, items);
         if !names.is_empty() {
             listed.certificates = crate::certificates::certificate_statuses(&shared.gateway);
-            listed
-                .certificates
-                .retain(|one| names.contains(&one.name) && caller.sees_namespace(&one.namespace));
+            listed.certificates.retain(|entry| {
+                names.contains(&entry.name) && caller.can_read_namespace(&entry.namespace)
+            });
         }
         listed.has_default_certificate = shared.gateway.default_certificate().is_some();
     }
     Ok(listed)
 }
 
-/// The first patterns of the domains that lead to a namespace.
+/// Returns the host patterns routed to a namespace, up to `MAX_NAMESPACE_HOSTS`.
 fn namespace_hosts(state: &State, namespace: &str) -> Vec<String> {
     let domains = state.of_kind_in(Kind::Domain, namespace);
     let patterns = domains.filter_map(|(_, stored)| match &stored.spec {
@@ -89,7 +88,11 @@ fn add_services(listed: &mut ListState, state: &State, services: &BTreeSet<(&str
         };
         let checks = spec.health_check.as_ref();
         let service = ListedService {
-            urls: spec.urls.iter().map(|one| one.url().to_owned()).collect(),
+            urls: spec
+                .urls
+                .iter()
+                .map(|entry| entry.url().to_owned())
+                .collect(),
             has_active_checks: checks.is_some_and(|checks| checks.active.is_some()),
         };
         listed.services.insert(key.path(), service);
@@ -101,13 +104,13 @@ fn add_services(listed: &mut ListState, state: &State, services: &BTreeSet<(&str
     listed.endpoints_down = endpoints_down(&states);
     listed
         .endpoints_down
-        .retain(|one| is_listed(&one.namespace, &one.service));
+        .retain(|entry| is_listed(&entry.namespace, &entry.service));
     let mut counts = tallies(Subject::Endpoint);
     counts.retain(|([namespace, service, _], _)| is_listed(namespace, service));
     listed.endpoints = endpoint_rows(counts, &states.into_iter().collect());
 }
 
-/// The hosts of the items in lower case, and the wildcards whose certificates cover them.
+/// Returns the items' lowercase hostnames and the wildcard names that would cover them.
 #[cfg(feature = "tls")]
 fn certificate_names(
     listed: &ListState,

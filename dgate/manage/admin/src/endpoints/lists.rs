@@ -1,4 +1,4 @@
-//! Lists of resources and documents, in pages.
+//! `GET /api/v1/{kind}`: paginated lists of resources and documents.
 
 use super::resources::kind;
 use crate::Shared;
@@ -41,7 +41,7 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
     let page = move || -> ApiResult {
         let found = state
             .of_kind(kind)
-            .filter(|(key, _)| is_among(key, namespaces.as_ref()))
+            .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()))
             .filter(|(_, stored)| owner(&query).is_none_or(|owner| stored.owner() == owner))
             .filter(|(_, stored)| {
                 query
@@ -67,28 +67,28 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
     run_blocking(page).await
 }
 
-/// The wanted owner, if the query has one. `Some(None)` stands for nobody.
+/// Returns the query's owner filter. `Some(None)` selects resources without an owner.
 fn owner(query: &ListQuery) -> Option<Option<&str>> {
     let name = query.owner.as_deref()?;
     Some((name != "none").then_some(name))
 }
 
-/// The namespaces that a read shows: the requested one, or all that the caller can see. `None` stands for all.
+/// Returns the namespaces to list: the requested namespace, or every namespace that the caller can read. `None` means all namespaces.
 pub(super) fn namespaces(requested: Option<String>) -> Option<BTreeSet<String>> {
     let caller = caller();
     match requested {
-        Some(name) if caller.sees_namespace(&name) => Some(BTreeSet::from([name])),
+        Some(name) if caller.can_read_namespace(&name) => Some(BTreeSet::from([name])),
         Some(_) => Some(BTreeSet::new()),
         None => caller.visible_namespaces(),
     }
 }
 
-/// Whether a resource is in one of these [`namespaces`].
-pub(super) fn is_among(key: &Key, namespaces: Option<&BTreeSet<String>>) -> bool {
+/// Whether a resource is in one of the selected namespaces.
+pub(super) fn is_in_namespaces(key: &Key, namespaces: Option<&BTreeSet<String>>) -> bool {
     namespaces.is_none_or(|all| all.contains(&key.namespace))
 }
 
-/// Reads a page of documents in these [`namespaces`]. It reads nothing of others, so the cursor does not name them.
+/// Reads a page of documents from the selected namespaces. Other namespaces are never scanned, so the cursor cannot leak their names.
 pub(super) fn documents_in(
     ledger: &Ledger,
     namespaces: Option<&BTreeSet<String>>,
@@ -104,7 +104,7 @@ pub(super) fn documents_in(
         let is_full = page.items.len() == query.limit || bytes > PAGE_BYTES;
         let mut more = ledger.documents(&DocumentQuery {
             namespace: Some(namespace),
-            // A full page only needs to know whether another one follows.
+            // Once the page is full, one item is enough to detect a next page.
             limit: if is_full {
                 1
             } else {
@@ -149,7 +149,7 @@ async fn documents(
                     collection: query.collection.as_deref(),
                     after,
                     limit,
-                    // The records of plugins are listed only for their own namespace.
+                    // Plugin records are listed only if their namespace is requested explicitly.
                     except: query.namespace.is_none().then_some(PLUGIN_RECORDS),
                     ..DocumentQuery::default()
                 },

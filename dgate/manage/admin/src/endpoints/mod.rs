@@ -1,12 +1,10 @@
-//! The handler and the access of each endpoint in [`dgate_api::endpoints`]. The router and the OpenAPI document read
-//! this table. The files of this folder have the handlers.
+//! The endpoint table, which assigns a handler and access rules to each endpoint in [`dgate_api::endpoints`]. The router and the OpenAPI document are built from this table. The submodules contain the handlers.
 //!
 //! ```text
 //! NAME = Access(RoleRule), handler(Body) -> Response { .more() };
 //! ```
 //!
-//! The [`RoleRule`] says which roles may use it. `Body` and `Response` are types of [`dgate_api::messages`]. An entry with
-//! other content describes it with `with_request_body` and `with_response` of [`Operation`].
+//! The [`RoleRule`] determines which roles may use the endpoint. `Body` and `Response` are types from [`dgate_api::messages`]. Other content is declared with the `with_request_body` and `with_response` methods of [`Operation`].
 
 mod access;
 mod apply;
@@ -58,7 +56,7 @@ use dgate_api::messages::*;
 const DOCUMENTS: &[&str] = &["documents", "doc"];
 const CONSUMERS: &[&str] = &["consumers", "con"];
 
-/// A message as JSON.
+/// Describes a JSON body of type `T`.
 fn message<T: schemars::JsonSchema>() -> Content {
     Content::Json(typed::<T>())
 }
@@ -68,19 +66,19 @@ operations! {
     GET_RESOURCE = Read(InPath), resources::get() { .with_response(200, Json(Resource)) };
     PUT_RESOURCE = Write(InPath), resources::put() {
         .with_request_body(JsonOrYaml(Resource)).with_response(200, Json(Resource)).with_response(201, Json(Resource))
-        .with_dry_run().with_conditions()
+        .with_dry_run().with_preconditions()
     };
     PATCH_RESOURCE = Write(InPath), resources::patch() {
-        .with_request_body(MergePatch).with_response(200, Json(Resource)).with_dry_run().with_conditions()
+        .with_request_body(MergePatch).with_response(200, Json(Resource)).with_dry_run().with_preconditions()
     };
     DELETE_RESOURCE = Write(InPath), resources::delete() {
-        .with_response(204, Empty).with_response(200, message::<Applied>()).with_dry_run().with_conditions()
+        .with_response(204, Empty).with_response(200, message::<Applied>()).with_dry_run().with_preconditions()
     };
     INCREMENT_DOCUMENT = Write(InPath), increment::increment() {
         .with_request_body(JsonOrYaml(Named("Increment")))
         .with_response(200, message::<Incremented>())
         .with_aliases(DOCUMENTS)
-        .with_dry_run().with_conditions()
+        .with_dry_run().with_preconditions()
     };
     RUN_MODULE if "js" = Write(InPath), run::run() {
         .with_response(204, Empty).fails_with(&[400, 403, 404, 409, 500, 503]).with_aliases(&["modules", "mod"])
@@ -108,14 +106,14 @@ operations! {
         .with_response(201, message::<StoredCredential>())
         .with_aliases(CONSUMERS)
         .with_response(200, message::<Applied>())
-        .with_dry_run().with_conditions()
+        .with_dry_run().with_preconditions()
     };
     REMOVE_CREDENTIAL = Write(InPath), credentials::remove() {
         .with_response(204, Empty)
         .with_aliases(CONSUMERS)
         .with_response(200, message::<Applied>())
         .with_dry_run()
-        .with_conditions()
+        .with_preconditions()
     };
 
     APPLY = Write(Filtered), apply::apply() {
@@ -185,9 +183,9 @@ operations! {
 
     GET_SCHEMA = Read(Anyone), catalog::schema() { .with_response(200, Json(Object)).without_state() };
     LIST_PLUGINS = Read(Anyone), catalog::plugins() -> Plugins { .without_state() };
-    PLUGIN_ENDPOINTS = Read(Unlimited), plugins::call() { .with_any_method().with_conditions().without_state() };
+    PLUGIN_ENDPOINTS = Read(AllNamespaces), plugins::call() { .with_any_method().with_preconditions().without_state() };
     STATUS = Read(Filtered), status::get() -> GatewayStatus { .without_state() };
-    REPORT_PROBLEMS = Write(Unlimited), status::report(OwnerProblems) {
+    REPORT_PROBLEMS = Write(AllNamespaces), status::report(OwnerProblems) {
         .with_response(204, Empty).fails_with(&[400, 403, 409, 413, 422]).without_state()
     };
     GET_SETTINGS = Read(Admins), settings::get() -> ServerSettings { .fails_with(&[403]).without_state() };
@@ -197,7 +195,7 @@ operations! {
     STATS = Read(Filtered), stats::stats() -> Stats { .without_state() };
     EXPLAIN = Read(Filtered), explain::explain(Explain) -> Explanation { .fails_with(&[400, 413, 422, 503]) };
     DEBUG_TOKEN = Read(Filtered), debug_token::create() -> DebugToken { .fails_with(&[400, 503]) };
-    STATS_FIGURES = Read(Filtered), stats::figures() -> RecentFigures { .without_state() };
+    STATS_FIGURES = Read(Filtered), stats::recent() -> RecentFigures { .without_state() };
     IN_FLIGHT = Read(Filtered), in_flight::get() -> ServiceInFlight { .fails_with(&[400, 404]).without_state() };
     LOGS = Read(Filtered), logs::logs() {
         .with_response(200, Json(LogPage)).with_response(200, Other("text/event-stream"))
@@ -207,7 +205,7 @@ operations! {
         .with_response(200, Content::Events(typed::<TraceRecord>())).fails_with(&[400, 403, 413, 422, 503]).without_state()
     };
 
-    METRICS = Read(Unlimited), metrics::render() { .with_response(200, Other("text/plain")) };
+    METRICS = Read(AllNamespaces), metrics::render() { .with_response(200, Other("text/plain")) };
     HEALTHZ = Public(Anyone), health::alive() { .with_response(200, Other("text/plain")) };
     READYZ = Public(Anyone), health::ready() {
         .with_response(200, message::<Ready>())
@@ -220,30 +218,36 @@ operations! {
 mod tests {
     use super::*;
 
-    /// `tests/it/admin/roles/table.rs` tries each endpoint of the OpenAPI document with each role, and lists the others.
+    /// `tests/it/admin/roles/table.rs` tests every documented endpoint with every role, but must list undocumented endpoints by hand.
     #[test]
     fn only_known_endpoints_are_undocumented() {
         let all = operations().into_iter();
-        let hidden = all.filter(|one| one.summary.is_empty()).map(|one| one.name);
+        let hidden = all
+            .filter(|operation| operation.summary.is_empty())
+            .map(|operation| operation.name);
         assert!(hidden.eq(["UNKNOWN_ROLLOUT_ACTION", "PLUGIN_ENDPOINTS"]));
     }
 
     #[cfg(all(feature = "cluster", feature = "js", feature = "run"))]
     #[test]
     fn each_endpoint_has_a_handler() {
-        let handled: Vec<_> = operations().iter().map(|one| one.name).collect();
+        let handled: Vec<_> = operations()
+            .iter()
+            .map(|operation| operation.name)
+            .collect();
         assert_eq!(handled, dgate_api::endpoints::NAMES);
     }
 
     #[test]
     fn the_router_checks_each_namespace_in_a_path() {
-        for one in operations() {
-            let has_namespace = one.path.contains("{namespace}") || one.path.ends_with("{key}");
+        for operation in operations() {
+            let has_namespace =
+                operation.path.contains("{namespace}") || operation.path.ends_with("{key}");
             assert_eq!(
-                one.rules.rule == RoleRule::InPath,
+                operation.rules.rule == RoleRule::InPath,
                 has_namespace,
                 "{}",
-                one.name
+                operation.name
             );
         }
     }

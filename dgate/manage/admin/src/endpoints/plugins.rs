@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::admin::endpoints::plugins";
 
-/// Time limit for the handler of a plugin. It is longer than that of a write in a cluster.
+/// Time limit for a plugin's handler. It exceeds the timeout for cluster writes.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Passes a request of any method to a plugin.
@@ -35,7 +35,7 @@ pub(super) async fn call(call: Call<AnyQuery>) -> ApiResult {
     run_handler(&plugin, handler, req).await
 }
 
-/// Runs the handler of a plugin. Its errors, a panic and a timeout become error responses.
+/// Runs a plugin's handler, converting errors, panics and timeouts into error responses.
 pub(super) async fn run_handler(
     plugin: &str,
     handler: AdminHandler,
@@ -58,12 +58,12 @@ fn uri_within_plugin(uri: &Uri) -> Option<Uri> {
     name_and_rest[name_end..].parse().ok()
 }
 
-/// Errors of the client keep their text. The causes of all others go to the log only.
+/// Converts a handler error. Client errors are returned with their message, while the causes of other errors are only logged.
 fn error_response(plugin: &str, error: BoxError) -> ApiError {
     if let Some(field) = error.downcast_ref::<FieldError>() {
         return ApiError::invalid_at(field.pointer(), field.to_string());
     }
-    // The handler may have passed on the error of a change that the control plane has rejected.
+    // The handler may have propagated a rejection from the control plane.
     let error = match error.downcast::<Rejection>() {
         Ok(rejection) => return ApiError::from(*rejection),
         Err(other) => Error::classify(other),

@@ -1,4 +1,4 @@
-//! Reads and writes single resources and documents.
+//! The `GET`, `PUT`, `PATCH` and `DELETE` handlers for individual resources and documents.
 
 use super::warning_headers::warning_headers;
 use crate::Shared;
@@ -21,10 +21,10 @@ use std::time::Duration;
 /// Maximum number of attempts to merge a patch if other writers change the resource at the same time.
 const MAX_PATCH_ATTEMPTS: usize = 16;
 
-/// How long the response to a deletion waits until the deleted documents have left the storage.
+/// How long a `DELETE` request waits for the deleted documents to be removed from storage.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-const DOCUMENT_ADDRESS: &str = "the path of a document is /document/NAMESPACE/COLLECTION/ID";
+const DOCUMENT_PATH_HINT: &str = "the path of a document is /document/NAMESPACE/COLLECTION/ID";
 
 pub(super) fn kind(text: &str) -> Result<Kind, ApiError> {
     Kind::parse(text).ok_or_else(|| {
@@ -48,10 +48,10 @@ fn key(path: &[(String, String)]) -> Result<Key, ApiError> {
         }
         // DGate 2 served documents at this path.
         (Kind::Collection, [_, _, _]) => {
-            format!("the path has too many segments for a collection: {DOCUMENT_ADDRESS}")
+            format!("the path has too many segments for a collection: {DOCUMENT_PATH_HINT}")
         }
         (kind, [_, _, _]) => format!("the path has too many segments for a {kind}"),
-        (Kind::Document, _) => DOCUMENT_ADDRESS.to_owned(),
+        (Kind::Document, _) => DOCUMENT_PATH_HINT.to_owned(),
         (Kind::Namespace, [name]) => return Ok(Key::namespace(name)),
         (Kind::Namespace, _) => "the path of a namespace is /namespace/NAME".to_owned(),
         (kind, [namespace, name]) => return Ok(Key::new(kind, *namespace, *name)),
@@ -84,7 +84,7 @@ impl StoredItem {
     fn in_state(shared: &Shared, key: &Key, state: &State) -> Result<Option<Self>, ApiError> {
         let ledger = shared.gateway.control().ledger();
         Ok(match key.kind {
-            // This is fast enough for the runtime, because it reads a single document.
+            // Reading a single document is fast enough to do on the async runtime.
             Kind::Document => ledger.document(key)?.map(Self::Document),
             _ => state.get(key).cloned().map(Self::Resource),
         })
@@ -140,8 +140,8 @@ pub(super) async fn get(call: Call) -> ApiResult {
     Ok(([(header::CACHE_CONTROL, "no-store")], response).into_response())
 }
 
-/// The options for `If-Match` and `If-None-Match` of a write.
-pub(super) fn conditions(
+/// Converts a write's `If-Match` and `If-None-Match` headers into options.
+pub(super) fn precondition_options(
     shared: &Shared,
     key: &Key,
     headers: &HeaderMap,
@@ -207,7 +207,7 @@ async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) 
 pub(super) async fn put(call: Call<WriteQuery>) -> ApiResult {
     let shared = &call.shared;
     let key = key(&call.path)?;
-    let options = conditions(shared, &key, &call.head.headers)?;
+    let options = precondition_options(shared, &key, &call.head.headers)?;
     let spec = Spec::read_at(&key, &call.body_tree()?).map_err(ApiError::invalid)?;
     write(&call, key, spec, options).await
 }
@@ -215,14 +215,14 @@ pub(super) async fn put(call: Call<WriteQuery>) -> ApiResult {
 pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
     let shared = &call.shared;
     let key = key(&call.path)?;
-    let options = conditions(shared, &key, &call.head.headers)?;
+    let options = precondition_options(shared, &key, &call.head.headers)?;
     let patch = call.body_tree()?.to_json();
     if !patch.is_object() {
         return Err(ApiError::malformed(
             "a merge patch (RFC 7396) must be an object",
         ));
     }
-    // A node that is behind would patch an older version than the one in `If-Match`.
+    // A lagging node would patch an older version than `If-Match` specifies.
     catch_up_if_consistent(shared, options.if_match.is_some()).await?;
     let mut attempts = 1;
     loop {
@@ -244,10 +244,10 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
         let if_match = options.if_match;
         options.if_match = if_match.or(Some(found.tag()));
         match write(&call, key.clone(), spec, options).await {
-            Err(refusal)
+            Err(error)
                 if if_match.is_none()
                     && attempts < MAX_PATCH_ATTEMPTS
-                    && refusal.is_precondition() =>
+                    && error.is_precondition() =>
             {
                 attempts += 1;
             }
@@ -262,7 +262,7 @@ pub(super) async fn delete(call: Call<DeleteQuery>) -> ApiResult {
     let options = Options {
         cascade: call.query.cascade,
         dry_run: call.query.dry_run,
-        ..conditions(shared, &key, &call.head.headers)?
+        ..precondition_options(shared, &key, &call.head.headers)?
     };
     let change = ChangeSet {
         message: call.message(call.query.message.as_deref())?,

@@ -1,5 +1,4 @@
-//! Restores a backup that was sent to `POST /api/v1/apply`. This file has the steps that an ordinary bundle of
-//! resources does not need.
+//! The additional steps that `POST /api/v1/apply` performs when the bundle is a backup.
 
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
@@ -15,8 +14,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, HashSet};
 
-/// Reads the bundle of a backup without a tree of the whole body, which would be larger than the running gateway. `None`
-/// for anything but a valid backup: the usual reader then reports the errors with their places.
+/// Parses a backup item by item, because a syntax tree of the entire body would use more memory than the running gateway. Returns `None` unless the body is a valid backup, so that the general parser can report errors with their positions.
 pub(super) async fn read_by_item(
     call: &Call<ApplyQuery>,
     is_backup: bool,
@@ -49,14 +47,14 @@ fn read_valid_bundle(body: &[u8]) -> Option<Bundle> {
     lists.is_empty().then_some(bundle)
 }
 
-/// Reads the identity in the body of a request.
+/// Parses the backup's keys and ownership metadata from the body's `x-identity` field.
 pub(super) fn read_identity(body: &[u8]) -> ApiResult<Identity> {
     #[derive(Deserialize)]
     struct Body {
         #[serde(rename = "x-identity")]
         identity: Identity,
     }
-    // The message of the parser could repeat a key.
+    // Discard the parser's message, because it could quote a secret key.
     let body: Body = serde_json::from_slice(body).map_err(|_| {
         ApiError::malformed(
             "restore needs a JSON body with a valid `x-identity`: restore the backup with `dgate apply -f`",
@@ -65,44 +63,44 @@ pub(super) fn read_identity(body: &[u8]) -> ApiResult<Identity> {
     Ok(body.identity)
 }
 
-/// What a request restores beside its bundle.
+/// The metadata to restore in addition to the bundle.
 #[derive(Default)]
 pub(super) struct Restore {
     pub(super) identity: Option<Identity>,
-    /// They say what is left out.
+    /// Warnings about the parts of the backup that are skipped.
     pub(super) warnings: Vec<ChangeWarning>,
 }
 
 impl Restore {
-    /// Takes out of a backup what this gateway must not get. Blocks.
+    /// Removes the parts of a backup that must not be restored to this gateway. Blocks the thread.
     pub(super) fn prepare(
         ledger: &Ledger,
         mut bundle: Bundle,
         identity: Option<Identity>,
         is_admin: bool,
     ) -> Result<(Self, Bundle), LedgerError> {
-        // Backups of earlier releases have such records.
+        // Backups from earlier releases include temporary records.
         bundle.retain(|(spec, _)| !is_throwaway(&spec.key()));
         let has_resources = bundle
             .iter()
             .any(|(spec, _)| !matches!(spec, Spec::Document(_)));
         let has_certificates = bundle.iter().any(|(spec, _)| is_sealed_record(&spec.key()));
         let mut restore = Self::default();
-        let mut keeps_own = false;
+        let mut keeps_own_keys = false;
         if has_resources || has_certificates {
             if let Some(log) = ledger.log() {
-                // This node may lack a renewal. Without a majority, the restore itself fails.
+                // This node may have missed a certificate renewal. The error is ignored, because the restore itself fails without a quorum.
                 let _ = log.catch_up();
             }
             let state = ledger.committed();
             let key = identity.as_ref().map(|identity| identity.keys.current());
             let is_own_backup = key == Some(state.keys().current());
-            keeps_own =
+            keeps_own_keys =
                 !is_own_backup && is_in_use(&state, has_own_writes(ledger), identity.as_ref());
             #[cfg(feature = "run")]
             {
                 use dgate_acme::RestoreTarget;
-                let target = match (is_own_backup, keeps_own) {
+                let target = match (is_own_backup, keeps_own_keys) {
                     (true, _) => RestoreTarget::Same,
                     (false, true) => RestoreTarget::InUse,
                     (false, false) => RestoreTarget::New,
@@ -116,7 +114,7 @@ impl Restore {
         if let Some(identity) = identity {
             restore.accept_identity(ledger, identity, is_admin);
         }
-        if keeps_own && restore.identity.is_some() {
+        if keeps_own_keys && restore.identity.is_some() {
             let detail = "not restored, because this gateway is in use and keeps its own: logins and sticky cookies of the \
                  backed-up gateway are not valid here";
             restore.warn("key", detail);
@@ -124,10 +122,10 @@ impl Restore {
         Ok((restore, bundle))
     }
 
-    /// Takes as much of an identity as the caller may set, and as all nodes know.
+    /// Accepts the parts of the identity that the caller may set and that all nodes support.
     fn accept_identity(&mut self, ledger: &Ledger, mut identity: Identity, is_admin: bool) {
         let all_know = |kind| ledger.log().is_none_or(|log| log.all_know(kind));
-        // Who sets the key can forge the logins of all namespaces.
+        // Anyone who sets the key can forge login sessions in every namespace.
         if !is_admin || !all_know(Entry::RESTORE) {
             let reason = if is_admin {
                 "a node has an earlier release: to get the owners, upgrade all nodes and restore the backup again"
@@ -160,9 +158,8 @@ impl Restore {
     }
 }
 
-/// The resources of `dgate serve --domain` that give way to the site in a backup. An earlier release has stored that in
-/// the namespace `app`, and two domains cannot have the same host.
-pub(super) fn replaced_site(state: &State, bundle: &Bundle) -> Vec<Key> {
+/// Returns the resources created by `dgate serve --domain` that must be deleted to restore the backup's site. An earlier release stored the site in the `app` namespace, and two domains cannot share a host.
+pub(super) fn conflicting_site_resources(state: &State, bundle: &Bundle) -> Vec<Key> {
     let restored = |key: Key| {
         let mut specs = bundle.iter().map(|(spec, _)| spec);
         specs.find(|spec| spec.key() == key)
@@ -181,15 +178,15 @@ pub(super) fn replaced_site(state: &State, bundle: &Bundle) -> Vec<Key> {
     {
         return Vec::new();
     }
-    // Without its domain, the route would still serve its hosts, and it lacks the login of the restored one.
+    // Deleting only the domain would leave the old route serving its hosts without the restored route's authentication.
     let mut keys = site::removable(state);
     keys.retain(|key| restored(key.clone()).is_none());
     keys
 }
 
-/// Like [`replaced_site`] for a bundle with `prune`. It has the whole namespace `app`, and gets that namespace for real.
-pub(super) fn give_way_to_pruning_site(state: &State, bundle: &mut Bundle) -> Vec<Key> {
-    let replaced = replaced_site(state, bundle);
+/// Like [`conflicting_site_resources`], for a bundle applied with `prune`. Such a bundle defines the entire `app` namespace, so `app` is created as a real namespace instead of being an alias.
+pub(super) fn prepare_site_for_prune(state: &State, bundle: &mut Bundle) -> Vec<Key> {
+    let replaced = conflicting_site_resources(state, bundle);
     if replaced.is_empty() {
         return replaced;
     }
@@ -202,7 +199,7 @@ pub(super) fn give_way_to_pruning_site(state: &State, bundle: &mut Bundle) -> Ve
     {
         bundle.insert(0, (spec, String::new()));
     }
-    // `prune` deletes them already.
+    // `prune` already deletes the replaced resources.
     if keys.iter().any(|key| key.namespace == site::DEFAULT) {
         return Vec::new();
     }

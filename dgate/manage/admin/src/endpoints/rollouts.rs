@@ -1,4 +1,4 @@
-//! The endpoints for rollouts: start, apply, list, read and steer.
+//! `/api/v1/rollout`: starts, lists and controls rollouts (canary releases).
 
 use super::deletions;
 use crate::auth::{Caller, author, caller};
@@ -35,7 +35,7 @@ pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
     }
     let namespace = Key::namespace(&settings.namespace);
     caller().require_visible(&namespace)?;
-    let bundle = permitted(&call, bundle).await?;
+    let bundle = authorize_bundle(&call, bundle).await?;
     let mut change = ChangeSet {
         author: author(),
         ..ChangeSet::bundle(bundle)
@@ -51,7 +51,7 @@ pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
         control.start_rollout(change, settings, options)
     })
     .await?;
-    // A start changes no resource, so its dry run shows what the completed rollout would change.
+    // Starting a rollout changes no resources, so the dry run previews the completed rollout instead.
     if let Some((change, options)) = dry_run {
         let completed = commit(&call.shared, change, options).await?;
         return Ok(dry_run_response(&completed));
@@ -64,7 +64,7 @@ pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
     Ok((StatusCode::CREATED, location, Json(json)).into_response())
 }
 
-/// Checks the keys in `delete`, because the start itself would skip a missing resource.
+/// Converts `delete` into operations. Missing resources are rejected here, because starting the rollout would silently skip them.
 async fn deletion_ops(call: &Call<WriteQuery>, mut keys: Vec<Key>) -> ApiResult<Vec<Op>> {
     catch_up_if_consistent(&call.shared, !keys.is_empty()).await?;
     let state = call.control().committed();
@@ -85,7 +85,7 @@ async fn deletion_ops(call: &Call<WriteQuery>, mut keys: Vec<Key>) -> ApiResult<
 
 pub(super) async fn apply(call: Call<PruneQuery>) -> ApiResult {
     let (settings, bundle) = read(call.body_tree()?).map_err(ApiError::invalid)?;
-    let bundle = permitted(&call, bundle).await?;
+    let bundle = authorize_bundle(&call, bundle).await?;
     let files = Files {
         bundle,
         settings,
@@ -99,10 +99,10 @@ pub(super) async fn apply(call: Call<PruneQuery>) -> ApiResult {
         let result = control.roll_out(&files, &mut outcome);
         Ok::<_, ApiError>((result, outcome, control.figures()))
     };
-    let (result, outcome, figures) = run_blocking(work).await?;
+    let (result, outcome, stats) = run_blocking(work).await?;
     let applied = redacted(&caller(), result.map(|()| outcome.applied.clone()));
     let applied = applied.map_err(|error| ApiError::from(error).with_effects(outcome.effects()))?;
-    let report = |rollout: &Arc<Rollout>| figures.report(rollout);
+    let report = |rollout: &Arc<Rollout>| stats.report(rollout);
     Ok(json_response(&RolledOut {
         applied: applied_message(&applied),
         rollouts: outcome.rollouts.values().map(report).collect(),
@@ -111,7 +111,7 @@ pub(super) async fn apply(call: Call<PruneQuery>) -> ApiResult {
     }))
 }
 
-/// The message for a committed change.
+/// Converts a committed change into its API representation.
 fn applied_message(applied: &dgate_control::Applied) -> Applied {
     let changes = applied.changes.iter().map(|change| Change {
         op: change.op.to_owned(),
@@ -133,13 +133,13 @@ fn applied_message(applied: &dgate_control::Applied) -> Applied {
     }
 }
 
-/// Refuses a bundle with a resource of another team, and the dry run of a reader that could reveal a secret.
-async fn permitted<Q>(call: &Call<Q>, bundle: Bundle) -> ApiResult<Bundle> {
+/// Rejects a bundle with resources outside the caller's namespaces, or a dry run that could reveal a secret to a read-only caller.
+async fn authorize_bundle<Q>(call: &Call<Q>, bundle: Bundle) -> ApiResult<Bundle> {
     let caller = caller();
     let state = call.control().state();
     run_blocking(move || {
         let mut specs = bundle.iter().map(|(spec, _)| spec);
-        caller.refuse_secret_access(specs.clone(), &state)?;
+        caller.reject_secret_access(specs.clone(), &state)?;
         specs.try_for_each(|spec| caller.require_visible(&spec.key()))?;
         ApiResult::Ok(bundle)
     })
@@ -185,7 +185,7 @@ fn read(mut node: Node) -> Result<(Settings, Bundle), Vec<Diagnostic>> {
 pub(super) async fn list(call: Call<RolloutsQuery>) -> ApiResult {
     let control = call.control();
     let query = call.query;
-    let (figures, state) =
+    let (stats, state) =
         run_blocking(move || Ok::<_, ApiError>((control.figures(), control.state()))).await?;
     let older = state
         .rollouts()
@@ -193,13 +193,13 @@ pub(super) async fn list(call: Call<RolloutsQuery>) -> ApiResult {
         .rev();
     let namespace = query.namespace.as_ref();
     let caller = caller();
-    let older = older.filter(|(_, r)| caller.sees_namespace(&r.settings.namespace));
+    let older = older.filter(|(_, r)| caller.can_read_namespace(&r.settings.namespace));
     let mut all = older.filter(|(_, r)| namespace.is_none_or(|name| *name == r.settings.namespace));
     let page: Vec<_> = all.by_ref().take(page_size(query.limit)).collect();
     let next = all.next().and(page.last()).map(|(id, _)| id.to_string());
     let items: Vec<_> = page
         .iter()
-        .map(|(_, r)| figures.report(r).to_string())
+        .map(|(_, r)| stats.report(r).to_string())
         .collect();
     Ok(raw_page(&items, next, state.revision()))
 }
@@ -209,13 +209,13 @@ pub(super) async fn get(call: Call) -> ApiResult {
     let id = id(&call)?;
     let caller = caller();
     let read = move || {
-        let figures = control.figures();
-        find(&control, &caller, id).map(|rollout| figures.report(&rollout))
+        let stats = control.figures();
+        find(&control, &caller, id).map(|rollout| stats.report(&rollout))
     };
     Ok(Json(run_blocking(read).await?).into_response())
 }
 
-/// The resources of a rollout in both versions, without sensitive fields.
+/// Returns the live and candidate versions of a rollout's resources, without sensitive fields.
 pub(super) async fn changes(call: Call) -> ApiResult {
     let control = call.control();
     let id = id(&call)?;
@@ -230,12 +230,12 @@ pub(super) async fn changes(call: Call) -> ApiResult {
         let candidate = rollout.candidate.0.iter();
         let candidate: BTreeMap<_, _> = candidate.map(|spec| (spec.key(), spec)).collect();
         let schemas = control.plugin_schemas();
-        let shown = |spec: &Spec| masks::hidden(spec.to_json(), &schemas);
+        let redact = |spec: &Spec| masks::hidden(spec.to_json(), &schemas);
         let changes = rollout.keys().map(|key| ResourceVersions {
             kind: key.kind.singular(),
             key: key.path(),
-            before: live.get(&key).map(|stored| shown(&stored.spec)),
-            after: candidate.get(&key).map(|spec| shown(spec)),
+            before: live.get(&key).map(|stored| redact(&stored.spec)),
+            after: candidate.get(&key).map(|spec| redact(spec)),
         });
         Ok(RolloutChanges {
             changes: changes.collect(),
@@ -245,7 +245,7 @@ pub(super) async fn changes(call: Call) -> ApiResult {
 }
 
 pub(super) async fn next(call: Call<StepQuery>) -> ApiResult {
-    // Requests that arrive at the same time name the same step, so only one of them ends it.
+    // Concurrent requests resolve to the same step, so only one of them advances the rollout.
     catch_up_if_consistent(&call.shared, call.query.step.is_none()).await?;
     let state = call.control().state();
     let current = state.rollouts().get(&id(&call)?).map_or(0, |r| r.step);
@@ -257,23 +257,23 @@ pub(super) async fn next(call: Call<StepQuery>) -> ApiResult {
         dry_run: call.query.dry_run,
         message: call.query.message.clone(),
     };
-    steer(&call, &query, action).await
+    apply_action(&call, &query, action).await
 }
 
 pub(super) async fn pause(call: Call<WriteQuery>) -> ApiResult {
-    steer(&call, &call.query, Action::Pause).await
+    apply_action(&call, &call.query, Action::Pause).await
 }
 
 pub(super) async fn resume(call: Call<WriteQuery>) -> ApiResult {
-    steer(&call, &call.query, Action::Resume).await
+    apply_action(&call, &call.query, Action::Resume).await
 }
 
 pub(super) async fn promote(call: Call<WriteQuery>) -> ApiResult {
-    steer(&call, &call.query, Action::Promote).await
+    apply_action(&call, &call.query, Action::Promote).await
 }
 
 pub(super) async fn abort(call: Call<WriteQuery>) -> ApiResult {
-    steer(&call, &call.query, Action::Abort).await
+    apply_action(&call, &call.query, Action::Abort).await
 }
 
 pub(super) async fn unknown_action(_: Call) -> ApiResult {
@@ -281,8 +281,8 @@ pub(super) async fn unknown_action(_: Call) -> ApiResult {
     Err(ApiError::not_found(detail))
 }
 
-/// Responds with the rollout after an action.
-async fn steer<Q>(call: &Call<Q>, query: &WriteQuery, action: Action) -> ApiResult {
+/// Applies an action and responds with the updated rollout.
+async fn apply_action<Q>(call: &Call<Q>, query: &WriteQuery, action: Action) -> ApiResult {
     let control = call.control();
     let id = id(call)?;
     let caller = caller();
@@ -294,12 +294,12 @@ async fn steer<Q>(call: &Call<Q>, query: &WriteQuery, action: Action) -> ApiResu
     let dry_run = query.dry_run;
     let work = move || {
         find(&control, &caller, id)?;
-        let figures = control.figures();
+        let stats = control.figures();
         let state = control.state();
         let last = state
             .rollouts()
             .get(&id)
-            .map(|rollout| figures.for_rollout(rollout));
+            .map(|rollout| stats.for_rollout(rollout));
         let options = Options {
             dry_run,
             ..Options::default()
@@ -314,21 +314,21 @@ async fn steer<Q>(call: &Call<Q>, query: &WriteQuery, action: Action) -> ApiResu
         }
         let rollout = applied.state.rollouts().get(&id);
         let rollout = rollout.ok_or(Rejection::NoRollout(id))?;
-        let mut json = figures.report(rollout);
+        let mut json = stats.report(rollout);
         applied.add_warnings(&mut json);
         ApiResult::Ok(Json(json).into_response())
     };
     run_blocking(work).await
 }
 
-/// The id in the path.
+/// Parses the rollout ID from the request path.
 pub(super) fn id<Q>(call: &Call<Q>) -> ApiResult<u64> {
     let id = call.parameter("id");
     id.parse()
         .map_err(|_| ApiError::not_found(format!("invalid rollout id `{id}`: expected a number")))
 }
 
-/// Finds a rollout that the caller may read, or in a write steer. This may wait for the cluster.
+/// Finds a rollout and checks that the caller may access it. This may block while the node catches up with the cluster.
 pub(super) fn find(control: &Control, caller: &Caller, id: u64) -> ApiResult<Arc<Rollout>> {
     let is_known = control.state().rollouts().contains_key(&id);
     if !is_known && let Some(log) = control.ledger().log() {

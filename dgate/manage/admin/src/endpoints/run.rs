@@ -1,4 +1,4 @@
-//! `/api/v1/module/{namespace}/{name}/run`: starts the function `scheduled` of a module on this node.
+//! `/api/v1/module/{namespace}/{name}/run`: runs a module's `scheduled` function on this node.
 
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
@@ -9,8 +9,8 @@ use dgate_model::resource::{Key, Kind, Spec};
 use http::StatusCode;
 use tokio::sync::Semaphore;
 
-/// Each run takes a thread that other endpoints need too.
-static RUNS: Semaphore = Semaphore::const_new(16);
+/// Limits concurrent runs, because each occupies a thread in the blocking pool shared with other endpoints.
+static RUN_PERMITS: Semaphore = Semaphore::const_new(16);
 
 pub(super) async fn run(call: Call) -> ApiResult {
     let key = Key::new(
@@ -35,10 +35,10 @@ pub(super) async fn run(call: Call) -> ApiResult {
     let busy = |_| {
         ApiError::unavailable(
             "overloaded",
-            "16 requested runs have not ended yet: try again later",
+            "16 manual runs are already in progress: try again later",
         )
     };
-    let permit = RUNS.try_acquire().map_err(busy)?;
+    let permit = RUN_PERMITS.try_acquire().map_err(busy)?;
     let Some(execution) = control.begin_execution(&key, job.overlap) else {
         let detail = format!(
             "module `{}` is already running and has `overlap: skip`: try again later",
@@ -46,9 +46,9 @@ pub(super) async fn run(call: Call) -> ApiResult {
         );
         return Err(ApiError::conflict("conflict", detail));
     };
-    let held = (permit, execution, control.count_run());
+    let guards = (permit, execution, control.count_run());
     run_blocking(move || {
-        let _held = held;
+        let _guards = guards;
         let now = dgate_control::clock::now().unix_timestamp() * 1000;
         let failed =
             |detail| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "module_error", detail);

@@ -1,12 +1,12 @@
 //! Finds resources by their names and tags, and by their references to each other.
 
-use super::access::{leads_around, visible_item};
+use super::access::{bypasses_route, visible_item};
 use super::list_state;
 use super::resources::{kind, not_found_error};
 use crate::auth::caller;
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
-use crate::conditions::bypasses::visible_side_doors;
+use crate::conditions::bypasses::visible_bypasses;
 use crate::problem::ApiError;
 use dgate_api::messages::{
     AccessItem, ChangeWarning, References, ReferencesQuery, ResourceSummary, SearchQuery,
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 /// Maximum number of words in a search. Each is compared with every resource.
 const MAX_WORDS: usize = 16;
 
-/// Maximum number of resources in `used_by`, and of `side_doors`.
+/// Maximum length of the `used_by` and `side_doors` (authentication bypasses) response fields.
 const MAX_REFERRERS: usize = 100;
 
 pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> {
@@ -32,7 +32,7 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
     let kind_filter = kind_filter.map_err(|_| ApiError::malformed("the query: unknown kind"))?;
     let after = query.cursor.as_deref().map(|cursor| {
         let parts = cursor.split_once('/');
-        let key = parts.and_then(|(kind, path)| key_at(Kind::parse(kind)?, path));
+        let key = parts.and_then(|(kind, path)| parse_key(Kind::parse(kind)?, path));
         key.ok_or_else(|| ApiError::malformed("invalid cursor: use `next` of the previous page"))
     });
     let after = after.transpose()?;
@@ -53,7 +53,7 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
                 .namespace
                 .as_ref()
                 .is_some_and(|name| *name != key.namespace);
-            if elsewhere || !caller.sees(key) || !wanted.matches(key, &stored.spec, &state) {
+            if elsewhere || !caller.can_read(key) || !wanted.matches(key, &stored.spec, &state) {
                 continue;
             }
             *counts.entry(key.kind.singular()).or_default() += 1;
@@ -92,7 +92,7 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
     let state = call.control().state();
     let snapshot = call.control().snapshot().load_full();
     let missing = || ApiError::malformed("the query: missing field `key`");
-    let key = key_at(kind, &call.query.key.ok_or_else(missing)?).ok_or_else(|| {
+    let key = parse_key(kind, &call.query.key.ok_or_else(missing)?).ok_or_else(|| {
         ApiError::not_found("a key is NAMESPACE/NAME, or the name of a namespace")
     })?;
     let caller = caller();
@@ -103,26 +103,26 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
         let uses = needed
             .iter()
             .filter_map(|key| Some(summary(key, state.get(key)?)));
-        let mut users = state.all().filter(|(other, stored)| {
+        let mut referrers = state.all().filter(|(other, stored)| {
             other.namespace == key.namespace
                 && !references_among(&stored.spec, |used| *used == key).is_empty()
         });
-        let first = users.by_ref().take(MAX_REFERRERS);
+        let first = referrers.by_ref().take(MAX_REFERRERS);
         let used_by: Vec<_> = first.map(|(key, stored)| summary(key, stored)).collect();
         let access = visible_item(&snapshot, &caller, &key);
         let mut side_doors = Vec::new();
-        // `around` may also be the name of a module, which an open route often shares.
+        // Skip public routes, because `around` can also name a module, and a public route often shares its module's name.
         let is_open = |item: &AccessItem| ["everyone", "code"].contains(&item.access.as_str());
         if key.kind == Kind::Route && !access.as_ref().is_some_and(is_open) {
-            let doors = visible_side_doors(&snapshot, &caller);
-            let around = doors.filter(|door| leads_around(door, &key));
+            let bypasses = visible_bypasses(&snapshot, &caller);
+            let around = bypasses.filter(|bypass| bypasses_route(bypass, &key));
             side_doors.extend(around.take(MAX_REFERRERS).map(ChangeWarning::from));
         }
         Ok(References {
             access,
             side_doors,
             uses: uses.collect(),
-            used_by_count: used_by.len() + users.count(),
+            used_by_count: used_by.len() + referrers.count(),
             used_by,
             from_file: stored.file.is_some(),
             sensitive: stored.spec.sensitive().map(|(pointer, _)| pointer),
@@ -131,8 +131,8 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
     run_blocking(work).await
 }
 
-/// The key with this [path](Key::path).
-fn key_at(kind: Kind, path: &str) -> Option<Key> {
+/// Parses a key from its [path](Key::path).
+fn parse_key(kind: Kind, path: &str) -> Option<Key> {
     match (kind, path.split_once('/')) {
         (Kind::Namespace, None) => Some(Key::namespace(path)),
         (Kind::Namespace | Kind::Document, _) | (_, None) => None,
@@ -140,10 +140,10 @@ fn key_at(kind: Kind, path: &str) -> Option<Key> {
     }
 }
 
-/// The parts of a search text.
+/// A parsed search query.
 struct SearchTerms<'a> {
     tags: Vec<&'a str>,
-    /// In lower case.
+    /// The free-text terms, in lower case.
     words: Vec<String>,
 }
 
@@ -158,8 +158,8 @@ impl<'a> SearchTerms<'a> {
     }
 
     fn matches(&self, key: &Key, spec: &Spec, state: &State) -> bool {
-        let has = |wanted: &&str| spec.tags().iter().any(|tag| tag == wanted);
-        if !self.tags.iter().all(has) {
+        let has_tag = |wanted: &&str| spec.tags().iter().any(|tag| tag == wanted);
+        if !self.tags.iter().all(has_tag) {
             return false;
         }
         if self.words.is_empty() {
@@ -190,7 +190,7 @@ fn summary(key: &Key, stored: &Stored) -> ResourceSummary {
     }
 }
 
-/// The fields by which people recognise a resource. None of them is sensitive.
+/// Summarizes the fields that identify a resource to a user. None of them is sensitive.
 fn main_fields(spec: &Spec) -> String {
     match spec {
         Spec::Route(route) => {
@@ -203,7 +203,7 @@ fn main_fields(spec: &Spec) -> String {
             words.chain(arrows).collect::<Vec<_>>().join(" ")
         }
         Spec::Service(service) => {
-            let urls: Vec<_> = service.urls.iter().map(|one| one.url()).collect();
+            let urls: Vec<_> = service.urls.iter().map(|endpoint| endpoint.url()).collect();
             urls.join(" ")
         }
         Spec::Domain(domain) => domain.patterns.join(" "),

@@ -73,7 +73,7 @@ pub(super) async fn preview_reload(call: Call<ApplyQuery>) -> ApiResult {
     let resources = read_bundle(&bundle).unwrap_or_default();
     deletions::read(&bundle, None, &resources)?;
     run_blocking(move || {
-        caller.refuse_secret_access(resources.iter().map(|(spec, _)| spec), &control.state())
+        caller.reject_secret_access(resources.iter().map(|(spec, _)| spec), &control.state())
     })
     .await?;
     let applied = run_change(&call.shared, move |control| {

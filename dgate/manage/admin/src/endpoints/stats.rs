@@ -1,12 +1,9 @@
-//! The counts since the start of the process, latency quantiles, and the current state of the
-//! endpoints. The data plane already collects these values ([`dgate_core::metrics::tallies`],
-//! [`dgate_core::metrics::watched`]), so a request does not slow it down. The figures of recent requests come from
-//! the [`History`].
+//! `GET /api/v1/stats`: request counts since startup, latency quantiles and endpoint health. The data plane already collects these values ([`dgate_core::metrics::tallies`], [`dgate_core::metrics::watched`]), so reading them adds no overhead to it. Statistics for recent traffic come from the [`TrafficHistory`].
 
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
-use crate::figures::{History, token_figures};
+use crate::traffic::{TrafficHistory, token_stats};
 use dgate_api::messages::{Latency, RecentFigures, Stats, StatsRow};
 use dgate_core::internal::metrics::{busy_endpoints, unreachable_endpoints};
 use dgate_core::metrics::{Counts, Names, Seen, Subject, since, tallies, watched};
@@ -15,13 +12,13 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub(super) async fn figures(call: Call) -> ApiResult<RecentFigures> {
+pub(super) async fn recent(call: Call) -> ApiResult<RecentFigures> {
     let history = call.shared.status.history()?.clone();
     let caller = caller();
     run_blocking(move || {
-        let mut figures = history.report(&caller).figures.clone();
-        figures.tokens = token_figures(&caller);
-        ApiResult::Ok(figures)
+        let mut recent = history.report(&caller).stats.clone();
+        recent.tokens = token_stats(&caller);
+        ApiResult::Ok(recent)
     })
     .await
 }
@@ -32,12 +29,12 @@ pub(super) async fn stats(call: Call) -> ApiResult<Stats> {
     run_blocking(move || ApiResult::Ok(collect_stats(&history, &caller))).await
 }
 
-/// The time grows with the number of routes.
-fn collect_stats(history: &History, caller: &Caller) -> Stats {
-    let figures = history.report(caller).figures.clone();
+/// Aggregates the statistics that the caller may read. The cost grows with the number of routes.
+fn collect_stats(history: &TrafficHistory, caller: &Caller) -> Stats {
+    let recent = history.report(caller).stats.clone();
     let tallies = |subject| {
         let mut all = tallies(subject);
-        all.retain(|(names, _)| caller.sees_namespace(&names[0]));
+        all.retain(|(names, _)| caller.can_read_namespace(&names[0]));
         all
     };
     let mut namespaces: BTreeMap<Arc<str>, Counts> = BTreeMap::new();
@@ -69,7 +66,7 @@ fn collect_stats(history: &History, caller: &Caller) -> Stats {
         add(routes.entry(([namespace, route], rollout)).or_default());
     }
     let mut states: BTreeMap<Names, Seen> = watched().into_iter().collect();
-    states.retain(|names, _| caller.sees_namespace(&names[0]));
+    states.retain(|names, _| caller.can_read_namespace(&names[0]));
     for [namespace, service, endpoint] in states.keys() {
         if endpoint.is_empty() {
             services
@@ -80,7 +77,7 @@ fn collect_stats(history: &History, caller: &Caller) -> Stats {
     let mut in_flight: BTreeMap<[Arc<str>; 2], u64> = BTreeMap::new();
     for load in busy_endpoints() {
         let [namespace, service, _] = load.names;
-        if caller.sees_namespace(&namespace) {
+        if caller.can_read_namespace(&namespace) {
             let names = [namespace, service];
             services.entry(names.clone()).or_default();
             *in_flight.entry(names).or_default() += load.requests;
@@ -100,14 +97,14 @@ fn collect_stats(history: &History, caller: &Caller) -> Stats {
     let routes = routes.iter().map(|((names, rollout), counts)| StatsRow {
         rollout: *rollout,
         figures: match rollout {
-            None => history.route_figures(names),
+            None => history.route_stats(names),
             Some(_) => None,
         },
         ..with_names(names, row(counts, None))
     });
     let services = services.iter().map(|(names, counts)| {
-        let of_service: Names = [names[0].clone(), names[1].clone(), "".into()];
-        let mut row = row(counts, states.get(&of_service));
+        let service_key: Names = [names[0].clone(), names[1].clone(), "".into()];
+        let mut row = row(counts, states.get(&service_key));
         row.inflight
             .get_or_insert(in_flight.get(names).copied().unwrap_or(0));
         with_names(names, row)
@@ -129,7 +126,7 @@ fn collect_stats(history: &History, caller: &Caller) -> Stats {
         services: services.collect(),
         endpoints: endpoint_rows(tallies(Subject::Endpoint), &states),
         modules: modules.collect(),
-        figures: Some(figures),
+        figures: Some(recent),
     }
 }
 
@@ -141,7 +138,7 @@ pub(super) fn module_memory() -> BTreeMap<[Arc<str>; 2], u64> {
     BTreeMap::new()
 }
 
-/// The rows of the endpoints that have had a request, or have a state.
+/// Builds a row for each endpoint that has received requests or has a health or circuit breaker state.
 pub(super) fn endpoint_rows(
     endpoints: Vec<(Names, Counts)>,
     states: &BTreeMap<Names, Seen>,
@@ -166,15 +163,15 @@ pub(super) fn endpoint_rows(
             inflight: Some(in_flight.get(&names).copied().unwrap_or(0)),
             reason: states
                 .get(&names)
-                .and_then(|seen| seen.reason.clone())
+                .and_then(|observed| observed.reason.clone())
                 .or_else(|| failures.remove(&names)),
             ..row(&counts, states.get(&names))
         })
         .collect()
 }
 
-/// A row without names.
-fn row(counts: &Counts, seen: Option<&Seen>) -> StatsRow {
+/// Builds a row's measurements, leaving the identifying fields unset.
+fn row(counts: &Counts, observed: Option<&Seen>) -> StatsRow {
     // Rounded to microseconds, because the quantiles are not more precise.
     let quantile = |q| counts.quantile(q).map(|s| (s * 1e6).round() / 1e6);
     let statuses = counts.statuses().map(|(class, n)| (class.to_owned(), n));
@@ -188,13 +185,17 @@ fn row(counts: &Counts, seen: Option<&Seen>) -> StatsRow {
             p99: quantile(0.99),
             unit: "seconds".to_owned(),
         },
-        health: seen.and_then(|seen| seen.health).map(str::to_owned),
-        breaker: seen.and_then(|seen| seen.breaker).map(str::to_owned),
-        inflight: seen.and_then(|seen| seen.inflight),
-        waiting: seen.and_then(|seen| seen.waiting),
-        backup: seen.and_then(|seen| seen.is_backup.then_some(true)),
-        priority: seen.and_then(|seen| Some(seen.srv.as_ref()?.priority)),
-        slow_start_percent: seen.and_then(|seen| seen.slow_start),
+        health: observed
+            .and_then(|observed| observed.health)
+            .map(str::to_owned),
+        breaker: observed
+            .and_then(|observed| observed.breaker)
+            .map(str::to_owned),
+        inflight: observed.and_then(|observed| observed.inflight),
+        waiting: observed.and_then(|observed| observed.waiting),
+        backup: observed.and_then(|observed| observed.is_backup.then_some(true)),
+        priority: observed.and_then(|observed| Some(observed.srv.as_ref()?.priority)),
+        slow_start_percent: observed.and_then(|observed| observed.slow_start),
         ..StatsRow::default()
     }
 }

@@ -72,7 +72,7 @@ pub(super) async fn start(call: Call<NoQuery, TraceRequest>) -> ApiResult {
     #[cfg(feature = "cluster")]
     if let Some(cluster) = cluster {
         let (starting, started) = tokio::sync::oneshot::channel();
-        // The task ends with the trace, after telling the other nodes.
+        // When the trace ends, the task notifies the other nodes and exits.
         tokio::spawn(async move { cluster.relay_trace(&subscription, starting).await });
         let _ = started.await;
     }
@@ -137,7 +137,7 @@ fn filter(request: TraceRequest) -> ApiResult<Filter> {
     })
 }
 
-/// Logs whose requests the caller watches. Header values are left out, because they may be secret.
+/// Records the trace's filters in the audit log. Header values are omitted, because they may be secret.
 fn audit(subscription: &Subscription, duration: Duration) {
     let filter = &subscription.filter;
     let caller = caller();
@@ -158,7 +158,7 @@ fn event(name: &str, data: &Value) -> Event {
     Event::default().event(name).data(data.to_string())
 }
 
-/// Ends its trace when it is dropped.
+/// Reads a trace's records, and unsubscribes on drop.
 struct TraceReader {
     control: Arc<Control>,
     id: u64,

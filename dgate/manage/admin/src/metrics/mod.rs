@@ -1,4 +1,4 @@
-//! `/metrics`: the metrics of the `metrics` facade, for Prometheus.
+//! `GET /metrics`: renders the gateway's metrics in the Prometheus or OpenMetrics format.
 
 mod process;
 mod rollouts;
@@ -26,7 +26,7 @@ pub(super) async fn render(Call { shared, head, .. }: Call) -> ApiResult {
     };
     let format = preferred_format(&head.headers);
     let gzip = accepts_gzip(&head.headers);
-    // Thousands of routes take a while, and `/healthz` must not wait for them.
+    // Rendering thousands of routes is slow, and must not delay `/healthz`.
     let body = run_blocking(move || {
         let text = installed.text(format, || {
             publish(&shared.gateway, &shared.status, &shared.logs)
@@ -69,7 +69,7 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
     gzip.is_some_and(|weight| weight > 0.0)
 }
 
-/// The highest quality that a header gives to a name.
+/// Returns the highest `q` value that a header assigns to `name`.
 fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
     let qualities = list_items(headers, header).filter_map(|item| {
         let mut parts = item.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
@@ -85,7 +85,7 @@ fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
     qualities.reduce(f32::max)
 }
 
-/// Sets all values that requests do not set.
+/// Updates the metrics that are sampled on export rather than recorded per request.
 pub fn publish(gateway: &Gateway, status: &Status, logs: &LogRing) {
     let control = gateway.control();
     dgate_core::metrics::publish();

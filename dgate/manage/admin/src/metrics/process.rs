@@ -1,4 +1,4 @@
-//! The metrics of the process, with the names that the client libraries of Prometheus use.
+//! Process metrics (CPU, memory and file descriptors), named as in the Prometheus client libraries.
 
 use metrics::gauge;
 use rustix::process::{Resource, getrlimit};
@@ -20,7 +20,7 @@ pub(super) fn publish() {
         "/dev/fd"
     };
     let open = match std::fs::read_dir(folder) {
-        // The listing has a descriptor of its own.
+        // Exclude the descriptor that `read_dir` itself opened.
         Ok(entries) => Some(entries.count().saturating_sub(1) as u64),
         Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
             limit
@@ -35,7 +35,7 @@ pub(super) fn publish() {
     }
 }
 
-/// Known on Linux only.
+/// Returns the resident set size, which is available only on Linux.
 fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status

@@ -1,4 +1,4 @@
-//! The metrics of rollouts.
+//! Publishes the state and traffic share of rollouts as metrics.
 
 use dgate_model::resource::rollout::{Rollout, Status};
 use dgate_model::resource::{Key, State};
@@ -14,7 +14,7 @@ const STATES: [&str; 6] = [
     "aborted",
 ];
 
-/// Sets the gauges for the newest rollout of each namespace, and lets the counters start at 0.
+/// Sets the gauges for each namespace's newest rollout, and initializes the counters to 0.
 pub(super) fn publish(state: &State) {
     for result in ["delivered", "retried", "failed"] {
         counter!("dgate_rollout_notifications_total", "result" => result).increment(0);

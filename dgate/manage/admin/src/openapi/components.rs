@@ -1,12 +1,12 @@
-//! Names the schemas in the OpenAPI document, and writes the references between them.
+//! Builds schema references and path templates for the OpenAPI document.
 
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 
-/// The start of a reference to a schema.
+/// The prefix of a schema's `$ref`.
 pub(super) const SCHEMAS: &str = "#/components/schemas/";
 
-/// The path parameters of a resource.
+/// Returns the path template that identifies a resource of this kind.
 pub(super) fn names(kind: Kind) -> &'static str {
     match kind.singular() {
         "namespace" => "{name}",
@@ -19,7 +19,7 @@ pub(super) fn reference(schema: &str) -> Value {
     json!({"$ref": format!("{SCHEMAS}{schema}")})
 }
 
-/// A list of a named schema.
+/// Returns an array schema with items of the named schema.
 pub(super) fn list_of(schema: &str) -> Value {
     json!({"type": "array", "items": reference(schema)})
 }

@@ -20,7 +20,10 @@ pub(super) fn document(operations: &[Operation], plugins: &Registry) -> Value {
     let mut paths = json!({});
     let mut describer = OperationDescriber::new();
     let mut tags = BTreeSet::new();
-    for operation in operations.iter().filter(|one| !one.summary.is_empty()) {
+    for operation in operations
+        .iter()
+        .filter(|operation| !operation.summary.is_empty())
+    {
         let kinds = if operation.path.starts_with("/api/v1/{kind}") {
             Kind::EVERY.map(Some).to_vec()
         } else {

@@ -15,11 +15,10 @@ use serde_json::{Map, Value, json};
 
 const JSON: &str = "application/json";
 
-/// The possible errors of all writes.
-const WRITE: &[u16] = &[400, 403, 404, 409, 412, 413, 422, 503, 507];
+/// The default error status codes for write endpoints.
+const WRITE_ERRORS: &[u16] = &[400, 403, 404, 409, 412, 413, 422, 503, 507];
 
-/// Collects the schemas of the messages that it has described. A field with a default is optional in a request, but not
-/// in a response.
+/// Builds OpenAPI operations and collects the schemas that they reference. Requests and responses use separate generators, because a field with a default is optional only in requests.
 pub(super) struct OperationDescriber {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
@@ -36,14 +35,14 @@ impl OperationDescriber {
     }
 
     pub(super) fn definitions(mut self) -> Map<String, Value> {
-        // All operations share one response for errors, so none of them has added its schema.
+        // Operations reference a shared error response, so its schema has not been added yet.
         self.responses.subschema_for::<Problem>();
         let mut all = self.requests.take_definitions(true);
         all.extend(self.responses.take_definitions(true));
         all
     }
 
-    /// The path and the description of an operation, for one kind if its path starts with `{kind}`.
+    /// Returns an operation's path and OpenAPI object. `kind` is substituted into paths that start with `{kind}`.
     pub(super) fn operation(
         &mut self,
         operation: &Operation,
@@ -63,7 +62,7 @@ impl OperationDescriber {
         let has_etag = operation.path.ends_with("{key}") || is_increment;
         let mut parameters = path_parameters(&path);
         parameters.extend(query_parameters(operation, kind));
-        if has_etag || operation.rules.has_conditions && operation.method != Method::GET {
+        if has_etag || operation.rules.supports_preconditions && operation.method != Method::GET {
             parameters.extend(preconditions(&operation.method));
         }
         if operation.name == "LIST_REVISIONS" {
@@ -112,7 +111,7 @@ impl OperationDescriber {
                 response["description"] = json!(reason.and_then(|s| s.canonical_reason()));
             }
             add_content(response, content, kind, &mut self.responses);
-            // The dry run of a DELETE has no other response with this status.
+            // `DELETE` responds with 200 only to a dry run, so it needs no alternative schema.
             if status == 200 && operation.rules.has_dry_run && operation.method != Method::DELETE {
                 add_dry_run(response, content);
             }
@@ -130,8 +129,8 @@ impl OperationDescriber {
             }
         }
         let access = operation.rules.access;
-        let usual_errors: &[u16] = match access {
-            Access::Write => WRITE,
+        let default_errors: &[u16] = match access {
+            Access::Write => WRITE_ERRORS,
             _ if path.contains('{') => &[400, 404],
             _ if path.starts_with(API) => &[400],
             _ => &[],
@@ -142,7 +141,7 @@ impl OperationDescriber {
         };
         for status in operation
             .errors
-            .unwrap_or(usual_errors)
+            .unwrap_or(default_errors)
             .iter()
             .chain(access_errors)
         {
@@ -152,7 +151,7 @@ impl OperationDescriber {
     }
 }
 
-/// The group of an operation, which generators make a module of: the kind, or the other subject of its path.
+/// Returns an operation's tag, based on the first path segment. Client generators create one module per tag.
 fn tag(path: &str) -> &'static str {
     let subject = path
         .strip_prefix(API)
@@ -166,8 +165,7 @@ fn tag(path: &str) -> &'static str {
     }
 }
 
-/// Describes a body or a response. If it can be JSON, other formats are only named in the description: a generator
-/// would warn about them, or give each result the type "object or text".
+/// Adds content to a request body or response. If JSON is supported, other formats appear only in the description, because client generators would warn about them or type every result as "object or string".
 fn add_content(to: &mut Value, content: Content, kind: Option<Kind>, types: &mut SchemaGenerator) {
     let mention = |to: &mut Value, media: &str| {
         let description = to["description"]
@@ -212,7 +210,7 @@ fn add_dry_run(response: &mut Value, content: Content) {
     if *schema == applied {
         return;
     }
-    // Clients take the first choice whose required fields are present, and some kinds require none.
+    // Order matters: clients pick the first alternative that has all its required fields, and some kinds require none.
     *schema = match content {
         Content::Json(BodySchema::Resource) => json!({"anyOf": [applied, schema]}),
         _ => json!({"anyOf": [schema, applied]}),
@@ -267,7 +265,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
     names.map(parameter).collect()
 }
 
-/// The fields of the query. Some have no meaning for some kinds.
+/// Describes the query parameters, omitting any that do not apply to `kind`.
 fn query_parameters(operation: &Operation, kind: Option<Kind>) -> Vec<Value> {
     let settings = SchemaSettings::draft2020_12().with(|s| s.inline_subschemas = true);
     let mut query = (operation.query)(&mut settings.into_generator()).to_value();
@@ -288,7 +286,7 @@ fn query_parameters(operation: &Operation, kind: Option<Kind>) -> Vec<Value> {
         let mut schema = field.as_object().cloned().unwrap_or_default();
         let description = schema.remove("description");
         schema.remove("default");
-        // A parameter is left out, never null.
+        // An optional query parameter can be absent, but never null.
         if let Some([Value::Object(own), _]) = field["anyOf"].as_array().map(Vec::as_slice)
             && field["anyOf"][1]["type"] == "null"
         {

@@ -1,7 +1,6 @@
-//! Rewrites the schemas of the OpenAPI document to the forms that generators of clients understand.
+//! Rewrites the OpenAPI document's schemas into forms that client generators support.
 //!
-//! The validator's schemas describe exactly one release, and use all of JSON Schema. A generated client must also read
-//! the responses of later releases, and send only what its program has set.
+//! The validator's schemas describe exactly one release and use the full JSON Schema language. A generated client must also accept responses from later releases, and send only the fields that the application sets.
 
 use super::components::reference;
 use dgate_model::config::schema::{type_name, types, walk};
@@ -12,7 +11,7 @@ pub(super) fn components(mut all: Map<String, Value>) -> Map<String, Value> {
     let mut named = Map::new();
     for (name, component) in &mut all {
         schema(component);
-        name_choices(name, component, &mut named);
+        extract_alternatives(name, component, &mut named);
     }
     all.extend(named);
     all
@@ -30,7 +29,7 @@ pub(super) fn schema(schema: &mut Value) {
     });
 }
 
-/// Moves `default` to the description. A client would send it, or require the field.
+/// Moves `default` into the description, because generated clients would send the value or make the field required.
 fn describe_default(rules: &mut Map<String, Value>) {
     let is_empty = |value: &Value| [json!(null), json!(""), json!([]), json!({})].contains(value);
     match rules.remove("default") {
@@ -49,7 +48,7 @@ fn describe(rules: &mut Map<String, Value>, more: &str) {
     rules.insert("description".to_owned(), description.into());
 }
 
-/// Allows the fields of later releases. An object without named fields must say that it takes any.
+/// Allows fields added by later releases. An object without declared properties must explicitly allow additional ones.
 fn allow_unknown_fields(rules: &mut Map<String, Value>) {
     let keywords = ["additionalProperties", "unevaluatedProperties"];
     rules.retain(|keyword, value| !keywords.contains(&keyword.as_str()) || *value != false);
@@ -57,13 +56,13 @@ fn allow_unknown_fields(rules: &mut Map<String, Value>) {
     if types(rules).contains(&"object") && !has_fields.iter().any(|k| rules.contains_key(*k)) {
         rules.insert("additionalProperties".to_owned(), true.into());
     }
-    // Open objects may fit several choices.
+    // An open object can match several alternatives, which `oneOf` forbids.
     if let Some(choices) = rules.remove("oneOf") {
         rules.insert("anyOf".to_owned(), choices);
     }
 }
 
-/// Writes constant texts as one `enum`. Of several `const`, openapi-python-client reads only the first.
+/// Merges string constants into one `enum`, because openapi-python-client reads only the first of several `const` alternatives.
 fn join_constants(rules: &mut Map<String, Value>) {
     if let Some(text) = rules.get("const").filter(|value| value.is_string()) {
         rules.insert("enum".to_owned(), json!([text]));
@@ -93,7 +92,7 @@ fn join_constants(rules: &mut Map<String, Value>) {
     }
 }
 
-/// Writes "an object with these fields, or a text" as a choice.
+/// Rewrites `type: [object, string]` as an `anyOf`.
 fn split_short_form(rules: &mut Map<String, Value>) {
     if types(rules) != ["object", "string"] {
         return;
@@ -104,22 +103,23 @@ fn split_short_form(rules: &mut Map<String, Value>) {
     rules.insert("anyOf".to_owned(), json!([{"type": "string"}, long]));
 }
 
-/// Makes a component of each object that is a choice of the component `name`. Generators would number them, and
-/// openapi-python-client fails if they contain further objects.
-fn name_choices(name: &str, component: &mut Value, named: &mut Map<String, Value>) {
+/// Extracts each inline object in a component's `anyOf` into a named component. Generators would otherwise number the objects, and openapi-python-client fails if they contain nested objects.
+fn extract_alternatives(name: &str, component: &mut Value, named: &mut Map<String, Value>) {
     let choices = component.get_mut("anyOf").and_then(Value::as_array_mut);
     let objects = choices.into_iter().flatten();
-    let objects: Vec<_> = objects.filter(|one| one["type"] == "object").collect();
+    let objects: Vec<_> = objects
+        .filter(|choice| choice["type"] == "object")
+        .collect();
     let is_alone = objects.len() == 1;
-    for (at, object) in objects.into_iter().enumerate() {
-        let mut own = match object["required"][0].as_str() {
+    for (index, object) in objects.into_iter().enumerate() {
+        let mut component_name = match object["required"][0].as_str() {
             Some(field) if !is_alone => format!("{name}With{}", type_name(field)),
             _ => format!("{name}Fields"),
         };
-        if named.contains_key(&own) {
-            own = format!("{own}{}", at + 1);
+        if named.contains_key(&component_name) {
+            component_name = format!("{component_name}{}", index + 1);
         }
-        let object = std::mem::replace(object, reference(&own));
-        named.insert(own, object);
+        let object = std::mem::replace(object, reference(&component_name));
+        named.insert(component_name, object);
     }
 }

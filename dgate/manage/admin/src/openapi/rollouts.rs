@@ -1,4 +1,4 @@
-//! Adds the settings of a rollout to the schemas of its request and its response.
+//! Builds the OpenAPI schemas for rollout requests and responses, which both include the rollout's settings.
 
 use super::components::reference;
 use dgate_api::messages::Deletion;
@@ -7,13 +7,13 @@ use dgate_model::config::schema_of;
 use dgate_model::resource::rollout::Settings;
 use serde_json::{Value, json};
 
-/// `response` is the schema of the message `Rollout`, which leaves out the settings.
+/// Adds `NewRollout` and `Rollout`. `response` is the generated `Rollout` schema, which lacks the settings.
 pub(super) fn add_schemas(all: &mut Definitions, mut response: Value) {
     let mut request = all.hoist("NewRollout", &schema_of::<Settings>());
 
     let mut required = response["required"].as_array().cloned().unwrap_or_default();
     for (name, schema) in request["properties"].as_object().into_iter().flatten() {
-        // The webhook cannot be read back.
+        // The webhook setting is write-only.
         if name != "notify" {
             response["properties"][name] = schema.clone();
             required.push(json!(name));

@@ -7,7 +7,7 @@ use dgate_model::config::schema_of;
 use dgate_model::resource::{Consumer, Increment, Kind};
 use serde_json::{Map, Value, json};
 
-/// All components. `messages` has those that are generated from a message.
+/// Returns all component schemas. `messages` contains the schemas generated from API message types.
 pub(super) fn schemas(mut messages: Map<String, Value>, plugins: &Registry) -> Map<String, Value> {
     let mut all = Definitions::new(SCHEMAS);
     let rollout = messages.remove("Rollout").unwrap_or_default();
@@ -48,10 +48,9 @@ pub(super) fn schemas(mut messages: Map<String, Value>, plugins: &Registry) -> M
     all.into_map()
 }
 
-/// Describes an entry of `plugins` in its long form, which is the only one in responses.
+/// Adds the schema for a `plugins` entry. It covers only the `{name, config}` form, which responses always use.
 fn add_plugins(all: &mut Definitions, plugins: &Registry) {
-    // The first choice fits every plugin, also those of other programs and later releases. Clients read a configuration
-    // as that one, and do not mistake it for that of another plugin.
+    // The first alternative matches every plugin, including custom plugins and plugins from later releases. Clients select it, so they never decode a configuration as the wrong plugin's type.
     let any = json!({"type": "object", "description": "The configuration of any plugin."});
     let mut choices = vec![all.insert("PluginConfig", any)];
     choices.extend(

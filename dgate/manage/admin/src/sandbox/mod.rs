@@ -1,7 +1,6 @@
-//! Runs a module that is not stored, for one request. Like `dgate module run`, it uses an engine of its own.
+//! Runs an unsaved module against one test request. Like `dgate module run`, it uses a dedicated JavaScript engine.
 //!
-//! The live router chooses the route, and nothing else is shared with live traffic. [`stack`] has the modules and the
-//! service, [`stores`] the documents and secrets, and [`record`] the log and the echo that replaces the network.
+//! The live router selects the route, but nothing else is shared with live traffic. [`stack`] builds the request pipeline, [`stores`] provides documents and secrets, and [`record`] captures the log and mocks the network.
 
 mod placement;
 mod record;
@@ -29,19 +28,18 @@ use stack::MatchedRoute;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use stores::{Placeholders, SandboxDocuments};
+use stores::{PlaceholderSecrets, SandboxDocuments};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, timeout_at};
 
-/// The time for a try, with its work after the response.
+/// Time limit for a test run, including background work after the response.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// Maximum size of the response body that is returned.
 const MAX_SHOWN_BYTES: usize = 256 * 1024;
 
-/// Drives the timers, connections and background work of tries, so that a module cannot block the Admin API. It never
-/// ends, because the resolver of the process may keep tasks on it.
-static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+/// A separate runtime for the timers, connections and background tasks of test runs, so that a module cannot block the Admin API. It is never shut down, because the process-wide DNS resolver may keep tasks on it.
+static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("dgate-tries")
@@ -49,27 +47,27 @@ static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
-/// What to try.
-pub(super) struct ModuleTrial {
+/// The input for a test run.
+pub(super) struct TestRun {
     pub(super) module: Module,
     pub(super) options: ModeOptions,
-    /// It has an absolute URL. `None` runs the function `scheduled`.
+    /// The test request, with an absolute URL. `None` runs the `scheduled` function instead.
     pub(super) request: Option<Request>,
-    /// Whether requests really leave the process.
+    /// Whether outgoing requests use the real network.
     pub(super) network: bool,
 }
 
-/// Runs a task. It blocks the thread until the module has ended, or for [`TIME_LIMIT`].
+/// Performs a test run, blocking the thread until the module finishes or [`TIME_LIMIT`] expires.
 ///
 /// # Errors
 /// The module does not compile, or its service cannot be built.
-pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
-    let driver = DRIVER.as_ref();
-    let driver = driver.map_err(|e| ApiError::internal(format!("cannot start a thread: {e}")))?;
+pub(super) fn run(control: &Control, task: TestRun) -> ApiResult<Tried> {
+    let runtime = RUNTIME.as_ref();
+    let runtime = runtime.map_err(|e| ApiError::internal(format!("cannot start a thread: {e}")))?;
     let state = control.state();
     let module = task.module;
     let record = Arc::new(SandboxLog::new(&module.name, task.network));
-    let secrets = Arc::new(Placeholders(state.clone()));
+    let secrets = Arc::new(PlaceholderSecrets(state.clone()));
     let documents =
         SandboxDocuments::new(ModuleStores::new(control.ledger().clone()), record.clone());
     let engine = Engine::with_host_environment(
@@ -77,7 +75,7 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
         Some(Arc::new(documents)),
         Some(secrets.clone()),
     );
-    let mut tried = Tried {
+    let mut report = Tried {
         route: None,
         mode: TrialMode::Module,
         response: None,
@@ -91,14 +89,14 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
         let ctx = begin(&mut request);
         ctx.set_revision(state.revision());
         let route = MatchedRoute::find(control, &state, &module, &ctx, &mut request);
-        tried.route = route.as_ref().map(|route| route.spec.name.clone());
+        report.route = route.as_ref().map(|route| route.spec.name.clone());
         let modules = stack::compile(&engine, &state, &module, route.as_ref())?;
         let compiled = modules
             .get(&module.name)
             .ok_or_else(|| ApiError::internal("the module was not compiled".to_owned()))?;
         let listed = route.as_ref().map(|route| &route.placement);
         let placement = task.options.resolve(&state, &module, &compiled, listed)?;
-        tried.mode = placement.mode();
+        report.mode = placement.mode();
         let parts = stack::StackParts {
             compiled,
             placement,
@@ -115,12 +113,12 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
             record: &record,
         };
         started = Instant::now();
-        driver.block_on(async {
+        runtime.block_on(async {
             let stack = parts.assemble(&state, &ctx)?;
-            exchange(&stack, ctx, request, started + TIME_LIMIT, &mut tried).await;
-            tried.duration_ms = started.elapsed().as_secs_f64() * 1000.0;
-            // The log of `waitUntil` belongs to the try.
-            let _ = timeout_at(started + TIME_LIMIT, record.settled()).await;
+            exchange(&stack, ctx, request, started + TIME_LIMIT, &mut report).await;
+            report.duration_ms = started.elapsed().as_secs_f64() * 1000.0;
+            // Wait for `waitUntil` tasks, so that their log output is captured.
+            let _ = timeout_at(started + TIME_LIMIT, record.wait_until_idle()).await;
             ApiResult::Ok(())
         })?;
     } else {
@@ -133,17 +131,18 @@ pub(super) fn run(control: &Control, task: ModuleTrial) -> ApiResult<Tried> {
         let cron = module.schedule.first().map_or("", String::as_str);
         let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
         started = Instant::now();
-        let no_services =
-            |_: &str| Err("a try cannot call services: deploy the module and run it".to_owned());
+        let no_services = |_: &str| {
+            Err("a test run cannot call services: deploy the module and run it".to_owned())
+        };
         let job = compiled.with_job_services(Arc::new(no_services));
-        tried.error = job.run_scheduled(cron, now).err();
-        tried.duration_ms = started.elapsed().as_secs_f64() * 1000.0;
+        report.error = job.run_scheduled(cron, now).err();
+        report.duration_ms = started.elapsed().as_secs_f64() * 1000.0;
     }
-    (tried.log, tried.log_dropped) = record.take();
-    Ok(tried)
+    (report.log, report.log_dropped) = record.take();
+    Ok(report)
 }
 
-/// Gives a request the form that it has behind a listener, for a client on 127.0.0.1.
+/// Prepares the request as if a listener had received it from 127.0.0.1.
 fn begin(request: &mut Request) -> Exchange {
     let uri = std::mem::take(request.uri_mut());
     let path = uri.path_and_query().cloned();
@@ -172,28 +171,33 @@ fn begin(request: &mut Request) -> Exchange {
     trace::begin(request, client)
 }
 
-/// Sends the request, and notes as much of its response as arrives until `deadline`.
+/// Sends the request and records as much of the response as arrives before `deadline`.
 async fn exchange(
     stack: &Pipeline,
     ctx: Exchange,
     request: Request,
     deadline: Instant,
-    tried: &mut Tried,
+    report: &mut Tried,
 ) {
-    let timeout_message = || format!("the try has reached its limit of {}s", TIME_LIMIT.as_secs());
-    let answer = async {
+    let timeout_message = || {
+        format!(
+            "the test run exceeded its time limit of {}s",
+            TIME_LIMIT.as_secs()
+        )
+    };
+    let response_future = async {
         let work = catch_panic(|| stack.answer_in(ctx.clone(), request))?;
         work.await.map_err(Error::classify)
     };
-    let response: Response = match timeout_at(deadline, answer).await {
+    let response: Response = match timeout_at(deadline, response_future).await {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => {
             let cause = error.cause_text().map(|cause| format!(": {cause}"));
-            tried.error = Some(format!("{}{}", error.detail(), cause.unwrap_or_default()));
+            report.error = Some(format!("{}{}", error.detail(), cause.unwrap_or_default()));
             problem_exposed(&error, ctx.id())
         }
         Err(_) => {
-            tried.error = Some(timeout_message());
+            report.error = Some(timeout_message());
             return;
         }
     };
@@ -205,7 +209,7 @@ async fn exchange(
         {
             let frame = frame.map_err(|error| error.to_string())?;
             bytes.extend_from_slice(frame.data_ref().map_or(&[][..], |data| &data[..]));
-            // A body that is always ready would never meet the timeout.
+            // Yield, so that the timeout can fire even if the body is always ready.
             tokio::task::yield_now().await;
         }
         Ok::<(), String>(())
@@ -215,7 +219,7 @@ async fn exchange(
         .unwrap_or_else(|_| Err(timeout_message()))
     {
         let incomplete = format!("the response body is incomplete: {cause}");
-        tried.error.get_or_insert(incomplete);
+        report.error.get_or_insert(incomplete);
     }
     let truncated = bytes.len() > MAX_SHOWN_BYTES;
     bytes.truncate(MAX_SHOWN_BYTES);
@@ -223,12 +227,12 @@ async fn exchange(
         && truncated
         && error.error_len().is_none()
     {
-        // The limit has cut a character.
+        // Drop the UTF-8 sequence that the truncation split.
         bytes.truncate(error.valid_up_to());
     }
-    tried.response = Some(TriedResponse {
+    report.response = Some(TriedResponse {
         status: head.status.as_u16(),
-        headers: record::pairs(&head.headers),
+        headers: record::header_pairs(&head.headers),
         bytes: bytes.len(),
         body: String::from_utf8(bytes).ok(),
         truncated,

@@ -1,4 +1,4 @@
-//! Decides whether a trial runs its module as a plugin, and with which configuration.
+//! Decides whether a test run executes its module as a plugin, and with which configuration.
 
 use crate::call::ApiResult;
 use crate::problem::ApiError;
@@ -8,16 +8,16 @@ use dgate_model::resource::{Kind, Module, Spec, State};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
-/// The caller's choices. A `config` comes with the mode `plugin`.
+/// The options from the request. If `config` is set, `mode` is `plugin`.
 pub(crate) struct ModeOptions {
     pub(crate) mode: Option<TrialMode>,
     pub(crate) config: Option<Json>,
 }
 
-/// Where a module runs in a route's stack. A route can list it in both ways.
+/// Where a module runs in a route's stack: in `plugins`, in `modules`, or in both.
 #[derive(Clone)]
 pub(super) struct Placement {
-    /// The `config` of each plugin entry, outermost first. Secrets stay references.
+    /// The `config` of each plugin entry, outermost first. Secret references are not resolved.
     pub(super) configs: Vec<Json>,
     pub(super) is_in_modules: bool,
 }
@@ -33,7 +33,7 @@ impl Placement {
 }
 
 impl ModeOptions {
-    /// `listed` is the module's placement on the matching route.
+    /// Determines the placement for the test run. `listed` is the module's placement on the matching route.
     ///
     /// # Errors
     /// The module cannot run as a plugin, or the configuration does not match its schema.
@@ -77,7 +77,7 @@ fn validated(module: &JsModule, config: &Json) -> ApiResult<Json> {
         .map_err(|detail| ApiError::invalid_at("/module/source", detail))?;
     let config = schema.with_defaults(config);
     let mut errors = schema.validate(&config, "", &BTreeSet::new());
-    // A trial cannot read secrets, so it cannot validate a value that refers to one.
+    // A test run cannot read secrets, so it cannot validate values that reference them.
     errors.retain(|error| {
         let text = config.pointer(&error.pointer).and_then(Json::as_str);
         dgate_ledger::secrets(text.unwrap_or_default())

@@ -1,5 +1,4 @@
-//! Records the log of a module that somebody tries without storing it, and answers its outgoing requests with an echo
-//! in place of the network.
+//! Captures the log of a sandboxed test run. Unless network access is enabled, outgoing requests receive a mock response that echoes the request.
 
 use dgate_api::messages::{Position, TriedEvent};
 use dgate_core::pipeline::Answer;
@@ -17,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use url::Url;
 
-/// Maximum number of log entries. Exceptions have ten more, because they explain the result.
+/// Maximum number of log entries. Ten extra slots are reserved for exceptions, because they explain the result.
 const MAX_ENTRIES: usize = 200;
 
 /// Maximum length of an entry in bytes.
@@ -26,14 +25,14 @@ const MAX_ENTRY_BYTES: usize = 8 * 1024;
 /// Maximum size of a request body that the echo returns.
 const MAX_ECHO_BYTES: usize = 4 * 1024 * 1024;
 
-/// What happens during a try.
+/// Collects the events of one test run.
 pub(super) struct SandboxLog {
-    /// The name of the tried module.
+    /// The name of the module under test.
     module: String,
     pub(super) network: bool,
-    /// The entries, and the number of those beyond the limit.
+    /// The entries, and the number of entries dropped at the limit.
     log: Mutex<(Vec<TriedEvent>, usize)>,
-    /// The number of hooks whose work has not ended.
+    /// The number of hook invocations that are still running.
     active: watch::Sender<isize>,
 }
 
@@ -47,8 +46,8 @@ impl SandboxLog {
         }
     }
 
-    /// Logs something that the module has caused.
-    pub(super) fn note(&self, kind: &'static str, message: String) {
+    /// Logs a side effect of the module, such as a request or a document write.
+    pub(super) fn log_effect(&self, kind: &'static str, message: String) {
         self.add(TriedEvent {
             kind,
             level: "info",
@@ -73,7 +72,7 @@ impl SandboxLog {
     }
 
     /// Waits until all hooks and their work in `waitUntil` have ended.
-    pub(super) async fn settled(&self) {
+    pub(super) async fn wait_until_idle(&self) {
         let mut active = self.active.subscribe();
         let _ = active.wait_for(|active| *active <= 0).await;
     }
@@ -82,7 +81,7 @@ impl SandboxLog {
         std::mem::take(&mut *self.log.lock())
     }
 
-    /// The topmost frame of the tried module in a stack trace: `at run (orders.ts:7:25)` or `at orders.ts:7:25`.
+    /// Finds the tested module's topmost frame in a stack trace: `at run (orders.ts:7:25)` or `at orders.ts:7:25`.
     fn position(&self, message: &str) -> Option<Position> {
         message.lines().find_map(|line| {
             let frame = line.strip_prefix("    at ")?.trim_end_matches(')');
@@ -102,13 +101,13 @@ impl HostEnvironment for SandboxLog {
         request: &mut Request,
     ) -> Option<BoxFuture<Result<Response, String>>> {
         let outcome = if self.network { "sent" } else { "echoed" };
-        self.note("fetch", format!("{} {url}: {outcome}", request.method()));
+        self.log_effect("fetch", format!("{} {url}: {outcome}", request.method()));
         if self.network {
             return None;
         }
-        let answer = echo(url.to_string(), std::mem::take(request));
+        let response = echo(url.to_string(), std::mem::take(request));
         Some(Box::pin(async move {
-            answer.await.map_err(|error| format!("fetch: {error}"))
+            response.await.map_err(|error| format!("fetch: {error}"))
         }))
     }
 
@@ -146,14 +145,14 @@ impl HostEnvironment for SandboxLog {
     }
 }
 
-/// Logs each attempt of an upstream, and answers it unless it may leave the process.
-pub(super) struct Attempts {
+/// Logs each upstream attempt, and either forwards or echoes it.
+pub(super) struct AttemptRecorder {
     pub(super) record: Arc<SandboxLog>,
-    /// The way to the network.
+    /// The real transport, if network access is enabled.
     pub(super) inner: Option<Pipeline>,
 }
 
-impl Answer for Attempts {
+impl Answer for AttemptRecorder {
     fn answer(&self, request: Request) -> BoxFuture<Result<Response, BoxError>> {
         let record = self.record.clone();
         let inner = self.inner.clone();
@@ -161,7 +160,7 @@ impl Answer for Attempts {
             let method = request.method().clone();
             let url = request.uri().to_string();
             let outcome = if inner.is_some() { "sent" } else { "echoed" };
-            record.note("upstream", format!("{method} {url}: {outcome}"));
+            record.log_effect("upstream", format!("{method} {url}: {outcome}"));
             match inner {
                 Some(inner) => inner.answer(request).await,
                 None => echo(url, request).await,
@@ -170,10 +169,10 @@ impl Answer for Attempts {
     }
 }
 
-/// Replaces the lookup of host names for an upstream that never connects.
-pub(super) struct NoLookup;
+/// A stub DNS resolver for an upstream that never connects.
+pub(super) struct StubResolver;
 
-impl Resolve for NoLookup {
+impl Resolve for StubResolver {
     fn resolve(&self, _: &str) -> BoxFuture<Result<Resolved, BoxError>> {
         Box::pin(std::future::ready(Ok(Resolved {
             // Reserved for documentation (RFC 5737).
@@ -191,7 +190,7 @@ async fn echo(url: String, request: Request) -> Result<Response, BoxError> {
         .await?
         .to_bytes();
     let mut headers = BTreeMap::<String, String>::new();
-    for [name, value] in pairs(&head.headers) {
+    for [name, value] in header_pairs(&head.headers) {
         let line = headers.entry(name).or_default();
         if !line.is_empty() {
             line.push_str(", ");
@@ -207,8 +206,8 @@ async fn echo(url: String, request: Request) -> Result<Response, BoxError> {
     Ok(response)
 }
 
-/// The names and values of headers as text.
-pub(super) fn pairs(headers: &HeaderMap) -> Vec<[String; 2]> {
+/// Converts headers to name-value string pairs.
+pub(super) fn header_pairs(headers: &HeaderMap) -> Vec<[String; 2]> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let all = headers.iter();
     all.map(|(name, value)| [name.to_string(), text(value)])

@@ -1,13 +1,11 @@
-//! Builds the layers for a test request to a module that is not stored: the modules of the route, in front of a client
-//! for its service.
+//! Builds the request pipeline for a sandboxed test run: the route's modules, followed by a client for its service.
 //!
-//! The compiler of snapshots would share counters with the live route. This stack has no other plugins, which count and store,
-//! and its upstream has no name, no retries and no health checks.
+//! The snapshot compiler is not used, because it would share metrics with the live route. Other plugins are omitted because they update counters and store data. The upstream is unnamed and has no retries or health checks.
 
 use super::TIME_LIMIT;
 use super::placement::Placement;
-use super::record::{Attempts, NoLookup, SandboxLog};
-use super::stores::Placeholders;
+use super::record::{AttemptRecorder, SandboxLog, StubResolver};
+use super::stores::PlaceholderSecrets;
 use crate::call::ApiResult;
 use crate::problem::ApiError;
 use dgate_control::Control;
@@ -26,21 +24,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tower_layer::layer_fn;
 
-/// The highest limits of a module in a try. Nothing else interrupts a computation.
+/// Caps the module's CPU limit in a test run, because nothing else can interrupt a busy loop.
 const MAX_CPU: Duration = Duration::from_secs(2);
 const MAX_MEMORY: Size = Size::mib(256);
 
-/// The live route of a request.
+/// The live route that matches the test request.
 pub(super) struct MatchedRoute {
     pub(super) spec: Route,
     compiled: Arc<CompiledRoute>,
-    /// How the route lists the tried module.
+    /// Where the route uses the module under test.
     pub(super) placement: Placement,
     params: Params,
 }
 
 impl MatchedRoute {
-    /// Asks the live router. `None` unless the module runs on the route.
+    /// Looks up the request in the live router. Returns `None` unless the matching route uses the module.
     pub(super) fn find(
         control: &Control,
         state: &State,
@@ -89,7 +87,7 @@ impl MatchedRoute {
         })
     }
 
-    /// What hooks see of the route, without its counters.
+    /// Copies the route information that hooks can read, without the route's metrics.
     fn info_without_metrics(&self) -> RouteInfo {
         let mut info = RouteInfo::default();
         let live = &self.compiled.info;
@@ -111,7 +109,7 @@ impl MatchedRoute {
     }
 }
 
-/// Compiles the module, the others of its route, and all that they import.
+/// Compiles the module, the route's other modules, and their transitive imports.
 pub(super) fn compile(
     engine: &Engine,
     state: &State,
@@ -146,14 +144,14 @@ fn with_sandbox_limits(mut module: Module) -> Module {
     limits.cpu = limits.cpu.map(|cpu| cpu.min(MAX_CPU));
     limits.memory = limits.memory.map(|memory| memory.min(MAX_MEMORY));
     limits.wall = Some(limits.wall().min(TIME_LIMIT).into());
-    // A try has its thread already.
+    // A test run already has a dedicated thread.
     if module.isolation == Isolation::Thread {
         module.isolation = Isolation::Shared;
     }
     module
 }
 
-/// The parts of a stack.
+/// The inputs for building the pipeline.
 pub(super) struct StackParts<'a> {
     pub(super) module: &'a Module,
     pub(super) compiled: Arc<JsModule>,
@@ -162,13 +160,13 @@ pub(super) struct StackParts<'a> {
     pub(super) consumers: Option<Arc<Consumers>>,
     pub(super) modules: &'a Modules,
     pub(super) route: Option<&'a MatchedRoute>,
-    pub(super) secrets: &'a Placeholders,
+    pub(super) secrets: &'a PlaceholderSecrets,
     pub(super) resolvers: Arc<Resolvers>,
     pub(super) record: &'a Arc<SandboxLog>,
 }
 
 impl StackParts<'_> {
-    /// Assembles the stack by the rules of the live one, and gives the exchange its route.
+    /// Assembles the pipeline in the same way as for live traffic, and sets the exchange's route.
     pub(super) fn assemble(&self, state: &State, ctx: &Exchange) -> ApiResult<Pipeline> {
         let Some(route) = self.route else {
             return self.assemble_without_route(ctx);
@@ -192,7 +190,7 @@ impl StackParts<'_> {
         Ok(stack::without_plugins(&modules, path.as_ref(), upstream))
     }
 
-    /// The tried module as a plugin with each of its configurations.
+    /// Instantiates the module under test once for each plugin configuration.
     fn plugin_entries(&self) -> ApiResult<Vec<Arc<dyn Hooks>>> {
         let mut entries = Vec::<Arc<dyn Hooks>>::new();
         for config in &self.placement.configs {
@@ -207,7 +205,7 @@ impl StackParts<'_> {
         Ok(entries)
     }
 
-    /// The module alone, in front of the echo.
+    /// Builds a pipeline with only the module under test and an echo upstream.
     fn assemble_without_route(&self, ctx: &Exchange) -> ApiResult<Pipeline> {
         let mut info = RouteInfo::default();
         info.namespace = self.module.namespace.as_str().into();
@@ -225,7 +223,7 @@ impl StackParts<'_> {
         Ok(stack::without_plugins(hooks.as_slice(), None, Some(echo)))
     }
 
-    /// `None` if the route has no service.
+    /// Builds the route's upstream, or returns `None` if the route has no service.
     fn route_upstream(&self, route: &MatchedRoute, state: &State) -> ApiResult<Option<Upstream>> {
         let spec = &route.spec;
         let Some(name) = &spec.service else {
@@ -249,11 +247,11 @@ impl StackParts<'_> {
         let builder = if connects {
             builder.resolver(self.resolvers.clone())
         } else {
-            builder.resolver(Arc::new(NoLookup))
+            builder.resolver(Arc::new(StubResolver))
         };
         let record = self.record.clone();
         let attempts = layer_fn(move |inner: Pipeline| {
-            Pipeline::of(Attempts {
+            Pipeline::of(AttemptRecorder {
                 record: record.clone(),
                 inner: connects.then_some(inner),
             })
@@ -263,10 +261,10 @@ impl StackParts<'_> {
     }
 }
 
-/// The TLS settings of a service, with the secrets in its key.
+/// Returns a service's TLS settings with the secret references in `client_key` resolved.
 fn tls_with_secrets(service: &Service, state: &State) -> Option<TlsConfig> {
     let mut tls = service.tls.clone()?;
-    // Only the TLS client gets this key, and no module.
+    // This is safe because only the TLS client receives the key. Modules cannot read it.
     if let Some(text) = &mut tls.client_key {
         for name in ledger::secrets(&text.clone()) {
             let stored = state.get(&Key::new(Kind::Secret, &*service.namespace, name));

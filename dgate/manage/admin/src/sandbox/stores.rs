@@ -1,5 +1,4 @@
-//! The documents and secrets for a module that somebody tries without storing it. It reads the stored documents, and
-//! its writes stay in memory. It never gets the value of a secret, because its log and its response would show it.
+//! Document and secret stores for sandboxed test runs. The module can read stored documents, but its writes go to an in-memory overlay. Secrets are replaced with placeholders, because the log or response could reveal their values.
 
 use super::record::SandboxLog;
 use async_trait::async_trait;
@@ -15,16 +14,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// Maximum number of documents that a try changes. Each has at most 1 MiB.
-const CHANGED: usize = 100;
+/// Maximum number of documents that a test run can change. Each is at most 1 MiB.
+const MAX_CHANGED_DOCUMENTS: usize = 100;
 
-/// The revision of the first write in a try, which is above every stored revision.
+/// The revision of a test run's first write, which is higher than any stored revision.
 const FIRST_REVISION: u64 = 1 << 52;
 
-/// Has a placeholder for each stored secret.
-pub(super) struct Placeholders(pub(super) Arc<State>);
+/// A secret store that returns a placeholder for each existing secret.
+pub(super) struct PlaceholderSecrets(pub(super) Arc<State>);
 
-impl Placeholders {
+impl PlaceholderSecrets {
     pub(super) fn text(&self, namespace: &str, name: &str) -> Option<String> {
         let stored = self.0.get(&Key::new(Kind::Secret, namespace, name));
         stored.map(|_| format!("placeholder-for-secret-{name}"))
@@ -32,19 +31,19 @@ impl Placeholders {
 }
 
 #[async_trait]
-impl SecretStore for Placeholders {
+impl SecretStore for PlaceholderSecrets {
     async fn get(&self, namespace: &str, name: &str) -> Result<Option<String>, StoreError> {
         Ok(self.text(namespace, name))
     }
 }
 
-/// The documents that a try has written. `None` for a deleted one.
+/// The documents that a test run has written. `None` marks a deletion.
 type Changes = BTreeMap<Key, Option<StateRecord>>;
 
-/// The stored documents with the changes of one try.
+/// A document store that overlays one test run's changes on the stored documents.
 pub(super) struct SandboxDocuments {
     stored: ModuleStores,
-    /// Locked during a whole write, so that concurrent increments do not lose each other.
+    /// Locked for the duration of a write, so that concurrent increments are not lost.
     changes: Mutex<Changes>,
     next_revision: AtomicU64,
     record: Arc<SandboxLog>,
@@ -77,31 +76,32 @@ impl SandboxDocuments {
         key: Key,
         document: Option<StateRecord>,
     ) -> Result<(), StoreError> {
-        if changes.len() >= CHANGED && !changes.contains_key(&key) {
-            let message = format!("a try can change at most {CHANGED} documents");
+        if changes.len() >= MAX_CHANGED_DOCUMENTS && !changes.contains_key(&key) {
+            let message =
+                format!("a test run can change at most {MAX_CHANGED_DOCUMENTS} documents");
             return Err(StoreError::new("too_large", message));
         }
         let message = match &document {
             Some(document) => format!("write {} = {}: not stored", key.name, document.data),
             None => format!("delete {}: not stored", key.name),
         };
-        self.record.note("document", message);
+        self.record.log_effect("document", message);
         changes.insert(key, document);
         Ok(())
     }
 
-    /// Writes the version after `known`, if the ledger would accept it.
+    /// Validates `data` as the ledger would, and records it as the successor of `existing`.
     async fn replace(
         &self,
         changes: &mut Changes,
         key: Key,
-        known: Option<StateRecord>,
+        existing: Option<StateRecord>,
         data: String,
     ) -> Result<StateRecord, StoreError> {
         self.stored.check(&key, &data).await?;
         let document = StateRecord {
             id: key.place().1.to_owned(),
-            version: known.map_or(0, |known| known.version) + 1,
+            version: existing.map_or(0, |existing| existing.version) + 1,
             revision: Some(self.next_revision.fetch_add(1, Relaxed)),
             data,
         };
@@ -126,9 +126,9 @@ impl DocumentStore for SandboxDocuments {
     ) -> Result<StateRecord, StateFailure> {
         let key = path.key();
         let mut changes = self.changes.lock().await;
-        let known = self.current(&changes, &key).await?;
-        condition.check(path, known.as_ref())?;
-        Ok(self.replace(&mut changes, key, known, data).await?)
+        let existing = self.current(&changes, &key).await?;
+        condition.check(path, existing.as_ref())?;
+        Ok(self.replace(&mut changes, key, existing, data).await?)
     }
 
     async fn add(
@@ -138,10 +138,10 @@ impl DocumentStore for SandboxDocuments {
     ) -> Result<i64, StateFailure> {
         let key = path.key();
         let mut changes = self.changes.lock().await;
-        let known = self.current(&changes, &key).await?;
-        let applied = increment.apply(known.as_ref().map(|known| &*known.data));
+        let existing = self.current(&changes, &key).await?;
+        let applied = increment.apply(existing.as_ref().map(|existing| &*existing.data));
         let (data, value) = applied.map_err(|error| StoreError::invalid(&[error]))?;
-        self.replace(&mut changes, key, known, data.to_string())
+        self.replace(&mut changes, key, existing, data.to_string())
             .await?;
         Ok(value)
     }
@@ -153,9 +153,9 @@ impl DocumentStore for SandboxDocuments {
     ) -> Result<(), StateFailure> {
         let key = path.key();
         let mut changes = self.changes.lock().await;
-        let known = self.current(&changes, &key).await?;
-        condition.check(path, known.as_ref())?;
-        if known.is_some() {
+        let existing = self.current(&changes, &key).await?;
+        condition.check(path, existing.as_ref())?;
+        if existing.is_some() {
             self.record_change(&mut changes, key, None)?;
         }
         Ok(())
@@ -171,9 +171,9 @@ impl DocumentStore for SandboxDocuments {
         let RecordPage { items, mut next } = stored.await?;
         let mut all: BTreeMap<_, _> = items.into_iter().map(|d| (d.id.clone(), d)).collect();
         for (key, change) in self.changes.lock().await.iter() {
-            let (its_collection, id) = key.place();
+            let (key_collection, id) = key.place();
             let in_page = key.namespace == namespace
-                && its_collection == collection
+                && key_collection == collection
                 && id.starts_with(&query.prefix)
                 && query.cursor.as_deref().is_none_or(|after| id > after)
                 && next.as_deref().is_none_or(|last| id <= last);

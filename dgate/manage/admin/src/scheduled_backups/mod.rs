@@ -1,10 +1,10 @@
-//! Makes the backups of the section `backups`. One is due when the schedule has fired since the newest file, so a time that
-//! the gateway has missed is made up for. Older files are removed only after a new one is complete.
+//! Runs the scheduled backups configured in `backups`. A backup is due if the schedule has fired since the newest file was written, so the gateway catches up after downtime. Old files are pruned only after a new backup is complete.
 
 mod series;
 
-use crate::backup::{Backup, TURN};
+use crate::backup::{BACKUP_PERMIT, Backup};
 use crate::status::{BackupProgress, Status};
+use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_gateway::Gateway;
 use dgate_model::config::{BackupsConfig, Config};
 use dgate_model::resource::Cron;
@@ -21,13 +21,13 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 const LOG_TARGET: &str = "dgate::admin::backups";
 
-/// The longest pause between two looks at the directory, whose files may be removed.
-const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a failure doubles from the first of these times to the second.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-const MAX_RETRY: Duration = Duration::from_secs(300);
+/// Maximum interval between scans of the backup directory, because files can be deleted externally.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The delay before a failed backup is retried.
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
-/// Makes backups until it is dropped.
+/// A handle to the backup scheduler, which stops on drop.
 pub struct ScheduledBackups {
     settings: watch::Sender<Option<Settings>>,
     _task: JoinSet<()>,
@@ -43,7 +43,7 @@ struct Settings {
 }
 
 impl ScheduledBackups {
-    /// Makes no backups before [`Self::configure`]. `storage` is the directory of the gateway's storage.
+    /// Starts the scheduler, which is idle until [`Self::configure`] is called. `storage` is the gateway's storage directory.
     pub fn start(gateway: Gateway, status: Arc<Status>, storage: PathBuf) -> Self {
         let (settings, changes) = watch::channel(None);
         let mut task = JoinSet::new();
@@ -61,12 +61,12 @@ impl ScheduledBackups {
         }
     }
 
-    /// Applies a configuration whose paths are relative to `base_dir`. A backup that has failed is tried again at once.
+    /// Applies a configuration, resolving paths against `base_dir`. A failed backup is retried immediately.
     pub fn configure(&self, config: &Config, base_dir: &Path) {
         let settings = config.backups.as_ref().and_then(|config| {
             Some(Settings {
                 directory: base_dir.join(&config.path),
-                // The check of the configuration has reported an invalid one.
+                // Configuration validation has already reported an invalid schedule.
                 schedule: Cron::parse(&config.schedule).ok()?,
                 config: config.clone(),
                 applied_at: now(),
@@ -76,7 +76,7 @@ impl ScheduledBackups {
     }
 }
 
-/// In whole seconds, like the names of the files.
+/// The current time in whole seconds, which is the precision of the file names.
 fn now() -> OffsetDateTime {
     dgate_control::clock::now().truncate_to_second()
 }
@@ -90,24 +90,24 @@ struct Scheduler {
 
 impl Scheduler {
     async fn run(self, mut changes: watch::Receiver<Option<Settings>>) {
-        let mut retry_pause = FIRST_RETRY;
+        let mut retry_delay = RETRY_BACKOFF.initial();
         loop {
             let settings = changes.borrow_and_update().clone();
-            let pause = match settings {
+            let delay = match settings {
                 None => {
                     *self.status.backups.lock() = None;
                     Duration::MAX
                 }
-                Some(settings) => self.take_turn(settings, &mut retry_pause).await,
+                Some(settings) => self.tick(settings, &mut retry_delay).await,
             };
-            if let Ok(Err(_closed)) = tokio::time::timeout(pause, changes.changed()).await {
+            if let Ok(Err(_closed)) = tokio::time::timeout(delay, changes.changed()).await {
                 return;
             }
         }
     }
 
-    /// Makes a backup if one is due. Returns the pause until the next turn.
-    async fn take_turn(&self, settings: Settings, retry_pause: &mut Duration) -> Duration {
+    /// Creates a backup if one is due, and records any error. Returns the delay until the next check.
+    async fn tick(&self, settings: Settings, retry_delay: &mut Duration) -> Duration {
         let directory = settings.directory.clone();
         let scheduler = self.clone();
         let result = spawn_blocking(move || scheduler.back_up_if_due(&settings)).await;
@@ -126,17 +126,17 @@ impl Scheduler {
             .error = error;
         match result {
             Ok(next_at) => {
-                *retry_pause = FIRST_RETRY;
+                *retry_delay = RETRY_BACKOFF.initial();
                 let until_next = next_at - dgate_control::clock::now();
                 Duration::try_from(until_next)
                     .unwrap_or_default()
-                    .min(MAX_PAUSE)
+                    .min(MAX_CHECK_INTERVAL)
             }
             Err(error) => {
-                let pause = *retry_pause;
-                *retry_pause = (pause * 2).min(MAX_RETRY);
-                tracing::warn!(target: LOG_TARGET, directory = %directory.display(), %error, retry_in = ?pause, "a scheduled backup has failed");
-                pause
+                let delay = *retry_delay;
+                *retry_delay = RETRY_BACKOFF.after(delay);
+                tracing::warn!(target: LOG_TARGET, directory = %directory.display(), %error, retry_in = ?delay, "a scheduled backup has failed");
+                delay
             }
         }
     }
@@ -144,14 +144,14 @@ impl Scheduler {
     /// Returns when the next backup is due.
     fn back_up_if_due(&self, settings: &Settings) -> io::Result<OffsetDateTime> {
         if self.gateway.control().ledger().committed().revision() == 0 {
-            // There is nothing to lose yet, and an empty backup could be taken for a good one.
-            let next_at = now() + MAX_PAUSE;
-            self.show(None, next_at);
+            // There is no data yet, and an empty backup could be mistaken for a useful one.
+            let next_at = now() + MAX_CHECK_INTERVAL;
+            self.set_progress(None, next_at);
             return Ok(next_at);
         }
         let series = BackupSeries::open(&settings.directory, &self.storage)?;
         let now = now();
-        // A directory that cannot be read is reported below, when it cannot be written or pruned.
+        // An unreadable directory is reported below, when writing or pruning fails.
         let times = series.times().unwrap_or_default();
         let newest = times.into_iter().rfind(|time| *time <= now);
         let next_at = self.report(settings, newest);
@@ -167,33 +167,33 @@ impl Scheduler {
     }
 
     fn write_backup(&self, file: &mut File, passphrase: &str) -> io::Result<()> {
-        let turn = Handle::current()
-            .block_on(TURN.acquire())
+        let permit = Handle::current()
+            .block_on(BACKUP_PERMIT.acquire())
             .map_err(io::Error::other)?;
         let may_stream = true;
-        let backup =
-            Backup::begin(&self.gateway, passphrase, may_stream, turn).map_err(io::Error::other)?;
-        // An outdated backup would replace a good one, and would hide that the node is cut off.
+        let backup = Backup::begin(&self.gateway, passphrase, may_stream, permit)
+            .map_err(io::Error::other)?;
+        // An outdated backup would displace a good backup, and would hide that the node is partitioned.
         if let Some(warning) = backup.warning {
             return Err(io::Error::other(warning));
         }
-        for piece in backup.pieces {
-            file.write_all(&piece.map_err(io::Error::other)?)?;
+        for chunk in backup.chunks {
+            file.write_all(&chunk.map_err(io::Error::other)?)?;
         }
         Ok(())
     }
 
-    /// Shows the newest backup in the status and the metrics. Returns when the next one is due.
+    /// Publishes the newest backup's time to the status and metrics. Returns when the next backup is due.
     fn report(&self, settings: &Settings, newest: Option<OffsetDateTime>) -> OffsetDateTime {
         let next_at = newest
             .and_then(|time| settings.schedule.next_after(time.unix_timestamp()))
             .and_then(|second| OffsetDateTime::from_unix_timestamp(second).ok())
             .unwrap_or(settings.applied_at.min(now()));
-        self.show(newest, next_at);
+        self.set_progress(newest, next_at);
         next_at
     }
 
-    fn show(&self, newest: Option<OffsetDateTime>, next_at: OffsetDateTime) {
+    fn set_progress(&self, newest: Option<OffsetDateTime>, next_at: OffsetDateTime) {
         let mut progress = self.status.backups.lock();
         let error = progress.take().and_then(|progress| progress.error);
         *progress = Some(BackupProgress {

@@ -1,8 +1,6 @@
-//! The files of the scheduled backups of one gateway. Their names are all that is remembered about them.
+//! Manages one gateway's scheduled backup files. There is no index, because the file names contain all the metadata.
 //!
-//! A name has the time and the id of the series: `dgate-20260131T030000Z-1a2b3c4d.backup`. Other files are never touched. The
-//! id belongs to one storage directory, and no backup contains it. So gateways can share a directory for their backups, and one
-//! that starts empty or is being restored removes none of the old ones.
+//! Each name contains a timestamp and a series ID: `dgate-20260131T030000Z-1a2b3c4d.backup`. Other files are never modified. The ID is unique to a storage directory and is not backed up. Gateways can therefore share a backup directory, and a new or restored gateway never prunes its predecessor's backups.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +10,7 @@ use time::format_description::{self, BorrowedFormatItem};
 use time::{OffsetDateTime, PrimitiveDateTime};
 
 const PREFIX: &str = "dgate-";
-/// The file with the id, in the storage directory.
+/// The file in the storage directory that contains the series ID.
 const ID_FILE: &str = "backups.id";
 const ID_DIGITS: usize = 8;
 
@@ -26,8 +24,8 @@ fn time_format() -> Vec<BorrowedFormatItem<'static>> {
         .expect("the format is valid")
 }
 
-/// The id of a storage directory. The first call creates it.
-fn id_of(storage: &Path) -> io::Result<String> {
+/// Reads a storage directory's series ID, generating it on first use.
+fn load_or_create_id(storage: &Path) -> io::Result<String> {
     let path = storage.join(ID_FILE);
     let stored = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -54,9 +52,9 @@ fn create_private(path: &Path) -> io::Result<File> {
 }
 
 impl BackupSeries {
-    /// The backups of the gateway with this storage directory.
+    /// Opens the series in `directory` that belongs to the `storage` directory.
     pub(super) fn open(directory: &Path, storage: &Path) -> io::Result<Self> {
-        let id = id_of(storage).map_err(|error| {
+        let id = load_or_create_id(storage).map_err(|error| {
             let path = storage.join(ID_FILE);
             io::Error::new(
                 error.kind(),
@@ -77,13 +75,13 @@ impl BackupSeries {
         };
         let mut times = Vec::new();
         for entry in entries {
-            times.extend(self.time_in(&entry?.file_name().to_string_lossy()));
+            times.extend(self.parse_file_name(&entry?.file_name().to_string_lossy()));
         }
         times.sort();
         Ok(times)
     }
 
-    /// Adds a backup. It gets its name only when `fill` has succeeded and all of it is on disk.
+    /// Adds a backup atomically. The temporary file is renamed only after `fill` succeeds and the data is synced.
     pub(super) fn add(
         &self,
         time: OffsetDateTime,
@@ -93,7 +91,7 @@ impl BackupSeries {
             .recursive(true)
             .mode(0o700)
             .create(&self.directory)?;
-        // The name is always the same, so that crashes leave one such file at most.
+        // Use a fixed temporary name, so that repeated crashes leave at most one partial file.
         let partial = self.directory.join(format!(".{PREFIX}{}.part", self.id));
         let path = self.path_at(time)?;
         let write = || {
@@ -110,8 +108,7 @@ impl BackupSeries {
         Ok(path)
     }
 
-    /// Removes all but the `keep` newest backups up to `newest`. Later ones come from a clock that was ahead, and count once
-    /// their time has come.
+    /// Deletes all but the `keep` most recent backups up to `newest`. Future timestamps come from a clock that ran ahead, and are ignored until that time is reached.
     pub(super) fn prune(&self, newest: OffsetDateTime, keep: usize) -> io::Result<()> {
         let mut times = self.times()?;
         times.retain(|time| *time <= newest);
@@ -128,7 +125,7 @@ impl BackupSeries {
             .join(format!("{PREFIX}{time}{}", self.suffix())))
     }
 
-    fn time_in(&self, name: &str) -> Option<OffsetDateTime> {
+    fn parse_file_name(&self, name: &str) -> Option<OffsetDateTime> {
         let time = name.strip_prefix(PREFIX)?.strip_suffix(&self.suffix())?;
         let time = PrimitiveDateTime::parse(time, &time_format()).ok()?;
         Some(time.assume_utc())

@@ -1,7 +1,6 @@
-//! The stream of revisions: an event for each, with its number as the id.
+//! Streams revisions as server-sent events, using the revision number as the event ID.
 //!
-//! A follower has only a position, and reads from the store when its connection can take more. A slow one therefore
-//! delays no commit and holds little memory. It gets `lost` only if the history has deleted what it has not read.
+//! Each follower keeps only a position, and reads from the store when its connection is writable. A slow follower therefore never delays commits and uses little memory. It receives a `lost` event only if unread revisions have been pruned from the history.
 
 use super::view::{RevisionView, invalid};
 use crate::blocking::{catch_up_if_consistent, run_blocking};
@@ -27,7 +26,7 @@ pub(super) async fn follow(call: Call<RevisionsQuery>, view: RevisionView) -> Ap
         return Err(invalid("a stream has no `cursor`: send Last-Event-ID"));
     }
     let last = last_event_id(&call.head.headers)?;
-    let place = call.shared.followers.take_place()?;
+    let permit = call.shared.followers.try_acquire()?;
     let control = call.control();
     let view = Arc::new(view);
     // The id may come from a node that is ahead of this one.
@@ -42,7 +41,7 @@ pub(super) async fn follow(call: Call<RevisionsQuery>, view: RevisionView) -> Ap
         control,
         view,
         position,
-        _place: place,
+        _permit: permit,
     };
     let batches = unfold(follower, |mut follower| async move {
         Some((iter(follower.next().await?), follower))
@@ -64,7 +63,7 @@ fn last_event_id(headers: &HeaderMap) -> ApiResult<Option<u64>> {
         .ok_or_else(|| ApiError::malformed("Last-Event-ID must be the number of a revision"))
 }
 
-/// The position before the last `earlier` revisions of the view.
+/// Returns the position from which the stream replays the last `earlier` matching revisions.
 async fn start(
     control: Arc<Control>,
     view: Arc<RevisionView>,
@@ -76,7 +75,7 @@ async fn start(
     };
     let read = move || {
         let ledger = control.ledger();
-        ledger.revisions_where(Some(now + 1), limit.min(MAX_LIMIT), &|r| view.has(r))
+        ledger.revisions_where(Some(now + 1), limit.min(MAX_LIMIT), &|r| view.matches(r))
     };
     let (found, _) = run_blocking(read).await?;
     Ok(found.last().map_or(now, |oldest| oldest.id - 1))
@@ -86,9 +85,9 @@ struct Follower {
     control: Arc<Control>,
     view: Arc<RevisionView>,
     commits: watch::Receiver<u64>,
-    /// The last revision that was sent or left out.
+    /// The last revision that was sent or filtered out.
     position: u64,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Follower {
@@ -103,7 +102,7 @@ impl Follower {
                 let view = self.view.clone();
                 let after = self.position;
                 let read = run_blocking(move || read(control.ledger(), &view, after)).await;
-                let (events, position) = read.inspect_err(|error: &ApiError| tracing::warn!(target: LOG_TARGET, ?error, "a stream of revisions ends")).ok()?;
+                let (events, position) = read.inspect_err(|error: &ApiError| tracing::warn!(target: LOG_TARGET, ?error, "revision stream failed")).ok()?;
                 self.position = position;
                 if !events.is_empty() {
                     return Some(events);
@@ -122,7 +121,7 @@ impl Follower {
     }
 }
 
-/// The events for some of the revisions after `after`, and the position after them.
+/// Reads the next batch of revisions, and returns their events and the new position.
 fn read(
     ledger: &Ledger,
     view: &RevisionView,
@@ -136,15 +135,15 @@ fn read(
     position += missing;
     let mut events = Vec::new();
     if is_unknown || missing > 0 {
-        // Nobody knows what a gateway had before it lost its state.
+        // The number of missed revisions is unknown if the gateway has lost its state.
         let lost = stream::lost_event((!is_unknown).then_some(missing));
         events.push(lost.id(position.to_string()));
     }
     let mut bytes = 0;
     for revision in found {
         position = revision.id;
-        if view.has(&revision) {
-            let data = view.listed(ledger, revision)?.to_string();
+        if view.matches(&revision) {
+            let data = view.list_item(ledger, revision)?.to_string();
             bytes += data.len();
             events.push(Event::default().id(position.to_string()).data(data));
         }

@@ -1,4 +1,4 @@
-//! The endpoints for revisions: the history, newest first, its stream, the rollback and the undo.
+//! The endpoints for the revision history: listing (newest first), streaming, rollback and undo.
 
 mod follow;
 mod rollback;
@@ -26,7 +26,7 @@ pub(super) async fn list(call: Call<RevisionsQuery>) -> ApiResult {
     let control = call.control();
     let query = call.query;
     run_blocking(move || {
-        // A client that follows the history from `revision` must not get a revision of the page again.
+        // Cap the page at `revision`, so that a client that streams from there receives no duplicates.
         let ledger = control.ledger();
         let revision = control.state().revision();
         let before = query.cursor.unwrap_or(u64::MAX).min(revision + 1);
@@ -41,7 +41,7 @@ pub(super) async fn list(call: Call<RevisionsQuery>) -> ApiResult {
 pub(super) async fn get(call: Call) -> ApiResult {
     let control = call.control();
     let text = call.parameter("id");
-    let view = RevisionView::whole(caller(), &control);
+    let view = RevisionView::unfiltered(caller(), &control);
     let absent = || {
         ApiError::not_found(format!(
             "revision `{text}` does not exist or is no longer stored"
@@ -51,7 +51,9 @@ pub(super) async fn get(call: Call) -> ApiResult {
     let read = move || -> ApiResult<_> {
         let ledger = control.ledger();
         match ledger.revision(id)? {
-            Some(revision) if view.has(&revision) => Ok(Some(view.detailed(ledger, revision)?)),
+            Some(revision) if view.matches(&revision) => {
+                Ok(Some(view.detailed_json(ledger, revision)?))
+            }
             Some(_) => {
                 let detail = format!("revision {id} changes nothing in your namespaces");
                 Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", detail))

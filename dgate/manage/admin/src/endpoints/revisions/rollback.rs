@@ -10,12 +10,12 @@ use dgate_api::messages::{Rollback, RollbackQuery};
 use dgate_control::{Control, Options, Rejection};
 use std::sync::Arc;
 
-/// What a request asks for, with the id of the revision.
+/// The requested operation and its revision ID.
 #[derive(Clone, Copy)]
 enum Action {
-    /// All resources become those of this revision.
+    /// Restores all resources to their state at this revision.
     ReturnTo(u64),
-    /// Only the changes of this revision are reverted.
+    /// Reverts only this revision's changes.
     Undo(u64),
 }
 
@@ -30,7 +30,7 @@ impl Action {
                 Err(ApiError::invalid_at("/to", detail))
             }
             (Some(_), Some(_)) => {
-                let detail = "`to` and `undo` exclude each other: remove one of them";
+                let detail = "`to` and `undo` are mutually exclusive: remove one of them";
                 Err(ApiError::invalid_at("/undo", detail))
             }
         }
@@ -45,7 +45,7 @@ pub(crate) async fn rollback(call: Call<RollbackQuery, Rollback>) -> ApiResult {
     match action {
         Action::ReturnTo(_) if query.dry_run => caller.require_all_namespaces("a rollback")?,
         Action::ReturnTo(_) => caller.require_admin("a rollback")?,
-        // Its permission depends on the changes of the revision, which are read below.
+        // Authorization depends on the revision's changes, which are checked below.
         Action::Undo(_) => {}
     }
     let mut message = revision_message(query, body.message)?;
@@ -54,7 +54,7 @@ pub(crate) async fn rollback(call: Call<RollbackQuery, Rollback>) -> ApiResult {
     {
         message = format!("Undo revision {id}");
     }
-    // A node that is behind would not know the revision, or would find nothing to change.
+    // A lagging node might not have the revision yet, or might find nothing to change.
     let is_write = !query.dry_run;
     catch_up_if_consistent(&call.shared, is_write).await?;
     if let Action::Undo(id) = action {
@@ -88,18 +88,18 @@ fn revision_message(query: &RollbackQuery, in_body: Option<String>) -> ApiResult
     Err(ApiError::invalid_at("/message", detail))
 }
 
-/// Rejects the undo of a revision with changes that the caller may not see. The error does not name these.
+/// Rejects an undo if the revision changes resources that the caller cannot read, without naming those resources.
 async fn require_visible_changes(control: Arc<Control>, caller: &Caller, id: u64) -> ApiResult<()> {
-    if caller.sees_all_namespaces() {
+    if caller.can_read_all_namespaces() {
         return Ok(());
     }
     let revision = run_blocking(move || control.ledger().revision(id)).await?;
     let revision = revision.ok_or(Rejection::NoRevision(id))?;
-    if revision.changes.iter().all(|c| caller.sees(&c.key)) {
+    if revision.changes.iter().all(|c| caller.can_read(&c.key)) {
         return Ok(());
     }
     let detail = format!(
-        "revision {id} has changes outside your namespaces: ask somebody who may write all of them"
+        "revision {id} has changes outside your namespaces: undoing it requires write access to all affected namespaces"
     );
     Err(ApiError::forbidden(detail))
 }

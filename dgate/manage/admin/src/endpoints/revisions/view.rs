@@ -20,8 +20,8 @@ pub(super) struct RevisionView {
 }
 
 impl RevisionView {
-    /// Everything that the caller may see.
-    pub(super) fn whole(caller: Caller, control: &Arc<Control>) -> Self {
+    /// Creates a view of everything that the caller may read.
+    pub(super) fn unfiltered(caller: Caller, control: &Arc<Control>) -> Self {
         Self {
             caller,
             control: control.clone(),
@@ -31,6 +31,8 @@ impl RevisionView {
         }
     }
 
+    /// Creates a view with the query's filters.
+    ///
     /// # Errors
     /// A filter is invalid, or names a resource that the caller may not see.
     pub(super) fn filtered(
@@ -53,13 +55,13 @@ impl RevisionView {
         })
     }
 
-    /// Whether the view has a change of this revision.
-    pub(super) fn has(&self, revision: &Revision) -> bool {
+    /// Whether any of the revision's changes match the view.
+    pub(super) fn matches(&self, revision: &Revision) -> bool {
         revision.changes.iter().any(|c| self.selects(&c.key))
     }
 
     fn selects(&self, key: &Key) -> bool {
-        self.caller.sees(key)
+        self.caller.can_read(key)
             && self
                 .namespace
                 .as_ref()
@@ -76,11 +78,11 @@ impl RevisionView {
         limit: usize,
     ) -> Result<RevisionPage, LedgerError> {
         let has_filter = self.namespace.is_some() || self.kind.is_some();
-        if !has_filter && self.caller.sees_all_namespaces() {
+        if !has_filter && self.caller.can_read_all_namespaces() {
             return ledger.revision_page(before, limit);
         }
         let (found, mut has_more) =
-            ledger.revisions_where(Some(before), limit, &|r| self.has(r))?;
+            ledger.revisions_where(Some(before), limit, &|r| self.matches(r))?;
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut last = None;
@@ -90,7 +92,7 @@ impl RevisionView {
                 break;
             }
             last = Some(revision.id);
-            let item = self.listed(ledger, revision)?.to_string();
+            let item = self.list_item(ledger, revision)?.to_string();
             bytes += item.len();
             items.push(item);
         }
@@ -98,22 +100,26 @@ impl RevisionView {
         Ok(RevisionPage { items, next })
     }
 
-    /// A revision as in lists and streams. The history of one resource also has its fields.
-    pub(super) fn listed(&self, ledger: &Ledger, revision: Revision) -> Result<Json, LedgerError> {
+    /// Serializes a revision for a list or stream. When filtering by a single resource, includes its `before` and `after` values.
+    pub(super) fn list_item(
+        &self,
+        ledger: &Ledger,
+        revision: Revision,
+    ) -> Result<Json, LedgerError> {
         match self.key {
-            Some(_) => self.detailed(ledger, revision),
-            None => Ok(self.shown(revision, Revision::to_json)),
+            Some(_) => self.detailed_json(ledger, revision),
+            None => Ok(self.redacted_json(revision, Revision::to_json)),
         }
     }
 
-    /// A revision with each resource before and after.
-    pub(super) fn detailed(
+    /// Serializes a revision with each resource's `before` and `after` values.
+    pub(super) fn detailed_json(
         &self,
         ledger: &Ledger,
         revision: Revision,
     ) -> Result<Json, LedgerError> {
         let changes = ledger.changes_where(&revision, &|key| self.selects(key))?;
-        let mut json = self.shown(revision, |revision| revision.with_changes(&changes));
+        let mut json = self.redacted_json(revision, |revision| revision.with_changes(&changes));
         let schemas = self.control.plugin_schemas().for_history();
         for change in json["changes"].as_array_mut().into_iter().flatten() {
             masks::hide(&mut change["before"], &schemas);
@@ -122,17 +128,21 @@ impl RevisionView {
         Ok(json)
     }
 
-    fn shown(&self, mut revision: Revision, to_json: impl FnOnce(&Revision) -> Json) -> Json {
-        revision.changes.retain(|c| self.caller.sees(&c.key));
+    fn redacted_json(
+        &self,
+        mut revision: Revision,
+        to_json: impl FnOnce(&Revision) -> Json,
+    ) -> Json {
+        revision.changes.retain(|c| self.caller.can_read(&c.key));
         if revision.changes.len() < revision.change_count {
-            // The message is also about the changes of others.
+            // The message may describe changes that the caller cannot read.
             revision.message.clear();
             revision.change_count = revision.changes.len();
         }
         revision.changes.retain(|c| self.selects(&c.key));
         let mut json = to_json(&revision);
-        // The hash would confirm guesses about the resources of others.
-        if !self.caller.sees_all_namespaces()
+        // The hash would let the caller confirm guesses about other namespaces' resources.
+        if !self.caller.can_read_all_namespaces()
             && let Some(fields) = json.as_object_mut()
         {
             fields.remove("state_hash");

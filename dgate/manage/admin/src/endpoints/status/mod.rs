@@ -1,5 +1,4 @@
-//! `GET /api/v1/status`: the health and the problems of this node. It asks no other node, so it answers at once when
-//! the cluster is in trouble.
+//! `GET /api/v1/status`: this node's health and problems. It contacts no other node, so it responds immediately even during a cluster outage.
 
 mod owners;
 
@@ -10,7 +9,7 @@ use crate::Shared;
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
-use crate::conditions::{Components, brief, counted, resource_health, shortened};
+use crate::conditions::{Components, format_count, resource_health, shortened, truncate_detail};
 use dgate_api::messages::{
     BackupSummary, EndpointInFlight, GatewayStatus, ModuleMemory, RolloutSummary, StatusCaller,
     StatusGrant, StatusNotice, StatusProblem,
@@ -24,8 +23,8 @@ use dgate_model::resource::rollout::{Rollout, Status};
 use http::{HeaderMap, header};
 use std::cmp::Reverse;
 
-/// The user agents of the command lines whose `status --exit-code` reads only `health`.
-const EARLIER_COMMANDS: [&str; 2] = ["dgate/3.0.", "dgate/3.1."];
+/// User agent prefixes of CLI releases in which `status --exit-code` reads only `health`.
+const LEGACY_CLI_AGENTS: [&str; 2] = ["dgate/3.0.", "dgate/3.1."];
 
 pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewayStatus> {
     let policy = shared.policy.load_full();
@@ -38,25 +37,25 @@ pub(super) async fn get(Call { shared, head, .. }: Call) -> ApiResult<GatewaySta
         _ => "unknown",
     };
     let caller = caller();
-    let shown = StatusCaller {
+    let caller_info = StatusCaller {
         name: caller.name().to_owned(),
         auth: auth.to_owned(),
         can_write: !policy.config.watch_only && caller.role() > Some(AdminRole::Viewer),
         grants: caller.grants().iter().map(grant).collect(),
     };
-    let mut status = run_blocking(move || status(&shared, &caller, shown)).await?;
-    if !advice_affects_health(&head.headers) {
+    let mut status = run_blocking(move || status(&shared, &caller, caller_info)).await?;
+    if !advisories_affect_health(&head.headers) {
         let mut problems = status.problems.iter();
         status.health = health(problems.find(|problem| !problem.is_advisory()));
     }
     Ok(status)
 }
 
-/// Whether advisory problems count for `health` in the response to this request.
-fn advice_affects_health(request: &HeaderMap) -> bool {
+/// Whether advisory problems affect `health` for this client.
+fn advisories_affect_health(request: &HeaderMap) -> bool {
     let agent = request.get(header::USER_AGENT);
     let agent = agent.and_then(|value| value.to_str().ok()).unwrap_or("");
-    !EARLIER_COMMANDS.iter().any(|old| agent.starts_with(old))
+    !LEGACY_CLI_AGENTS.iter().any(|old| agent.starts_with(old))
 }
 
 fn health(worst: Option<&StatusProblem>) -> String {
@@ -78,7 +77,7 @@ fn grant(grant: &Grant) -> StatusGrant {
     }
 }
 
-fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<GatewayStatus> {
+fn status(shared: &Shared, caller: &Caller, caller_info: StatusCaller) -> ApiResult<GatewayStatus> {
     let state = shared.gateway.control().state();
     let registry = shared.gateway.control().conditions();
     let conditions = registry.current(caller.visible_namespaces().as_ref());
@@ -93,7 +92,7 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
     let resource_health = resource_health::current(&components, &state, caller);
     let report = shared.status.history()?.report(caller);
     let active = state.rollouts().values().filter(|rollout| {
-        rollout.is_active() && caller.sees_namespace(&rollout.settings.namespace)
+        rollout.is_active() && caller.can_read_namespace(&rollout.settings.namespace)
     });
     let rollouts: Vec<_> = active.map(|rollout| summary(rollout)).collect();
     #[cfg(feature = "cluster")]
@@ -109,7 +108,7 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
         version: env!("CARGO_PKG_VERSION").to_owned(),
         revision: state.revision(),
         started_at: rfc3339(dgate_core::metrics::since().into()),
-        caller: shown,
+        caller: caller_info,
         resources: resource_health.resources,
         listeners: shared.status.listeners(),
         endpoints_down: resource_health.endpoints_down.clone(),
@@ -122,7 +121,7 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
         cluster,
         backups: backups(shared),
         rollouts: shortened(rollouts),
-        traffic: report.figures.total.clone(),
+        traffic: report.stats.total.clone(),
         requests_in_flight: Some(in_flight.iter().map(|endpoint| endpoint.requests).sum()),
         in_flight: Some(shortened(in_flight)),
         module_memory: Some(shortened(largest_modules(caller))),
@@ -130,8 +129,11 @@ fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> ApiResult<Ga
 }
 
 fn headline(problems: &[StatusProblem]) -> String {
-    let all: Vec<_> = problems.iter().map(|one| one.summary.as_str()).collect();
-    match counted(all.len(), "problem", "problems") {
+    let all: Vec<_> = problems
+        .iter()
+        .map(|problem| problem.summary.as_str())
+        .collect();
+    match format_count(all.len(), "problem", "problems") {
         Some(count) => format!("{count}: {}", all.join("; ")),
         None => "All is well".to_owned(),
     }
@@ -142,7 +144,7 @@ fn problem(condition: Condition) -> StatusProblem {
         severity: condition.severity.as_str().to_owned(),
         subject: condition.subject.to_owned(),
         summary: condition.summary,
-        detail: condition.detail.map(brief),
+        detail: condition.detail.map(truncate_detail),
         code: Some(condition.code.to_owned()),
     }
 }
@@ -159,7 +161,7 @@ fn in_flight(caller: &Caller) -> Vec<EndpointInFlight> {
     let mut endpoints = Vec::new();
     for load in busy_endpoints() {
         let [namespace, service, url] = load.names.each_ref().map(ToString::to_string);
-        if caller.sees_namespace(&namespace) {
+        if caller.can_read_namespace(&namespace) {
             endpoints.push(EndpointInFlight {
                 namespace,
                 service,
@@ -176,7 +178,7 @@ fn in_flight(caller: &Caller) -> Vec<EndpointInFlight> {
 fn largest_modules(caller: &Caller) -> Vec<ModuleMemory> {
     let mut modules = Vec::new();
     for ([namespace, module], bytes) in module_memory() {
-        if caller.sees_namespace(&namespace) {
+        if caller.can_read_namespace(&namespace) {
             modules.push(ModuleMemory {
                 namespace: namespace.to_string(),
                 module: module.to_string(),

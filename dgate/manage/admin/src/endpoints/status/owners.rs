@@ -1,9 +1,8 @@
-//! `/api/v1/status/problems`: a controller says that it is alive, and what it cannot apply.
-//! The report is only in the memory of this node.
+//! `POST /api/v1/status/problems`: receives a controller's heartbeat and the errors for resources that it could not apply. Reports are kept only in this node's memory.
 
 use crate::audit::Heartbeat;
 use crate::call::{ApiResult, Call};
-use crate::conditions::{LISTED, brief};
+use crate::conditions::{MAX_LISTED, truncate_detail};
 use crate::endpoints::apply::check_owner;
 use crate::problem::ApiError;
 use crate::status::OwnerReport;
@@ -35,7 +34,11 @@ pub(in crate::endpoints) async fn report(call: Call<NoQuery, OwnerProblems>) -> 
     let report = OwnerReport {
         at: Instant::now(),
         count: problems.len(),
-        problems: problems.into_iter().take(LISTED).map(brief).collect(),
+        problems: problems
+            .into_iter()
+            .take(MAX_LISTED)
+            .map(truncate_detail)
+            .collect(),
         lost_after: lost_after_seconds.map(|seconds| Duration::from_secs(seconds.into())),
     };
     let mut response = StatusCode::NO_CONTENT.into_response();

@@ -1,7 +1,6 @@
-//! Counts the requests of the last five minutes, in total and by route, and keeps the points of the dashboard's charts.
-//! Callers pass the current time.
+//! A five-minute sliding window of request statistics, in total and per route, plus the time series for the dashboard's charts.
 //!
-//! The five minutes consist of periods. A new period replaces the oldest one.
+//! The window is a ring buffer of ten 30-second periods. The time series contains one point per five-second step, and covers 15 minutes. Callers supply the current time.
 
 use dgate_api::messages::{
     HistoryStep, Percentiles, Rates, RecentFigures, RouteFigures, Shortened, WindowFigures,
@@ -22,22 +21,21 @@ const PERIODS: usize = 10;
 
 /// Maximum number of routes in a list.
 const MAX_LISTED_ROUTES: usize = 10;
-/// So many of the busiest and of the failing routes keep their latencies, which take far more memory than counts.
+/// Latency histograms use far more memory than counters, so they are kept only for this many of the busiest routes and this many of the routes with the most errors.
 const MAX_TIMED_ROUTES: usize = 100;
-/// So many of the busiest namespaces keep their latencies in a step of the history.
+/// Each history step keeps latency histograms only for this many of the busiest namespaces.
 const MAX_TIMED_NAMESPACES: usize = 50;
 
-/// A route is a problem with so many errors, if they are more than one in `REQUESTS_PER_ERROR` requests. The alert `DGateErrors` of
-/// `examples/monitoring` has the same limits.
+/// A route is reported as a problem if it has at least this many errors and more than one in `REQUESTS_PER_ERROR` requests fail. The `DGateErrors` alert in `examples/monitoring` uses the same thresholds.
 const MIN_PROBLEM_ERRORS: u64 = 5;
 const REQUESTS_PER_ERROR: u64 = 20;
 
-/// The namespace and the name.
+/// A route's namespace and name.
 type Route = [Arc<str>; 2];
 
 pub(crate) struct Report {
-    pub(crate) figures: RecentFigures,
-    /// Of the routes whose errors are a problem, the one with the most.
+    pub(crate) stats: RecentFigures,
+    /// The worst route above the error threshold. Other such routes are counted as omitted.
     pub(crate) broken: Shortened<RouteFigures>,
 }
 
@@ -63,8 +61,8 @@ struct Step {
 
 /// A step of the history.
 struct EndedStep {
-    /// Those of the whole gateway.
-    figures: HistoryStep,
+    /// The statistics for the entire gateway.
+    stats: HistoryStep,
     length: Duration,
     /// The namespaces that had requests.
     namespaces: HashMap<Arc<str>, Traffic>,
@@ -73,7 +71,7 @@ struct EndedStep {
 #[derive(Default)]
 struct Periods {
     counts: [Counts; PERIODS],
-    /// With the index of the period, oldest first.
+    /// Latency histograms with their period indexes, oldest first.
     latencies: Vec<(usize, Latencies)>,
 }
 
@@ -116,8 +114,8 @@ impl Window {
         for ([namespace, name, _], traffic) in requests {
             sum.add(&traffic);
             if !name.is_empty() {
-                let of_namespace = self.step.namespaces.entry(namespace.clone());
-                of_namespace.or_default().add(&traffic);
+                let namespace_traffic = self.step.namespaces.entry(namespace.clone());
+                namespace_traffic.or_default().add(&traffic);
                 let periods = self.routes.entry([namespace, name]).or_default();
                 periods.add(period, traffic);
             }
@@ -128,7 +126,7 @@ impl Window {
         self.upstream_errors[period] += upstream_errors;
     }
 
-    /// `time` is the same moment as `now`. It only labels the step, because the system's clock may jump.
+    /// Completes the current step. `time` is the wall-clock equivalent of `now`, and is used only as a label because the system clock may jump.
     pub(super) fn end_step(&mut self, now: Instant, time: OffsetDateTime) {
         if self.history.len() == STEPS_IN_HISTORY {
             self.history.pop_front();
@@ -184,25 +182,25 @@ impl Window {
             .map_or(Duration::ZERO, |start| now.duration_since(*start))
     }
 
-    pub(super) fn route_figures(&self, route: &Route, now: Instant) -> Option<WindowFigures> {
-        Some(self.routes.get(route)?.figures(self.length(now)))
+    pub(super) fn route_stats(&self, route: &Route, now: Instant) -> Option<WindowFigures> {
+        Some(self.routes.get(route)?.stats(self.length(now)))
     }
 
     pub(super) fn report(&self, now: Instant) -> Report {
         let total = WindowFigures {
             upstream_errors: Some(self.upstream_errors.iter().sum()),
-            ..self.total.figures(self.length(now))
+            ..self.total.stats(self.length(now))
         };
-        let history = self
-            .history
-            .iter()
-            .map(|step| step.figures.clone())
-            .collect();
+        let history = self.history.iter().map(|step| step.stats.clone()).collect();
         self.report_with(&self.sums(), total, history, now)
     }
 
-    /// The report on the routes of some namespaces. Only the whole gateway has a count of upstream errors.
-    pub(super) fn report_of(&self, namespaces: &BTreeSet<String>, now: Instant) -> Report {
+    /// Builds a report for specific namespaces. It omits upstream errors, which are counted only for the entire gateway.
+    pub(super) fn report_for_namespaces(
+        &self,
+        namespaces: &BTreeSet<String>,
+        now: Instant,
+    ) -> Report {
         let mut sums = Vec::new();
         let mut total = Periods::default();
         for (route, periods) in &self.routes {
@@ -214,8 +212,10 @@ impl Window {
             }
         }
         let steps = self.history.iter();
-        let history = steps.map(|step| step.figures_of(namespaces)).collect();
-        self.report_with(&sums, total.figures(self.length(now)), history, now)
+        let history = steps
+            .map(|step| step.stats_for_namespaces(namespaces))
+            .collect();
+        self.report_with(&sums, total.stats(self.length(now)), history, now)
     }
 
     fn report_with(
@@ -232,12 +232,12 @@ impl Window {
                 Some(RouteFigures {
                     namespace: namespace.to_string(),
                     route: name.to_string(),
-                    figures: self.route_figures(route, now)?,
+                    figures: self.route_stats(route, now)?,
                 })
             });
             Shortened::new(items, found.items.len() + found.omitted)
         };
-        let figures = RecentFigures {
+        let stats = RecentFigures {
             total,
             step_seconds: STEP.as_secs(),
             history,
@@ -246,11 +246,11 @@ impl Window {
             tokens: None,
         };
         let broken = list(1, |sum| if sum.is_problem() { sum.errors } else { 0 });
-        Report { figures, broken }
+        Report { stats, broken }
     }
 }
 
-/// The routes with the highest scores above 0. Those with the same score are in alphabetical order.
+/// Returns the routes with the highest nonzero scores. Ties are sorted alphabetically.
 fn top_routes<'a>(
     sums: &[(&'a Route, Counts)],
     limit: usize,
@@ -286,13 +286,13 @@ impl Step {
             traffic.latency = Latencies::default();
         }
         let length = end.duration_since(self.start);
-        let figures = HistoryStep {
+        let stats = HistoryStep {
             time: rfc3339(time),
             per_second: rates(&self.traffic, self.upstream_errors, length),
             latency: percentiles(&self.traffic.latency),
         };
         EndedStep {
-            figures,
+            stats,
             length,
             namespaces: self.namespaces,
         }
@@ -300,7 +300,7 @@ impl Step {
 }
 
 impl EndedStep {
-    fn figures_of(&self, namespaces: &BTreeSet<String>) -> HistoryStep {
+    fn stats_for_namespaces(&self, namespaces: &BTreeSet<String>) -> HistoryStep {
         let mut sum = Traffic::default();
         for namespace in namespaces {
             if let Some(traffic) = self.namespaces.get(namespace.as_str()) {
@@ -308,7 +308,7 @@ impl EndedStep {
             }
         }
         HistoryStep {
-            time: self.figures.time.clone(),
+            time: self.stats.time.clone(),
             per_second: rates(&sum, 0, self.length),
             latency: percentiles(&sum.latency),
         }
@@ -356,7 +356,7 @@ impl Periods {
         sum
     }
 
-    fn figures(&self, length: Duration) -> WindowFigures {
+    fn stats(&self, length: Duration) -> WindowFigures {
         let sum = self.sum();
         let mut latencies = Latencies::default();
         for (_, part) in &self.latencies {
@@ -387,7 +387,7 @@ impl Counts {
     }
 }
 
-/// Right after the start, a few requests would be a huge rate, so the time counts as a second at least.
+/// Computes a rate over at least one second, so that a few requests just after startup do not produce a spike.
 fn per_second(count: u64, time: Duration) -> f64 {
     (count as f64 / time.as_secs_f64().max(1.0) * 1000.0).round() / 1000.0
 }
@@ -421,13 +421,13 @@ mod tests {
         for step in 1..=200 {
             let now = start + STEP * step;
             window.end_step(now, OffsetDateTime::UNIX_EPOCH);
-            let Report { figures, broken } = window.report(now);
+            let Report { stats, broken } = window.report(now);
             let errors = if step < 60 { 10 } else { 0 };
-            assert_eq!(figures.total.errors, errors);
-            assert_eq!(figures.total.upstream_errors, Some(errors));
+            assert_eq!(stats.total.errors, errors);
+            assert_eq!(stats.total.upstream_errors, Some(errors));
             assert_eq!(broken.items.len(), usize::from(step < 60));
-            assert!(figures.total.seconds <= 300.0);
-            let first = figures.history[0].per_second.server_error;
+            assert!(stats.total.seconds <= 300.0);
+            let first = stats.history[0].per_second.server_error;
             assert_eq!(first, if step <= 180 { 2.0 } else { 0.0 });
         }
         assert_eq!(window.active_routes(), 0);
@@ -441,7 +441,7 @@ mod tests {
         window.end_step(now, OffsetDateTime::UNIX_EPOCH);
         let timed = window.routes.values().filter(|r| !r.latencies.is_empty());
         assert_eq!(timed.count(), MAX_TIMED_ROUTES);
-        let busiest = window.report(now).figures.busiest;
+        let busiest = window.report(now).stats.busiest;
         assert_eq!((&*busiest.items[0].route, busiest.omitted), ("10000", 9990));
     }
 }

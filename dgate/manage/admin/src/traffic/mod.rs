@@ -1,10 +1,9 @@
-//! The figures of recent requests, for the dashboard and the status. A thread takes the requests from the workers every
-//! few seconds and adds them to a [`Window`], so the history is complete before anybody asks.
+//! Recent traffic statistics for the dashboard and the status endpoint. A background thread collects the workers' counters every few seconds and adds them to a [`Window`], so the history has no gaps even when no client is polling.
 
 mod tokens;
 mod window;
 
-pub(super) use tokens::token_figures;
+pub(super) use tokens::token_stats;
 pub(super) use window::Report;
 
 use super::auth::Caller;
@@ -18,30 +17,30 @@ use std::time::Instant;
 use time::OffsetDateTime;
 use window::{STEP, Window};
 
-/// With more active routes, callers get the report of the last step, so that their number does not matter.
-const FEW_ROUTES: usize = 200;
+/// With more active routes than this, callers get the report cached at the last step, so the cost does not grow with the number of callers.
+const CACHE_THRESHOLD: usize = 200;
 
-/// The figures of this process. The counting ends with it.
-pub(super) struct History {
+/// The process's recent traffic statistics. Collection stops when this value is dropped.
+pub(super) struct TrafficHistory {
     reader: TrafficReader,
     recent: Mutex<RecentRequests>,
-    /// Ends the thread when it is dropped.
+    /// Stops the background thread on drop.
     _alive: Sender<()>,
 }
 
-/// The counts of recent requests, with the latest report on them.
+/// The sliding window and its cached report.
 struct RecentRequests {
     window: Window,
     report: Arc<Report>,
 }
 
-impl History {
-    /// The history that all Admin APIs of the process share, as they share the counters.
+impl TrafficHistory {
+    /// Returns the process-wide instance, creating it if needed. All Admin APIs share it, because the counters are global.
     ///
     /// # Errors
     /// The thread cannot start.
     pub(super) fn shared() -> io::Result<Arc<Self>> {
-        static CURRENT: Mutex<Weak<History>> = Mutex::new(Weak::new());
+        static CURRENT: Mutex<Weak<TrafficHistory>> = Mutex::new(Weak::new());
         let mut current = CURRENT.lock();
         if let Some(history) = current.upgrade() {
             return Ok(history);
@@ -80,32 +79,29 @@ impl History {
         *report = Arc::new(window.report(now));
     }
 
-    /// The current figures, as the caller sees them. This may block for some milliseconds.
+    /// Returns the current statistics for the caller's namespaces. This may block for a few milliseconds.
     pub(super) fn report(&self, caller: &Caller) -> Arc<Report> {
         let RecentRequests { window, report } = &mut *self.recent.lock();
-        if window.active_routes() <= FEW_ROUTES {
+        if window.active_routes() <= CACHE_THRESHOLD {
             self.collect(window);
             *report = Arc::new(window.report(Instant::now()));
         }
         match caller.visible_namespaces() {
-            Some(namespaces) => Arc::new(window.report_of(&namespaces, Instant::now())),
+            Some(namespaces) => Arc::new(window.report_for_namespaces(&namespaces, Instant::now())),
             None => report.clone(),
         }
     }
 
-    /// Adds the requests since the last step to the figures, unless many routes are active.
+    /// Collects the requests since the last step, unless too many routes are active.
     pub(super) fn catch_up(&self) {
         let window = &mut self.recent.lock().window;
-        if window.active_routes() <= FEW_ROUTES {
+        if window.active_routes() <= CACHE_THRESHOLD {
             self.collect(window);
         }
     }
 
-    /// The figures of a route, if it has had requests in the last five minutes.
-    pub(super) fn route_figures(&self, names: &[Arc<str>; 2]) -> Option<WindowFigures> {
-        self.recent
-            .lock()
-            .window
-            .route_figures(names, Instant::now())
+    /// Returns a route's statistics, if it received requests in the last five minutes.
+    pub(super) fn route_stats(&self, names: &[Arc<str>; 2]) -> Option<WindowFigures> {
+        self.recent.lock().window.route_stats(names, Instant::now())
     }
 }

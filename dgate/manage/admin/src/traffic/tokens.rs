@@ -1,4 +1,4 @@
-//! The tokens of language models by consumer and model.
+//! Aggregates LLM token usage by consumer and model.
 
 use crate::auth::Caller;
 use dgate_api::messages::{Shortened, TokenFigures};
@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 const MAX_LISTED: usize = 100;
 
-/// The sums that a caller may see. `None` if there are none.
-pub(crate) fn token_figures(caller: &Caller) -> Option<Shortened<TokenFigures>> {
+/// Returns the totals for the caller's namespaces, highest cost first, or `None` if there is no usage.
+pub(crate) fn token_stats(caller: &Caller) -> Option<Shortened<TokenFigures>> {
     let mut sums: BTreeMap<_, TokenUsage> = BTreeMap::new();
     for row in token_usage() {
-        if caller.sees_namespace(&row.namespace) {
+        if caller.can_read_namespace(&row.namespace) {
             *sums
                 .entry((row.namespace, row.consumer, row.model))
                 .or_default() += row.usage;
@@ -25,7 +25,7 @@ pub(crate) fn token_figures(caller: &Caller) -> Option<Shortened<TokenFigures>> 
     sums.sort_by(|(_, a), (_, b)| b.cost.total_cmp(&a.cost).then(b.tokens().cmp(&a.tokens())));
     let count = sums.len();
     let listed = sums.into_iter().take(MAX_LISTED);
-    let figures = listed.map(|((namespace, consumer, model), usage)| TokenFigures {
+    let stats = listed.map(|((namespace, consumer, model), usage)| TokenFigures {
         namespace,
         consumer,
         model,
@@ -34,5 +34,5 @@ pub(crate) fn token_figures(caller: &Caller) -> Option<Shortened<TokenFigures>> 
         output: usage.output,
         cost: usage.rounded_cost(),
     });
-    Some(Shortened::new(figures, count))
+    Some(Shortened::new(stats, count))
 }
