@@ -1,24 +1,22 @@
-//! The method, path and query type of each Admin API endpoint. The gateway adds a handler to each, and the command line
-//! makes requests from them.
+//! The method, path and query type of each Admin API endpoint. The gateway attaches handlers to these definitions, and the CLI builds requests from them.
 //!
 //! ```text
 //! /// Summary
 //! NAME = METHOD "path", Query;
 //! ```
 //!
-//! The name is the `operationId` in the OpenAPI document. A path that starts with `{kind}` is in the document once for
-//! each kind, whose name then replaces the word "resource". An entry without a summary is not in the document.
+//! The name becomes the OpenAPI `operationId`. A path that starts with `{kind}` is documented once per resource kind, with the kind's name in place of the word "resource". Entries without a summary are undocumented.
 
 use crate::messages::*;
 use http::Method;
 use std::marker::PhantomData;
 
-/// An endpoint whose query is a `Q`.
+/// An endpoint with query type `Q`.
 pub struct Endpoint<Q> {
     pub name: &'static str,
     pub summary: &'static str,
     pub method: Method,
-    /// Parameters are in braces. `{key}` stands for all segments of the key of a resource.
+    /// The path template, with parameters in braces. `{key}` expands to all segments of a resource key.
     pub path: &'static str,
     query: PhantomData<Q>,
 }

@@ -1,4 +1,4 @@
-//! The explanation of a request, as the Admin API returns it. The comments on fields appear in the OpenAPI document.
+//! The response of `POST /api/v1/explain`, which describes how the gateway would handle a request. Field comments appear in the OpenAPI document.
 
 use dgate_core::{Error, ErrorKind, Response};
 use http::{HeaderName, HeaderValue};
@@ -292,13 +292,14 @@ pub struct ExplainedRetries {
 }
 
 impl Explanation {
+    /// Sets the outcome and summary, and clears any response.
     pub fn conclude(&mut self, outcome: Outcome, summary: impl Into<String>) {
         self.outcome = outcome;
         self.summary = summary.into();
         self.response = None;
     }
 
-    /// Concludes that the request gets this error.
+    /// Records that the gateway rejects the request with this error.
     pub fn reject(&mut self, error: &Error) {
         let detail = error.detail();
         match error.kind() {
@@ -314,13 +315,13 @@ impl Explanation {
             code: Some(error.code().to_owned()),
             detail: Some(detail.to_owned()),
             reason: error.cause_text(),
-            headers: texts(error.headers().iter().map(|(name, value)| (name, value))),
+            headers: header_strings(error.headers().iter().map(|(name, value)| (name, value))),
         });
     }
 
-    /// Concludes that the request gets this redirect, because of a `setting`.
+    /// Records that `setting` causes this redirect.
     pub fn redirect(&mut self, response: &Response, setting: &str) {
-        let headers = texts(response.headers().iter());
+        let headers = header_strings(response.headers().iter());
         let location = headers.get("location").map_or("", String::as_str);
         let summary = format!("{setting} redirects the request to {location}");
         self.conclude(Outcome::Redirect, summary);
@@ -334,7 +335,7 @@ impl Explanation {
     }
 }
 
-fn texts<'a>(
+fn header_strings<'a>(
     headers: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>,
 ) -> BTreeMap<String, String> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();

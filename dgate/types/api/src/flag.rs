@@ -1,8 +1,10 @@
-//! The values of flags in queries: `true` or `false` in any case, or `1` or `0`.
+//! Parses boolean query parameters.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
+/// Parses `true` or `false` (case-insensitive), `1` or `0`.
+///
 /// # Errors
 /// The value is not `true`, `false`, `1` or `0`.
 pub fn parse_flag(value: &str) -> Result<bool, &'static str> {
@@ -13,7 +15,7 @@ pub fn parse_flag(value: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// Reads a flag of one endpoint, for `#[serde(deserialize_with)]`.
+/// Deserializes a boolean query parameter, for `#[serde(deserialize_with)]`.
 pub(crate) fn flag<'de, D: Deserializer<'de>>(input: D) -> Result<bool, D::Error> {
     parse_flag(&String::deserialize(input)?).map_err(D::Error::custom)
 }

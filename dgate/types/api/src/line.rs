@@ -1,4 +1,4 @@
-//! Turns an entry of the Admin API's table into a request: `GET_REVISION.at(&["7"])`, or `APPLY.with(&query)`.
+//! Builds request lines from Admin API endpoint definitions, such as `GET_REVISION.line_with_path(&["7"])` or `APPLY.line_with_query(&query)`.
 
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use crate::Endpoint;
 
-/// All characters except unreserved ones (RFC 3986, 2.3), so that none can end a path segment.
+/// Encodes all but the unreserved characters (RFC 3986, 2.3), so that a value cannot escape its path segment.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// The method of a request, and its path with the query.
+/// A request's method and its path, including the query string.
 #[derive(Clone)]
 pub struct RequestLine {
     pub method: Method,
@@ -30,7 +30,7 @@ impl RequestLine {
         self
     }
 
-    /// Whether this is a request for the endpoint with a fixed path.
+    /// Whether the request's path equals `path`, ignoring the query.
     pub fn is_for(&self, path: &str) -> bool {
         self.path.split('?').next() == Some(path)
     }
@@ -48,7 +48,7 @@ impl RequestLine {
 }
 
 impl<Q: Serialize + Default> Endpoint<Q> {
-    /// A request with these values for the parameters of the path, in their order, and with a query.
+    /// Builds a request line, substituting `values` for the path parameters in order.
     pub fn line(&self, values: &[&str], query: &Q) -> RequestLine {
         let mut values = values
             .iter()
@@ -65,7 +65,7 @@ impl<Q: Serialize + Default> Endpoint<Q> {
         let query = json!(query);
         for (name, value) in query.as_object().into_iter().flatten() {
             line = match value {
-                // An older gateway may not know the parameter.
+                // Omit unset parameters, because an older gateway may not support them.
                 Value::Null | Value::Bool(false) => line,
                 Value::String(text) => line.with_parameter(name, text),
                 other => line.with_parameter(name, &other.to_string()),
@@ -74,12 +74,12 @@ impl<Q: Serialize + Default> Endpoint<Q> {
         line
     }
 
-    /// A request without a query.
+    /// Builds a request line without a query.
     pub fn line_with_path(&self, values: &[&str]) -> RequestLine {
         self.line(values, &Q::default())
     }
 
-    /// A request for a path without parameters.
+    /// Builds a request line for an endpoint without path parameters.
     pub fn line_with_query(&self, query: &Q) -> RequestLine {
         self.line(&[], query)
     }

@@ -1,4 +1,4 @@
-//! The items of `GET /api/v1/access`, which say who can use each route and stream.
+//! The response types of `GET /api/v1/access`, which lists who can reach each route and stream.
 
 use super::changes::ChangeWarning;
 use schemars::JsonSchema;

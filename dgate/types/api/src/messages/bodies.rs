@@ -1,4 +1,4 @@
-//! Bodies of Admin API requests and responses, among them those for statistics and certificates.
+//! General Admin API request and response bodies: pagination, credentials, plugins, statistics, rollout diffs and certificates.
 
 use super::changes::ChangeWarning;
 use super::figures::{RecentFigures, WindowFigures};
@@ -50,10 +50,10 @@ impl<T> Default for Page<T> {
     }
 }
 
-/// The data of the event `lost`, which stands for events that a stream could not send.
+/// The payload of the `lost` event, which reports that a stream dropped events.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LostEvents {
-    /// Their number, if it is known.
+    /// The number of dropped events, if known.
     pub lost: Option<u64>,
 }
 

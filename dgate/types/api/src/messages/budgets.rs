@@ -1,4 +1,4 @@
-//! The messages about budgets and quotas of the plugin `rate-limit`: what is left, what was used, and resets.
+//! Admin API types for the `rate-limit` plugin's budgets and quotas: balances, usage reports and resets.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The results of writes, and the revisions that they make.
+//! Admin API types for write results and the revisions that writes create.
 
 use super::lenient;
 use super::settings::SettingChange;
@@ -18,7 +18,7 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// The field of the bundle that lists them.
+    /// The bundle field that lists deletions.
     pub const FIELD: &str = "x-delete";
 }
 
@@ -120,12 +120,12 @@ impl From<&Opening> for ChangeWarning {
     }
 }
 
-/// What a stored resource of any kind and the response to any write have in common.
+/// The fields shared by all stored resources and write responses.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct WriteMetadata {
     pub revision: Option<u64>,
-    /// Documents have this instead of a revision.
+    /// The document version, which documents use instead of a revision.
     #[serde(deserialize_with = "lenient::or_default")]
     pub version: Option<u64>,
     #[serde(deserialize_with = "lenient::or_default")]

@@ -1,4 +1,4 @@
-//! The response of `/api/v1/cluster`, as far as the command line reads it.
+//! The subset of the `/api/v1/cluster` response that the CLI reads.
 
 use super::lenient;
 use serde::Deserialize;
@@ -7,11 +7,11 @@ use serde::Deserialize;
 #[serde(default)]
 pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
-    /// The learners that were stopped on purpose. They have only an id, a role, an address and a host.
+    /// Learners that were shut down deliberately. Only their ID, role, address and host are set.
     pub stopped: Vec<NodeStatus>,
-    /// What is unsafe, although the cluster works.
+    /// A warning about an unsafe condition in an otherwise working cluster.
     pub warning: Option<String>,
-    /// The id of the leader, if it has a majority.
+    /// The leader's ID, if it has a quorum.
     pub leader: Option<u64>,
     /// `None` for an older gateway, which only lists the nodes.
     #[serde(deserialize_with = "lenient::present")]
@@ -34,7 +34,7 @@ impl ClusterStatus {
     }
 }
 
-/// One node. What only the node itself knows is `None` until it has responded.
+/// A cluster node's status. Self-reported fields are `None` if the node has not responded.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
@@ -44,11 +44,11 @@ pub struct NodeStatus {
     pub host: Option<String>,
     pub reachable: Option<bool>,
     pub applied_revision: Option<u64>,
-    /// Its position in the log.
+    /// The index of the last log entry that the node applied.
     pub applied_index: Option<u64>,
-    /// The number of log entries that it is behind.
+    /// The node's replication lag, in log entries.
     pub lag: Option<u64>,
-    /// Whether it serves an older revision than it has applied.
+    /// Whether the node serves an older revision than it has applied.
     pub stale: bool,
     pub state_hash: Option<String>,
     pub problem: Option<String>,

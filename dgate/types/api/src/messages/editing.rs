@@ -1,4 +1,4 @@
-//! The messages of the endpoints that editors need: search, references, checks, and tries of modules.
+//! Admin API types that support interactive editing: search, references, validation and module test runs.
 
 use super::access::AccessItem;
 use super::changes::ChangeWarning;

@@ -1,4 +1,4 @@
-//! The body of `POST /api/v1/explain`: a request for which the gateway says how it would route it.
+//! The body of `POST /api/v1/explain`, which describes a hypothetical request to route.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

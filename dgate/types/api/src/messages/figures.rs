@@ -1,4 +1,4 @@
-//! The figures of recent requests. Errors and latencies mean the same as in the figures of a rollout.
+//! Admin API types for recent traffic statistics. Errors and latencies are defined as in rollout statistics. The type names are part of the published OpenAPI document.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,10 +13,10 @@ pub struct Shortened<T> {
 }
 
 impl<T> Shortened<T> {
-    /// The first items of a list that has `all` of them.
-    pub fn new(first: impl Iterator<Item = T>, all: usize) -> Self {
+    /// Creates a list from the leading items of a list with `total` items in total.
+    pub fn new(first: impl Iterator<Item = T>, total: usize) -> Self {
         let items: Vec<_> = first.collect();
-        let omitted = all.saturating_sub(items.len());
+        let omitted = total.saturating_sub(items.len());
         Self { items, omitted }
     }
 }

@@ -1,4 +1,4 @@
-//! The queries and bodies of the endpoints for revisions.
+//! Query parameters and request bodies for the revision history and rollback endpoints.
 
 use crate::flag::flag;
 use schemars::JsonSchema;

@@ -1,4 +1,4 @@
-//! The health, the certificates and the traffic of the resources that `GET /api/v1/search?state=true` has found.
+//! The health, certificate and traffic data that `GET /api/v1/search?state=true` returns with its results.
 
 use super::bodies::{CertificateStatus, StatsRow};
 use super::figures::WindowFigures;

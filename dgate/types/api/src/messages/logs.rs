@@ -1,8 +1,8 @@
-//! The fields that a page of `GET /api/v1/logs` has in addition to those of other pages.
+//! The fields that `GET /api/v1/logs` adds to the standard paginated response.
 
 use serde::{Deserialize, Serialize};
 
-/// Says which part of the requested period the log buffer does not cover.
+/// Describes the part of the requested period that the log buffer does not cover.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LogCoverage {
     /// Present if matching lines up to this time may have been evicted.

@@ -1,10 +1,6 @@
-//! The queries and bodies of the endpoints, for their handlers and the command line. The comments on fields appear in
-//! the OpenAPI document.
+//! The Admin API's query and body types, shared by the handlers and the CLI. Field comments appear in the OpenAPI document.
 //!
-//! The command line also talks to gateways of other releases. A new field of a response is therefore an `Option`, and a
-//! new field of a request is not sent while it has its default. States are strings, so that those of later releases
-//! can be printed. With `#[serde(default)]` and `#[schemars(!default)]`, a response may lack fields, and the OpenAPI
-//! document shows no defaults for them.
+//! The CLI must work with gateways of other releases. New response fields are therefore optional, and new request fields are omitted when they have their default value. States are strings, so that the CLI can print values added by later releases. Combining `#[serde(default)]` with `#[schemars(!default)]` tolerates missing response fields without documenting defaults for them.
 
 mod access;
 mod bodies;

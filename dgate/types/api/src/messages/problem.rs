@@ -1,4 +1,4 @@
-//! The body of an error response (RFC 9457). A proxy in front of the gateway may send one with other types of fields.
+//! The error response body (RFC 9457). It is parsed leniently, because a proxy in front of the gateway may send fields with different types.
 
 use super::lenient;
 use schemars::JsonSchema;

@@ -1,4 +1,4 @@
-//! The query parameters of the endpoints. All endpoints below `/api/v1` also take `consistent`.
+//! Query parameter types for the Admin API. All endpoints under `/api/v1` also accept `consistent`.
 
 use crate::flag::flag;
 use dgate_core::internal::timeline::live::ClientNetwork;
@@ -10,7 +10,7 @@ pub const MAX_LIMIT: usize = 1000;
 
 pub const CREDENTIAL_TYPES: [&str; 4] = ["key", "basic", "jwt", "hmac"];
 
-/// The size of a page for the parameter `limit`.
+/// Returns the effective page size for a `limit` parameter.
 pub fn page_size(limit: Option<usize>) -> usize {
     limit.unwrap_or(100).clamp(1, MAX_LIMIT)
 }
@@ -254,7 +254,7 @@ pub struct LogQuery {
 }
 
 impl LogQuery {
-    /// Moves the namespace of names such as `shop/api` to `namespace`.
+    /// Splits qualified names such as `shop/api`, moving the prefix into `namespace`.
     ///
     /// # Errors
     /// The filters name different namespaces.
@@ -272,7 +272,7 @@ pub(super) fn split_names(
         let Some((namespace, name)) = key.split_once('/') else {
             continue;
         };
-        // The routes of a program have names such as `/health` and `GET /health`.
+        // Routes defined in Rust code have names such as `/health` and `GET /health`.
         if namespace.is_empty() || namespace.contains(' ') {
             continue;
         }
@@ -287,13 +287,13 @@ pub(super) fn split_names(
     Ok(())
 }
 
-/// A status, or a class of them.
+/// An HTTP status code such as `502`, or a status class such as `5xx`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct StatusPattern(String);
 
 impl StatusPattern {
-    /// Whether the three digits of a status match.
+    /// Whether a three-digit status code matches the pattern.
     pub fn matches(&self, status: &str) -> bool {
         status.len() == 3 && status.starts_with(self.digits())
     }

@@ -1,4 +1,4 @@
-//! The Admin API's messages about rollouts, which are changes that first serve a share of the traffic.
+//! Admin API types for rollouts (canary releases).
 
 use super::changes::{Applied, Change, ChangeWarning};
 use super::lenient;
@@ -55,7 +55,7 @@ impl Rollout {
     }
 }
 
-/// The settings in a response. Unlike those in a request, they may have the steps and limits of a later release.
+/// A rollout's settings as returned in a response. They are loosely typed, because a later release may add steps and thresholds.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RolloutSettings {
@@ -65,7 +65,7 @@ pub struct RolloutSettings {
     pub deadline: Option<String>,
     pub sticky: Value,
     pub preview: Option<PreviewHeader>,
-    /// The limits by name.
+    /// The thresholds for automatic analysis, by name.
     pub guard: Map<String, Value>,
     pub on_failure: String,
     pub message: String,
@@ -170,7 +170,7 @@ pub struct RolledOut<R = Rollout> {
     pub aborted: Vec<R>,
 }
 
-/// The resources of a rollout in both versions.
+/// The live and candidate versions of a rollout's resources.
 #[derive(Serialize)]
 pub struct RolloutChanges {
     pub changes: Vec<ResourceVersions>,

@@ -1,5 +1,4 @@
-//! The response of `GET /api/v1/status`. Its states are strings, so that the command line can print those of later
-//! releases.
+//! The response of `GET /api/v1/status`. States are strings, so that the CLI can print values added by later releases.
 
 use super::figures::{Shortened, WindowFigures};
 use dgate_model::problem::Opening;
@@ -68,7 +67,7 @@ pub struct ModuleMemory {
     pub bytes: u64,
 }
 
-/// The part of [`GatewayStatus`] that can be read whatever the other fields are.
+/// The `health` field of [`GatewayStatus`], which parses even if the other fields are incompatible.
 #[derive(Default, Deserialize)]
 pub struct StatusHealth {
     pub health: String,
@@ -103,7 +102,7 @@ pub struct StatusProblem {
 impl StatusProblem {
     pub const OPEN_ADMIN: &str = "open_admin";
 
-    /// Whether it leaves the exit code as it is, because an upgrade would fail the monitors of an unchanged gateway.
+    /// Whether `dgate status --exit-code` ignores this problem, so that upgrading an unchanged gateway does not trigger monitoring alerts.
     pub fn is_advisory(&self) -> bool {
         matches!(
             self.code.as_deref(),

@@ -52,7 +52,7 @@ pub struct TraceRequest {
 }
 
 impl TraceRequest {
-    /// Moves the namespace of names such as `shop/api` to `namespace`.
+    /// Splits qualified names such as `shop/api`, moving the prefix into `namespace`.
     ///
     /// # Errors
     /// The filters name different namespaces.
