@@ -1,4 +1,4 @@
-//! The state that all requests of one `cache` plugin share, and a cacheable request with the keys of its response.
+//! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's cache keys and builds responses from cached entries.
 
 use crate::conditions;
 use crate::config::CacheConfig;
@@ -23,11 +23,11 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// The number of requests that refresh responses without a client.
+/// Maximum number of concurrent background refreshes.
 const MAX_BACKGROUND_FETCHES: usize = 256;
 
 /// The state of one instance of the plugin, which all its requests share.
-pub(crate) struct Shared {
+pub(crate) struct CacheState {
     pub(crate) policy: Policy,
     pub(crate) seed: Seed,
     pub(crate) store: Arc<Store>,
@@ -36,11 +36,11 @@ pub(crate) struct Shared {
     pub(crate) flights: Arc<Flights>,
     pub(crate) reporter: Reporter,
     pub(crate) background: Arc<Semaphore>,
-    /// The bytes of bodies that are not complete yet.
+    /// Limits the total bytes buffered for incomplete bodies.
     pub(crate) fill_budget: Arc<Semaphore>,
 }
 
-impl Shared {
+impl CacheState {
     pub(crate) fn new(config: CacheConfig, setup: &Setup) -> Result<Self, BoxError> {
         let max_size = config.max_size;
         let max_urls = (max_size.as_usize() / 1024).min(1 << 22);
@@ -66,7 +66,7 @@ impl Shared {
         })
     }
 
-    /// The key of the credentials in a request. It is 0 without `per_consumer`.
+    /// Hashes the request's credentials. Returns 0 unless `per_consumer` is enabled.
     pub(crate) fn credentials(&self, ctx: &Exchange, req: &Request) -> CacheKey {
         if self.generations.is_none() {
             return 0;
@@ -74,15 +74,15 @@ impl Shared {
         consumers::credentials(&self.seed, &self.policy, ctx, req.headers())
     }
 
-    /// Ends all responses for a URL, also those of consumers.
+    /// Invalidates all responses for a URL, including per-consumer responses.
     pub(crate) fn invalidate(&self, url: CacheKey) {
         self.store.invalidate(url);
         if let Some(generations) = &self.generations {
-            generations.forget(url);
+            generations.invalidate(url);
         }
     }
 
-    /// The key of a path and query on the site of a request.
+    /// Computes the URL key for a path and query, using the request's scheme, host and prefix.
     pub(crate) fn url(&self, ctx: &Exchange, host: Option<&HeaderValue>, target: &str) -> CacheKey {
         let address = ctx.client().address.as_ref();
         let https = address.is_some_and(|address| address.https);
@@ -92,7 +92,7 @@ impl Shared {
     }
 }
 
-/// The host that the client has asked for.
+/// Returns the host that the client requested.
 pub(crate) fn host(ctx: &Exchange, req: &Request) -> Option<HeaderValue> {
     if let Some(address) = &ctx.client().address {
         return Some(address.host.clone());
@@ -107,41 +107,41 @@ pub(crate) fn path_and_query(uri: &Uri) -> &str {
     uri.path_and_query().map_or("/", PathAndQuery::as_str)
 }
 
-fn if_different<'a>(text: &'a str, usual: &str) -> Option<&'a str> {
-    if text == usual { None } else { Some(text) }
+fn if_different<'a>(text: &'a str, baseline: &str) -> Option<&'a str> {
+    if text == baseline { None } else { Some(text) }
 }
 
 /// A request that may use the cache.
 #[derive(Clone)]
 pub(crate) struct CacheableRequest {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<CacheState>,
     pub(crate) ctx: Exchange,
-    /// The target as the client has sent it.
+    /// The request target as sent by the client.
     original_target: Uri,
-    /// The target as it is in the key.
+    /// The request target used in the cache key.
     target: Uri,
     pub(crate) url: CacheKey,
     /// See [`Entry::origin`].
     pub(crate) origin: CacheKey,
     pub(crate) sender: SenderKind,
-    /// The sender without the credentials that the gateway has added. It decides whether a response is stored.
+    /// The sender kind, ignoring credentials added by the gateway. Determines whether a response can be stored.
     pub(crate) client: SenderKind,
     pub(crate) is_head: bool,
     /// Whether the response is compressed on its way out.
     pub(crate) is_compressed: bool,
-    /// The client's `Accept-Encoding`, while the request asks for the plain response instead.
+    /// The client's original `Accept-Encoding`, saved while the header is replaced with `identity`.
     pub(crate) withheld_encodings: Option<HeaderValue>,
-    /// Present in front of a handler that may contain a login.
+    /// Set if the next handler may authenticate the request.
     pub(crate) handler_report: Option<Arc<HandlerReport>>,
-    /// Present with `handler_report`: the review of that handler's calls.
+    /// The review of the next handler's subrequests. Set together with `handler_report`.
     pub(crate) review: Option<Arc<Review>>,
-    /// Present behind such a handler: the review that the response must pass.
+    /// For a handler's subrequest, the review that the response must pass before it is stored.
     pub(crate) caller: Option<Arc<Review>>,
 }
 
 impl CacheableRequest {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<CacheState>,
         ctx: &Exchange,
         original_target: Uri,
         target: Uri,
@@ -149,14 +149,14 @@ impl CacheableRequest {
         sender: SenderKind,
     ) -> Self {
         let public_host = host(ctx, req);
-        // What plugins and modules have changed counts too.
+        // Rewrites by plugins and modules are also part of the key.
         let rewritten_host = req
             .headers()
             .get(header::HOST)
             .filter(|host| Some(*host) != public_host.as_ref());
         let rewritten_target = if_different(path_and_query(req.uri()), path_and_query(&target));
         let path = req.uri().path();
-        let original_spelling = if_different(dgate_core::authenticate::shown_path(ctx, path), path);
+        let original_path = if_different(dgate_core::authenticate::shown_path(ctx, path), path);
         let route = ctx
             .cache_scope()
             .map_or(0, |scope| Arc::as_ptr(scope).addr());
@@ -164,23 +164,23 @@ impl CacheableRequest {
             .extensions()
             .get::<dgate_core::exchange::ServiceChoice>();
         let may_require_auth = ctx.route().is_some_and(|route| route.may_require_auth);
-        let deviations = (
+        let overrides = (
             ctx.diverting_rollout(),
             ctx.chosen_service(),
             ctx.target().map(|target| target.to_string()),
             choice.map(|choice| choice.version),
             rewritten_host,
             rewritten_target,
-            original_spelling,
-            // `{request.sent_uri}` can carry it to the upstream or into the response.
+            original_path,
+            // `{request.sent_uri}` can expose this URI to the upstream or in the response.
             replaced_uri(ctx),
             // A hit skips `require_auth`, so even a `public` response is not for clients that would fail it.
             may_require_auth && ctx.is_verified(),
         );
-        let origin = match deviations {
-            // The usual case needs no hash, which is the largest cost of a hit.
+        let origin = match overrides {
+            // The fast path avoids hashing, which is the largest cost of a hit.
             (None, None, None, None, None, None, None, None, false) => route as CacheKey,
-            _ => shared.seed.key((route, deviations)),
+            _ => shared.seed.key((route, overrides)),
         };
         Self {
             url: shared.url(ctx, public_host.as_ref(), path_and_query(&target)),
@@ -200,8 +200,8 @@ impl CacheableRequest {
         }
     }
 
-    /// Sets [`Self::client`] to the sender before all plugins, if they have added a fixed credential and found none of that client.
-    pub(crate) fn discount_added_credentials(&mut self, before_plugins: SenderKind) {
+    /// Resets [`Self::client`] to the original sender kind if plugins only added a static credential and did not identify the client.
+    pub(crate) fn ignore_added_credentials(&mut self, before_plugins: SenderKind) {
         if before_plugins == self.sender || self.ctx.is_personal() {
             return;
         }
@@ -210,7 +210,7 @@ impl CacheableRequest {
         }
     }
 
-    /// With `per_consumer`, moves the request of a consumer to its own responses.
+    /// Adds the consumer to the cache key if `per_consumer` is enabled.
     pub(crate) fn separate_by_consumer(&mut self, sent_credentials: CacheKey, req: &Request) {
         let shared = &self.shared;
         if let Some(generations) = &shared.generations
@@ -221,8 +221,8 @@ impl CacheableRequest {
             self.url = shared
                 .seed
                 .key((self.url, generation, credentials, consumer));
-            self.sender = SenderKind::Owner;
-            self.client = SenderKind::Owner;
+            self.sender = SenderKind::Consumer;
+            self.client = SenderKind::Consumer;
         }
     }
 
@@ -244,13 +244,13 @@ impl CacheableRequest {
             .is_none_or(|stamp| stamp.is_current(self.consumers()))
     }
 
-    /// Moves the request to the responses of one handler. `position` counts from the service.
+    /// Adds a handler to the cache key. `position` is counted from the service.
     pub(crate) fn separate_by_handler(
         &mut self,
         handler_report: Arc<HandlerReport>,
         position: usize,
     ) {
-        // A handler's response is stored if it has found the state empty. A login may have marked other clients there.
+        // A handler's response can be stored if the handler saw an empty exchange state. Authentication may populate the state for other clients, so they need a separate key.
         let has_state = !self.ctx.state().is_empty();
         let place = 2 * position + usize::from(has_state);
         self.origin = self.shared.seed.key((self.origin, place));
@@ -290,14 +290,14 @@ impl CacheableRequest {
         None
     }
 
-    /// Whether a stored response is the one for a request with these headers.
+    /// Whether a stored response matches a request with these headers.
     pub(crate) fn selects(&self, entry: &Entry, headers: &HeaderMap) -> bool {
         entry.origin == self.origin && entry.variant == self.variant_key(&entry.vary, headers)
     }
 
-    /// The key of this request among the responses that vary by these names.
+    /// Computes the variant key from the request's values for the `vary` headers.
     pub(crate) fn variant_key(&self, vary: &[HeaderName], headers: &HeaderMap) -> CacheKey {
-        // A stand-in is the last name.
+        // A synthetic header name, if present, is always last.
         let Some(last) = vary.last() else {
             return self.origin;
         };
@@ -312,14 +312,14 @@ impl CacheableRequest {
             key = seed.key((key, added));
         }
         if last != CUSTOM {
-            // The gateway's credential may have replaced that of a client.
+            // The gateway's credential may have replaced the client's.
             key = seed.key((key, self.client));
         }
         let consumer = self.ctx.identity().map(|identity| &identity.name);
         seed.key((key, custom, consumer, self.ctx.identity_key()))
     }
 
-    /// The targets by which a purge finds the response, separated by a space.
+    /// Returns the space-separated request targets that a purge matches against.
     pub(crate) fn purge_targets(&self) -> String {
         let original = path_and_query(&self.original_target);
         let rewritten = path_and_query(&self.target);
@@ -329,7 +329,7 @@ impl CacheableRequest {
         [original, rewritten].join(" ")
     }
 
-    /// The response to a request with these headers. `age` is the moment for its `Age`.
+    /// Builds a response from a cached entry. If `age` is set, the `Age` header is calculated at that instant.
     pub(crate) fn respond(
         &self,
         entry: &Entry,
@@ -371,7 +371,7 @@ impl CacheableRequest {
         response
     }
 
-    /// The place for the compressed forms of an entry. The store weighs the entry again when it gets one.
+    /// Creates the storage for an entry's compressed bodies. Adding a body updates the entry's weight in the store.
     fn new_encodings(&self, entry: &Entry) -> Arc<Encodings> {
         let store = Arc::downgrade(&self.shared.store);
         let url = self.url;

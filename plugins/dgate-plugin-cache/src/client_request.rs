@@ -1,6 +1,6 @@
-//! Takes note of a request as the client has sent it, before plugins and modules rename or remove its credentials.
+//! Captures the client's original request before plugins and modules rename or remove its credentials.
 
-use crate::cacheable::Shared;
+use crate::cacheable::CacheState;
 use crate::policy::SenderKind;
 use crate::vary::CacheKey;
 use dgate_core::content::is_signed;
@@ -10,14 +10,14 @@ use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, Request, Response, que
 use http::Uri;
 use std::sync::Arc;
 
-/// What the innermost instance has seen. It alone works on the request.
+/// The original request, as captured by the innermost cache instance. Only that instance handles the request.
 #[derive(Clone)]
 pub(crate) struct ClientRequest {
-    /// The memory address of that instance.
+    /// The memory address that identifies the cache instance.
     owner: usize,
     /// `None` if the request bypasses the cache.
     pub(crate) sender: Option<SenderKind>,
-    /// See [`Shared::credentials`].
+    /// See [`CacheState::credentials`].
     pub(crate) credentials: CacheKey,
     pub(crate) original_target: Uri,
     /// The target after the plugins in front of the cache, and before `upstream_path`.
@@ -25,7 +25,7 @@ pub(crate) struct ClientRequest {
 }
 
 impl ClientRequest {
-    pub(crate) fn new(shared: &Arc<Shared>, ctx: &Exchange, req: &Request) -> Self {
+    pub(crate) fn new(shared: &Arc<CacheState>, ctx: &Exchange, req: &Request) -> Self {
         // Only the client's signature bypasses the cache. A module that signs requests for a private bucket does not.
         let sender = if is_signed(req) {
             ctx.trace_note(|| "bypass: the request is signed");
@@ -42,12 +42,12 @@ impl ClientRequest {
         }
     }
 
-    pub(crate) fn belongs_to(&self, shared: &Arc<Shared>) -> bool {
+    pub(crate) fn belongs_to(&self, shared: &Arc<CacheState>) -> bool {
         self.owner == Arc::as_ptr(shared).addr()
     }
 }
 
-/// A target without the query parameters that plugins behind the cache have dropped. `None` if it stays.
+/// Removes the query parameters that later plugins dropped. Returns `None` if none were recorded.
 pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option<Uri> {
     let query = target.query()?;
     if !ctx.route()?.notes_dropped_parameters {
@@ -64,9 +64,9 @@ pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option
     format!("{}?{}", target.path(), kept.join("&")).parse().ok()
 }
 
-/// The service around all plugins, which puts a [`ClientRequest`] into the call.
+/// A service that wraps all plugins and stores a [`ClientRequest`] in a call variable.
 pub(crate) struct RecordRequest {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<CacheState>,
     pub(crate) inner: Pipeline,
 }
 

@@ -1,11 +1,11 @@
-//! Applies the conditions and the range of a request to a stored response (RFC 9111 §4.3.2, RFC 9110 §14).
+//! Evaluates conditional and range requests against a stored response (RFC 9111 §4.3.2, RFC 9110 §14).
 
 use crate::directives::{date, number, split_list};
 use bytes::Bytes;
 use dgate_core::content::cut_to_range;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 
-/// The headers with which a client asks for less than the whole response.
+/// Conditional and range headers, which can result in less than a full response.
 pub(crate) const PARTIAL_HEADERS: [HeaderName; 4] = [
     header::IF_NONE_MATCH,
     header::IF_MODIFIED_SINCE,
@@ -18,7 +18,7 @@ pub(crate) fn is_partial(request: &HeaderMap) -> bool {
 }
 
 /// The weak comparison of RFC 9110 §8.8.3.2.
-pub(crate) fn is_same_tag(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn etags_match(a: &[u8], b: &[u8]) -> bool {
     a.strip_prefix(b"W/").unwrap_or(a) == b.strip_prefix(b"W/").unwrap_or(b)
 }
 
@@ -32,7 +32,7 @@ fn is_unchanged(request: &HeaderMap, stored: &HeaderMap) -> bool {
             tag == b"*"
                 || stored
                     .get(header::ETAG)
-                    .is_some_and(|etag| is_same_tag(tag, etag.as_bytes()))
+                    .is_some_and(|etag| etags_match(tag, etag.as_bytes()))
         });
     }
     let Some(since) = date(request, header::IF_MODIFIED_SINCE) else {
@@ -42,7 +42,7 @@ fn is_unchanged(request: &HeaderMap, stored: &HeaderMap) -> bool {
     modified.is_some_and(|modified| modified <= since)
 }
 
-/// Turns a whole response into the one that a request asks for.
+/// Applies the request's preconditions and range to a full response.
 pub(crate) fn apply(
     request: &HeaderMap,
     is_head: bool,
@@ -68,8 +68,8 @@ pub(crate) fn apply(
     cut_to_range(request, status, headers, body);
 }
 
-/// The size of the whole body of a 206.
-pub(crate) fn whole_length(headers: &HeaderMap) -> Option<u64> {
+/// Returns the complete length from the `Content-Range` of a 206 response.
+pub(crate) fn complete_length(headers: &HeaderMap) -> Option<u64> {
     let content_range = headers.get(header::CONTENT_RANGE)?.to_str().ok()?;
     let (_, length) = content_range.rsplit_once('/')?;
     number(length.as_bytes())

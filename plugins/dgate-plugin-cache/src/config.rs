@@ -1,4 +1,4 @@
-//! The configuration of the plugin `cache`.
+//! Configuration for the `cache` plugin.
 
 use dgate_core::units::{Duration, Limit, Size, Statuses};
 use http::StatusCode;
@@ -58,7 +58,7 @@ pub struct Bypass {
 }
 
 impl CacheConfig {
-    /// Whether `ttl` is for this status, unless `ttl_by_status` has it.
+    /// Whether `ttl` applies to this status when `ttl_by_status` does not override it.
     pub(crate) fn ttl_covers(&self, status: StatusCode) -> bool {
         if self.statuses.is_empty() {
             return matches!(status.as_u16(), 200 | 203 | 204 | 301 | 308);

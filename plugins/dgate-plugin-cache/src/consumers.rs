@@ -1,4 +1,4 @@
-//! The keys for `per_consumer`. In the store, each consumer has URLs of its own, because the variants of one URL are limited.
+//! Cache keys for `per_consumer`. Each consumer gets a separate URL key, because the number of variants per URL is limited.
 
 use crate::policy::Policy;
 use crate::vary::{CacheKey, CacheKeyHasher, Seed};
@@ -9,14 +9,14 @@ use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A number for each URL, which is part of the keys of all consumers. Removing it ends all their responses at once.
+/// A generation number per URL, included in every consumer's key. Removing the generation invalidates the URL for all consumers.
 pub(crate) struct UrlGenerations {
     by_url: Cache<CacheKey, u64, UnitWeighter, CacheKeyHasher>,
     next: AtomicU64,
 }
 
 impl UrlGenerations {
-    /// It remembers this number of URLs.
+    /// Creates a table with capacity for `urls` URLs.
     pub(crate) fn new(urls: usize) -> Self {
         Self {
             by_url: Cache::with(
@@ -39,17 +39,17 @@ impl UrlGenerations {
                 let _ = slot.insert(generation);
                 generation
             }
-            // Another thread adds the URL at this moment. A miss is better than a wait.
+            // Another thread is inserting the URL. Accept a cache miss instead of blocking.
             GuardResult::Timeout => unused(),
         }
     }
 
-    pub(crate) fn forget(&self, url: CacheKey) {
+    pub(crate) fn invalidate(&self, url: CacheKey) {
         self.by_url.remove(&url);
     }
 }
 
-/// The key of the credentials in a request. A consumer may be an application that sends those of its users too.
+/// Hashes the request's credentials. The consumer alone is not a sufficient key, because it may be an application that forwards its users' credentials.
 pub(crate) fn credentials(
     seed: &Seed,
     policy: &Policy,

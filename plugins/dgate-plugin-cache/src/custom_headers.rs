@@ -1,47 +1,45 @@
-//! Keeps cached responses apart by the request headers with which a module may authenticate its users.
+//! Partitions cached responses by the request headers that a module might use for authentication.
 //!
-//! The gateway cannot tell which header is a module's key, or in which one it names the user to the upstream. Behind a module,
-//! responses therefore vary by all headers that are not known to be impersonal. A stand-in for them in the `Vary` names of an
-//! entry says so, and other entries pay nothing.
+//! The gateway cannot know which header carries a module's credential or identifies the user to the upstream. On routes with modules, responses therefore vary by every header that might identify a user. Such entries have a synthetic header name in their `Vary` list, so other entries incur no overhead.
 
 use dgate_core::Exchange;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-/// Stands for the custom headers.
+/// Represents all custom headers.
 pub(crate) const CUSTOM: HeaderName = HeaderName::from_static("dgate-custom-headers");
-/// Stands for the custom headers, the cookies and `Authorization`.
+/// Represents all custom headers, `Cookie` and `Authorization`.
 pub(crate) const CREDENTIALS: HeaderName = HeaderName::from_static("dgate-credentials");
-/// Stands for the custom headers. The key also has the credentials that the gateway has added.
+/// Represents all custom headers and the credentials added by the gateway.
 pub(crate) const ADDED_CREDENTIALS: HeaderName = HeaderName::from_static("dgate-added-credentials");
 
-pub(crate) fn is_stand_in(name: &HeaderName) -> bool {
+pub(crate) fn is_synthetic_header(name: &HeaderName) -> bool {
     name == CUSTOM || name == CREDENTIALS || name == ADDED_CREDENTIALS
 }
 
-/// The headers of a request for which `name` stands, sorted by name. `None` if it is the name of a real header.
+/// Returns the request headers that a synthetic `name` represents, sorted by name, or `None` for a real header name.
 pub(crate) fn represented_by<'a>(
     name: &HeaderName,
     ignored: &[HeaderName],
     ctx: &Exchange,
     headers: &'a HeaderMap,
 ) -> Option<Vec<(&'a HeaderName, &'a HeaderValue)>> {
-    if !is_stand_in(name) {
+    if !is_synthetic_header(name) {
         return None;
     }
     let with_credentials = name == CREDENTIALS;
     let id_headers = ctx.id_headers();
-    let counts = |(name, _): &(&HeaderName, &HeaderValue)| match **name {
+    let is_in_key = |(name, _): &(&HeaderName, &HeaderValue)| match **name {
         _ if ignored.contains(name) || id_headers.contains(name) => false,
         header::COOKIE | header::AUTHORIZATION => with_credentials,
-        _ => !is_impersonal(name.as_str()),
+        _ => !is_non_identifying(name.as_str()),
     };
-    let mut found: Vec<_> = headers.iter().filter(counts).collect();
+    let mut found: Vec<_> = headers.iter().filter(is_in_key).collect();
     found.sort_by_key(|&(name, _)| name.as_str());
     Some(found)
 }
 
 /// Whether browsers, proxies or tracers send this header for their own purposes.
-fn is_impersonal(name: &str) -> bool {
+fn is_non_identifying(name: &str) -> bool {
     const PREFIXES: [&str; 7] = [
         "accept-",
         "content-",
@@ -52,13 +50,13 @@ fn is_impersonal(name: &str) -> bool {
         "x-envoy-",
     ];
     const SUFFIXES: [&str; 4] = ["request-id", "correlation-id", "trace-id", "client-ip"];
-    is_of_browsers(name)
-        || is_of_proxies(name)
+    is_browser_header(name)
+        || is_proxy_header(name)
         || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         || SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
-fn is_of_browsers(name: &str) -> bool {
+fn is_browser_header(name: &str) -> bool {
     matches!(
         name,
         "accept"
@@ -78,8 +76,8 @@ fn is_of_browsers(name: &str) -> bool {
     )
 }
 
-/// Those that differ between requests. Constant ones do no harm in a key.
-fn is_of_proxies(name: &str) -> bool {
+/// Matches proxy and tracing headers that vary between requests. Constant headers are harmless in a key.
+fn is_proxy_header(name: &str) -> bool {
     matches!(
         name,
         "b3" | "baggage"

@@ -5,10 +5,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use std::time::{Duration, SystemTime};
 
 pub(crate) const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
-/// Larger numbers of seconds count as this one (RFC 9111 §1.2.2).
+/// The cap for delta-seconds values (RFC 9111 §1.2.2).
 pub(crate) const MAX_LIFETIME: Duration = Duration::from_secs(1 << 31);
 
-/// The directives of a request or a response. A list of fields after `private` or `no-cache` counts for the whole response.
+/// The cache directives of a request or response. `private` and `no-cache` apply to the whole response, even if they list fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Directives {
     pub(crate) max_age: Option<Duration>,
@@ -18,7 +18,7 @@ pub(crate) struct Directives {
     pub(crate) max_stale: Option<Duration>,
     pub(crate) min_fresh: Option<Duration>,
     pub(crate) no_cache: bool,
-    /// Whether `no-cache` names headers, which are then for one client.
+    /// Whether `no-cache` lists headers, which marks them as client-specific.
     pub(crate) no_cache_has_fields: bool,
     pub(crate) no_store: bool,
     pub(crate) private: bool,
@@ -30,7 +30,7 @@ pub(crate) struct Directives {
 }
 
 impl Directives {
-    /// Those in `Cache-Control`.
+    /// Parses `Cache-Control`.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
         let mut directives = Self::default();
         for item in headers
@@ -49,7 +49,7 @@ impl Directives {
         directives
     }
 
-    /// The lifetime that they give a response in a shared cache.
+    /// Returns the freshness lifetime for a shared cache.
     pub(crate) fn lifetime(&self) -> Option<Duration> {
         if self.no_cache {
             return Some(Duration::ZERO);
@@ -57,7 +57,7 @@ impl Directives {
         self.s_maxage.or(self.max_age)
     }
 
-    /// Those in a valid `CDN-Cache-Control`. They replace `Cache-Control` and `Expires`.
+    /// Parses `CDN-Cache-Control`, which overrides `Cache-Control` and `Expires` if it is valid.
     pub(crate) fn targeted(headers: &HeaderMap) -> Option<Self> {
         let lines: Vec<_> = headers
             .get_all(CDN_CACHE_CONTROL)
@@ -103,7 +103,7 @@ impl Directives {
         })
     }
 
-    /// Of repeated values, the first one counts.
+    /// Records a directive. If a lifetime is repeated, the first value wins.
     fn set(&mut self, name: &[u8], value: Option<Duration>) {
         if let Some(lifetime) = self.duration_field(name) {
             lifetime.get_or_insert(value.unwrap_or_default());
@@ -143,7 +143,7 @@ pub(crate) fn split_list(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(separates).map(<[u8]>::trim_ascii)
 }
 
-/// A number that consists of digits. It stops growing at `u64::MAX`.
+/// Parses a decimal number, saturating at `u64::MAX`.
 pub(crate) fn number(text: &[u8]) -> Option<u64> {
     if text.is_empty() {
         return None;
@@ -175,7 +175,7 @@ pub(crate) fn age(headers: &HeaderMap) -> Duration {
         .unwrap_or_default()
 }
 
-/// The date in a header with one line. Its case does not count (RFC 9111 §4.2).
+/// Parses a date header case-insensitively (RFC 9111 §4.2). Returns `None` if the header is repeated.
 pub(crate) fn date(headers: &HeaderMap, name: HeaderName) -> Option<SystemTime> {
     let mut lines = headers.get_all(name).iter();
     let text = lines.next()?.to_str().ok()?;

@@ -1,4 +1,4 @@
-//! A stored response.
+//! Cache entries: the compact representation of a stored response, its purge tags and its memory usage.
 
 use crate::policy::ReusePolicy;
 use crate::vary::CacheKey;
@@ -13,19 +13,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub(crate) struct Entry {
-    /// Where the response is from: the scope of its route, the service, and the target that it has got.
+    /// Identifies the response's source: the route scope, the service and the upstream request target.
     pub(crate) origin: CacheKey,
-    /// `origin` with the values of `vary`.
+    /// A hash of `origin` and the request's values for the `vary` headers.
     pub(crate) variant: CacheKey,
     pub(crate) vary: Box<[HeaderName]>,
-    /// Its address is part of `origin`. This reference keeps another scope from getting that address.
+    /// The scope's memory address is part of `origin`. This reference prevents the address from being reused.
     pub(crate) route: Weak<CacheScope>,
-    /// The consumer for which it was fetched.
+    /// The consumer that the response was fetched for.
     pub(crate) consumer: Option<Box<ConsumerStamp>>,
     pub(crate) status: StatusCode,
-    /// Whether the plugin `files` has made it.
+    /// Whether the `files` plugin produced the response.
     pub(crate) is_from_files: bool,
-    pub(crate) head: Head,
+    pub(crate) head: StoredHead,
     pub(crate) body: Bytes,
     pub(crate) encodings: OnceLock<Arc<Encodings>>,
     pub(crate) reuse: ReusePolicy,
@@ -34,7 +34,7 @@ pub(crate) struct Entry {
 
 /// A response that may be stored, without its body.
 #[derive(Clone)]
-pub(crate) struct Draft {
+pub(crate) struct EntryDraft {
     pub(crate) status: StatusCode,
     pub(crate) is_from_files: bool,
     pub(crate) headers: HeaderMap,
@@ -44,8 +44,8 @@ pub(crate) struct Draft {
     pub(crate) arrived: Instant,
 }
 
-impl Draft {
-    /// Adds those that it does not have yet.
+impl EntryDraft {
+    /// Merges `tags` into the purge tags, removing duplicates.
     pub(crate) fn add_tags(&mut self, tags: &[u8]) {
         let all: BTreeSet<_> = split_tags(&self.tags).chain(split_tags(tags)).collect();
         self.tags = all
@@ -55,8 +55,8 @@ impl Draft {
     }
 }
 
-/// The texts of an entry in one allocation. The original values would keep the whole read buffer of their connection.
-pub(crate) struct Head {
+/// An entry's targets, tags and header values, copied into one allocation. The original values would keep the connection's entire read buffer alive.
+pub(crate) struct StoredHead {
     text: Bytes,
     /// The end of the targets in `text`. The tags follow, and then the values of the headers.
     targets_end: usize,
@@ -64,7 +64,7 @@ pub(crate) struct Head {
     headers: Box<[(HeaderName, HeaderValue)]>,
 }
 
-/// Headers about one response or one connection are not stored (RFC 9111 §3.1).
+/// Excludes per-response and hop-by-hop headers from storage (RFC 9111 §3.1).
 fn is_stored(name: &HeaderName) -> bool {
     !matches!(
         name.as_str(),
@@ -83,7 +83,7 @@ fn is_stored(name: &HeaderName) -> bool {
     )
 }
 
-/// Upstreams and operators write commas, spaces or both.
+/// Splits a list of tags separated by commas, whitespace or both.
 pub(crate) fn split_tags(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| *byte == b',' || byte.is_ascii_whitespace())
         .filter(|tag| !tag.is_empty())
@@ -113,7 +113,7 @@ pub(crate) fn read_tags(headers: &HeaderMap) -> Vec<u8> {
     tags
 }
 
-impl Head {
+impl StoredHead {
     /// `target` can be two targets with a space between them.
     pub(crate) fn new(target: &str, tags: &[u8], headers: &HeaderMap) -> Self {
         let stored = || headers.iter().filter(|(name, _)| is_stored(name));
@@ -141,12 +141,12 @@ impl Head {
         }
     }
 
-    /// The path and query that the client has asked for, and those that plugins have made of them.
+    /// Returns the client's path and query, followed by the rewritten version if it differs.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &[u8]> {
         self.text[..self.targets_end].split(|byte| *byte == b' ')
     }
 
-    /// As [`read_tags`] returns them.
+    /// Returns the tags in the format of [`read_tags`].
     pub(crate) fn tags(&self) -> &[u8] {
         &self.text[self.targets_end..self.tags_end]
     }
@@ -156,7 +156,7 @@ impl Head {
         Some(value)
     }
 
-    /// With room for the headers that each response gets on its way out.
+    /// Builds a header map with spare capacity for the headers added to every response.
     pub(crate) fn headers(&self) -> HeaderMap {
         let mut map = HeaderMap::try_with_capacity(self.headers.len() + 5).unwrap_or_default();
         for (name, value) in &self.headers {
@@ -166,7 +166,7 @@ impl Head {
     }
 }
 
-/// The memory that allocators take for a size. They have four classes between two powers of two.
+/// Rounds `size` up to an allocator size class, assuming four classes per power of two.
 fn allocated(size: usize) -> u64 {
     let step = (size.next_power_of_two() / 8).max(16);
     size.next_multiple_of(step) as u64
@@ -177,7 +177,7 @@ impl Entry {
         self.reuse.age + now.saturating_duration_since(self.arrived)
     }
 
-    /// The conditions under which the upstream can confirm this response.
+    /// Returns the conditional headers for revalidating this response.
     pub(crate) fn validators(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
         let pairs = [
             (header::IF_NONE_MATCH, header::ETAG),
@@ -188,7 +188,7 @@ impl Entry {
             .filter_map(|(condition, name)| Some((condition, self.head.get(&name)?.clone())))
     }
 
-    /// The bytes that it takes in memory. Each shared buffer has a counter of its own.
+    /// Estimates the memory usage in bytes, including each shared buffer's reference count.
     pub(crate) fn weight(&self) -> u64 {
         const COUNTER: u64 = 32;
         let head = &self.head;

@@ -1,15 +1,15 @@
-//! Asks the upstream, and stores its response or confirms a stored one (RFC 9111 §4.3).
+//! Fetches a response from the upstream and stores it, or revalidates a stale entry (RFC 9111 §4.3).
 
 use crate::cacheable::CacheableRequest;
-use crate::conditions::{PARTIAL_HEADERS, is_same_tag, whole_length};
+use crate::conditions::{PARTIAL_HEADERS, complete_length, etags_match};
 use crate::custom_headers::ADDED_CREDENTIALS;
 use crate::directives::Directives;
-use crate::entry::{Draft, Entry, Head};
+use crate::entry::{Entry, EntryDraft, StoredHead};
 use crate::fill::{Fill, FillStop, MAX_FILL_TIME};
 use crate::flights::{FailedRequest, Failure, Flight, FlightRole};
-use crate::outage::StaleFallback;
 use crate::policy::{LifetimeSource, ReusePolicy};
-use crate::review::{OpenReview, Pending};
+use crate::review::{PendingEntry, ReviewGuard};
+use crate::stale_if_error::StaleFallback;
 use crate::store::Checkpoint;
 use crate::vary::{self, CacheKey};
 use crate::verdict::Verdict;
@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
 
-/// How long the first client waits for the whole body. Then it gets what has arrived, and the rest streams.
+/// How long to buffer the body before streaming it to the client that triggered the fetch.
 const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
 
 const DEPENDS_ON_CLIENT: &str = "a later handler or hook made the response depend on the client";
@@ -31,9 +31,9 @@ const DEPENDS_ON_CLIENT: &str = "a later handler or hook made the response depen
 /// A request to the upstream, whose response may go into the store.
 pub(crate) struct Fetch {
     cacheable: CacheableRequest,
-    /// The key of its flight.
+    /// The key used for request coalescing.
     flight_key: CacheKey,
-    /// Other requests wait until it is dropped.
+    /// Coalesced requests wait until the flight is dropped.
     flight: Option<Flight>,
     stale: Option<Arc<Entry>>,
     /// The client's request without a body.
@@ -43,16 +43,16 @@ pub(crate) struct Fetch {
     started: Instant,
 }
 
-/// What the upstream has said.
-enum Reply {
-    /// The stale entry holds, with these headers.
-    Confirmed(Arc<Entry>, HeaderMap),
-    /// With its tags.
+/// The outcome of an upstream request.
+enum FetchOutcome {
+    /// The stale entry is still valid. Contains the updated headers.
+    Revalidated(Arc<Entry>, HeaderMap),
+    /// A new response and its purge tags.
     Received(Response, Vec<u8>),
-    /// A circuit is open, and its fallback has answered instead.
+    /// A circuit breaker is open and its fallback responded.
     Fallback(Response),
-    /// A handler has passed the request on, and the lookup behind it has dealt with the response.
-    PassedOn(Response),
+    /// A handler forwarded the request, so the inner cache lookup has already processed the response.
+    Forwarded(Response),
 }
 
 /// Whether a status lets `stale-if-error` apply (RFC 5861 §4).
@@ -60,19 +60,19 @@ fn is_failure(status: StatusCode) -> bool {
     matches!(status.as_u16(), 500 | 502..=504)
 }
 
-fn failure_in(result: &Result<Reply, Error>) -> Option<Failure> {
+fn failure_in(result: &Result<FetchOutcome, Error>) -> Option<Failure> {
     match result {
-        Ok(Reply::Received(response, _)) if is_failure(response.status()) => {
+        Ok(FetchOutcome::Received(response, _)) if is_failure(response.status()) => {
             Some(Failure::Status(response.status()))
         }
-        Ok(Reply::Fallback(_)) => Some(Failure::Error(ErrorKind::CircuitOpen)),
+        Ok(FetchOutcome::Fallback(_)) => Some(Failure::Error(ErrorKind::CircuitOpen)),
         Err(error) if error.origin() != Origin::Client => Some(Failure::Error(error.kind())),
         _ => None,
     }
 }
 
 /// A stream that will probably not be stored must not be delayed.
-fn buffer_time(draft: &Draft) -> Duration {
+fn buffer_time(draft: &EntryDraft) -> Duration {
     if draft.reuse.source == LifetimeSource::Missing && declared_length(&draft.headers).is_none() {
         return Duration::ZERO;
     }
@@ -85,7 +85,7 @@ fn broken_body_kind(error: &BoxError) -> ErrorKind {
 
 fn has_other_etag(entry: &Entry, headers: &HeaderMap) -> bool {
     match (entry.head.get(&header::ETAG), headers.get(header::ETAG)) {
-        (Some(stored), Some(received)) => !is_same_tag(stored.as_bytes(), received.as_bytes()),
+        (Some(stored), Some(received)) => !etags_match(stored.as_bytes(), received.as_bytes()),
         _ => false,
     }
 }
@@ -106,8 +106,8 @@ impl Fetch {
         Self {
             checkpoint: cacheable.shared.store.checkpoint(cacheable.url),
             started: Instant::now(),
-            // A purge may have ended since it was found.
-            stale: stale.filter(|entry| cacheable.shared.store.has(cacheable.url, entry)),
+            // A purge may have removed the entry since the lookup.
+            stale: stale.filter(|entry| cacheable.shared.store.contains(cacheable.url, entry)),
             cacheable,
             flight_key,
             flight: None,
@@ -125,22 +125,26 @@ impl Fetch {
         req
     }
 
-    /// The same with the validators of the stale entry.
-    fn whole_request(&self) -> Request {
+    /// A GET for the whole response, with the stale entry's validators if there are any.
+    fn revalidation_request(&self) -> Request {
         let mut req = self.unconditional_request();
         req.headers_mut()
             .extend(self.stale.iter().flat_map(|entry| entry.validators()));
         req
     }
 
-    /// Sends a request, and tells the flight about a failure.
-    async fn send(&mut self, req: Request, deadline: Option<Instant>) -> Result<Reply, Error> {
+    /// Sends a request and reports any failure to the coalesced requests.
+    async fn send(
+        &mut self,
+        req: Request,
+        deadline: Option<Instant>,
+    ) -> Result<FetchOutcome, Error> {
         let result = match deadline {
-            Some(deadline) => match timeout_at(deadline, self.ask_upstream(req)).await {
+            Some(deadline) => match timeout_at(deadline, self.fetch_upstream(req)).await {
                 Ok(result) => result,
                 Err(_) => Err(Error::new(ErrorKind::UpstreamTimeout).into()),
             },
-            None => self.ask_upstream(req).await,
+            None => self.fetch_upstream(req).await,
         };
         let result = result.map_err(Error::classify);
         if let Some(failure) = failure_in(&result) {
@@ -156,12 +160,12 @@ impl Fetch {
         }
     }
 
-    /// Runs the rest of the route. As soon as a handler passes the request on, the waiting requests go to it too.
+    /// Runs the rest of the route. If a handler forwards the request, the coalesced requests are released immediately to run the handler themselves.
     async fn run(&mut self, req: Request) -> Result<Response, BoxError> {
         let mut response = self.next.run(req);
         poll_fn(|cx| {
             let polled = response.as_mut().poll(cx);
-            if self.cacheable.was_passed_on() {
+            if self.cacheable.was_forwarded() {
                 let flights = &self.cacheable.shared.flights;
                 if !flights.is_unshared(self.flight_key) {
                     flights.set_shared(self.flight_key, false);
@@ -173,16 +177,16 @@ impl Fetch {
         .await
     }
 
-    /// Like [`Self::run`], and lets the response of a handler decide about those to its calls.
+    /// Like [`Self::run`], but uses the handler's response to decide whether its subrequests are cached.
     async fn run_with_review(&mut self, req: Request) -> Result<Response, BoxError> {
-        let review = self.cacheable.review.clone().map(OpenReview);
+        let review = self.cacheable.review.clone().map(ReviewGuard);
         let mut result = self.run(req).await;
         if let Some(review) = review
             && let Ok(response) = &mut result
         {
             review.conclude(&self.request_head, response);
         }
-        // A login may refuse a request by throwing.
+        // A handler may reject authentication by throwing.
         if result.is_err()
             && self.cacheable.has_reached_handler()
             && let Some(stale) = self.stale.take()
@@ -195,37 +199,40 @@ impl Fetch {
         result
     }
 
-    /// Ends the stale response of a handler that now passes the request on.
-    async fn leave_to_next_lookup(&mut self, mut response: Response) -> Result<Reply, BoxError> {
+    /// Removes the stale response of a handler that now forwards the request.
+    async fn leave_to_next_lookup(
+        &mut self,
+        mut response: Response,
+    ) -> Result<FetchOutcome, BoxError> {
         if let Some(stale) = self.stale.take() {
             self.cacheable
                 .shared
                 .store
                 .remove(self.cacheable.url, &stale);
-            // The conditions were those of the stale response, and not the client's.
+            // The validators came from the stale entry, so the client cannot use a 304.
             if response.status() == StatusCode::NOT_MODIFIED {
                 response = self.next.run(self.unconditional_request()).await?;
             }
         }
         self.cacheable.take_tags(response.headers_mut());
-        Ok(Reply::PassedOn(response))
+        Ok(FetchOutcome::Forwarded(response))
     }
 
-    async fn ask_upstream(&mut self, req: Request) -> Result<Reply, BoxError> {
+    async fn fetch_upstream(&mut self, req: Request) -> Result<FetchOutcome, BoxError> {
         let fallbacks = self.cacheable.ctx.fallbacks();
         let mut response = self.run_with_review(req).await?;
-        if self.cacheable.was_passed_on() {
+        if self.cacheable.was_forwarded() {
             return self.leave_to_next_lookup(response).await;
         }
         if response.status() == StatusCode::NOT_MODIFIED
             && let Some(stale) = self.stale.clone()
         {
-            // A fallback service can neither confirm nor end a response of the real one.
+            // A fallback service can neither revalidate nor invalidate the primary service's response.
             if self.cacheable.ctx.fallbacks() == fallbacks {
                 if !has_other_etag(&stale, response.headers()) {
-                    return Ok(self.confirm(stale, response.into_parts().0.headers));
+                    return Ok(self.revalidate(stale, response.into_parts().0.headers));
                 }
-                // The 304 is about another response.
+                // The 304 refers to a different representation.
                 self.cacheable
                     .shared
                     .store
@@ -236,13 +243,13 @@ impl Fetch {
         }
         let tags = self.cacheable.take_tags(response.headers_mut());
         if self.cacheable.ctx.fallbacks() != fallbacks {
-            return Ok(Reply::Fallback(response));
+            return Ok(FetchOutcome::Fallback(response));
         }
-        Ok(Reply::Received(response, tags))
+        Ok(FetchOutcome::Received(response, tags))
     }
 
     /// Updates an entry with the headers of a 304 (RFC 9111 §3.2).
-    fn confirm(&mut self, stale: Arc<Entry>, mut new: HeaderMap) -> Reply {
+    fn revalidate(&mut self, stale: Arc<Entry>, mut new: HeaderMap) -> FetchOutcome {
         self.cacheable.keep_checked_headers(&stale);
         let mut tags = self.cacheable.take_tags(&mut new);
         // These describe the stored bytes.
@@ -265,15 +272,15 @@ impl Fetch {
                 draft.is_from_files = stale.is_from_files;
                 let (entry, ..) = self.store(draft, stale.body.clone(), stale.encodings.clone());
                 let headers = entry.head.headers();
-                Reply::Confirmed(entry, headers)
+                FetchOutcome::Revalidated(entry, headers)
             }
             None => {
                 self.record_not_stored(stale.status);
-                let confirmed = Entry {
+                let revalidated = Entry {
                     route: stale.route.clone(),
                     consumer: None,
                     vary: Box::default(),
-                    head: Head::new("", &[], &HeaderMap::new()),
+                    head: StoredHead::new("", &[], &HeaderMap::new()),
                     body: stale.body.clone(),
                     encodings: stale.encodings.clone(),
                     reuse: ReusePolicy {
@@ -283,13 +290,13 @@ impl Fetch {
                     arrived: Instant::now(),
                     ..*stale
                 };
-                Reply::Confirmed(Arc::new(confirmed), headers)
+                FetchOutcome::Revalidated(Arc::new(revalidated), headers)
             }
         }
     }
 
     /// `None` if the response must not be stored.
-    fn draft(&self, status: StatusCode, headers: &HeaderMap, tags: Vec<u8>) -> Option<Draft> {
+    fn draft(&self, status: StatusCode, headers: &HeaderMap, tags: Vec<u8>) -> Option<EntryDraft> {
         let draft = self.try_draft(status, headers, tags);
         draft
             .inspect_err(|reason| self.explain_not_stored(reason))
@@ -307,7 +314,7 @@ impl Fetch {
         status: StatusCode,
         headers: &HeaderMap,
         tags: Vec<u8>,
-    ) -> Result<Draft, &'static str> {
+    ) -> Result<EntryDraft, &'static str> {
         let policy = &self.cacheable.shared.policy;
         let arrived = Instant::now();
         if declared_length(headers).is_some_and(|length| length > policy.max_body as u64) {
@@ -325,7 +332,7 @@ impl Fetch {
         if reuse.source == LifetimeSource::Missing && !may_get_lifetime {
             return Err("the response has no `max-age` or Expires, and no `ttl` applies");
         }
-        Ok(Draft {
+        Ok(EntryDraft {
             reuse,
             vary: vary::names(headers, &policy.vary_headers)
                 .ok_or("the response has an unusable Vary, such as `*`")?
@@ -338,8 +345,8 @@ impl Fetch {
         })
     }
 
-    /// A copy that takes over the flight.
-    fn hand_over(&mut self) -> Self {
+    /// Clones this fetch and moves the flight to the clone.
+    fn clone_with_flight(&mut self) -> Self {
         Self {
             cacheable: self.cacheable.clone(),
             flight: self.flight.take(),
@@ -350,10 +357,10 @@ impl Fetch {
         }
     }
 
-    /// Returns the entry, and whether it is in the store. Behind a handler, it gets there after a review.
+    /// Returns the entry and whether it was stored. A subrequest's response is stored only after review.
     fn store(
         &mut self,
-        draft: Draft,
+        draft: EntryDraft,
         body: Bytes,
         encodings: OnceLock<Arc<Encodings>>,
     ) -> (Arc<Entry>, bool) {
@@ -367,8 +374,8 @@ impl Fetch {
         };
         let entry = self.entry(draft.clone(), body, encodings);
         let unreviewed = entry.clone();
-        let mut fetch = self.hand_over();
-        let is_stored = caller.submit(Pending {
+        let mut fetch = self.clone_with_flight();
+        let is_stored = caller.submit(PendingEntry {
             flight: fetch.flight.take(),
             commit: Box::new(move |verdicts| fetch.put_reviewed(draft, &unreviewed, verdicts)),
             verdicts: Vec::new(),
@@ -378,7 +385,7 @@ impl Fetch {
 
     fn put_reviewed(
         &self,
-        draft: Draft,
+        draft: EntryDraft,
         unreviewed: &Entry,
         verdicts: Option<&[Arc<Verdict>]>,
     ) -> bool {
@@ -391,7 +398,7 @@ impl Fetch {
         self.put_in_store(&entry)
     }
 
-    fn amended(&self, mut draft: Draft, verdicts: &[Arc<Verdict>]) -> Option<Draft> {
+    fn amended(&self, mut draft: EntryDraft, verdicts: &[Arc<Verdict>]) -> Option<EntryDraft> {
         let policy = &self.cacheable.shared.policy;
         let sent = self.request_head.headers();
         for verdict in verdicts {
@@ -400,8 +407,13 @@ impl Fetch {
         (draft.reuse.source != LifetimeSource::Missing).then_some(draft)
     }
 
-    fn entry(&self, draft: Draft, body: Bytes, encodings: OnceLock<Arc<Encodings>>) -> Arc<Entry> {
-        let Draft {
+    fn entry(
+        &self,
+        draft: EntryDraft,
+        body: Bytes,
+        encodings: OnceLock<Arc<Encodings>>,
+    ) -> Arc<Entry> {
+        let EntryDraft {
             status,
             is_from_files,
             mut headers,
@@ -416,12 +428,12 @@ impl Fetch {
                 vary.push(name);
             }
         }
-        // Beside an added credential, a module may name its user in a cookie that `bypass.cookies` does not list.
+        // When the gateway adds a credential, a module may also identify the user in a cookie that `bypass.cookies` does not list.
         if reuse.audience < cacheable.sender && self.next.route_may_have_login() {
             vary.push(header::COOKIE);
         }
-        vary.extend(cacheable.stand_in(reuse.audience, &self.next));
-        // This widens it only for credentials of the gateway, which the stand-in puts into the key.
+        vary.extend(cacheable.synthetic_vary_header(reuse.audience, &self.next));
+        // The audience only widens for gateway-added credentials, which the synthetic header adds to the key.
         reuse.audience = reuse.audience.max(cacheable.sender);
         if status != StatusCode::NO_CONTENT {
             headers.insert(header::CONTENT_LENGTH, body.len().into());
@@ -441,7 +453,7 @@ impl Fetch {
                 .cache_scope()
                 .map(Arc::downgrade)
                 .unwrap_or_default(),
-            head: Head::new(&cacheable.purge_targets(), &tags, &headers),
+            head: StoredHead::new(&cacheable.purge_targets(), &tags, &headers),
             vary: vary.into(),
             status,
             is_from_files,
@@ -456,20 +468,20 @@ impl Fetch {
     fn put_in_store(&self, entry: &Arc<Entry>) -> bool {
         let cacheable = &self.cacheable;
         let shared = &cacheable.shared;
-        // A handler runs until the end of its body.
+        // Check again, because a handler keeps running until its body ends.
         if !cacheable.may_store(entry.status) {
             self.explain_not_stored(DEPENDS_ON_CLIENT);
             self.record_not_stored(entry.status);
             return false;
         }
-        // Responses of an earlier version of the route go too.
+        // Also remove responses from earlier versions of the route.
         let is_orphan =
             |old: &Entry| cacheable.ctx.route().is_some() && old.route.strong_count() == 0;
         let is_same_variant = |old: &Entry| {
             if old.vary == entry.vary {
                 return old.variant == entry.variant;
             }
-            // A response to added credentials leaves that for requests without them.
+            // A response fetched with added credentials must not replace one fetched without them.
             let is_for_others = entry.vary.last() == Some(&ADDED_CREDENTIALS)
                 && old.reuse.audience < cacheable.sender;
             !is_for_others && cacheable.selects(old, self.request_head.headers())
@@ -492,7 +504,7 @@ impl Fetch {
         is_stored
     }
 
-    /// Takes note of a response that is not stored. It ends the stale entry, unless it is about this request only.
+    /// Records an uncacheable response and removes the stale entry, unless the response is specific to this request.
     fn record_not_stored(&self, status: StatusCode) {
         let cacheable = &self.cacheable;
         let shared = &self.cacheable.shared;
@@ -506,7 +518,7 @@ impl Fetch {
         let is_gone = matches!(status.as_u16(), 404 | 410 | 451);
         let is_superseded =
             status.as_u16() < 400 && stale.age(Instant::now()) >= stale.reuse.lifetime;
-        if is_gone || is_superseded || cacheable.was_refused(status) {
+        if is_gone || is_superseded || cacheable.was_rejected(status) {
             shared.store.remove(cacheable.url, stale);
         }
     }
@@ -515,7 +527,7 @@ impl Fetch {
         StaleFallback::new(&self.cacheable, self.stale.as_ref(), directives)
     }
 
-    /// Serves the stale entry instead of a body that has broken off, or else returns the error.
+    /// Handles a body error by serving the stale entry if possible.
     fn replace_broken_body(
         &self,
         directives: &Directives,
@@ -540,12 +552,11 @@ impl Fetch {
         )
     }
 
-    /// Like [`Self::send`], but fails at `deadline`, in time for the stale entry. For the rest of its timeout, the request
-    /// goes on in the background.
-    async fn send_until(&mut self, req: Request, deadline: Instant) -> Result<Reply, Error> {
+    /// Like [`Self::send`], but fails at `deadline` so that there is time to serve the stale entry. The request continues in the background until its own timeout.
+    async fn send_until(&mut self, req: Request, deadline: Instant) -> Result<FetchOutcome, Error> {
         let timeout = self.cacheable.ctx.response_deadline();
         let end = timeout.map_or(deadline, |timeout| timeout.at);
-        let mut fetch = self.hand_over();
+        let mut fetch = self.clone_with_flight();
         let mut sending = Box::pin(async move {
             let result = fetch.send(req, Some(end)).await;
             (fetch, result)
@@ -575,12 +586,12 @@ impl Fetch {
         self.flight = flight;
         let shared = self.cacheable.shared.clone();
         let ctx = self.cacheable.ctx.clone();
-        // Why the request is forwarded, as `Cache-Status` calls it.
+        // The reason is the `fwd` parameter of `Cache-Status`.
         let (reason, req) = match &self.stale {
             Some(entry) if entry.age(self.started) < entry.reuse.lifetime => {
-                ("request", self.whole_request())
+                ("request", self.revalidation_request())
             }
-            Some(_) => ("stale", self.whole_request()),
+            Some(_) => ("stale", self.revalidation_request()),
             None => ("miss", req),
         };
         let sent_head = req.method() == Method::HEAD;
@@ -606,13 +617,13 @@ impl Fetch {
             ))
         };
         let (response, tags) = match result? {
-            Reply::Received(response, tags) => (response, tags),
-            Reply::PassedOn(response) => return Ok(response),
-            Reply::Fallback(response) => {
+            FetchOutcome::Received(response, tags) => (response, tags),
+            FetchOutcome::Forwarded(response) => return Ok(response),
+            FetchOutcome::Fallback(response) => {
                 self.explain_not_stored("a circuit breaker's fallback responded");
                 return report_miss(response, "");
             }
-            Reply::Confirmed(entry, headers) => {
+            FetchOutcome::Revalidated(entry, headers) => {
                 let response = self.cacheable.respond_with(
                     &entry,
                     headers,
@@ -636,13 +647,13 @@ impl Fetch {
             StatusCode::NOT_MODIFIED | StatusCode::PARTIAL_CONTENT
         ) {
             self.explain_not_stored("the response is a 206 or a 304");
-            // Otherwise clients that have a copy, or that ask for ranges, would never fill the cache.
+            // Otherwise conditional and range requests would never populate the cache.
             if self.is_worth_fetching_whole(&response, tags) {
                 self.in_background();
             }
             return report_miss(response, "");
         }
-        // The handler may have made its response from a part.
+        // The handler may have built its response from partial content.
         if sent_range && self.cacheable.has_reached_handler() {
             self.explain_not_stored("a handler responded to a Range request");
             return report_miss(response, "");
@@ -676,9 +687,9 @@ impl Fetch {
     fn is_worth_fetching_whole(&self, partial: &Response, tags: Vec<u8>) -> bool {
         let shared = &self.cacheable.shared;
         let max_body = shared.policy.max_body as u64;
-        let fits = partial.status() == StatusCode::NOT_MODIFIED
-            || whole_length(partial.headers()).is_some_and(|length| length <= max_body);
-        if !fits {
+        let is_within_limit = partial.status() == StatusCode::NOT_MODIFIED
+            || complete_length(partial.headers()).is_some_and(|length| length <= max_body);
+        if !is_within_limit {
             return false;
         }
         let Some(draft) = self.draft(StatusCode::OK, partial.headers(), tags) else {
@@ -687,7 +698,7 @@ impl Fetch {
         draft.reuse.age < draft.reuse.lifetime && !shared.flights.is_unshared(self.flight_key)
     }
 
-    /// The response for the client that has fetched an entry. It also has the headers that are not stored.
+    /// Builds the response for the client that triggered the fetch, including headers that are not stored.
     fn first_response(&self, entry: &Entry, head: http::response::Parts) -> Response {
         let mut headers = head.headers;
         headers.remove(header::TRANSFER_ENCODING);
@@ -702,10 +713,10 @@ impl Fetch {
     }
 
     /// Stores a response if its body is complete.
-    fn finish(&mut self, draft: Draft, fill: &Fill, stop: &FillStop) {
+    fn finish(&mut self, draft: EntryDraft, fill: &Fill, stop: &FillStop) {
         match stop {
             FillStop::Complete => drop(self.store(draft, fill.data(), OnceLock::new())),
-            // The next attempt may succeed, and until then the stale entry is of use.
+            // Keep the stale entry, which remains useful until a later attempt succeeds.
             FillStop::Broken(error) => self.fail(Failure::Error(broken_body_kind(error))),
             FillStop::OverBudget(_) => {
                 self.explain_not_stored("too many bodies are being buffered")
@@ -738,15 +749,15 @@ impl Fetch {
         self.cacheable.ctx.detach_client();
         tokio::spawn(async move {
             let _permit = permit;
-            let req = self.whole_request();
+            let req = self.revalidation_request();
             let deadline = self.started + MAX_FILL_TIME;
             let result = self.send(req, Some(deadline)).await;
             self.store_without_client(result).await;
         });
     }
 
-    async fn store_without_client(mut self, result: Result<Reply, Error>) {
-        let Ok(Reply::Received(response, tags)) = result else {
+    async fn store_without_client(mut self, result: Result<FetchOutcome, Error>) {
+        let Ok(FetchOutcome::Received(response, tags)) = result else {
             return;
         };
         let (head, body) = response.into_parts();

@@ -1,4 +1,4 @@
-//! Reads a body for the store at the pace of the upstream, while its client gets it at its own pace.
+//! Buffers a response body for the cache while streaming it to the client, so that a slow client does not delay the cache fill.
 
 use bytes::Bytes;
 use dgate_core::{Body, BoxError};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 /// A body that takes longer is not stored.
 pub(crate) const MAX_FILL_TIME: Duration = Duration::from_secs(60);
 
-/// Bodies up to this size need no budget, so that slow readers of large ones cannot keep them out.
+/// Bytes per body that are exempt from the memory budget, so that large, slow downloads cannot prevent small responses from being cached.
 const FREE_BYTES: usize = 32 * 1024;
 
 /// A body that is being copied for the store.
@@ -28,19 +28,19 @@ pub(crate) struct Fill {
 /// Why [`Fill::read`] has returned.
 pub(crate) enum FillStop {
     Complete,
-    /// The time is over.
+    /// The deadline passed.
     TimedOut,
-    /// The body cannot be stored because of this frame: its size, or because it has trailers.
+    /// This frame exceeds the body size limit or contains trailers.
     Unstorable(Frame<Bytes>),
     /// The budget has no room for this frame.
     OverBudget(Frame<Bytes>),
     Broken(BoxError),
 }
 
-/// What the client gets next.
-enum Part {
+/// A message from the fill task to the client's response body.
+enum BodyMessage {
     Frame(Result<Frame<Bytes>, BoxError>),
-    /// The budget for the frames before it, which are free when the client gets here.
+    /// The memory permit for the preceding frames, released once the client has read them.
     Budget {
         _permit: Option<OwnedSemaphorePermit>,
     },
@@ -49,7 +49,7 @@ enum Part {
 }
 
 impl Fill {
-    /// It keeps up to `limit` bytes, which it takes from `budget`.
+    /// Creates a fill that buffers up to `limit` bytes, charged to `budget`.
     pub(crate) fn new(body: Body, limit: usize, budget: Arc<Semaphore>) -> Self {
         Self {
             body,
@@ -60,7 +60,7 @@ impl Fill {
         }
     }
 
-    /// Reads until `deadline`. `on_data` sees the data that is kept.
+    /// Reads until `deadline`, calling `on_data` for each buffered chunk.
     pub(crate) async fn read(
         &mut self,
         deadline: Instant,
@@ -105,27 +105,26 @@ impl Fill {
         true
     }
 
-    /// The kept data, in an allocation of its size.
+    /// Copies the buffered data into an exactly sized allocation.
     pub(crate) fn data(&self) -> Bytes {
         Bytes::copy_from_slice(&self.data)
     }
 
-    /// The body for a client that does not wait for the end. After [`FillStop::TimedOut`], a task reads on. `on_stop` is called
-    /// before the client has the end.
+    /// Returns a streaming body for the client. After [`FillStop::TimedOut`], a task continues reading. `on_stop` runs before the client receives the end of the body.
     pub(crate) fn stream(
         mut self,
         mut stop: FillStop,
         on_stop: impl FnOnce(&Self, &FillStop) + Send + 'static,
     ) -> Body {
-        // The limit of the body limits the channel too.
+        // The body size limit also bounds the channel.
         let (parts, receiver) = mpsc::unbounded_channel();
         let send = move |part| drop(parts.send(part));
-        let data = |data: Bytes| Part::Frame(Ok(Frame::data(data)));
+        let data = |data: Bytes| BodyMessage::Frame(Ok(Frame::data(data)));
         if !self.data.is_empty() {
             send(data(self.data()));
         }
         tokio::spawn(async move {
-            // A client that knows the length asks again as soon as it has the last byte, so that waits for the store.
+            // A client that knows the length can send its next request right after the last byte, so the last chunk is held back until the response is stored.
             let mut remaining = self.body.size_hint().exact();
             let mut last_chunk = None;
             if matches!(stop, FillStop::TimedOut) {
@@ -143,16 +142,16 @@ impl Fill {
             if let Some(last_chunk) = last_chunk {
                 send(data(last_chunk));
             }
-            send(Part::Budget {
+            send(BodyMessage::Budget {
                 _permit: self.permit,
             });
             match stop {
-                FillStop::Complete => send(Part::End),
-                FillStop::Broken(error) => send(Part::Frame(Err(error))),
-                FillStop::TimedOut => send(Part::Rest(self.body)),
+                FillStop::Complete => send(BodyMessage::End),
+                FillStop::Broken(error) => send(BodyMessage::Frame(Err(error))),
+                FillStop::TimedOut => send(BodyMessage::Rest(self.body)),
                 FillStop::Unstorable(frame) | FillStop::OverBudget(frame) => {
-                    send(Part::Frame(Ok(frame)));
-                    send(Part::Rest(self.body));
+                    send(BodyMessage::Frame(Ok(frame)));
+                    send(BodyMessage::Rest(self.body));
                 }
             }
         });
@@ -161,7 +160,7 @@ impl Fill {
 }
 
 /// The body that consists of the parts from a channel.
-fn client_body(receiver: mpsc::UnboundedReceiver<Part>) -> Body {
+fn client_body(receiver: mpsc::UnboundedReceiver<BodyMessage>) -> Body {
     let frames = stream::unfold(
         (receiver, None::<Body>),
         |(mut parts, mut rest)| async move {
@@ -169,10 +168,10 @@ fn client_body(receiver: mpsc::UnboundedReceiver<Part>) -> Body {
                 let frame = match &mut rest {
                     Some(body) => body.frame().await?.map_err(|error| error.into_inner()),
                     None => match parts.recv().await {
-                        Some(Part::Frame(frame)) => frame,
-                        Some(Part::Budget { .. }) => continue,
-                        Some(Part::End) => return None,
-                        Some(Part::Rest(body)) => {
+                        Some(BodyMessage::Frame(frame)) => frame,
+                        Some(BodyMessage::Budget { .. }) => continue,
+                        Some(BodyMessage::End) => return None,
+                        Some(BodyMessage::Rest(body)) => {
                             rest = Some(body);
                             continue;
                         }

@@ -1,5 +1,4 @@
-//! Tracks the cache misses that are being fetched, so that further requests for the same response wait instead of reaching
-//! the upstream.
+//! Request coalescing (single flight). A flight is an upstream fetch in progress, which other requests for the same response wait for.
 
 use crate::vary::{CacheKey, CacheKeyHasher};
 use dgate_core::ErrorKind;
@@ -16,22 +15,22 @@ use tokio::time::Instant;
 
 /// The running flights are spread over this many maps, so that requests seldom wait for the same lock.
 const SHARD_COUNT: usize = 32;
-/// How long requests do not wait for each other after a response that was of no use to others.
+/// How long coalescing stays disabled for a key after a response that could not be shared.
 const UNSHARED_TTL: Duration = Duration::from_secs(120);
 
 type RunningFlights = HashMap<CacheKey, FlightWaiter, CacheKeyHasher>;
 
 pub(crate) struct Flights {
     running: [Mutex<RunningFlights>; SHARD_COUNT],
-    /// Until when requests for a key do not wait for each other.
+    /// The time at which coalescing resumes for each key.
     unshared_until: Cache<CacheKey, Instant, UnitWeighter, CacheKeyHasher>,
 }
 
-/// The part that a request has in the flight for its key.
+/// A request's role in the flight for its key.
 pub(crate) enum FlightRole {
-    /// It is the first one, and asks the upstream.
+    /// The first request, which fetches from the upstream.
     Leader(Flight),
-    /// Another request asks the upstream already.
+    /// A later request, which waits for the leader.
     Follower(FlightWaiter),
 }
 
@@ -43,12 +42,12 @@ pub(crate) struct Flight {
 }
 
 impl Flight {
-    /// Lets the waiting requests ask the upstream, all at once.
+    /// Releases all followers to fetch from the upstream concurrently.
     pub(crate) fn end_unshared(self) {
         self.flights.set_shared(self.key, false);
     }
 
-    /// Sets what the waiting requests learn at the end. They wait until then, because an error page may be stored.
+    /// Records a failure. Followers still wait for the flight to end, because the error page may be cached.
     pub(crate) fn fail(&self, failure: FailedRequest) {
         self.failure.send_replace(Some(failure));
     }
@@ -59,22 +58,22 @@ impl Flight {
 pub(crate) struct FlightWaiter(watch::Receiver<Option<FailedRequest>>);
 
 impl FlightWaiter {
-    /// `None` if the upstream has answered, or if the first client has left.
+    /// Waits for the flight to end. Returns `None` if it succeeded or the leader was cancelled.
     pub(crate) async fn failure(mut self) -> Option<FailedRequest> {
         while self.0.changed().await.is_ok() {}
         *self.0.borrow()
     }
 }
 
-/// The request of a flight that has failed.
+/// A leader's failed request.
 #[derive(Clone, Copy)]
 pub(crate) struct FailedRequest {
     pub(crate) failure: Failure,
-    /// The key of its credentials and custom headers, if they are known.
+    /// A hash of the request's credentials and custom headers, if known.
     pub(crate) user: Option<CacheKey>,
 }
 
-/// Why a request has no proper response of the upstream. It is displayed as a parameter of `Cache-Status`.
+/// The reason a fetch failed. Displays as a `Cache-Status` parameter.
 #[derive(Clone, Copy)]
 pub(crate) enum Failure {
     Status(StatusCode),
@@ -94,7 +93,7 @@ impl fmt::Display for Failure {
 }
 
 impl Flights {
-    /// It remembers up to `max_unshared_keys` keys whose responses were of no use to others.
+    /// Creates a tracker that can disable coalescing for up to `max_unshared_keys` keys.
     pub(crate) fn new(max_unshared_keys: usize) -> Self {
         Self {
             running: Default::default(),
@@ -134,7 +133,7 @@ impl Flights {
             .is_some_and(|until| Instant::now() < until)
     }
 
-    /// Records whether the last response for a key has served other requests too.
+    /// Records whether the latest response for a key could be shared with other requests.
     pub(crate) fn set_shared(&self, key: CacheKey, is_shared: bool) {
         if is_shared {
             self.unshared_until.remove(&key);

@@ -1,24 +1,22 @@
-//! Caches around a request handler that may contain a login: both its own responses, and those to the requests that it
-//! passes on.
+//! Places cache lookups on both sides of a request handler that may perform authentication.
 //!
 //! ```text
 //! cache ─▶ handler ─▶ cache ─▶ service
 //! ```
 //!
-//! The first lookup has only responses that the handler has made without passing the request on. All others come from the
-//! second one, so the handler sees each request for them. With several handlers, each has a lookup in front of it.
+//! The outer lookup only caches responses that the handler generates without forwarding the request. The inner lookup caches all other responses, so the handler still sees every request for them. If there are several handlers, a lookup precedes each one.
 
-use crate::cacheable::{CacheableRequest, Shared};
+use crate::cacheable::{CacheState, CacheableRequest};
 use crate::client_request::ClientRequest;
-use crate::lookup::{self, Surroundings};
+use crate::lookup::{self, AdjacentAuthHandlers};
 use crate::review::Review;
-use crate::verdict::CallResult;
+use crate::verdict::SubrequestResult;
 use dgate_core::{BoxError, BoxFuture, Exchange, Next, Request, Response};
 use std::sync::Arc;
 
-/// `caller` is the review of the handler that has sent the request.
-pub(crate) fn answer(
-    shared: Arc<Shared>,
+/// Serves a request through the cache. For a subrequest, `caller` is the calling handler's review.
+pub(crate) fn serve(
+    shared: Arc<CacheState>,
     ctx: Exchange,
     client_request: ClientRequest,
     caller: Option<Arc<Review>>,
@@ -31,9 +29,9 @@ pub(crate) fn answer(
             caller: caller.clone(),
         };
         let call = caller.map(|caller| (caller, req.uri().clone()));
-        let response = lookup::answer(&shared, &ctx, client_request, req, next, handlers).await?;
+        let response = lookup::serve(&shared, &ctx, client_request, req, next, handlers).await?;
         if let Some((caller, target)) = call {
-            caller.end_call(CallResult::new(target, &response));
+            caller.end_call(SubrequestResult::new(target, &response));
         }
         Ok(response)
     })
@@ -44,7 +42,7 @@ struct Handlers {
     caller: Option<Arc<Review>>,
 }
 
-impl Surroundings for Handlers {
+impl AdjacentAuthHandlers for Handlers {
     fn is_behind_handler(&self) -> bool {
         self.caller.is_some()
     }
@@ -60,7 +58,7 @@ impl Surroundings for Handlers {
         let client_request = self.client_request;
         let behind_handler = move |ctx, req, next| {
             let caller = Some(review.begin_call());
-            answer(
+            serve(
                 shared.clone(),
                 ctx,
                 client_request.clone(),

@@ -3,10 +3,10 @@
 //! - `config`, `warnings`, `policy`: the settings, and what may be stored for how long
 //! - `directives`, `vary`, `conditions`: the headers of requests and responses
 //! - `consumers`: the keys for `per_consumer`
-//! - `entry`, `store`, `changes`, `flights`: cached responses and in-flight fetches
-//! - `client_request`, `cacheable`, `lookup`, `fetch`, `outage`, `fill`, `status`: request
+//! - `entry`, `store`, `invalidations`, `flights`: cached responses and in-flight fetches
+//! - `client_request`, `cacheable`, `lookup`, `fetch`, `stale_if_error`, `fill`, `status`: request
 //!   processing
-//! - `handlers`, `logins`, `custom_headers`: authentication in modules and request handlers
+//! - `handlers`, `authentication`, `custom_headers`: authentication in modules and request handlers
 //! - `review`, `verdict`: how a handler's response affects the caching of its subrequests
 //! - `selection`, `purge`: cluster-wide purging
 //!
@@ -21,8 +21,8 @@
 //! # Ok(()) }
 //! ```
 
+mod authentication;
 mod cacheable;
-mod changes;
 mod client_request;
 mod conditions;
 mod config;
@@ -34,13 +34,13 @@ mod fetch;
 mod fill;
 mod flights;
 mod handlers;
-mod logins;
+mod invalidations;
 mod lookup;
-mod outage;
 mod policy;
 mod purge;
 mod review;
 mod selection;
+mod stale_if_error;
 mod status;
 mod store;
 mod vary;
@@ -49,7 +49,7 @@ mod warnings;
 
 pub use config::{Bypass, CacheConfig};
 
-use cacheable::Shared;
+use cacheable::CacheState;
 use client_request::{ClientRequest, RecordRequest};
 use dgate_core::plugin::CacheRole;
 use dgate_core::{
@@ -61,7 +61,7 @@ use std::sync::Arc;
 
 /// The `cache` plugin, a shared, in-memory HTTP response cache.
 pub struct Cache {
-    shared: Arc<Shared>,
+    shared: Arc<CacheState>,
     _caches: Arc<Caches>,
 }
 
@@ -75,7 +75,7 @@ impl Plugin for Cache {
 
     fn new(config: CacheConfig, setup: &Setup) -> Result<Self, BoxError> {
         warnings::report(&config, setup);
-        let shared = Arc::new(Shared::new(config, setup)?);
+        let shared = Arc::new(CacheState::new(config, setup)?);
         let for_layer = shared.clone();
         let record = move |inner| {
             dgate_core::Pipeline::of(RecordRequest {
@@ -112,9 +112,9 @@ impl Plugin for Cache {
         if next.possible_logins() > 0 {
             let shared = self.shared.clone();
             return Ok(
-                handlers::answer(shared, ctx.clone(), client_request, None, req, next).await?,
+                handlers::serve(shared, ctx.clone(), client_request, None, req, next).await?,
             );
         }
-        Ok(lookup::answer(&self.shared, ctx, client_request, req, next, NoHandlers).await?)
+        Ok(lookup::serve(&self.shared, ctx, client_request, req, next, NoHandlers).await?)
     }
 }

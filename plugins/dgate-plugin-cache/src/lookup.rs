@@ -1,13 +1,13 @@
-//! Answers a request from the store, lets it wait for another one, or sends it on (RFC 9111 §4).
+//! Serves a request from the cache, coalesces it with a concurrent request, or forwards it (RFC 9111 §4).
 
-use crate::cacheable::{CacheableRequest, Shared, host, path_and_query};
+use crate::cacheable::{CacheState, CacheableRequest, host, path_and_query};
 use crate::client_request::{ClientRequest, without_dropped_parameters};
 use crate::conditions::is_partial;
 use crate::directives::Directives;
 use crate::entry::{Entry, remove_tags};
 use crate::fetch::Fetch;
 use crate::flights::{FailedRequest, Failure, FlightRole, FlightWaiter};
-use crate::outage::StaleFallback;
+use crate::stale_if_error::StaleFallback;
 use crate::vary::CacheKey;
 use dgate_core::content::is_signed;
 use dgate_core::exchange::{CacheResult, MissEnd, ServiceChoice};
@@ -18,20 +18,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How often a request waits: the first response may be another variant, and the second client may leave.
+/// Maximum number of flights that a request waits for. The first may fetch a different variant, and the second may be cancelled.
 const MAX_WAITS: usize = 3;
 
-/// The handlers with a possible login on both sides of a lookup. See [`crate::handlers`].
-pub(crate) trait Surroundings {
+/// The handlers before and after a lookup that may perform authentication. See [`crate::handlers`].
+pub(crate) trait AdjacentAuthHandlers {
     fn is_behind_handler(&self) -> bool;
 
-    /// Tells the request about them, and puts another lookup behind the next one.
+    /// Records the handlers in `cacheable` and inserts another lookup after the next handler.
     fn attach(self, cacheable: &mut CacheableRequest, next: &mut Next);
 }
 
 pub(crate) struct NoHandlers;
 
-impl Surroundings for NoHandlers {
+impl AdjacentAuthHandlers for NoHandlers {
     fn is_behind_handler(&self) -> bool {
         false
     }
@@ -39,13 +39,13 @@ impl Surroundings for NoHandlers {
     fn attach(self, _: &mut CacheableRequest, _: &mut Next) {}
 }
 
-pub(crate) async fn answer(
-    shared: &Arc<Shared>,
+pub(crate) async fn serve(
+    shared: &Arc<CacheState>,
     ctx: &Exchange,
     client_request: ClientRequest,
     mut req: Request,
     mut next: Next,
-    surroundings: impl Surroundings,
+    auth_handlers: impl AdjacentAuthHandlers,
 ) -> Result<Response, BoxError> {
     let ClientRequest {
         sender,
@@ -65,7 +65,7 @@ pub(crate) async fn answer(
             &target,
             req,
             next,
-            surroundings,
+            auth_handlers,
             "method",
         ))
         .await;
@@ -87,7 +87,7 @@ pub(crate) async fn answer(
             &target,
             req,
             next,
-            surroundings,
+            auth_handlers,
             "bypass",
         ))
         .await;
@@ -100,19 +100,19 @@ pub(crate) async fn answer(
             &target,
             req,
             next,
-            surroundings,
+            auth_handlers,
             "bypass",
         ))
         .await;
     };
-    // Plugins may add or remove credentials, so the request counts both before and after them.
+    // Plugins may add or remove credentials, so use the stricter classification.
     let sender = before_plugins.max(after_plugins);
     let mut cacheable = CacheableRequest::new(shared, ctx, original_target, target, &req, sender);
-    cacheable.discount_added_credentials(before_plugins);
+    cacheable.ignore_added_credentials(before_plugins);
     cacheable.separate_by_consumer(credentials, &req);
-    surroundings.attach(&mut cacheable, &mut next);
+    auth_handlers.attach(&mut cacheable, &mut next);
     if cacheable.is_compressed && !is_signed(&req) {
-        // One plain response serves all encodings.
+        // One uncompressed response serves all encodings.
         let identity = HeaderValue::from_static("identity");
         cacheable.withheld_encodings = req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
     }
@@ -143,7 +143,7 @@ pub(crate) async fn answer(
     Ok(response)
 }
 
-/// Says why the store has no fresh response for a request.
+/// Explains a cache miss for the request trace.
 fn explain_miss(cacheable: &CacheableRequest, found: Option<&Entry>, now: Instant) -> &'static str {
     if let Some(entry) = found {
         if entry.age(now) < entry.reuse.lifetime {
@@ -165,8 +165,7 @@ fn explain_miss(cacheable: &CacheableRequest, found: Option<&Entry>, now: Instan
     }
 }
 
-/// Like [`CacheableRequest::find`]. If the plain response is not stored, the request gets its `Accept-Encoding` back: the
-/// upstream's own compressed form may be small enough for the store, and it saves a compression for each request.
+/// Like [`CacheableRequest::find`], but restores the client's `Accept-Encoding` if the uncompressed response is not cacheable. The upstream's compressed response may be small enough to cache, and avoids compressing for every request.
 fn find_in_any_encoding(
     cacheable: &mut CacheableRequest,
     headers: &mut HeaderMap,
@@ -219,7 +218,7 @@ fn may_serve_stale(entry: &Entry, directives: &Directives, age: Duration) -> boo
     age < reuse.lifetime + reuse.stale_while_revalidate.max(tolerated)
 }
 
-/// Requests with the same key probably get the same response.
+/// Computes the coalescing key. Requests with the same key are likely to receive the same response.
 fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
     let shared = &cacheable.shared;
     let variants = cacheable.shared.store.get(cacheable.url);
@@ -243,7 +242,7 @@ fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
     ))
 }
 
-/// Without a fresh entry: serves a stale one, waits for a running request, or asks the upstream.
+/// Handles a miss by serving a stale entry, waiting for a concurrent request or fetching from the upstream.
 async fn miss(
     cacheable: CacheableRequest,
     found: Option<Arc<Entry>>,
@@ -280,7 +279,7 @@ async fn miss(
     if shared.flights.is_unshared(key) {
         return fetching.await;
     }
-    // The guard of a rollout must know which requests a warm cache would have answered.
+    // Rollout analysis needs to know which requests a warm cache would have served.
     ctx.begin_cache_miss();
     let result = fetching.await;
     let end = if has_failed(&ctx, &result) {
@@ -302,7 +301,7 @@ fn has_failed(ctx: &Exchange, result: &Result<Response, BoxError>) -> bool {
     response.status().is_server_error() || ctx.cache_result() == Some(CacheResult::Stale)
 }
 
-/// Waits for a running request with the same key, or asks the upstream.
+/// Waits for a concurrent request with the same key, or fetches from the upstream.
 async fn wait_or_fetch(
     mut cacheable: CacheableRequest,
     mut key: CacheKey,
@@ -315,7 +314,7 @@ async fn wait_or_fetch(
     let started = Instant::now();
     let mut flight = None;
     for _ in 0..MAX_WAITS {
-        // The response to a HEAD, a condition or a range is not stored, unless there is an entry to confirm.
+        // Responses to HEAD, conditional and range requests are not stored, unless there is an entry to revalidate.
         let is_whole = !cacheable.is_head && !is_partial(req.headers());
         let can_store = is_whole || found.is_some();
         if !can_store
@@ -336,7 +335,7 @@ async fn wait_or_fetch(
                 failure = wait(waiter, started + shared.policy.max_wait, stale_fallback).await;
             }
         }
-        // Also with a new flight, because another one may have ended since the last look.
+        // Even the leader must look again, because another flight may have ended since the last lookup.
         let now = Instant::now();
         found = find_in_any_encoding(&mut cacheable, req.headers_mut());
         if let Some(entry) = &found
@@ -386,15 +385,14 @@ async fn wait(
     if let Some(deadline) = stale_fallback.and_then(StaleFallback::deadline) {
         until = until.min(deadline);
     }
-    let landed = timeout_at(until, waiter.failure()).await;
-    landed.unwrap_or(Some(FailedRequest {
+    let result = timeout_at(until, waiter.failure()).await;
+    result.unwrap_or(Some(FailedRequest {
         failure: Failure::WaitedTooLong,
         user: None,
     }))
 }
 
-/// The error for all that have waited for an upstream that does not answer. Other failures may be due to the first
-/// request, and an error page may show parts of it.
+/// Returns the error to share with followers if the upstream is unreachable or timed out. Other failures are not shared, because the leader's request may have caused them and an error page may reveal parts of it.
 fn shared_error(failure: Failure) -> Option<Error> {
     let Failure::Error(kind) = failure else {
         return None;
@@ -403,17 +401,17 @@ fn shared_error(failure: Failure) -> Option<Error> {
     if !error.unsent() && kind != ErrorKind::UpstreamTimeout {
         return None;
     }
-    Some(error.with_cause("the cache has waited for a concurrent request, which has failed"))
+    Some(error.with_cause("the cache waited for a concurrent request, which failed"))
 }
 
-/// Sends a request past the cache. If it has changed something, the stored responses go (RFC 9111 §4.4).
+/// Bypasses the cache. A successful unsafe request invalidates the stored responses (RFC 9111 §4.4).
 async fn bypass(
-    shared: &Shared,
+    shared: &CacheState,
     ctx: &Exchange,
     target: &Uri,
     req: Request,
     next: Next,
-    surroundings: impl Surroundings,
+    auth_handlers: impl AdjacentAuthHandlers,
     reason: &str,
 ) -> Result<Response, BoxError> {
     let is_safe = req.method().is_safe() || ctx.is_shadow();
@@ -421,7 +419,7 @@ async fn bypass(
     ctx.set_cache_result(CacheResult::Bypass);
     let fallbacks = ctx.fallbacks();
     let mut response = next.run(req).await?;
-    if !surroundings.is_behind_handler() {
+    if !auth_handlers.is_behind_handler() {
         remove_tags(response.headers_mut());
         // A handler further out may have sent an earlier request through the cache.
         HoldCookies::release(ctx, response.headers_mut());
@@ -440,8 +438,8 @@ async fn bypass(
                 invalidate(&uri);
             }
         }
-        // Only a safe request gets a lookup behind its handler, whatever that then sends.
-        if !surroundings.is_behind_handler() {
+        // Inner lookups only exist for safe client requests, so a handler's unsafe subrequest does not invalidate the client's target.
+        if !auth_handlers.is_behind_handler() {
             invalidate(target);
         }
     }
@@ -461,7 +459,7 @@ fn is_on_host(uri: &Uri, host: Option<&HeaderValue>) -> bool {
     host.is_some_and(|host| host == authority.as_str())
 }
 
-/// The URI for a reference such as `7`, `/items/7` or an absolute one.
+/// Resolves a URI reference, such as `7` or `/items/7`, against `base`.
 fn resolve(reference: &HeaderValue, base: &Uri) -> Option<Uri> {
     let reference = reference.to_str().ok()?;
     if reference.starts_with('/') || reference.contains("://") {

@@ -22,49 +22,49 @@ pub(crate) struct Policy {
     pub(crate) max_wait: Duration,
 }
 
-/// Who sends a request, from the least known to the best known.
+/// Classifies a request's sender, ordered from least to most identifiable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum SenderKind {
     Anonymous,
-    /// It has cookies, and the configuration does not say which ones matter.
+    /// The request has cookies, and the configuration does not specify which ones matter.
     WithCookies,
-    /// It has credentials.
+    /// The request has credentials.
     Authenticated,
-    /// It is a consumer with responses of its own, by `per_consumer`.
-    Owner,
+    /// A consumer that is cached separately because of `per_consumer`.
+    Consumer,
 }
 
-/// Whether a status answers the conditions or the range of one request.
-pub(crate) fn is_about_one_request(status: StatusCode) -> bool {
+/// Whether a status is informational or depends on the request's preconditions or range.
+pub(crate) fn is_request_specific(status: StatusCode) -> bool {
     matches!(status.as_u16(), ..200 | 206 | 304 | 412 | 416)
 }
 
-/// Where the lifetime of a response is from.
+/// The source of a response's freshness lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LifetimeSource {
     Response,
     Configuration,
-    /// The response is stored only if a handler in front of it names a lifetime.
+    /// The response is stored only if the calling handler specifies a lifetime.
     Missing,
 }
 
 /// How a response may be used.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReusePolicy {
-    /// Its age when it arrived.
+    /// The response's age on arrival.
     pub(crate) age: Duration,
     pub(crate) lifetime: Duration,
     pub(crate) source: LifetimeSource,
     pub(crate) stale_while_revalidate: Duration,
     pub(crate) stale_if_error: Duration,
-    /// Whether a client may ask for it after its lifetime.
+    /// Whether clients may request the response after it expires.
     pub(crate) may_be_stale: bool,
-    /// The best known sender that may get it.
+    /// The most identifiable kind of sender that may receive the response.
     pub(crate) audience: SenderKind,
 }
 
 impl ReusePolicy {
-    /// How long after its lifetime a client gets the response, if it asks for this time.
+    /// Returns the staleness that the client `requested`, or zero if the response must not be served stale.
     pub(crate) fn client_tolerance(&self, requested: Option<Duration>) -> Duration {
         if !self.may_be_stale {
             return Duration::ZERO;
@@ -72,7 +72,7 @@ impl ReusePolicy {
         requested.unwrap_or_default()
     }
 
-    /// These terms without the uses after their lifetime that `other` forbids for the same response.
+    /// Restricts this policy's stale windows to what `other` allows for the same response.
     pub(crate) fn limited_by(self, other: &Self) -> Self {
         if other.may_be_stale {
             return self;
@@ -169,7 +169,7 @@ impl Policy {
         method == Method::GET || method == Method::HEAD && self.serves_head
     }
 
-    /// Who sends a request. `None` if it goes past the cache.
+    /// Classifies the request's sender. Returns `None` if the request bypasses the cache.
     pub(crate) fn sender(&self, ctx: &Exchange, req: &Request) -> Option<SenderKind> {
         let headers = req.headers();
         let mut sender = SenderKind::Anonymous;
@@ -189,7 +189,7 @@ impl Policy {
                 header::COOKIE if self.has_bypass_cookie(value) => {
                     return bypass("a cookie matches `bypass.cookies`");
                 }
-                // Only the upstream can judge these (RFC 9111 §4.3.2).
+                // Only the upstream can evaluate these preconditions (RFC 9111 §4.3.2).
                 header::IF_MATCH | header::IF_UNMODIFIED_SINCE => {
                     return bypass("the request has If-Match or If-Unmodified-Since");
                 }
@@ -225,7 +225,7 @@ impl Policy {
         !self.vary_headers.is_empty() || !ctx.has_fetch_upstream()
     }
 
-    /// Whether the configuration says which cookies matter.
+    /// Whether the configuration specifies which cookies affect caching.
     pub(crate) fn has_cookie_rules(&self) -> bool {
         !self.config.bypass.cookies.is_empty() || self.vary_headers.contains(&header::COOKIE)
     }
@@ -269,7 +269,7 @@ impl Policy {
         }
     }
 
-    /// The lifetime by `force_ttl`, unless the response has a sign that it is for one client.
+    /// Returns the lifetime imposed by `force_ttl`, unless the response appears to be client-specific.
     fn forced_lifetime(
         &self,
         status: StatusCode,
@@ -279,16 +279,16 @@ impl Policy {
         if !self.config.force_ttl {
             return None;
         }
-        // Also if `CDN-Cache-Control` replaces them, because it allows only its own lifetime.
+        // Check `Cache-Control` even if `CDN-Cache-Control` overrides it, because the override only permits its own lifetime.
         let directives = Directives::from_headers(headers);
         let is_private = directives.private || directives.no_cache_has_fields;
-        if directives.no_store || (is_private && sender != SenderKind::Owner) {
+        if directives.no_store || (is_private && sender != SenderKind::Consumer) {
             return None;
         }
         self.ttl(status)
     }
 
-    /// Terms that depend on the configuration alone.
+    /// Builds a policy from the configuration alone.
     fn forced_reuse_policy(&self, lifetime: Duration, audience: SenderKind) -> ReusePolicy {
         ReusePolicy {
             age: Duration::ZERO,
@@ -301,7 +301,7 @@ impl Policy {
         }
     }
 
-    /// The lifetime of a response that names none, for a status that is stored.
+    /// Returns the default lifetime for a response that specifies none.
     fn configured_lifetime(&self, status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
         let has_pragma = headers
             .get(header::PRAGMA)
@@ -312,7 +312,7 @@ impl Policy {
         self.ttl(status).filter(|ttl| !ttl.is_zero())
     }
 
-    /// The terms of a response that has taken `delay` to arrive, or why it must not be stored.
+    /// Returns the reuse policy for a response that took `delay` to arrive, or the reason it cannot be stored.
     pub(crate) fn reuse_policy(
         &self,
         status: StatusCode,
@@ -334,8 +334,8 @@ impl Policy {
             explicit_lifetime = time_until_expires(headers, sent_at);
         }
         let forced_lifetime = self.forced_lifetime(status, headers, sender);
-        let audience = if sender == SenderKind::Owner {
-            SenderKind::Owner
+        let audience = if sender == SenderKind::Consumer {
+            SenderKind::Consumer
         } else if forced_lifetime.is_some() && explicit_lifetime == Some(Duration::ZERO) {
             // With `public, no-cache`, the upstream expects to check the credentials of each request.
             SenderKind::Anonymous
@@ -375,7 +375,7 @@ impl Policy {
             Some(_) => now.duration_since(sent_at).unwrap_or_default().as_secs(),
             None => 0,
         };
-        // With `s-maxage` or `max-age=0`, only the response itself can allow a use after its lifetime.
+        // With `s-maxage` or `max-age=0`, only the response's own directives can allow serving it stale.
         let may_be_stale = !needs_validation
             && directives.s_maxage.is_none()
             && explicit_lifetime != Some(Duration::ZERO);
@@ -411,9 +411,9 @@ impl Policy {
     }
 }
 
-/// Rejects a response that is only for its own request, whatever its directives say.
+/// Rejects request-specific responses, regardless of their directives.
 fn check_shareable(status: StatusCode, headers: &HeaderMap) -> Result<(), &'static str> {
-    if is_about_one_request(status) {
+    if is_request_specific(status) {
         return Err("the status applies only to this request");
     }
     if headers.contains_key(header::SET_COOKIE) {
@@ -434,7 +434,7 @@ fn check_directives(
     status: StatusCode,
     sender: SenderKind,
 ) -> Result<(), &'static str> {
-    if directives.private && sender != SenderKind::Owner {
+    if directives.private && sender != SenderKind::Consumer {
         return Err("the response is `private`");
     }
     if directives.must_understand && status.canonical_reason().is_none() {
@@ -447,16 +447,16 @@ fn check_directives(
     Ok(())
 }
 
-/// A response that expires at once is only of use if the upstream can confirm it.
+/// A response that expires immediately is only useful if it can be revalidated.
 fn can_be_reused(reuse: &ReusePolicy, headers: &HeaderMap) -> bool {
     let has_validator =
         headers.contains_key(header::ETAG) || headers.contains_key(header::LAST_MODIFIED);
-    let expires_at_once =
+    let expires_immediately =
         (reuse.lifetime + reuse.stale_while_revalidate + reuse.stale_if_error).is_zero();
-    has_validator || !expires_at_once
+    has_validator || !expires_immediately
 }
 
-/// A `*` at the end of the pattern stands for any rest of the name.
+/// Matches a cookie name. A trailing `*` in the pattern matches any suffix.
 fn matches_pattern(name: &[u8], pattern: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => name.starts_with(prefix.as_bytes()),
@@ -478,7 +478,7 @@ fn audience(directives: &Directives, explicit_lifetime: Option<Duration>) -> Sen
     if directives.public {
         return SenderKind::Authenticated;
     }
-    // Without a lifetime, a validator that is the same for all persons would confirm the page of another one.
+    // Without a lifetime, a validator shared by all users could revalidate another user's page.
     if explicit_lifetime.is_none_or(|lifetime| lifetime.is_zero()) {
         return SenderKind::Anonymous;
     }
@@ -493,7 +493,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_cookie_is_none_but_one_without_a_value_counts() {
+    fn skips_empty_cookies_but_keeps_valueless_cookies() {
         let line = HeaderValue::from_static("a =1;; b;");
         let names: Vec<_> = cookie_names(&line).collect();
         assert_eq!(names, [b"a", b"b"]);

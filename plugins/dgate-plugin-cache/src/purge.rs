@@ -1,4 +1,4 @@
-//! Purges on all nodes. A purge is a record of the plugin, which every node applies to the stores of all instances.
+//! Cluster-wide cache purging. Each purge is replicated as a plugin record, which every node applies to all of its cache instances.
 
 use crate::selection::Selection;
 use crate::store::Store;
@@ -14,16 +14,16 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long the record of a purge is kept. A node that gets it later removes all its responses.
+/// How long a purge record is retained. A node that catches up later clears its entire cache.
 const RECORD_TTL: Duration = Duration::from_secs(3600);
-/// The number of purges of other nodes that can wait. After more, all responses are removed.
+/// Maximum number of queued purges from other nodes. Overflow clears the entire cache.
 const MAX_QUEUED_PURGES: usize = 4096;
 
-/// The instances of this node. Requests never take its lock.
+/// The registry of this node's cache instances. It is never locked on the request path.
 pub(crate) struct Caches {
     stores: Arc<Stores>,
     records: Records,
-    /// The start of the ids of this node's own purges, which it applies at once.
+    /// The ID prefix of purges that originate on this node, which are applied immediately.
     id_prefix: String,
     _subscription: Subscription,
 }
@@ -73,7 +73,7 @@ impl Caches {
         let id_prefix = unique_id();
         let thread_stores = stores.clone();
         let own_prefix = id_prefix.clone();
-        // Changes of the gateway wait for an event, so a thread reads the stores. It ends with the subscription.
+        // The event callback blocks configuration changes, so a separate thread scans the stores. The thread exits when the subscription is dropped.
         let (sender, selections) = sync_channel(MAX_QUEUED_PURGES);
         let is_behind = Arc::new(AtomicBool::new(false));
         let has_begun = AtomicBool::new(false);
@@ -90,7 +90,7 @@ impl Caches {
                 }
             })?;
         let subscription = records.watch(move |event| {
-            // The first event has the purges before the start.
+            // The first event contains purges from before the subscription.
             if !has_begun.swap(true, SeqCst) {
                 return;
             }
@@ -126,7 +126,7 @@ impl Caches {
         let selection: Selection = serde_json::from_slice(req.body())
             .map_err(|error| FieldError::new("", error.to_string()))?;
         selection.check()?;
-        // This node comes first, so that it is purged even without a majority.
+        // Purge this node first, so that it is purged even without a quorum.
         let stores = self.stores.clone();
         let local_selection = selection.clone();
         let work = if dry_run {

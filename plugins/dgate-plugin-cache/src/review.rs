@@ -1,31 +1,29 @@
-//! Delays storing the upstream responses that a request handler has fetched, until its own response shows whether they may
-//! be shared.
+//! Defers caching a request handler's subrequests until the handler's own response shows whether they can be shared. This check is called a review.
 //!
-//! The handler itself gets them at once. Other requests wait for them, unless it makes several calls: it could then wait for
-//! itself, or for a handler that waits for it.
+//! The handler receives each response immediately. Coalesced requests wait for the review, unless the handler makes several subrequests, because it could then deadlock with itself or another handler.
 
 use crate::flights::Flight;
 use crate::status;
-use crate::verdict::{CallResult, Verdict};
+use crate::verdict::{SubrequestResult, Verdict};
 use dgate_core::Response;
 use parking_lot::Mutex;
 use std::mem::take;
 use std::sync::Arc;
 
-/// The number of responses that are kept for one run of a handler.
+/// Maximum number of pending responses per handler invocation.
 const MAX_PENDING: usize = 16;
 
-/// Gets the verdicts, or `None` after a refusal. Returns whether it has stored the response.
+/// A callback that receives the verdicts, or `None` if caching was denied. Returns whether it stored the response.
 type StoreAfterReview = Box<dyn FnOnce(Option<&[Arc<Verdict>]>) -> bool + Send>;
 
-/// A complete response on its way through the reviews of all handlers in front of it.
-pub(crate) struct Pending {
+/// A complete response awaiting review by every enclosing handler.
+pub(crate) struct PendingEntry {
     pub(crate) commit: StoreAfterReview,
     pub(crate) flight: Option<Flight>,
     pub(crate) verdicts: Vec<Arc<Verdict>>,
 }
 
-impl Pending {
+impl PendingEntry {
     fn release_waiters(&mut self) {
         if let Some(flight) = self.flight.take() {
             flight.end_unshared();
@@ -33,9 +31,9 @@ impl Pending {
     }
 }
 
-/// One run of a handler.
+/// Tracks the subrequests of one handler invocation.
 pub(crate) struct Review {
-    /// That of the handler which has called this one.
+    /// The calling handler's review.
     outer: Option<Arc<Review>>,
     state: Mutex<ReviewProgress>,
 }
@@ -43,8 +41,8 @@ pub(crate) struct Review {
 #[derive(Default)]
 struct ReviewProgress {
     calls: usize,
-    only_call: Option<CallResult>,
-    pending: Vec<Pending>,
+    only_call: Option<SubrequestResult>,
+    pending: Vec<PendingEntry>,
     has_ended: bool,
     verdict: Option<Arc<Verdict>>,
 }
@@ -57,29 +55,32 @@ impl Review {
         })
     }
 
-    /// Counts a call, and returns the review for its response. After the handler's head, that is one which refuses it.
+    /// Registers a subrequest and returns the review for its response. If the handler has already responded, the returned review denies caching.
     pub(crate) fn begin_call(self: &Arc<Self>) -> Arc<Self> {
         let mut state = self.state.lock();
         if state.has_ended {
-            let refusing = Self::new(None);
-            refusing.conclude(None);
-            return refusing;
+            let denying = Self::new(None);
+            denying.conclude(None);
+            return denying;
         }
         state.calls += 1;
         state.only_call = None;
-        state.pending.iter_mut().for_each(Pending::release_waiters);
+        state
+            .pending
+            .iter_mut()
+            .for_each(PendingEntry::release_waiters);
         self.clone()
     }
 
-    pub(crate) fn end_call(&self, result: CallResult) {
+    pub(crate) fn end_call(&self, result: SubrequestResult) {
         let mut state = self.state.lock();
         if state.calls == 1 {
             state.only_call = Some(result);
         }
     }
 
-    /// Returns whether the response is in the store now.
-    pub(crate) fn submit(&self, mut pending: Pending) -> bool {
+    /// Submits a response for review. Returns whether it was stored immediately.
+    pub(crate) fn submit(&self, mut pending: PendingEntry) -> bool {
         let mut state = self.state.lock();
         if !state.has_ended {
             if state.calls > 1 {
@@ -102,8 +103,8 @@ impl Review {
         }
     }
 
-    /// Returns the responses that have waited. Only the first verdict counts.
-    fn conclude(&self, verdict: Option<Verdict>) -> Vec<Pending> {
+    /// Ends the review and returns the pending responses. Only the first verdict takes effect.
+    fn conclude(&self, verdict: Option<Verdict>) -> Vec<PendingEntry> {
         let mut state = self.state.lock();
         if !state.has_ended {
             state.has_ended = true;
@@ -113,10 +114,10 @@ impl Review {
     }
 }
 
-/// The review of a running handler. If that fails or is cancelled, nothing is stored.
-pub(crate) struct OpenReview(pub(crate) Arc<Review>);
+/// A guard for a running handler's review. Nothing is stored if the handler fails or is cancelled.
+pub(crate) struct ReviewGuard(pub(crate) Arc<Review>);
 
-impl OpenReview {
+impl ReviewGuard {
     /// Stores what the handler's response allows.
     pub(crate) fn conclude(self, request: &http::Request<()>, response: &mut Response) {
         let review = &self.0;
@@ -132,7 +133,7 @@ impl OpenReview {
     }
 }
 
-impl Drop for OpenReview {
+impl Drop for ReviewGuard {
     fn drop(&mut self) {
         self.0.conclude(None);
     }

@@ -1,4 +1,4 @@
-//! The responses that a purge removes.
+//! The filter that selects which cached responses a purge removes.
 
 use crate::entry::{Entry, split_tags};
 use dgate_core::FieldError;
@@ -71,7 +71,7 @@ impl Selection {
 
     fn matches_route(&self, entry: &Entry) -> bool {
         let Some(route) = entry.route.upgrade() else {
-            // No request reaches the responses of a route that has changed, so they do not count.
+            // Entries from an earlier version of a route are unreachable, so route filters skip them.
             return self.namespace.is_none() && self.route.is_none();
         };
         let allows = |wanted: &Option<String>, name: &str| {

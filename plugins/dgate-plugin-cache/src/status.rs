@@ -13,7 +13,7 @@ pub(crate) fn is_reported(headers: &HeaderMap) -> bool {
     headers.contains_key(CACHE_STATUS)
 }
 
-/// Completes the report of a miss whose response was stored afterwards.
+/// Appends `stored` to `Cache-Status` when a response is stored after the header was set.
 pub(crate) fn add_stored(headers: &mut HeaderMap) {
     let Ok(header::Entry::Occupied(mut entry)) = headers.try_entry(CACHE_STATUS) else {
         return;
@@ -54,7 +54,7 @@ impl Reporter {
         )
     }
 
-    /// `parameters` are those of the header.
+    /// Records the result and adds a `Cache-Status` header with the given `parameters`.
     pub(crate) fn report(
         &self,
         ctx: &Exchange,

@@ -1,8 +1,8 @@
-//! The stored responses of one instance, by URL. Hits take the read lock of one shard.
+//! The size-bounded response store of one cache instance, indexed by URL. A hit only takes a read lock on one shard.
 
-use crate::changes::Changes;
-use crate::custom_headers::is_stand_in;
+use crate::custom_headers::is_synthetic_header;
 use crate::entry::Entry;
+use crate::invalidations::Invalidations;
 use crate::selection::Selection;
 use crate::vary::{CacheKey, CacheKeyHasher};
 use dgate_core::metrics::Gauge;
@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-/// The number of responses for one URL.
+/// Maximum number of variants per URL.
 const MAX_VARIANTS: usize = 64;
-/// The same where each user has a response of its own. A lookup reads them one by one.
+/// Maximum number of variants per URL when responses vary by user. Lookups scan them linearly.
 const MAX_USER_VARIANTS: usize = 512;
-/// The memory of a URL in the tables of the cache, with their spare room and the traces of evicted URLs.
+/// Table overhead per URL in bytes, including spare capacity and ghost entries for evicted URLs.
 const URL_OVERHEAD: u64 = 224;
-/// The number of purges that are checked against a response that was on its way.
+/// The number of recent purges retained for checking in-flight responses.
 const MAX_RECENT_PURGES: usize = 256;
 
 /// The responses for one URL, newest first. Its weight changes only under the lock of its shard.
@@ -48,7 +48,7 @@ impl Weighter<CacheKey, Variants> for ByMemory {
 
 pub(crate) struct Store {
     urls: Cache<CacheKey, Variants, ByMemory, CacheKeyHasher>,
-    changes: Changes,
+    invalidations: Invalidations,
     /// The number of purges that have begun.
     purges: AtomicU64,
     purges_ended: AtomicU64,
@@ -61,10 +61,10 @@ pub(crate) struct Store {
     reported_size: AtomicI64,
 }
 
-/// The moment before a request to the upstream. Its response may be outdated by what happens afterwards.
+/// The invalidation and purge counters before a fetch, used to detect that its response is already outdated.
 #[derive(Clone, Copy)]
 pub(crate) struct Checkpoint {
-    changes: u64,
+    invalidations: u64,
     purges: u64,
 }
 
@@ -93,7 +93,7 @@ impl Store {
                 CacheKeyHasher::default(),
                 DefaultLifecycle::default(),
             ),
-            changes: Changes::new(),
+            invalidations: Invalidations::new(),
             purges: AtomicU64::new(0),
             purges_ended: AtomicU64::new(0),
             purge_lock: Mutex::default(),
@@ -107,7 +107,7 @@ impl Store {
         self.urls.get(&url)
     }
 
-    pub(crate) fn has(&self, url: CacheKey, entry: &Arc<Entry>) -> bool {
+    pub(crate) fn contains(&self, url: CacheKey, entry: &Arc<Entry>) -> bool {
         self.urls
             .peek(&url)
             .is_some_and(|all| all.entries.iter().any(|stored| Arc::ptr_eq(stored, entry)))
@@ -115,13 +115,16 @@ impl Store {
 
     pub(crate) fn checkpoint(&self, url: CacheKey) -> Checkpoint {
         Checkpoint {
-            changes: self.changes.now(url),
+            invalidations: self.invalidations.sequence(url),
             purges: self.purges_ended.load(SeqCst),
         }
     }
 
     fn is_outdated(&self, url: CacheKey, entry: &Entry, before_fetch: Checkpoint) -> bool {
-        if self.changes.has_changed(url, before_fetch.changes) {
+        if self
+            .invalidations
+            .has_changed(url, before_fetch.invalidations)
+        {
             return true;
         }
         if self.purges.load(SeqCst) == before_fetch.purges {
@@ -129,15 +132,15 @@ impl Store {
         }
         let recent_purges = self.recent_purges.read();
         let new_purges = (self.purges.load(SeqCst) - before_fetch.purges) as usize;
-        let has_forgotten_some = new_purges > recent_purges.len();
-        has_forgotten_some
+        let is_history_truncated = new_purges > recent_purges.len();
+        is_history_truncated
             || recent_purges
                 .iter()
                 .take(new_purges)
                 .any(|purge| purge.matches(entry))
     }
 
-    /// Stores a response in the place of those that `replaces` selects. Returns false if it is outdated.
+    /// Stores a response and removes the entries that match `replaces`. Returns false if the response is outdated.
     pub(crate) fn put(
         &self,
         url: CacheKey,
@@ -149,7 +152,7 @@ impl Store {
             return false;
         }
         self.update(url, Some(entry), |old| !replaces(old));
-        // A purge that has begun meanwhile may have passed this URL.
+        // A concurrent purge may have already scanned this URL.
         if self.is_outdated(url, entry, before_fetch) {
             self.remove(url, entry);
             return false;
@@ -161,7 +164,7 @@ impl Store {
         self.update(url, None, |old| !std::ptr::eq(old, entry));
     }
 
-    /// Counts the compressed forms that the responses of a URL have got.
+    /// Recalculates a URL's weight after a compressed body was added.
     pub(crate) fn update_weight(&self, url: CacheKey) {
         self.update(url, None, |_| true);
     }
@@ -171,7 +174,7 @@ impl Store {
         let merged = |old: &[Arc<Entry>]| {
             let all = new.into_iter().chain(old.iter().filter(|old| keeps(old)));
             let mut weight = URL_OVERHEAD;
-            let fits = |entry: &&Arc<Entry>| {
+            let is_within_limit = |entry: &&Arc<Entry>| {
                 let total = weight + entry.weight();
                 if total > max_weight {
                     return false;
@@ -181,16 +184,16 @@ impl Store {
             };
             let is_by_user = old
                 .iter()
-                .any(|entry| entry.vary.last().is_some_and(is_stand_in));
+                .any(|entry| entry.vary.last().is_some_and(is_synthetic_header));
             let limit = if is_by_user {
                 MAX_USER_VARIANTS
             } else {
                 MAX_VARIANTS
             };
-            let entries: Arc<[_]> = all.take(limit).filter(fits).cloned().collect();
+            let entries: Arc<[_]> = all.take(limit).filter(is_within_limit).cloned().collect();
             (!entries.is_empty()).then_some(Variants { entries, weight })
         };
-        // It does not wait for another thread that adds the same URL at this moment.
+        // The zero timeout avoids blocking on another thread that is inserting the same URL.
         let found = self.urls.entry(&url, Some(Duration::ZERO), |_, stored| {
             match merged(&stored.entries) {
                 Some(changed) => EntryAction::Retain(std::mem::replace(stored, changed)),
@@ -210,14 +213,14 @@ impl Store {
             }
             _ => {}
         }
-        // The cache evicts only for a new key, or here.
+        // `quick_cache` only evicts on insertion or when its capacity is set.
         if self.urls.weight() > self.urls.capacity() {
             self.urls.set_capacity(self.urls.capacity());
         }
         self.report_size(self.urls.weight());
     }
 
-    /// Instances of the same place share the gauge, so each adds its own difference.
+    /// Adds this store's size delta to the gauge, which is shared by instances with the same labels.
     fn report_size(&self, bytes: u64) {
         let bytes = bytes.cast_signed();
         let previous = self.reported_size.swap(bytes, SeqCst);
@@ -226,7 +229,7 @@ impl Store {
 
     /// Removes all responses for a URL.
     pub(crate) fn invalidate(&self, url: CacheKey) {
-        self.changes.add(url);
+        self.invalidations.add(url);
         if self.urls.remove(&url).is_some() {
             self.report_size(self.urls.weight());
         }

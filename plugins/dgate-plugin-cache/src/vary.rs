@@ -1,4 +1,4 @@
-//! The keys of stored responses: hashes of 128 bits with a seed that clients do not know.
+//! Computes cache keys, including `Vary` handling. Keys are 128-bit hashes with a secret random seed.
 
 use dgate_core::Exchange;
 use dgate_core::authenticate::shown;
@@ -10,7 +10,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 /// A hash of the parts of a request that select a response.
 pub(crate) type CacheKey = u128;
 
-/// The hasher for maps by [`CacheKey`]. It takes bits of the key, which is a hash already.
+/// A pass-through hasher for maps keyed by [`CacheKey`], which is already a hash.
 pub(crate) type CacheKeyHasher = BuildHasherDefault<Bits>;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl Seed {
         CacheKey::from(high) << 64 | CacheKey::from(hasher.finish())
     }
 
-    /// The key of a request among responses that differ by these headers (RFC 9111 §4.1).
+    /// Computes the variant key from the request's values for the headers in `names` (RFC 9111 §4.1).
     pub(crate) fn variant(
         &self,
         origin: CacheKey,
@@ -47,7 +47,7 @@ impl Seed {
     }
 }
 
-/// The value of a header without differences that have no meaning. `None` if it is absent.
+/// Normalizes insignificant differences in a header value. Returns `None` if the header is absent.
 fn normalized<'a>(
     name: &HeaderName,
     lines: impl Iterator<Item = &'a HeaderValue>,
@@ -74,13 +74,13 @@ fn normalized<'a>(
     Some(items.join(&b','))
 }
 
-/// The names in `Vary` after the configured ones. `None` if no request can match, as with `*`.
+/// Returns the `configured` names followed by the names in `Vary`, or `None` if no request can match, as with `*`.
 pub(crate) fn names(headers: &HeaderMap, configured: &[HeaderName]) -> Option<Box<[HeaderName]>> {
     let mut names = configured.to_vec();
     let lists_encoding = || {
         list_items(headers, header::VARY).any(|name| name.eq_ignore_ascii_case(b"accept-encoding"))
     };
-    // Some upstreams forget to list it.
+    // Some upstreams omit `Accept-Encoding` from `Vary`.
     if is_encoded(headers) && !lists_encoding() {
         names.push(header::ACCEPT_ENCODING);
     }

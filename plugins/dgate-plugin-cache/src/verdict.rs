@@ -1,48 +1,48 @@
-//! Decides from the response head of a request handler whether the upstream responses that it has fetched may be stored.
+//! Uses a request handler's response headers to decide whether, and for how long, the responses to its subrequests can be cached.
 
 use crate::directives::CDN_CACHE_CONTROL;
-use crate::entry::{Draft, read_tags};
+use crate::entry::{EntryDraft, read_tags};
 use crate::policy::{LifetimeSource, Policy, ReusePolicy, SenderKind};
 use crate::{status, vary};
 use dgate_core::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use std::time::Duration;
 
-/// The headers that say whether a response is stored, and for how long.
-const RULES: [HeaderName; 4] = [
+/// The headers that control whether and for how long a response is cached.
+const CACHING_HEADERS: [HeaderName; 4] = [
     header::CACHE_CONTROL,
     CDN_CACHE_CONTROL,
     header::EXPIRES,
     header::PRAGMA,
 ];
 
-fn rules_in(headers: &HeaderMap) -> HeaderMap {
-    let mut rules = HeaderMap::new();
-    for name in RULES {
+fn extract_caching_headers(headers: &HeaderMap) -> HeaderMap {
+    let mut caching_headers = HeaderMap::new();
+    for name in CACHING_HEADERS {
         for value in headers.get_all(&name) {
-            rules.append(&name, value.clone());
+            caching_headers.append(&name, value.clone());
         }
     }
-    rules
+    caching_headers
 }
 
-/// What a handler has got for a call.
-pub(crate) struct CallResult {
+/// The target, status and caching headers of a handler's subrequest.
+pub(crate) struct SubrequestResult {
     target: Uri,
     status: StatusCode,
-    rules: HeaderMap,
+    caching_headers: HeaderMap,
 }
 
-impl CallResult {
+impl SubrequestResult {
     pub(crate) fn new(target: Uri, response: &Response) -> Self {
         Self {
             target,
             status: response.status(),
-            rules: rules_in(response.headers()),
+            caching_headers: extract_caching_headers(response.headers()),
         }
     }
 
-    /// Whether the handler's response to `target` seems to be made of this result.
+    /// Whether the handler's response to `target` appears to be derived from this subrequest.
     fn is_used_for(&self, target: &Uri, response: &Response) -> bool {
         if self.status != response.status() {
             return false;
@@ -52,13 +52,14 @@ impl CallResult {
     }
 }
 
+/// The caching constraints that a handler's response imposes on its subrequests.
 pub(crate) struct Verdict {
-    /// Those that the handler has set itself.
-    rules: HeaderMap,
-    /// The names in `Vary`, with the values that the handler has got.
+    /// The caching headers that the handler set itself.
+    caching_headers: HeaderMap,
+    /// The `Vary` headers, with their values in the handler's request.
     vary: Vec<(HeaderName, Vec<HeaderValue>)>,
     tags: Vec<u8>,
-    /// Whether the handler has made one call, and its response from that. Other calls may be checks of a login.
+    /// Whether the handler's response is derived from its only subrequest. Any other subrequest might be an authentication check.
     uses_only_call: bool,
 }
 
@@ -67,17 +68,17 @@ impl Verdict {
     pub(crate) fn new(
         request: &http::Request<()>,
         response: &Response,
-        only_call: Option<CallResult>,
+        only_call: Option<SubrequestResult>,
     ) -> Option<Self> {
         let headers = response.headers();
         if headers.contains_key(header::SET_COOKIE) {
             return None;
         }
-        let mut rules = rules_in(headers);
+        let mut caching_headers = extract_caching_headers(headers);
         if let Some(call) = &only_call {
-            for name in RULES {
-                if call.rules.get_all(&name) == headers.get_all(&name) {
-                    rules.remove(name);
+            for name in CACHING_HEADERS {
+                if call.caching_headers.get_all(&name) == headers.get_all(&name) {
+                    caching_headers.remove(name);
                 }
             }
         }
@@ -85,42 +86,42 @@ impl Verdict {
             let values = request.headers().get_all(&name).iter().cloned().collect();
             (name, values)
         };
-        // The handler encodes anew for each request.
+        // Ignore `Accept-Encoding`, because the handler encodes the response for each request.
         let vary = vary::names(headers, &[])?
             .into_iter()
             .filter(|name| name != header::ACCEPT_ENCODING)
             .map(with_values)
             .collect();
         Some(Self {
-            rules,
+            caching_headers,
             vary,
             tags: read_tags(headers),
             uses_only_call: only_call.is_some_and(|call| call.is_used_for(request.uri(), response)),
         })
     }
 
-    /// Applies it to the response for a call with the headers `sent`. `None` if that must not be stored.
+    /// Applies the constraints to the response of a subrequest with the headers `sent`. Returns `None` if the response must not be stored.
     pub(crate) fn amend(
         &self,
-        mut draft: Draft,
+        mut draft: EntryDraft,
         policy: &Policy,
         sender: SenderKind,
         sent: &HeaderMap,
-    ) -> Option<Draft> {
+    ) -> Option<EntryDraft> {
         if draft.reuse.source != LifetimeSource::Response && !self.uses_only_call {
             return None;
         }
-        if !self.rules.is_empty() {
-            let of_handler = policy
-                .reuse_policy(draft.status, &self.rules, sender, Duration::ZERO)
+        if !self.caching_headers.is_empty() {
+            let handler_policy = policy
+                .reuse_policy(draft.status, &self.caching_headers, sender, Duration::ZERO)
                 .ok()?;
-            draft.reuse = combined(draft.reuse, of_handler);
+            draft.reuse = combined(draft.reuse, handler_policy);
         }
         for (name, values) in &self.vary {
             if draft.vary.contains(name) {
                 continue;
             }
-            // The key has only the headers of the call.
+            // The cache key can only include the subrequest's headers.
             if !sent.get_all(name).iter().eq(values) {
                 return None;
             }
@@ -131,19 +132,18 @@ impl Verdict {
     }
 }
 
-/// A handler can shorten the service's lifetime, or name one where it has none. It cannot widen the audience, and
-/// neither of the two can allow an expired response that the other forbids.
-fn combined(of_service: ReusePolicy, of_handler: ReusePolicy) -> ReusePolicy {
-    let is_shorter =
-        of_handler.source == LifetimeSource::Response && of_handler.lifetime <= of_service.lifetime;
-    let chosen = if is_shorter || of_service.source != LifetimeSource::Response {
-        of_handler.limited_by(&of_service)
+/// Merges two policies. A handler can shorten the service's lifetime or supply a missing one, but cannot widen the audience. Stale responses require both policies to allow them.
+fn combined(service_policy: ReusePolicy, handler_policy: ReusePolicy) -> ReusePolicy {
+    let is_shorter = handler_policy.source == LifetimeSource::Response
+        && handler_policy.lifetime <= service_policy.lifetime;
+    let chosen = if is_shorter || service_policy.source != LifetimeSource::Response {
+        handler_policy.limited_by(&service_policy)
     } else {
-        of_service.limited_by(&of_handler)
+        service_policy.limited_by(&handler_policy)
     };
     ReusePolicy {
-        age: of_service.age,
-        audience: of_service.audience.min(of_handler.audience),
+        age: service_policy.age,
+        audience: service_policy.audience.min(handler_policy.audience),
         ..chosen
     }
 }

@@ -1,7 +1,7 @@
 //! Warns about settings that cannot have an effect.
 
 use crate::config::CacheConfig;
-use crate::policy::is_about_one_request;
+use crate::policy::is_request_specific;
 use dgate_core::Setup;
 use dgate_core::plugin::Fact;
 use dgate_core::units::Statuses;
@@ -13,7 +13,7 @@ pub(crate) fn report(config: &CacheConfig, setup: &Setup) {
     report_lifetimes(config, setup);
     report_names(config, setup);
     report_ignored_headers(config, setup);
-    report_logins(config, setup);
+    report_authentication(config, setup);
     let has_own_max_body = config.max_body != CacheConfig::default().max_body;
     if has_own_max_body && config.max_body.bytes() > config.max_size.bytes() / 4 {
         let detail = "bodies above a quarter of `max_size` are not stored: set `max_size` to at least four times `max_body`";
@@ -23,7 +23,7 @@ pub(crate) fn report(config: &CacheConfig, setup: &Setup) {
 
 fn storable(range: Statuses) -> impl Iterator<Item = StatusCode> {
     let all = (100..600).filter_map(|number| StatusCode::from_u16(number).ok());
-    all.filter(move |status| range.contains(*status) && !is_about_one_request(*status))
+    all.filter(move |status| range.contains(*status) && !is_request_specific(*status))
 }
 
 fn report_lifetimes(config: &CacheConfig, setup: &Setup) {
@@ -57,8 +57,8 @@ fn report_lifetimes(config: &CacheConfig, setup: &Setup) {
     }
 }
 
-/// Only the gateway knows the logins of the routes, so it decides about these warnings.
-fn report_logins(config: &CacheConfig, setup: &Setup) {
+/// Registers warnings that depend on a route's authentication, which only the gateway can evaluate.
+fn report_authentication(config: &CacheConfig, setup: &Setup) {
     if config.per_consumer {
         setup.reads_later("/per_consumer", Fact::Consumer);
         return;
@@ -84,7 +84,7 @@ fn report_ignored_headers(config: &CacheConfig, setup: &Setup) {
                 "`{name}` tells users apart, so the page that a handler makes for one can reach the others: \
                  remove it from `ignore_headers`"
             ),
-            // People mean `proxy_ignore_headers` of nginx.
+            // This setting is easily confused with nginx's `proxy_ignore_headers`.
             "cache-control" | "expires" | "set-cookie" | "vary" => format!(
                 "`ignore_headers` is for requests, so the `{name}` of a response still counts: remove it, \
                  and set `force_ttl` to overrule a lifetime"

@@ -1,26 +1,25 @@
-//! Remembers the URLs that requests such as `POST` have just changed, so that the cache does not store a response that was
-//! fetched before the change.
+//! Tracks URLs recently invalidated by unsafe requests such as `POST`, so that the cache does not store a response fetched before the invalidation.
 
 use crate::vary::CacheKey;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
 const STRIPES: usize = 64;
-/// The URLs that a stripe remembers. After more, all responses that were on their way in that stripe count as outdated.
+/// Maximum number of URLs tracked per stripe. Evicting a URL outdates every fetch in the stripe that started before the URL was invalidated.
 const URLS_PER_STRIPE: usize = 32;
 
-pub(crate) struct Changes([Mutex<Stripe>; STRIPES]);
+pub(crate) struct Invalidations([Mutex<Stripe>; STRIPES]);
 
 #[derive(Default)]
 struct Stripe {
     count: u64,
-    /// The number of the last change that is forgotten.
-    forgotten: u64,
-    /// Each URL with the number of its last change, oldest first.
+    /// The sequence number of the most recently evicted invalidation.
+    last_evicted: u64,
+    /// Each URL with the sequence number of its latest invalidation, oldest first.
     recent: VecDeque<(CacheKey, u64)>,
 }
 
-impl Changes {
+impl Invalidations {
     pub(crate) fn new() -> Self {
         Self(std::array::from_fn(|_| Mutex::default()))
     }
@@ -29,8 +28,8 @@ impl Changes {
         &self.0[(url >> 64) as usize % STRIPES]
     }
 
-    /// The present moment, for [`Self::has_changed`].
-    pub(crate) fn now(&self, url: CacheKey) -> u64 {
+    /// Returns the current sequence number, to pass to [`Self::has_changed`].
+    pub(crate) fn sequence(&self, url: CacheKey) -> u64 {
         self.stripe(url).lock().count
     }
 
@@ -39,7 +38,7 @@ impl Changes {
         stripe.count += 1;
         stripe.recent.retain(|(changed_url, _)| *changed_url != url);
         if stripe.recent.len() == URLS_PER_STRIPE {
-            stripe.forgotten = stripe
+            stripe.last_evicted = stripe
                 .recent
                 .pop_front()
                 .map_or(stripe.count, |(_, number)| number);
@@ -49,7 +48,7 @@ impl Changes {
 
     pub(crate) fn has_changed(&self, url: CacheKey, since: u64) -> bool {
         let stripe = self.stripe(url).lock();
-        stripe.forgotten > since
+        stripe.last_evicted > since
             || stripe
                 .recent
                 .iter()
@@ -62,13 +61,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_its_own_change_outdates_a_response_until_too_many_are_forgotten() {
-        let changes = Changes::new();
-        let before = changes.now(1);
-        (0..1000).for_each(|_| changes.add(2));
-        assert!(!changes.has_changed(1, before) && changes.has_changed(2, before));
-        assert!(!changes.has_changed(2, changes.now(2)));
-        (3..100).for_each(|url| changes.add(url));
-        assert!(changes.has_changed(2, before));
+    fn tracks_invalidations_per_url_until_eviction() {
+        let invalidations = Invalidations::new();
+        let before = invalidations.sequence(1);
+        (0..1000).for_each(|_| invalidations.add(2));
+        assert!(!invalidations.has_changed(1, before) && invalidations.has_changed(2, before));
+        assert!(!invalidations.has_changed(2, invalidations.sequence(2)));
+        (3..100).for_each(|url| invalidations.add(url));
+        assert!(invalidations.has_changed(2, before));
     }
 }

@@ -1,8 +1,8 @@
-//! What a possible login in a module or a handler means for a response: whether it is stored, and by what it varies.
+//! Decides whether a response can be stored, and which headers it varies by, when a module or request handler may perform authentication.
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::PARTIAL_HEADERS;
-use crate::custom_headers::{ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, is_stand_in};
+use crate::custom_headers::{ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, is_synthetic_header};
 use crate::entry::{Entry, read_tags, remove_tags};
 use crate::policy::SenderKind;
 use crate::vary::CacheKey;
@@ -10,8 +10,8 @@ use dgate_core::Next;
 use http::{HeaderMap, HeaderName, StatusCode};
 
 impl CacheableRequest {
-    /// Whether the handler behind this lookup has passed the request on. The lookup behind the handler is in charge then.
-    pub(crate) fn was_passed_on(&self) -> bool {
+    /// Whether the next handler forwarded the request, in which case the inner lookup caches the response.
+    pub(crate) fn was_forwarded(&self) -> bool {
         self.handler_report
             .as_ref()
             .is_some_and(|handler_report| handler_report.has_passed_on())
@@ -23,12 +23,12 @@ impl CacheableRequest {
             .is_some_and(|handler_report| handler_report.was_called())
     }
 
-    /// Whether the handler has refused the request. Its reason may not hold for the next one.
-    pub(crate) fn was_refused(&self, status: StatusCode) -> bool {
+    /// Whether the handler rejected the request. The reason may not apply to later requests.
+    pub(crate) fn was_rejected(&self, status: StatusCode) -> bool {
         self.has_reached_handler() && matches!(status.as_u16(), 401 | 403 | 407 | 429)
     }
 
-    /// Whether what has happened since the lookup still allows to store the response.
+    /// Whether the response can still be stored, given how the request was processed after the lookup.
     pub(crate) fn may_store(&self, status: StatusCode) -> bool {
         // A layer inside the cache may have selected the upstream.
         if !self.shared.policy.covers_upstream(&self.ctx) {
@@ -37,9 +37,9 @@ impl CacheableRequest {
         let has_become_personal = match self.client {
             SenderKind::Anonymous | SenderKind::WithCookies => self.ctx.is_personal(),
             SenderKind::Authenticated => false,
-            SenderKind::Owner => self.ctx.consumer_key().is_none(),
+            SenderKind::Consumer => self.ctx.consumer_key().is_none(),
         };
-        if has_become_personal || self.was_passed_on() || self.was_refused(status) {
+        if has_become_personal || self.was_forwarded() || self.was_rejected(status) {
             return false;
         }
         self.handler_report
@@ -47,7 +47,7 @@ impl CacheableRequest {
             .is_none_or(|handler_report| !handler_report.depends_on_client())
     }
 
-    /// The tags of a response. Handlers see their headers, and clients do not.
+    /// Reads the purge tags. Their headers are removed for clients but stay visible to handlers.
     pub(crate) fn take_tags(&self, headers: &mut HeaderMap) -> Vec<u8> {
         let tags = read_tags(headers);
         if self.caller.is_none() {
@@ -56,12 +56,12 @@ impl CacheableRequest {
         tags
     }
 
-    /// The key of all by which an upstream may tell users apart.
+    /// Hashes everything that an upstream might use to distinguish users.
     pub(crate) fn user_key(&self, headers: &HeaderMap) -> CacheKey {
         self.variant_key(&[CREDENTIALS], headers)
     }
 
-    /// The headers for which the handler may have admitted the request.
+    /// Returns the headers that the handler read and may have used for authorization.
     pub(crate) fn checked_headers(&self) -> Vec<HeaderName> {
         let Some(handler_report) = &self.handler_report else {
             return Vec::new();
@@ -72,28 +72,36 @@ impl CacheableRequest {
         names
     }
 
-    /// A handler may answer a condition without a look at the headers from which it has made the response.
-    pub(crate) fn keep_checked_headers(&self, confirmed: &Entry) {
+    /// Preserves a revalidated entry's `Vary` list, because a handler may return 304 without reading the headers that the original response depended on.
+    pub(crate) fn keep_checked_headers(&self, revalidated: &Entry) {
         let Some(handler_report) = &self.handler_report else {
             return;
         };
-        for name in confirmed.vary.iter().filter(|name| !is_stand_in(name)) {
+        for name in revalidated
+            .vary
+            .iter()
+            .filter(|name| !is_synthetic_header(name))
+        {
             handler_report.add_read_header(name);
         }
     }
 
-    /// The stand-in for the headers that keep users apart, if the response needs one.
-    pub(crate) fn stand_in(&self, audience: SenderKind, next: &Next) -> Option<HeaderName> {
-        // A hit skips the handler, so even a `public` response is only for those whom it has admitted.
+    /// Returns the synthetic `Vary` header that separates users, if the response needs one.
+    pub(crate) fn synthetic_vary_header(
+        &self,
+        audience: SenderKind,
+        next: &Next,
+    ) -> Option<HeaderName> {
+        // A hit skips the handler, so even a `public` response is restricted to the credentials that the handler accepted.
         if self.has_reached_handler() {
             return Some(CREDENTIALS);
         }
-        // The gateway's credential may be that of one user, or stand beside a header that names one.
+        // The added credential may belong to one user, or accompany a header that identifies one.
         if audience < self.sender {
             return Some(ADDED_CREDENTIALS);
         }
-        // A consumer may be an application that names its users in a header.
-        if audience == SenderKind::Owner {
+        // A consumer may be an application that identifies its users in a header.
+        if audience == SenderKind::Consumer {
             return Some(CUSTOM);
         }
         let is_for_all_users = audience == SenderKind::Authenticated;

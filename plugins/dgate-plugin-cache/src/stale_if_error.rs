@@ -1,4 +1,4 @@
-//! Serves an expired response instead of a failure of the upstream (RFC 5861 §4).
+//! Implements `stale-if-error`, which serves an expired response when the upstream fails (RFC 5861 §4).
 
 use crate::cacheable::CacheableRequest;
 use crate::directives::Directives;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The part of a timeout that is left for response modifiers: a tenth, up to this time.
+/// A tenth of the request timeout, up to this limit, is reserved for response modifiers.
 const MAX_RESERVE: Duration = Duration::from_millis(100);
 
 /// An entry that may replace a failure for one request.
@@ -33,11 +33,11 @@ impl<'a> StaleFallback<'a> {
         if grace.is_zero() || entry.age(Instant::now()) >= entry.reuse.lifetime + grace {
             return None;
         }
-        let is_still_stored = cacheable.shared.store.has(cacheable.url, entry);
+        let is_still_stored = cacheable.shared.store.contains(cacheable.url, entry);
         is_still_stored.then_some(Self { cacheable, entry })
     }
 
-    /// The last moment to serve it, before a timeout further out cancels the request.
+    /// The latest time to serve the entry before an outer timeout cancels the request.
     pub(crate) fn deadline(self) -> Option<Instant> {
         let deadline = self.cacheable.ctx.response_deadline()?;
         let reserve = MAX_RESERVE.min(deadline.limit / 10);
