@@ -1,4 +1,4 @@
-//! A part of a file as a body. The worker reads what is in the page cache, and another thread reads the rest.
+//! Streams a byte range of a file as a response body. Data in the page cache is read inline, and all other data on a blocking thread.
 
 use crate::root::OpenFile;
 use bytes::{Bytes, BytesMut};
@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::task::JoinHandle;
 
-/// The size of a frame. A slow client keeps so much memory.
+/// The maximum frame size, which is also the memory that a slow client can hold.
 const CHUNK: u64 = 128 * 1024;
 
 pub(crate) struct FileBody {
     file: Arc<OpenFile>,
     unread: Range<u64>,
-    /// The last frame. After it was sent, its memory takes the next one.
+    /// The previous frame, whose buffer is reused once it has been sent.
     last_frame: Bytes,
     reading: Option<JoinHandle<(BytesMut, io::Result<usize>)>>,
 }
@@ -44,7 +44,7 @@ impl FileBody {
         if read == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "the file has become shorter",
+                "the file was truncated while it was being read",
             ));
         }
         buffer.truncate(read);
@@ -97,7 +97,7 @@ impl Body for FileBody {
     }
 }
 
-/// `None` if the read would wait for the disk, or if the file system cannot tell.
+/// Reads from the page cache. Returns `None` if the read would block or the file system does not support non-blocking reads.
 #[cfg(target_os = "linux")]
 fn read_cached(opened: &OpenFile, buffer: &mut [u8], offset: u64) -> Option<usize> {
     use rustix::io::{ReadWriteFlags, preadv2};

@@ -1,4 +1,4 @@
-//! The preconditions of a request (RFC 9110 §13.2.2).
+//! Evaluates conditional request headers against a file's validators (RFC 9110 §13.2.2).
 
 use dgate_core::content::list_items;
 use http::header::{
@@ -34,26 +34,26 @@ impl Conditions {
         Some(Self(conditions))
     }
 
-    /// The status that replaces a response with these headers. `None` if the client gets the file.
+    /// Returns 304 or 412 if a precondition fails, or `None` if the file should be sent.
     pub(crate) fn status(&self, response: &HeaderMap) -> Option<StatusCode> {
         let tag = response.get(ETAG)?.as_bytes();
-        if self.expects_another_file(tag, response) {
+        if self.is_precondition_failed(tag, response) {
             return Some(StatusCode::PRECONDITION_FAILED);
         }
-        if self.has_this_file(tag, response) {
+        if self.is_not_modified(tag, response) {
             return Some(StatusCode::NOT_MODIFIED);
         }
         None
     }
 
-    fn expects_another_file(&self, tag: &[u8], response: &HeaderMap) -> bool {
+    fn is_precondition_failed(&self, tag: &[u8], response: &HeaderMap) -> bool {
         if self.0.get(IF_MATCH).is_some_and(|tags| !tags.is_empty()) {
             return !list_items(&self.0, IF_MATCH).any(|known| known == b"*" || known == tag);
         }
         self.is_modified_after(IF_UNMODIFIED_SINCE, response) == Some(true)
     }
 
-    fn has_this_file(&self, tag: &[u8], response: &HeaderMap) -> bool {
+    fn is_not_modified(&self, tag: &[u8], response: &HeaderMap) -> bool {
         if self
             .0
             .get(IF_NONE_MATCH)

@@ -1,7 +1,7 @@
-//! `accel_redirect`: the upstream decides who gets a file, and names it in `X-Accel-Redirect`.
+//! Implements `accel_redirect`: the upstream authorizes a download and specifies the file in `X-Accel-Redirect`, and the gateway serves it.
 
 use crate::Files;
-use crate::names::name_below_root;
+use crate::names::sanitize_path;
 use dgate_core::{Error, ErrorKind, Exchange, FieldError, Flow, Next, Request, Response};
 use http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, EXPIRES, IF_MATCH, IF_MODIFIED_SINCE,
@@ -25,11 +25,11 @@ static SELECTING_HEADERS: [HeaderName; 7] = [
     RANGE,
 ];
 
-/// Marks a request that has passed a plugin with `accel_redirect`. A later one leaves it the paths outside its own prefix.
+/// Marks a request that passed through an outer instance with `accel_redirect`. Inner instances leave unmatched paths to that instance.
 #[derive(Clone, Copy)]
 struct HasEarlierPrefix;
 
-/// The path that stands for the root. It ends with a slash.
+/// The `X-Accel-Redirect` prefix that maps to the document root. Ends with a slash.
 #[derive(Clone, Debug)]
 pub(crate) struct Prefix(String);
 
@@ -44,7 +44,7 @@ impl Prefix {
     }
 
     /// The decoded path after the prefix. As in nginx, a query is ignored.
-    fn rest_of(&self, target: &HeaderValue) -> Option<String> {
+    fn strip_from(&self, target: &HeaderValue) -> Option<String> {
         let path = target.as_bytes().split(|byte| *byte == b'?').next()?;
         let path = percent_decode(path).decode_utf8().ok()?;
         path.strip_prefix(&self.0).map(str::to_owned)
@@ -52,7 +52,7 @@ impl Prefix {
 }
 
 impl Files {
-    /// Passes a request on, and replaces a response that names a file.
+    /// Forwards the request, and serves a file if the response contains `X-Accel-Redirect`.
     pub(crate) async fn download(
         &self,
         ctx: &Exchange,
@@ -60,7 +60,7 @@ impl Files {
         mut req: Request,
         next: Next,
     ) -> Flow<Response> {
-        // Some upstreams repeat the headers of a request.
+        // Some upstreams echo request headers.
         req.headers_mut().remove(&ACCEL_REDIRECT);
         let is_first = req.extensions_mut().insert(HasEarlierPrefix).is_none();
         let head = request_for_file(&req);
@@ -68,26 +68,29 @@ impl Files {
         let Some(target) = response.headers().get(&ACCEL_REDIRECT) else {
             return Ok(response);
         };
-        let Some(path) = prefix.rest_of(target) else {
+        let Some(path) = prefix.strip_from(target) else {
             if is_first {
                 return Err(unknown_prefix().into());
             }
             return Ok(response);
         };
-        // The upstream has permitted this client, so a cache in front must not give the file to others.
+        // The upstream authorized only this client, so an outer cache must not share the file.
         ctx.set_personal();
         let upstream = response.into_parts().0.headers;
-        let name = name_below_root(&path).filter(|_| !path.ends_with('/'));
+        let name = sanitize_path(&path).filter(|_| !path.ends_with('/'));
         let name = name.ok_or_else(|| Error::new(ErrorKind::NoFile))?;
-        let found = self.file(name).await.map_err(|error| self.failure(error))?;
+        let found = self
+            .file(name)
+            .await
+            .map_err(|error| self.read_error(error))?;
         let found = found.ok_or_else(|| Error::new(ErrorKind::NoFile))?;
         let mut response = self.respond(found, head).await?;
-        keep_headers(&upstream, &mut response);
+        copy_upstream_headers(&upstream, &mut response);
         Ok(response)
     }
 }
 
-/// Every method but HEAD gets the content. The conditions of other methods than GET and HEAD are for the upstream.
+/// Builds the request used to serve the file. Methods other than GET and HEAD become an unconditional GET, because their preconditions are meant for the upstream.
 fn request_for_file(req: &Request) -> Parts {
     let (mut head, ()) = http::Request::new(()).into_parts();
     if !matches!(*req.method(), Method::GET | Method::HEAD) {
@@ -100,7 +103,7 @@ fn request_for_file(req: &Request) -> Parts {
     head
 }
 
-fn keep_headers(upstream: &HeaderMap, response: &mut Response) {
+fn copy_upstream_headers(upstream: &HeaderMap, response: &mut Response) {
     let status = response.status();
     let headers = response.headers_mut();
     // nginx drops `Vary`, but a cache would then give the file to other clients.
@@ -117,10 +120,10 @@ fn keep_headers(upstream: &HeaderMap, response: &mut Response) {
         CONTENT_TYPE,
         EXPIRES,
     ] {
-        // Applications send an empty type to get that of the file.
+        // Applications send an empty `Content-Type` to request the file's own type.
         let is_set = upstream.get(&name).is_some_and(|value| !value.is_empty());
-        let is_needless = status == StatusCode::NOT_MODIFIED && name == CONTENT_TYPE;
-        if is_set && !is_needless {
+        let is_redundant = status == StatusCode::NOT_MODIFIED && name == CONTENT_TYPE;
+        if is_set && !is_redundant {
             headers.remove(&name);
             append_all(upstream, &name, headers);
         }

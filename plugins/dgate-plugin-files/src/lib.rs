@@ -40,8 +40,8 @@ use dgate_core::{
 use downloads::Prefix;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use names::{Candidate, candidates, decode_name, has_hidden_name, name_below_root};
-use origin::Origin;
+use names::{Candidate, candidates, decode_name, has_hidden_name, sanitize_path};
+use origin::RedirectOrigin;
 use respond::{Responder, media_type};
 use root::{Entry, FoundFile, Root};
 use schemars::JsonSchema;
@@ -49,7 +49,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use tags::ContentTags;
+use tags::EtagCache;
 
 /// Serves static files from a folder.
 #[non_exhaustive]
@@ -80,7 +80,7 @@ pub struct FilesConfig {
     #[serde(default)]
     pub error_headers: BTreeMap<String, String>,
     /// Serves a file's precompressed `.br`, `.zst` or `.gz` sibling to clients that accept that encoding.
-    #[serde(default = "yes")]
+    #[serde(default = "default_precompressed")]
     pub precompressed: bool,
     /// Responds as nginx does, even on a route with a service: 405 for methods other than GET and HEAD, 301 for a
     /// directory without a trailing slash, and 403 for a directory without an index file, unless `index` is empty and
@@ -108,7 +108,7 @@ fn index_html() -> Vec<String> {
     vec!["index.html".to_owned()]
 }
 
-fn yes() -> bool {
+fn default_precompressed() -> bool {
     true
 }
 
@@ -153,20 +153,20 @@ pub struct Files {
     is_strict: bool,
     has_try_files: bool,
     /// Whether a folder without an index file gets 403.
-    refuses_folders: bool,
+    forbids_folders: bool,
     lists_folders: bool,
-    redirect_origin: Option<Origin>,
+    redirect_origin: Option<RedirectOrigin>,
     download_prefix: Option<Prefix>,
 }
 
-/// What a path names.
+/// The result of resolving a request path.
 enum Lookup {
     File(FoundFile),
     /// A folder with an index, without its trailing slash.
     Folder(FoundFile),
     /// Only with `strict` or `listing`.
     FolderWithoutIndex,
-    Nothing,
+    Missing,
 }
 
 #[plugin]
@@ -183,7 +183,7 @@ impl Plugin for Files {
         if let Some(at) = config
             .index
             .iter()
-            .position(|name| name.is_empty() || name_below_root(name).as_ref() != Some(name))
+            .position(|name| name.is_empty() || sanitize_path(name).as_ref() != Some(name))
         {
             return Err(FieldError::new(
                 format!("/index/{at}"),
@@ -200,8 +200,7 @@ impl Plugin for Files {
             !config.index.is_empty() || config.try_files.iter().any(|entry| entry == "$uri/");
         let configured = |field: Option<String>| field.filter(|text| text != "none");
         let fallback = configured(config.fallback).map(|path| {
-            let name =
-                name_below_root(&path).filter(|name| !name.is_empty() && !path.ends_with('/'));
+            let name = sanitize_path(&path).filter(|name| !name.is_empty() && !path.ends_with('/'));
             name.ok_or_else(|| {
                 FieldError::new(
                     "/fallback",
@@ -212,11 +211,13 @@ impl Plugin for Files {
         let cache_control = configured(config.cache_control)
             .map(HeaderValue::try_from)
             .transpose();
-        let origin = config.redirect_origin.map(|text| Origin::new(text, setup));
+        let origin = config
+            .redirect_origin
+            .map(|text| RedirectOrigin::new(text, setup));
         if download_prefix.is_none() {
             setup.serves_folder(&config.root);
         }
-        let tags = setup.shared(|| Ok(ContentTags::new()))?;
+        let tags = setup.shared(|| Ok(EtagCache::new()))?;
         let plugin = Self {
             root: Root::new(setup.path(&config.root)),
             index: config.index,
@@ -229,7 +230,7 @@ impl Plugin for Files {
             responder: Responder::new(config.precompressed, default_type, tags),
             is_strict: config.strict,
             has_try_files: !config.try_files.is_empty(),
-            refuses_folders: config.strict && tries_folders,
+            forbids_folders: config.strict && tries_folders,
             lists_folders: config.listing,
             redirect_origin: origin.transpose()?,
             download_prefix,
@@ -256,9 +257,9 @@ impl Plugin for Files {
         let found = match &name {
             Some(name) if is_for_files => self.look_up(name, path.ends_with('/')).await,
             None if is_for_files => self.look_up_fixed().await,
-            _ => Ok(Lookup::Nothing),
+            _ => Ok(Lookup::Missing),
         };
-        let exists = match found.map_err(|error| self.failure(error))? {
+        let exists = match found.map_err(|error| self.read_error(error))? {
             Lookup::Folder(_) | Lookup::FolderWithoutIndex
                 if is_looked_up && needs_slash(ctx, &head) =>
             {
@@ -274,13 +275,13 @@ impl Plugin for Files {
             Lookup::FolderWithoutIndex if is_looked_up => {
                 let error = Error::new(ErrorKind::Forbidden);
                 return Err(self
-                    .refusal(error.with_detail("this folder has no index"))
+                    .with_error_headers(error.with_detail("this folder has no index"))
                     .into());
             }
-            found => !matches!(found, Lookup::Nothing),
+            found => !matches!(found, Lookup::Missing),
         };
         if exists && self.is_strict {
-            return Err(self.refusal(wrong_method()).into());
+            return Err(self.with_error_headers(method_not_allowed()).into());
         }
         // A path that no file can have, such as one with `%2F`, may still be a page of the application.
         let requested = name.as_deref().unwrap_or(path);
@@ -304,13 +305,13 @@ impl Plugin for Files {
         // For a missing file, nginx sends 405 if the location has a fallback, or if it has not searched for the file.
         let refuses_missing = self.fallback.is_some() || !(is_looked_up || self.has_try_files);
         if exists || (self.is_strict && !is_read && refuses_missing) {
-            return Err(self.refusal(wrong_method()).into());
+            return Err(self.with_error_headers(method_not_allowed()).into());
         }
         if let Some((name, head)) = fallback_request
             && let Some(found) = self
                 .file(name.clone())
                 .await
-                .map_err(|error| self.failure(error))?
+                .map_err(|error| self.read_error(error))?
         {
             return Ok(self.respond(found, head).await?);
         }
@@ -319,7 +320,7 @@ impl Plugin for Files {
 }
 
 impl Files {
-    /// A folder or a file that is missing now may be there at the first request, so these are no errors.
+    /// Warns about problems with `root` and `fallback`. Missing paths are not errors, because they may be created before the first request.
     fn warn(&self, setup: &Setup) {
         let root = self.root.path();
         let Some(canonical) = root
@@ -362,7 +363,7 @@ impl Files {
         }
     }
 
-    fn refusal(&self, mut error: Error) -> Error {
+    fn with_error_headers(&self, mut error: Error) -> Error {
         for (name, value) in &self.error_headers {
             error = error.with_header(name.clone(), value.clone());
         }
@@ -380,28 +381,28 @@ impl Files {
                     }),
                     other => {
                         may_be_folder = matches!(other, Entry::Folder);
-                        Lookup::Nothing
+                        Lookup::Missing
                     }
                 },
                 Candidate::Index if may_be_folder => self.look_up_index(name, has_slash).await?,
                 Candidate::Pattern(pattern) => match pattern.apply(name, has_slash) {
-                    Some(name) => self.file(name).await?.map_or(Lookup::Nothing, Lookup::File),
-                    None => Lookup::Nothing,
+                    Some(name) => self.file(name).await?.map_or(Lookup::Missing, Lookup::File),
+                    None => Lookup::Missing,
                 },
                 Candidate::Fixed(name) => {
                     let found = self.file(name.clone()).await?;
-                    found.map_or(Lookup::Nothing, Lookup::File)
+                    found.map_or(Lookup::Missing, Lookup::File)
                 }
-                Candidate::File | Candidate::Index => Lookup::Nothing,
+                Candidate::File | Candidate::Index => Lookup::Missing,
             };
-            if !matches!(found, Lookup::Nothing) {
+            if !matches!(found, Lookup::Missing) {
                 return Ok(found);
             }
         }
-        Ok(Lookup::Nothing)
+        Ok(Lookup::Missing)
     }
 
-    /// Tries only the fixed entries of `try_files`, for a path that no file can have.
+    /// Tries only the fixed `try_files` entries, for a path that is not a servable file name.
     async fn look_up_fixed(&self) -> io::Result<Lookup> {
         for candidate in &self.candidates {
             if let Candidate::Fixed(name) = candidate
@@ -410,7 +411,7 @@ impl Files {
                 return Ok(Lookup::File(found));
             }
         }
-        Ok(Lookup::Nothing)
+        Ok(Lookup::Missing)
     }
 
     async fn look_up_index(&self, name: &str, has_slash: bool) -> io::Result<Lookup> {
@@ -424,11 +425,11 @@ impl Files {
                 });
             }
         }
-        let needs_folders = self.refuses_folders || self.lists_folders;
+        let needs_folders = self.forbids_folders || self.lists_folders;
         if needs_folders && matches!(self.root.open(name).await?, Entry::Folder) {
             return Ok(Lookup::FolderWithoutIndex);
         }
-        Ok(Lookup::Nothing)
+        Ok(Lookup::Missing)
     }
 
     async fn file(&self, name: String) -> io::Result<Option<FoundFile>> {
@@ -441,7 +442,7 @@ impl Files {
     async fn list(&self, folder: &str, head: &Parts) -> Result<Response, Error> {
         let path = path_of_client(head).to_string();
         let response = listing::respond(&self.root, folder, &path).await;
-        let mut response = response.map_err(|error| self.failure(error))?;
+        let mut response = response.map_err(|error| self.read_error(error))?;
         response.extensions_mut().insert(FromFiles);
         Ok(response)
     }
@@ -449,7 +450,7 @@ impl Files {
     fn redirect_to_folder(&self, ctx: &Exchange, head: Parts) -> Result<Response, Error> {
         let mut response = trailing_slash_redirect(ctx, &path_of_client(&head), head.uri.query());
         if let Some(origin) = &self.redirect_origin {
-            origin.complete(ctx, head, response.headers_mut())?;
+            origin.make_absolute(ctx, head, response.headers_mut())?;
         }
         if self.is_strict {
             *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
@@ -461,11 +462,12 @@ impl Files {
     async fn respond(&self, found: FoundFile, head: Parts) -> Result<Response, Error> {
         let is_fallback = !self.is_strict && self.fallback.as_ref() == Some(&found.name);
         let response = self.responder.respond(&self.root, found, head).await;
-        let mut response: http::Response<Body> = response.map_err(|error| self.failure(error))?;
+        let mut response: http::Response<Body> =
+            response.map_err(|error| self.read_error(error))?;
         let forbids_storing =
             |value: &HeaderValue| value.to_str().is_ok_and(|text| text.contains("no-store"));
         let cache_control = match self.cache_control.clone() {
-            // The page names the files of one release, so browsers must ask for it again.
+            // The fallback page references one release's assets, so browsers must revalidate it.
             configured if is_fallback && !configured.as_ref().is_some_and(forbids_storing) => {
                 Some(HeaderValue::from_static("no-cache"))
             }
@@ -484,14 +486,14 @@ impl Files {
         Ok(response)
     }
 
-    fn failure(&self, error: io::Error) -> Error {
+    fn read_error(&self, error: io::Error) -> Error {
         let cause = format!(
             "cannot read a file in `{}`: {error}",
             self.root.path().display()
         );
         let failed = Error::new(ErrorKind::Internal).with_cause(cause);
         match error.kind() {
-            // The operator has to act, so the log has it as an error.
+            // This requires operator action, so it is logged as an internal error.
             io::ErrorKind::PermissionDenied => failed
                 .with_status(StatusCode::FORBIDDEN)
                 .with_detail("the gateway may not read this file"),
@@ -541,26 +543,25 @@ fn header_operations(
         .map_err(|error: FieldError| FieldError::new(pointer, error.to_string()))
 }
 
-fn wrong_method() -> Error {
+fn method_not_allowed() -> Error {
     Error::new(ErrorKind::MethodNotAllowed)
         .with_detail("this path takes GET, HEAD")
         .with_header(header::ALLOW, HeaderValue::from_static("GET, HEAD"))
 }
 
-/// Whether the client should ask for a folder again with a slash, so that relative links in its index work. Only a route
-/// for the paths below the folder would get that request.
+/// Whether to redirect to the directory path with a trailing slash, so that relative links in the index work. The route must also match the redirected request.
 fn needs_slash(ctx: &Exchange, head: &Parts) -> bool {
     let path = path_of_client(head);
-    let has_rest = |pattern: &String| {
+    let is_catch_all = |pattern: &String| {
         pattern.ends_with("**") || pattern.contains("{*") || pattern.starts_with('~')
     };
     let covers = |paths: &[String]| {
-        paths.iter().any(has_rest) && paths.iter().all(|pattern| *pattern != path)
+        paths.iter().any(is_catch_all) && paths.iter().all(|pattern| *pattern != path)
     };
     !path.ends_with('/') && ctx.route().is_none_or(|route| covers(&route.paths))
 }
 
-/// Whether a request is for a script, a picture, JSON or something similar, which a page cannot replace.
+/// Whether the request is for a script, image, JSON or similar asset, for which an HTML fallback is useless.
 fn is_asset(name: &str, headers: &HeaderMap) -> bool {
     let accept = headers
         .get(header::ACCEPT)

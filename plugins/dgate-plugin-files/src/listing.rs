@@ -1,6 +1,6 @@
-//! `listing`: a page with the names in a folder. It has only names that the plugin would serve.
+//! Renders HTML directory listings. A listing only includes entries that the plugin would serve.
 
-use crate::names::name_below_root;
+use crate::names::sanitize_path;
 use crate::root::Root;
 use dgate_core::{Body, Response};
 use http::{HeaderValue, header};
@@ -9,7 +9,7 @@ use std::fs::{self, DirEntry};
 use std::io;
 use std::path::Path;
 
-/// How many entries of a folder are read, including the hidden ones.
+/// Maximum number of directory entries to read, including hidden ones.
 const MAX_ENTRIES: usize = 10_000;
 const ESCAPED_IN_LINKS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
@@ -20,7 +20,7 @@ struct Item {
     name: String,
 }
 
-/// Lists `folder`, which is a name below the root. `path` is what the client has asked for.
+/// Lists `folder`, which is relative to the root. `path` is the client's request path.
 pub(crate) async fn respond(root: &Root, folder: &str, path: &str) -> io::Result<Response> {
     let root = root.clone();
     let folder = folder.to_owned();
@@ -57,9 +57,9 @@ fn page(root: &Path, folder: &str, path: &str) -> io::Result<String> {
     Ok(page)
 }
 
-/// Returns `None` for a hidden name, a device, and a link that leads out of the root.
+/// Returns `None` for hidden files, devices and symbolic links that point outside the root.
 fn item(root: &Path, entry: &DirEntry) -> Option<Item> {
-    let name = name_below_root(entry.file_name().to_str()?)?;
+    let name = sanitize_path(entry.file_name().to_str()?)?;
     let mut kind = entry.file_type().ok()?;
     if kind.is_symlink() {
         let target = entry.path().canonicalize().ok()?;

@@ -1,10 +1,10 @@
-//! The names below the root that the path of a request can mean, and those that are never served.
+//! Maps request paths to file names relative to the document root. Parses `try_files`, and rejects hidden files and path traversal.
 
 use dgate_core::FieldError;
 use dgate_core::content::is_hidden_name;
 use percent_encoding::percent_decode_str;
 
-/// The path of the request in `try_files`, as nginx writes it.
+/// The nginx variable that represents the request path in `try_files`.
 const URI: &str = "$uri";
 
 /// An entry of `try_files`.
@@ -14,7 +14,7 @@ pub(crate) enum Candidate {
     File,
     /// `$uri/`
     Index,
-    /// A file with text around the path, such as `$uri.html`.
+    /// The request path with a prefix or suffix, such as `$uri.html`.
     Pattern(NamePattern),
     /// The same file for all requests, such as `/maintenance.html`.
     Fixed(String),
@@ -34,14 +34,14 @@ impl NamePattern {
         if path.ends_with('/') {
             return None;
         }
-        name_below_root(&path)
+        sanitize_path(&path)
     }
 }
 
 impl Candidate {
     fn parse(text: &str, is_strict: bool) -> Result<Self, &'static str> {
         if is_strict && text.starts_with('/') && !text.contains('$') {
-            let name = name_below_root(text).filter(|_| !text.ends_with('/'));
+            let name = sanitize_path(text).filter(|_| !text.ends_with('/'));
             let reason = "expected a file below `root` that is not hidden, such as `/closed.html`";
             return name.map(Self::Fixed).ok_or(reason);
         }
@@ -74,8 +74,7 @@ impl Candidate {
     }
 }
 
-/// Reads `try_files`. The file itself is first and the index last, unless the list has them elsewhere. With
-/// `strict`, a list without `$uri` is complete.
+/// Parses `try_files`, prepending `$uri` and appending `$uri/` if they are missing. With `strict`, a list without `$uri` is used unchanged.
 pub(crate) fn candidates(
     try_files: &[String],
     is_strict: bool,
@@ -99,13 +98,13 @@ pub(crate) fn candidates(
     Ok(candidates)
 }
 
-/// Whether the path of a request has a hidden name. `%2F` does not begin a name.
+/// Whether any path segment is a hidden name. `%2F` is not a separator.
 pub(crate) fn has_hidden_name(path: &str) -> bool {
     path.split('/')
         .any(|segment| is_hidden_name(&percent_decode_str(segment).decode_utf8_lossy()))
 }
 
-/// The name below the root for the path of a request.
+/// Decodes a request path into a file name relative to the root.
 pub(crate) fn decode_name(path: &str) -> Option<String> {
     let decoded = percent_decode_str(path).decode_utf8().ok()?;
     let has_escapes = decoded.len() != path.len();
@@ -113,11 +112,11 @@ pub(crate) fn decode_name(path: &str) -> Option<String> {
     if has_escapes && decoded.matches('/').count() != path.matches('/').count() {
         return None;
     }
-    name_below_root(&decoded)
+    sanitize_path(&decoded)
 }
 
-/// A decoded path without empty segments and outer slashes. `None` if it has a hidden name or a dot segment.
-pub(crate) fn name_below_root(path: &str) -> Option<String> {
+/// Removes empty segments and surrounding slashes from a decoded path. Returns `None` if it contains a hidden name or a dot segment.
+pub(crate) fn sanitize_path(path: &str) -> Option<String> {
     let mut name = String::with_capacity(path.len());
     for segment in path.split('/').filter(|segment| !segment.is_empty()) {
         if is_hidden_name(segment) || segment.contains(['\0', '\\']) {

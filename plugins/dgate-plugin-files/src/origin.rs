@@ -1,4 +1,4 @@
-//! `redirect_origin`: turns the redirect to a folder, such as `/docs/`, into a whole URL.
+//! Implements `redirect_origin`, which turns a trailing-slash redirect such as `/docs/` into an absolute URL.
 
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::{Error, Exchange, FieldError, Setup};
@@ -8,12 +8,12 @@ use http::{HeaderMap, HeaderValue, header};
 const POINTER: &str = "/redirect_origin";
 
 #[derive(Clone, Debug)]
-pub(crate) enum Origin {
+pub(crate) enum RedirectOrigin {
     Fixed(String),
     Template(Template),
 }
 
-impl Origin {
+impl RedirectOrigin {
     pub(crate) fn new(text: String, setup: &Setup) -> Result<Self, FieldError> {
         let (scheme, host) = text.split_once("://").unwrap_or_default();
         let is_origin = !scheme.is_empty() && !host.is_empty() && !host.contains(['/', '?', '#']);
@@ -27,7 +27,7 @@ impl Origin {
     }
 
     /// Puts the origin before the path in `Location`.
-    pub(crate) fn complete(
+    pub(crate) fn make_absolute(
         &self,
         ctx: &Exchange,
         request: Parts,

@@ -3,7 +3,7 @@
 use crate::body::FileBody;
 use crate::conditions::Conditions;
 use crate::root::{FoundFile, OpenFile, Root};
-use crate::tags::{ContentTags, reliable_time, tag_from_time};
+use crate::tags::{EtagCache, reliable_time, tag_from_time};
 use crate::variants::open_preferred;
 use dgate_core::{Body, Response};
 use http::request::Parts;
@@ -27,10 +27,10 @@ enum Extent {
 pub(crate) struct Responder {
     precompressed: bool,
     default_type: HeaderValue,
-    tags: Arc<ContentTags>,
+    tags: Arc<EtagCache>,
 }
 
-/// The types of IANA for the extensions that have outdated ones in `mime_guess`. Video players check them.
+/// IANA media types that override outdated entries in `mime_guess`. Video players depend on them.
 const REGISTERED: [(&str, &str); 7] = [
     ("m3u8", "application/vnd.apple.mpegurl"),
     ("m4s", "video/iso.segment"),
@@ -55,7 +55,7 @@ impl Responder {
     pub(crate) fn new(
         precompressed: bool,
         default_type: HeaderValue,
-        tags: Arc<ContentTags>,
+        tags: Arc<EtagCache>,
     ) -> Self {
         Self {
             precompressed,
@@ -142,8 +142,7 @@ fn header_value(text: String) -> io::Result<HeaderValue> {
     HeaderValue::try_from(text).map_err(io::Error::other)
 }
 
-/// A 304 or 412, with the headers of the full response that caches need. The other headers become an extension, from
-/// which `response-transform` learns what the client has stored.
+/// Builds a 304 or 412 with the headers that caches need. The remaining headers are stored in an extension, so that `response-transform` can inspect the representation that the client has cached.
 fn without_content(status: StatusCode, mut full: HeaderMap) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
@@ -182,7 +181,7 @@ fn requested_extent(request: &Parts, response: &HeaderMap, length: u64) -> Exten
     }
 }
 
-/// HTML, XML and CSS can declare their encoding themselves. Browsers would read other texts as Latin-1.
+/// Returns the media type, adding a charset for text that browsers would otherwise read as Latin-1. HTML, XML and CSS can declare their own encoding.
 fn content_type(name: &str) -> Option<HeaderValue> {
     Some(HeaderValue::from_static(match media_type(name)? {
         "text/plain" => "text/plain; charset=utf-8",

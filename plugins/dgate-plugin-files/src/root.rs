@@ -1,7 +1,6 @@
-//! Opens files below a folder, and nothing outside it, also through symbolic links.
+//! Opens files inside the document root, and prevents escapes through symbolic links.
 //!
-//! A worker must not wait for a disk, and another thread costs more than the whole request. On Linux, the worker therefore
-//! opens what the kernel has in its cache. Everything else goes to another thread.
+//! Worker threads must not block on disk I/O, but a handoff to another thread costs more than the whole request. On Linux, paths in the kernel's lookup cache are therefore opened inline, and all other paths on a blocking thread.
 //!
 //! Each request opens its file again. A cached descriptor or copy could be stale, even after a `stat` on NFS.
 
@@ -18,7 +17,7 @@ const FLAGS: OFlags = OFlags::RDONLY
     .union(OFlags::NOCTTY)
     .union(OFlags::CLOEXEC);
 
-/// The folder. Its path is resolved for each file, because deployments replace a symbolic link to it.
+/// The document root. Its path is resolved for each file, because deployments may swap a symbolic link.
 #[derive(Clone, Debug)]
 pub(crate) struct Root(Arc<Path>);
 
@@ -37,8 +36,8 @@ pub(crate) struct FoundFile {
 pub(crate) enum Entry {
     File(Arc<OpenFile>),
     Folder,
-    /// Also a device, a pipe, and a link that leads out of the root.
-    Nothing,
+    /// A missing file, a device, a pipe or a symbolic link that points outside the root.
+    Missing,
 }
 
 impl Root {
@@ -66,24 +65,24 @@ impl Root {
                 Ok(Entry::File(Arc::new(OpenFile { file, metadata })))
             }
             Ok((metadata, _)) if metadata.is_dir() => Ok(Entry::Folder),
-            Ok(_) => Ok(Entry::Nothing),
+            Ok(_) => Ok(Entry::Missing),
             Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidFilename) => {
-                Ok(Entry::Nothing)
+                Ok(Entry::Missing)
             }
-            // A circle of links, or a socket.
+            // A symbolic link loop or a socket.
             Err(error)
                 if [Errno::LOOP, Errno::NXIO]
                     .map(Some)
                     .contains(&Errno::from_io_error(&error)) =>
             {
-                Ok(Entry::Nothing)
+                Ok(Entry::Missing)
             }
             Err(error) => Err(error),
         }
     }
 }
 
-/// `None` if the cache of the kernel does not decide it.
+/// Opens a file without blocking. Returns `None` if the kernel's lookup cache cannot resolve the path.
 #[cfg(target_os = "linux")]
 fn open_cached(root: &Path, name: &str) -> Option<io::Result<File>> {
     use rustix::fs::{CWD, ResolveFlags, openat2};

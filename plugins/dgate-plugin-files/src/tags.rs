@@ -1,7 +1,6 @@
 //! Computes a file's `ETag` from its modification time, unless that time does not distinguish its versions.
 //!
-//! Reproducible builds give all files one fixed time, and a page often keeps its size. The tag of such a file is a hash
-//! of its content, so nodes with the same files agree on it. A node reads each version of a file once.
+//! Reproducible builds give all files a fixed timestamp, and an edited file often keeps its size. Such files use a content hash as their ETag, which is consistent across nodes. Each node hashes a file version once.
 
 use crate::root::OpenFile;
 use dgate_core::expiring::{Entry, ExpiringCache};
@@ -15,9 +14,9 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::Semaphore;
 
-/// The number of tags that a node keeps.
+/// Maximum number of cached ETags per node.
 const MAX_TAGS: u64 = 65_536;
-/// The first client of a larger file would wait too long for its hash.
+/// Larger files are not hashed, because the first request would take too long.
 const MAX_HASHED_BYTES: u64 = 256 << 20;
 /// Only [`MAX_LARGE_READS`] files above this size are read at a time. Smaller files never wait for them.
 const LARGE_BYTES: u64 = 1 << 20;
@@ -25,10 +24,9 @@ const MAX_LARGE_READS: usize = 2;
 /// The first Unix time that an HTTP date cannot express.
 const YEAR_10000: i64 = 253_402_300_800;
 
-/// The time of the last modification, unless it may be fixed.
+/// Returns the modification time, unless it looks artificial.
 ///
-/// Builds and archives set whole seconds, and a clock hardly ever does. The year says nothing, because
-/// `SOURCE_DATE_EPOCH` can have any. A comparison with the time of the inode would differ between nodes.
+/// Build tools and archives set whole seconds, which a real clock rarely produces. The year is no indicator, because `SOURCE_DATE_EPOCH` is arbitrary. Comparing with the inode's ctime would give different results on different nodes.
 pub(crate) fn reliable_time(metadata: &Metadata) -> Option<SystemTime> {
     if metadata.mtime_nsec() == 0 || !(2..YEAR_10000).contains(&metadata.mtime()) {
         return None;
@@ -47,7 +45,7 @@ pub(crate) fn tag_from_time(metadata: &Metadata) -> String {
     tag
 }
 
-/// One content of a file on this node. Each write changes the time of the inode, which programs cannot set.
+/// Identifies a file version on this node. Every write updates the inode's ctime, which applications cannot set.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct FileVersion {
     device: u64,
@@ -68,13 +66,13 @@ impl FileVersion {
         }
     }
 
-    /// Whether a further write would get another time. Some file systems count in seconds.
+    /// Whether another write would produce a different ctime. Some file systems have one-second resolution.
     fn is_settled(&self) -> bool {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         self.changed_seconds.abs_diff(now as i64) > 1
     }
 
-    /// A tag that other nodes do not share. The number of the device can change with a restart.
+    /// Computes a node-specific ETag. The device number is excluded because it can change after a restart.
     fn local_tag(&self) -> HeaderValue {
         let mut hash = Sha256::new();
         hash.update(self.inode.to_le_bytes());
@@ -85,20 +83,20 @@ impl FileVersion {
     }
 }
 
-/// The tags that this node has computed. All instances of the plugin share them.
-pub(crate) struct ContentTags {
-    known: ExpiringCache<FileVersion, HeaderValue>,
+/// A cache of content-based ETags, shared by all plugin instances.
+pub(crate) struct EtagCache {
+    cache: ExpiringCache<FileVersion, HeaderValue>,
     large_reads: Arc<Semaphore>,
 }
 
-// `Files` promises these traits. A tag is stored in one step, so a panic leaves nothing half done.
-impl std::panic::UnwindSafe for ContentTags {}
-impl std::panic::RefUnwindSafe for ContentTags {}
+// These traits are part of the public API of `Files`. Insertion is atomic, so a panic cannot leave inconsistent state.
+impl std::panic::UnwindSafe for EtagCache {}
+impl std::panic::RefUnwindSafe for EtagCache {}
 
-impl ContentTags {
+impl EtagCache {
     pub(crate) fn new() -> Self {
         Self {
-            known: ExpiringCache::with_count(MAX_TAGS),
+            cache: ExpiringCache::with_count(MAX_TAGS),
             large_reads: Arc::new(Semaphore::new(MAX_LARGE_READS)),
         }
     }
@@ -108,7 +106,7 @@ impl ContentTags {
         if version.length > MAX_HASHED_BYTES {
             return Ok(version.local_tag());
         }
-        if let Some(tag) = self.known.get(&version) {
+        if let Some(tag) = self.cache.get(&version) {
             return Ok(tag);
         }
         let permit = if version.length > LARGE_BYTES {
@@ -118,7 +116,7 @@ impl ContentTags {
         };
         let tags = self.clone();
         let file = file.clone();
-        // The thread holds the permit and stores the tag, because it goes on if the client leaves.
+        // The blocking task holds the permit and caches the ETag, because it keeps running if the client disconnects.
         let reading = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             tags.compute(version, &file)
@@ -128,21 +126,21 @@ impl ContentTags {
 
     fn compute(&self, version: FileVersion, file: &OpenFile) -> io::Result<HeaderValue> {
         // Another request may have read the file while this one waited.
-        if let Some(tag) = self.known.get(&version) {
+        if let Some(tag) = self.cache.get(&version) {
             return Ok(tag);
         }
         let was_settled = version.is_settled();
         let tag = tag_from_hash(hash_content(file)?);
         if was_settled {
-            self.known.insert(version, Entry::new(tag.clone()));
+            self.cache.insert(version, Entry::new(tag.clone()));
         }
         Ok(tag)
     }
 }
 
-impl fmt::Debug for ContentTags {
+impl fmt::Debug for EtagCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ContentTags").finish_non_exhaustive()
+        f.debug_struct("EtagCache").finish_non_exhaustive()
     }
 }
 
