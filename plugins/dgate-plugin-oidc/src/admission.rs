@@ -1,19 +1,19 @@
-//! Decides who may pass after a login. It checks the field `emails`, and handles people whose groups are unknown.
+//! Authorizes signed-in users. Enforces the `emails` allowlist and rejects users whose groups are unknown.
 
-use crate::person::{Email, Person};
+use crate::user::{Email, User};
 use dgate_core::FieldError;
 use std::collections::HashSet;
 
-const UNKNOWN_GROUPS: &str = "the provider leaves out your groups, because there are too many. At Entra ID, the \
+const UNKNOWN_GROUPS: &str = "the provider omits your groups, because there are too many. At Entra ID, the \
     operator can send only the groups that are assigned to the application, or use app roles with `groups_claim: roles`";
-const UNKNOWN_EMAIL: &str = "the provider does not say whether your e-mail address is verified. The operator has to \
+const UNKNOWN_EMAIL: &str = "the provider does not report whether your e-mail address is verified. The operator has to \
     add the claims `email` and `email_verified`, or at Entra ID the optional claims `email` and `xms_edov`";
 const PRIVATE_ACCOUNT: &str = "this is a private Google account: use your organization's account";
 
-/// Addresses, and domains as `@example.com`, in lower case. Empty for everybody.
-pub(crate) struct Emails(HashSet<String>);
+/// Allowed addresses and domains (`@example.com`), in lowercase. An empty list allows everyone.
+pub(crate) struct EmailAllowlist(HashSet<String>);
 
-impl Emails {
+impl EmailAllowlist {
     pub(crate) fn parse(list: &[String]) -> Result<Self, FieldError> {
         let mut allowed = HashSet::new();
         for (index, text) in list.iter().enumerate() {
@@ -28,11 +28,11 @@ impl Emails {
         Ok(Self(allowed))
     }
 
-    /// The error is the reason for the person.
-    pub(crate) fn admit(&self, person: &Person) -> Result<(), &'static str> {
-        self.admit_email(&person.email)?;
-        // A rule that denies one of the groups would let the person in, here or in the application.
-        if person.has_unknown_groups {
+    /// Checks whether the user is allowed. The error message is shown to the user.
+    pub(crate) fn admit(&self, user: &User) -> Result<(), &'static str> {
+        self.admit_email(&user.email)?;
+        // Unknown groups would bypass group deny rules in the gateway or the application.
+        if user.has_unknown_groups {
             return Err(UNKNOWN_GROUPS);
         }
         Ok(())
@@ -48,7 +48,7 @@ impl Emails {
             }
             Email::Verified(address) if self.has_domain_of(address) => Ok(()),
             Email::Private(address) if self.has_domain_of(address) => Err(PRIVATE_ACCOUNT),
-            Email::Verified(_) | Email::Private(_) => Err("your e-mail address has no access here"),
+            Email::Verified(_) | Email::Private(_) => Err("your e-mail address is not allowed"),
             Email::Unverified => Err("the provider has not verified your e-mail address"),
             Email::Unknown => Err(UNKNOWN_EMAIL),
         }
@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn a_domain_matches_only_as_a_whole() {
         let emails =
-            Emails::parse(&["*@Example.com".to_owned(), "bob@other.test".to_owned()]).unwrap();
+            EmailAllowlist::parse(&["*@Example.com".to_owned(), "bob@other.test".to_owned()])
+                .unwrap();
         for (email, passes) in [
             ("ann@example.com", true),
             ("bob@other.test", true),

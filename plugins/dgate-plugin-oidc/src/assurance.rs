@@ -1,5 +1,4 @@
-//! Checks that a login is as strong and as recent as `parameters` has asked for. A provider may ignore these parameters,
-//! and a person can remove them from the address (OpenID Connect Core 1.0 §3.1.3.7).
+//! Verifies that a login meets the strength (`acr`) and recency (`max_age`) requested in `parameters`. The provider may ignore these parameters, and users can remove them from the URL (OpenID Connect Core 1.0 §3.1.3.7).
 
 use dgate_core::jwt::Claims;
 use serde_json::Value;
@@ -8,14 +7,14 @@ use std::collections::BTreeMap;
 /// The tolerance for `auth_time`, in seconds.
 const LEEWAY: f64 = 10.0;
 
-/// What the ID token of a login has to confirm.
+/// The authentication requirements that an ID token must satisfy.
 pub(crate) struct Assurance {
     /// The accepted values of `acr`. Empty for any.
     levels: Vec<String>,
-    /// How many seconds before the start of the login the person may have authenticated.
+    /// Maximum age of the user's authentication when the login starts, in seconds.
     max_age: Option<u64>,
-    /// `prompt=login`. Providers need not send `auth_time` for it.
-    asks_again: bool,
+    /// Whether `prompt=login` is set. This does not oblige providers to send `auth_time`.
+    forces_reauthentication: bool,
 }
 
 impl Assurance {
@@ -33,14 +32,14 @@ impl Assurance {
         Self {
             levels,
             max_age: parameters.get("max_age").and_then(|text| text.parse().ok()),
-            asks_again: words("prompt").any(|word| word == "login"),
+            forces_reauthentication: words("prompt").any(|word| word == "login"),
         }
     }
 
-    /// Checks the ID token of a login that began `elapsed` seconds ago. The error is the reason for the person.
+    /// Checks the ID token of a login that began `elapsed` seconds ago. The error message is shown to the user.
     pub(crate) fn check_login(&self, claims: &Claims, elapsed: u64) -> Result<(), &'static str> {
         self.check_level(claims)?;
-        let max_age = if self.asks_again {
+        let max_age = if self.forces_reauthentication {
             Some(0)
         } else {
             self.max_age
@@ -48,7 +47,7 @@ impl Assurance {
         self.check_age(claims, max_age, elapsed)
     }
 
-    /// A refresh is not a new login, so its token may leave out `acr`. It must not name a weaker one.
+    /// Checks a refreshed ID token, which may omit `acr` but must not weaken it.
     pub(crate) fn check_refresh(&self, claims: &Claims) -> Result<(), &'static str> {
         if !claims.contains_key("acr") {
             return Ok(());
@@ -64,9 +63,9 @@ impl Assurance {
 
     fn check_level(&self, claims: &Claims) -> Result<(), &'static str> {
         let level = claims.get("acr").and_then(Value::as_str);
-        if !self.levels.is_empty() && !self.levels.iter().any(|asked| level == Some(asked)) {
+        if !self.levels.is_empty() && !self.levels.iter().any(|required| level == Some(required)) {
             return Err(
-                "the provider has not confirmed the kind of login that this page needs (acr)",
+                "the provider has not confirmed the authentication level that this page requires (acr)",
             );
         }
         Ok(())
@@ -81,12 +80,12 @@ impl Assurance {
         let Some(max_age) = max_age else {
             return Ok(());
         };
-        // Both times are from the clock of the provider.
+        // Both timestamps come from the provider's clock.
         let seconds = |name: &str| claims.get(name)?.as_f64();
         let (Some(issued_at), Some(authenticated_at)) = (seconds("iat"), seconds("auth_time"))
         else {
             return match self.max_age {
-                Some(_) => Err("the provider does not say when you have logged in (auth_time)"),
+                Some(_) => Err("the provider does not report when you logged in (auth_time)"),
                 None => Ok(()),
             };
         };

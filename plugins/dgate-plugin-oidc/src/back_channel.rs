@@ -1,4 +1,4 @@
-//! The logout that the provider reports without a browser (OpenID Connect Back-Channel Logout 1.0).
+//! Handles logout notifications sent directly by the provider (OpenID Connect Back-Channel Logout 1.0).
 
 use crate::client::{Client, Clients};
 use crate::failure::Failure;
@@ -14,26 +14,26 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The largest form. A token has 16 KiB at most.
+/// Maximum size of the form body. A token is at most 16 KiB.
 const MAX_BODY: usize = 32 * 1024;
-/// How long a logout concerns bearer tokens. The usual ones last a day at most.
+/// How long a logout applies to bearer tokens, which typically expire within a day.
 const LONGEST_BEARER_TOKEN: Duration = Duration::from_secs(7 * 86_400);
-/// The tolerated difference to the clock of the provider, in seconds.
+/// Allowed clock skew with the provider, in seconds.
 const LEEWAY: f64 = 60.0;
 
-/// Ends the sessions that the token in a form names, in each namespace that has its client.
+/// Ends the sessions identified by the posted logout token, in every namespace that uses the token's client.
 pub(crate) async fn serve(clients: &Clients, body: Body) -> Result<Response, Error> {
     let token = read_token(body).await?;
     let addressed = addressed_clients(clients, &token)?;
     // A route may have a longer `session` than the client that verifies the token.
     let ttl = addressed
         .iter()
-        .map(|client| longest_access(client))
+        .map(|client| max_credential_lifetime(client))
         .max()
         .unwrap_or_default();
     let mut distinct: Vec<&Client> = Vec::new();
     for client in &addressed {
-        if !distinct.iter().any(|other| verify_alike(other, client)) {
+        if !distinct.iter().any(|other| are_equivalent(other, client)) {
             distinct.push(client);
         }
     }
@@ -49,8 +49,8 @@ pub(crate) async fn serve(clients: &Clients, body: Body) -> Result<Response, Err
     Ok(response)
 }
 
-/// How long a session or a bearer token of a client can last.
-fn longest_access(client: &Client) -> Duration {
+/// The maximum lifetime of a client's sessions and bearer tokens.
+fn max_credential_lifetime(client: &Client) -> Duration {
     let session = client.config.session.get();
     if client.config.bearer_audiences.is_empty() {
         return session;
@@ -59,7 +59,7 @@ fn longest_access(client: &Client) -> Duration {
 }
 
 /// Whether two clients accept the same tokens, and end the same sessions.
-fn verify_alike(a: &Client, b: &Client) -> bool {
+fn are_equivalent(a: &Client, b: &Client) -> bool {
     a.registration == b.registration
         && a.config.internal_url == b.config.internal_url
         && a.config.client_secret == b.config.client_secret
@@ -78,7 +78,7 @@ async fn read_token(body: Body) -> Result<String, Error> {
     Ok(field.ok_or_else(invalid)?.value().into_owned())
 }
 
-/// The clients that a token claims to be for.
+/// Returns the clients that match the unverified token's issuer and audience.
 fn addressed_clients(clients: &Clients, token: &str) -> Result<Vec<Arc<Client>>, Error> {
     let token = Token::parse(token.as_bytes())
         .map_err(|rejected| to_error(Failure::Invalid(rejected.text())))?;
@@ -99,7 +99,7 @@ fn addressed_clients(clients: &Clients, token: &str) -> Result<Vec<Arc<Client>>,
 async fn log_out(client: &Client, token: &str, ttl: Duration) -> Result<(), Failure> {
     let provider = client.discovered().await?;
     let claims = provider.verifier.logout_token(token).await?;
-    let subjects = client.registration.named_by(&claims);
+    let subjects = client.registration.revoked_subjects(&claims);
     if subjects.is_empty() {
         return Err(Failure::Invalid("the token has neither sid nor sub"));
     }
@@ -117,7 +117,7 @@ async fn log_out(client: &Client, token: &str, ttl: Duration) -> Result<(), Fail
         .map(|subject| client.logouts.add(subject, logout.clone(), ttl));
     if let Some(error) = join_all(writes).await.into_iter().find_map(Result::err) {
         return Err(Failure::Unavailable(format!(
-            "only this node knows the logout: {error}"
+            "the logout only applies on this node: {error}"
         )));
     }
     tracing::info!(

@@ -1,12 +1,11 @@
-//! Combines the claims of ID tokens, of the userinfo endpoint and of access tokens, and reads the address and the groups.
+//! Merges claims from ID tokens, the userinfo endpoint and access tokens, and extracts the user's email address and groups.
 
 use dgate_core::authenticate::omits_claim;
 use dgate_core::jwt::Claims;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The address in the claims in lower case, if the provider has verified it. Only ASCII is folded, because `K` (U+212A)
-/// would become `k`.
+/// Returns the lowercase email address if the provider verified it. Only ASCII is lowercased, because the Kelvin sign (U+212A) would otherwise become `k`.
 pub(crate) fn verified_email(claims: &Claims) -> Option<String> {
     // Cognito sends a string. Entra ID has only `xms_edov`, which can be "1".
     let verified = claims
@@ -28,12 +27,12 @@ fn is_verification(name: &str) -> bool {
     matches!(name, "email_verified" | "xms_edov")
 }
 
-/// Leaves out what the ID token has, and a verification that is about another address.
+/// Returns the `extra` claims that `claims` lacks, excluding verification flags for a different email address.
 pub(crate) fn additional_claims(mut extra: Claims, claims: &Claims) -> Claims {
     let has_other_email = claims
         .get("email")
         .is_some_and(|email| extra.get("email") != Some(email));
-    // The verification in a token without an address is about no known address.
+    // A verification flag without an email address must not be applied to an address from `extra`.
     let verifies_no_address = !claims.contains_key("email") && has_verification(claims);
     let drops_email = verifies_no_address && verified_email(&extra).is_none();
     extra.retain(|name, _| {
@@ -43,15 +42,14 @@ pub(crate) fn additional_claims(mut extra: Claims, claims: &Claims) -> Claims {
     extra
 }
 
-/// The claims of earlier ID tokens that still count. Some providers describe the person only in the token of the login.
-/// If the new token describes the person too, what it lacks has been taken away, such as the last group.
+/// Returns the claims to keep from earlier ID tokens, because some providers only include the profile at login. If the new token includes a profile, any missing claim was revoked, such as the user's last group.
 pub(crate) fn carried_over(earlier: Claims, new: &Claims) -> Claims {
-    let describes_person = |claims: &Claims| {
+    let has_profile = |claims: &Claims| {
         ["email", "name", "preferred_username"]
             .iter()
             .any(|name| claims.contains_key(*name))
     };
-    if describes_person(&earlier) && !describes_person(new) {
+    if has_profile(&earlier) && !has_profile(new) {
         additional_claims(earlier, new)
     } else {
         Claims::new()
@@ -72,7 +70,7 @@ pub(crate) fn supersede(earlier: &mut Claims, extra: &Claims) {
     });
 }
 
-/// The claim with a name in which dots lead into objects. Names with dots exist too, such as the URLs of Auth0.
+/// Looks up a claim by its literal name, then as a dotted path. Literal names can contain dots, as Auth0's URL claims do.
 fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
     let nested = || {
         let mut steps = name.split('.');
@@ -82,15 +80,15 @@ fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(nested)
 }
 
-/// The claims that say that others are left out.
+/// Claims indicating that the provider omitted other claims.
 const OMISSIONS: [&str; 2] = ["_claim_names", "hasgroups"];
 
-/// Makes `groups` the list in the claim `name`.
+/// Copies the claim `name` to `groups`, wrapping a single string in a list.
 pub(crate) fn put_groups(claims: &mut Claims, name: &str) {
     match find(claims, name).cloned() {
         Some(one @ Value::String(_)) => claims.insert("groups".to_owned(), vec![one].into()),
         Some(list) => claims.insert("groups".to_owned(), list),
-        // `acl` must not take the groups for unknown if they come from another claim.
+        // `acl` must not treat the groups as unknown when they come from another claim.
         None if omits_claim(claims, "groups") => {
             claims.insert("groups".to_owned(), Value::Array(Vec::new()))
         }
@@ -98,7 +96,7 @@ pub(crate) fn put_groups(claims: &mut Claims, name: &str) {
     };
 }
 
-/// The groups in an access token. Keycloak has its roles only there. The other claims would only enlarge the cookie.
+/// The group claims from an access token, which is the only place where Keycloak lists roles. Other claims are dropped to keep the cookie small.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct AccessGroups {
     /// The `groups_claim` of each route that shares the session.
@@ -120,8 +118,7 @@ impl AccessGroups {
         Self { names, claims }
     }
 
-    /// Adds the claim `name` to the other claims. `None` if no route asked for it when the token arrived, so that the
-    /// groups are unknown.
+    /// Adds the claim `name` to `claims`. Returns `None` if its value is unknown because no route used it when the token was received.
     pub(crate) fn add_to(&self, claims: &mut Claims, name: &str) -> Option<()> {
         if find(claims, name).is_some() {
             return Some(());

@@ -1,15 +1,16 @@
-//! A registration at a provider, with its sessions. Instances of the plugin with the same settings share one, so that a
-//! login and a refresh count for all their routes. Clients whose tokens would be the same share their cookie and their history.
+//! An OIDC client (relying party) and its sessions.
+//!
+//! Plugin instances with identical settings share a client, so a login or refresh applies to all their routes. Clients that would receive identical tokens also share a session cookie and refresh history.
 
 use crate::assurance::Assurance;
 use crate::config::OidcConfig;
-use crate::cookies::{self, Jar, MAX_IN_PARTS};
+use crate::cookies::{self, CookieJar, MAX_CHUNKED_VALUE};
 use crate::failure::Failure;
-use crate::history::{History, MAX_WEIGHT};
+use crate::history::{MAX_WEIGHT, RefreshHistory};
 use crate::logouts::{Logouts, Registration};
-use crate::provider::{Discovered, Provider};
+use crate::provider::{Provider, ProviderMetadata};
 use crate::refresher::Refresher;
-use crate::seal::Seal;
+use crate::seal::CookieCipher;
 use crate::session::{Session, SessionData, SessionId, session_id};
 use crate::site::Site;
 use crate::time::now;
@@ -23,32 +24,32 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
-/// The memory for opened cookies, in bytes. Others are decrypted again.
-const MAX_OPENED: u64 = 32 * 1024 * 1024;
+/// The size of the decrypted session cache, in bytes.
+const SESSION_CACHE_BYTES: u64 = 32 * 1024 * 1024;
 const SESSION: &str = "session";
 
-/// The clients of this node, by a digest of their settings. Only logins and changes of the configuration take the lock.
+/// This node's clients, keyed by a digest of their settings. Requests with a valid session never take the lock.
 #[derive(Default)]
 pub(crate) struct Clients(Mutex<HashMap<Vec<u8>, Weak<Client>>>);
 
 pub(crate) struct Client {
-    /// `emails` is that of the first instance, and not used here.
+    /// The first instance's configuration. `emails` can differ between instances and is not used here.
     pub(crate) config: OidcConfig,
-    /// The name of its session cookie after the prefix, and the start of its `state`.
+    /// The session cookie's name without its prefix. Also prefixes the `state` parameter.
     pub(crate) name: String,
-    /// Tells apart clients with the same name.
+    /// Distinguishes clients with the same name.
     pub(crate) variant: String,
     pub(crate) registration: Registration,
     pub(crate) assurance: Assurance,
     cookie_domain: Option<Arc<str>>,
-    pub(crate) seal: Seal,
+    pub(crate) seal: CookieCipher,
     pub(crate) provider: Provider,
-    /// Whether the provider accepts the secret only in the way that its discovery document does not suggest.
+    /// Whether the provider requires a different client authentication method than its discovery document suggests.
     pub(crate) uses_other_auth_method: AtomicBool,
-    pub(crate) history: Arc<History>,
+    pub(crate) history: Arc<RefreshHistory>,
     pub(crate) refresher: Arc<Refresher>,
     pub(crate) logouts: Arc<Logouts>,
-    opened: ExpiringCache<SessionId, Arc<Session>>,
+    session_cache: ExpiringCache<SessionId, Arc<Session>>,
 }
 
 /// The paths that the plugin serves below `path`.
@@ -78,8 +79,7 @@ impl Endpoint {
     }
 }
 
-/// Clients that agree in these settings get the same tokens, and can share a cookie. The key of the cookie depends on them,
-/// so another form would end all sessions.
+/// Returns the settings that determine which tokens a client receives. Clients with equal values can share a cookie. The cookie key is derived from this value, so changing its format would invalidate all sessions.
 fn token_settings(config: &OidcConfig, namespace: &str) -> Value {
     let mut settings = vec![
         json!(namespace),
@@ -138,8 +138,10 @@ impl Clients {
             .values()
             .filter_map(Weak::upgrade)
             .find(|client| client.name == name);
-        let history =
-            sibling.map_or_else(|| Arc::new(History::new()), |client| client.history.clone());
+        let history = sibling.map_or_else(
+            || Arc::new(RefreshHistory::new()),
+            |client| client.history.clone(),
+        );
         history
             .groups_claims
             .lock()
@@ -150,33 +152,33 @@ impl Clients {
             registration: Registration::new(&setup.namespace, &config),
             assurance: Assurance::from_parameters(&config.parameters),
             cookie_domain: config.cookie_domain.as_deref().map(Arc::from),
-            seal: Seal::new(setup.secret_key(), token_digest)?,
+            seal: CookieCipher::new(setup.secret_key(), token_digest)?,
             provider: Provider::new(&config, setup)?,
             uses_other_auth_method: AtomicBool::new(false),
             history,
             refresher: setup.shared(|| Refresher::new(&setup.records()))?,
             logouts: setup.shared(|| Logouts::new(setup.records()))?,
-            opened: ExpiringCache::with_weight(MAX_OPENED, MAX_WEIGHT),
+            session_cache: ExpiringCache::with_weight(SESSION_CACHE_BYTES, MAX_WEIGHT),
             config,
         });
         clients.insert(settings_digest, Arc::downgrade(&client));
         Ok(client)
     }
 
-    /// The client for a link that logs in. Routes may add `parameters` for a stronger login, and the link does not ask for that.
-    pub(crate) fn plainest_like(&self, client: &Arc<Client>) -> Arc<Client> {
+    /// Selects the client for the `/login` endpoint. Routes may add `parameters` for step-up authentication, which a plain login link should not trigger.
+    pub(crate) fn with_fewest_parameters(&self, client: &Arc<Client>) -> Arc<Client> {
         let config = &client.config;
-        let plainer = self.matching(|other| {
+        let candidates = self.matching(|other| {
             other.registration == client.registration
                 && other.config.path == config.path
                 && other.config.cookie_domain == config.cookie_domain
                 && other.config.callback_host == config.callback_host
                 && other.config.parameters.len() < config.parameters.len()
         });
-        let plainest = plainer
+        let simplest = candidates
             .into_iter()
             .min_by_key(|other| (other.config.parameters.len(), other.variant.clone()));
-        plainest.unwrap_or_else(|| client.clone())
+        simplest.unwrap_or_else(|| client.clone())
     }
 
     pub(crate) fn with_name(&self, name: &str) -> Vec<Arc<Client>> {
@@ -202,12 +204,12 @@ impl Client {
             .find(|endpoint| endpoint.suffix() == suffix)
     }
 
-    /// A site with the cookies of this client. The other methods need this form.
+    /// Applies this client's cookie domain to `site`. The other methods expect a site prepared this way.
     pub(crate) fn site(&self, site: Site) -> Site {
         site.with_cookie_domain(self.cookie_domain.as_ref())
     }
 
-    /// The address to which the provider returns the browser.
+    /// The redirect URI to which the provider sends the browser.
     pub(crate) fn callback_url(&self, site: &Site) -> String {
         let shared_host = self
             .config
@@ -221,20 +223,20 @@ impl Client {
             .url(&self.path_of(Endpoint::Callback))
     }
 
-    pub(crate) async fn discovered(&self) -> Result<Arc<Discovered>, Failure> {
+    pub(crate) async fn discovered(&self) -> Result<Arc<ProviderMetadata>, Failure> {
         self.provider.discovered(&self.config).await
     }
 
     /// The session of a request, unless it has ended.
-    pub(crate) fn session(&self, site: &Site, jar: &Jar) -> Option<Arc<Session>> {
+    pub(crate) fn session(&self, site: &Site, jar: &CookieJar) -> Option<Arc<Session>> {
         let is_alive = |session: &Arc<Session>| {
             now() < self.session_end(&session.content) && !session.is_logged_out(&self.logouts)
         };
-        jar.get_in_parts(site, &self.name)
+        jar.get_chunked(site, &self.name)
             .find_map(|cookie| self.open(&cookie, site.scope()).filter(is_alive))
     }
 
-    /// Another client with a longer `session` may have made the cookie.
+    /// Returns the session's expiry, capped because a client with a longer `session` may have issued the cookie.
     fn session_end(&self, content: &SessionData) -> u64 {
         let max_duration = self.config.session.get().as_millis() as u64;
         content
@@ -245,7 +247,7 @@ impl Client {
     /// The session in a cookie, from the cache or by decrypting it. It may have ended.
     pub(crate) fn open(&self, cookie: &[u8], scope: &str) -> Option<Arc<Session>> {
         let id = session_id(cookie)?;
-        if let Some(cached) = self.opened.get(&id)
+        if let Some(cached) = self.session_cache.get(&id)
             && cached.cookie.as_bytes() == cookie
             && cached.scope.eq_ignore_ascii_case(scope)
         {
@@ -270,11 +272,11 @@ impl Client {
             &self.registration,
         )?);
         let entry = Entry::new(session.clone()).with_weight(session.weight.into());
-        self.opened.insert(session.id, entry);
+        self.session_cache.insert(session.id, entry);
         Some(session)
     }
 
-    /// Makes the session for new tokens.
+    /// Encrypts and caches a session for new tokens.
     pub(crate) fn new_session(
         &self,
         scope: &str,
@@ -284,7 +286,7 @@ impl Client {
             .seal
             .seal(SESSION, scope, &content)
             .map_err(|error| Failure::Unavailable(error.to_string()))?;
-        if cookie.len() > MAX_IN_PARTS {
+        if cookie.len() > MAX_CHUNKED_VALUE {
             return Err(Failure::Invalid(
                 "the tokens are too large for cookies: let the provider send fewer claims or groups",
             ));
@@ -295,14 +297,14 @@ impl Client {
             ))
     }
 
-    /// The headers that give a session to the browser.
+    /// Returns the `Set-Cookie` values for a session.
     pub(crate) fn cookies_for(
         &self,
         session: &Session,
         site: &Site,
-        jar: &Jar,
+        jar: &CookieJar,
     ) -> Vec<HeaderValue> {
         let seconds = session.content.ends_at.saturating_sub(now()).div_ceil(1000);
-        cookies::set_in_parts(site, jar, &self.name, &session.cookie, seconds)
+        cookies::set_chunked(site, jar, &self.name, &session.cookie, seconds)
     }
 }

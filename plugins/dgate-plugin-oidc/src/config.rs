@@ -1,4 +1,4 @@
-//! The configuration of the plugin `oidc`, and the rules that its schema cannot express.
+//! Configuration for the `oidc` plugin, and validation that its schema cannot express.
 
 use dgate_core::plugin::Sensitive;
 use dgate_core::units::Duration;
@@ -15,7 +15,7 @@ pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 pub(crate) const GOOGLE: &str = "https://accounts.google.com";
 
-/// Providers at which anybody can get an account.
+/// Providers with public sign-up.
 const OPEN_ISSUERS: [&str; 9] = [
     GOOGLE,
     "https://appleid.apple.com",
@@ -28,12 +28,12 @@ const OPEN_ISSUERS: [&str; 9] = [
     "https://www.linkedin.com/oauth",
 ];
 
-/// The shortest session outlasts the redirect after the login.
+/// A session must outlast the redirect that follows the login.
 const MIN_SESSION: Duration = Duration::from_secs(5);
 /// Browsers keep a cookie for 400 days at most.
 const MAX_SESSION: Duration = Duration::from_secs(400 * 86_400);
 
-/// The parameters of a login that the plugin sets, or that would change its steps.
+/// Authorization parameters that the plugin sets, or that would change the login flow.
 const RESERVED_PARAMETERS: [&str; 9] = [
     "client_id",
     "code_challenge",
@@ -160,9 +160,9 @@ impl OidcConfig {
         }
     }
 
-    /// Checks the fields, and brings them into one spelling.
+    /// Validates and normalizes the settings.
     pub(crate) fn checked(mut self, setup: &Setup) -> Result<Self, FieldError> {
-        // Providers often show the address of the document.
+        // Provider consoles often show the discovery URL instead of the issuer.
         self.issuer = self
             .issuer
             .trim_end_matches(DISCOVERY_PATH)
@@ -193,7 +193,7 @@ impl OidcConfig {
         {
             return Err(FieldError::new(
                 format!("/parameters/{name}"),
-                "the plugin decides this parameter: remove it",
+                "the plugin controls this parameter: remove it",
             ));
         }
         if self.logout_url.as_ref().is_some_and(|url| !is_secure(url)) {
@@ -217,7 +217,7 @@ impl OidcConfig {
         self.client_secret = self
             .client_secret
             .map(|secret| secret.trim_end_matches(['\r', '\n']).to_owned());
-        self.warn_of_mistakes(setup);
+        self.warn_about_likely_mistakes(setup);
         Ok(self)
     }
 
@@ -271,13 +271,13 @@ impl OidcConfig {
         }
     }
 
-    fn warn_of_mistakes(&self, setup: &Setup) {
+    fn warn_about_likely_mistakes(&self, setup: &Setup) {
         if self.logout_url.is_some() && self.after_logout.is_some() {
             let detail = "`after_logout` has no effect with `logout_url`: put the target into the query of that URL";
             setup.warn("/after_logout", detail);
         }
         if self.emails.is_empty() && OPEN_ISSUERS.contains(&&*self.issuer) {
-            let detail = "anybody can get an account at this provider, and then passes: list the allowed addresses in `emails`";
+            let detail = "anybody can get an account at this provider and sign in: list the allowed addresses in `emails`";
             setup.warn("/issuer", detail);
         }
         if self

@@ -1,4 +1,4 @@
-//! Reads, writes and hides the cookies of the plugin. All their names start with [`PREFIX`].
+//! Reads, writes and strips the plugin's cookies, splitting large values across several cookies. Their names contain [`PREFIX`].
 
 use crate::site::Site;
 use dgate_core::Exchange;
@@ -13,13 +13,13 @@ const HOST_ONLY: &str = "__Host-";
 /// Browsers accept a cookie with this prefix only over HTTPS. Unlike [`HOST_ONLY`], it can have a domain.
 const SECURE: &str = "__Secure-";
 
-/// The longest value. With its name and attributes, a cookie stays below the 4096 bytes of RFC 6265 §6.1.
+/// Maximum value length, which keeps a cookie with its name and attributes below 4096 bytes (RFC 6265 §6.1).
 pub(crate) const MAX_VALUE: usize = 3900;
 
 /// The `Cookie` headers of a request, as the client has sent them.
-pub(crate) struct Jar(Vec<HeaderValue>);
+pub(crate) struct CookieJar(Vec<HeaderValue>);
 
-/// What the names of the cookies of a site have before [`PREFIX`].
+/// Returns the security prefix that precedes [`PREFIX`] in a site's cookie names.
 fn browser_prefix(site: &Site) -> &'static str {
     match (site.https, &site.cookie_domain) {
         (false, _) => "",
@@ -45,12 +45,12 @@ fn short_name(name: &[u8]) -> Option<&str> {
     str::from_utf8(name).ok()
 }
 
-impl Jar {
+impl CookieJar {
     pub(crate) fn from_headers(ctx: &Exchange, headers: &HeaderMap) -> Self {
         Self(shown(ctx, headers, &header::COOKIE).into_vec())
     }
 
-    /// The cookies of the plugin, with their names after the prefixes.
+    /// Returns the plugin's cookies, with their name prefixes removed.
     pub(crate) fn plugin_cookies(&self, site: &Site) -> impl Iterator<Item = (&str, &[u8])> {
         let cookies = self.0.iter().flat_map(cookie::in_line);
         let prefix = browser_prefix(site).as_bytes();
@@ -60,7 +60,7 @@ impl Jar {
         })
     }
 
-    /// The names of the cookies of the plugin, whether they are for the host or for a domain.
+    /// Returns the names of the plugin's cookies, both host-only and domain-wide.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         let cookies = self.0.iter().flat_map(cookie::in_line);
         cookies.filter_map(|cookie| short_name(without_browser_prefix(cookie.name)))
@@ -73,9 +73,8 @@ impl Jar {
         Some(value)
     }
 
-    /// The values that [`set_in_parts`] may have written: another site can add a cookie with the same name. Parts that
-    /// are left from a longer value do not count.
-    pub(crate) fn get_in_parts<'a>(
+    /// Reassembles values written by [`set_chunked`], ignoring chunks left over from a longer value. There can be several candidates, because another site can set a cookie with the same name.
+    pub(crate) fn get_chunked<'a>(
         &'a self,
         site: &'a Site,
         name: &'a str,
@@ -91,7 +90,7 @@ impl Jar {
                 };
                 let mut whole = Cow::Borrowed(first);
                 for index in 1..usize::from(count - b'0') {
-                    let part = self.get(site, &part_name(name, index))?;
+                    let part = self.get(site, &chunk_name(name, index))?;
                     whole.to_mut().extend_from_slice(part);
                 }
                 Some(whole)
@@ -103,12 +102,12 @@ impl Jar {
 const MAX_SAME_NAME: usize = 4;
 
 /// The number of parts is written as one digit.
-const MAX_PARTS: usize = 9;
+const MAX_CHUNKS: usize = 9;
 
-/// The longest value for [`set_in_parts`]. It leaves room for other headers within the usual limit of 64 KiB.
-pub(crate) const MAX_IN_PARTS: usize = MAX_PARTS * MAX_VALUE;
+/// Maximum value length for [`set_chunked`]. Leaves room for other headers within the typical 64 KiB limit.
+pub(crate) const MAX_CHUNKED_VALUE: usize = MAX_CHUNKS * MAX_VALUE;
 
-fn part_name(name: &str, index: usize) -> String {
+fn chunk_name(name: &str, index: usize) -> String {
     if index == 0 {
         name.to_owned()
     } else {
@@ -116,10 +115,10 @@ fn part_name(name: &str, index: usize) -> String {
     }
 }
 
-/// The headers that set a long value, and remove the parts that it no longer needs. The first part has their number.
-pub(crate) fn set_in_parts(
+/// Returns `Set-Cookie` values that store `value` in chunks and delete unused chunks. The first chunk starts with the chunk count.
+pub(crate) fn set_chunked(
     site: &Site,
-    jar: &Jar,
+    jar: &CookieJar,
     name: &str,
     value: &str,
     max_age: u64,
@@ -131,10 +130,10 @@ pub(crate) fn set_in_parts(
         if index == 0 {
             part = format!("{count}.{part}").into();
         }
-        headers.extend(set(site, &part_name(name, index), &part, max_age));
+        headers.extend(set(site, &chunk_name(name, index), &part, max_age));
     }
-    for index in count..MAX_PARTS {
-        let unused = part_name(name, index);
+    for index in count..MAX_CHUNKS {
+        let unused = chunk_name(name, index);
         if jar.get(site, &unused).is_some() {
             headers.extend(remove(site, &unused));
         }
@@ -142,7 +141,7 @@ pub(crate) fn set_in_parts(
     headers
 }
 
-/// The header that sets a cookie. `Lax` lets the browser send it when it returns from the provider.
+/// Builds a `Set-Cookie` value. `SameSite=Lax` lets the browser send the cookie when it returns from the provider.
 pub(crate) fn set(site: &Site, name: &str, value: &str, max_age: u64) -> Option<HeaderValue> {
     let prefix = browser_prefix(site);
     let domain = match &site.cookie_domain {
@@ -162,7 +161,7 @@ pub(crate) fn remove(site: &Site, name: &str) -> Option<HeaderValue> {
     set(site, name, "", 0)
 }
 
-/// Removes the cookies of the plugin from a request. Other instances still find them.
+/// Strips the plugin's cookies from the upstream request. Other plugin instances can still read them.
 pub(crate) fn hide(ctx: &Exchange, headers: &mut HeaderMap) {
     let is_own =
         |cookie: &Cookie<'_>| without_browser_prefix(cookie.name).starts_with(PREFIX.as_bytes());

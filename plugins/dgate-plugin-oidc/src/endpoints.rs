@@ -1,7 +1,7 @@
-//! The paths that the plugin serves without a route.
+//! Dispatches requests to the login, callback and logout endpoints, which the plugin serves without a route.
 
+use crate::browser::BrowserRequest;
 use crate::client::{Client, Clients, Endpoint};
-use crate::visit::Visit;
 use crate::{back_channel, login, logout};
 use dgate_core::pipeline::Answer;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Request, Response};
@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, header};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// One path, as the end of a stack. Several clients may share it, and `client` is any one of them.
+/// The service for one endpoint. If several clients share its path, `client` is any one of them.
 #[derive(Clone)]
 pub(crate) struct EndpointService {
     pub(crate) endpoint: Endpoint,
@@ -30,15 +30,15 @@ impl Answer for EndpointService {
 
 impl EndpointService {
     pub(crate) async fn serve(&self, ctx: &Exchange, req: Request) -> Result<Response, Error> {
-        // A copy would use up the code.
+        // A shadow request would consume the authorization code.
         if ctx.is_shadow() {
             ctx.discard_shadow();
             return Err(Error::new(ErrorKind::AuthUnavailable));
         }
         check_method(self.endpoint, req.method())?;
-        let visit = Visit::new(&self.client, ctx, &req)?;
+        let browser = BrowserRequest::new(&self.client, ctx, &req)?;
         let query = parameters(req.uri().query().unwrap_or(""));
-        // The browser loads the link in advance, and nobody has clicked it.
+        // A prefetch is not a user action, so it must not log anyone in or out.
         let is_prefetch = req.headers().contains_key("sec-purpose");
         match self.endpoint {
             Endpoint::Login | Endpoint::Logout if is_prefetch => {
@@ -46,10 +46,15 @@ impl EndpointService {
                     .with_detail("login and logout pages cannot be prefetched"))
             }
             Endpoint::Login => {
-                login::follow_link(&self.clients.plainest_like(&self.client), &visit, &query).await
+                login::serve_login(
+                    &self.clients.with_fewest_parameters(&self.client),
+                    &browser,
+                    &query,
+                )
+                .await
             }
-            Endpoint::Callback => login::callback(&self.clients, visit, &query).await,
-            Endpoint::Logout => logout::serve(&self.client, &self.clients, &visit).await,
+            Endpoint::Callback => login::callback(&self.clients, browser, &query).await,
+            Endpoint::Logout => logout::serve(&self.client, &self.clients, &browser).await,
             Endpoint::BackChannelLogout => {
                 back_channel::serve(&self.clients, req.into_body()).await
             }

@@ -1,20 +1,20 @@
-//! The errors of requests to the identity provider, with the description that the provider has sent.
+//! Errors from the identity provider, and redaction of their descriptions for logging.
 
 use std::fmt;
 
-/// The most characters of a description that the log gets.
+/// Maximum length of a logged description, in characters.
 const MAX_DESCRIPTION: usize = 400;
 
-/// The texts have no tokens.
+/// A failed interaction with the provider. Messages never contain tokens.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
     /// The provider does not respond, or does not work with this configuration.
     Unavailable(String),
-    /// It does not accept `client_id` and `client_secret`.
+    /// The provider rejected `client_id` and `client_secret`.
     UnknownClient(ProviderError),
-    /// It has refused the login or the refresh.
-    Refused(ProviderError),
-    /// Its response or its token is invalid.
+    /// The provider rejected the login or refresh.
+    Rejected(ProviderError),
+    /// The provider's response or token is invalid.
     Invalid(&'static str),
 }
 
@@ -28,7 +28,7 @@ impl fmt::Display for Failure {
                     "the provider does not accept `client_id` and `client_secret`: {error}"
                 )
             }
-            Self::Refused(error) => error.fmt(f),
+            Self::Rejected(error) => error.fmt(f),
             Self::Invalid(reason) => f.write_str(reason),
         }
     }
@@ -37,31 +37,31 @@ impl fmt::Display for Failure {
 /// An error response of the provider (RFC 6749 §4.1.2.1 and §5.2).
 #[derive(Clone, Debug)]
 pub(crate) struct ProviderError {
-    /// Only letters and `_`, so people may see it.
+    /// Restricted to letters and `_`, so it is safe to show to users.
     pub(crate) code: String,
-    /// Only for the log. Anybody can write one into the address of the callback.
+    /// Only logged, because anyone can put a description in the callback URL.
     description: String,
 }
 
 impl ProviderError {
-    /// `secrets` are the values of the request, which some descriptions quote.
+    /// Creates an error, redacting `secrets` because some descriptions quote the request.
     pub(crate) fn new(code: &str, description: &str, secrets: &[String]) -> Self {
         let is_allowed = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
         let is_code = code.len() <= 40 && code.bytes().all(is_allowed);
         let code = if is_code { code } else { "unknown_error" };
         Self {
             code: code.to_owned(),
-            description: for_log(description, secrets),
+            description: sanitize_for_log(description, secrets),
         }
     }
 
-    /// Whether the provider says that it cannot work at the moment.
+    /// Whether the provider reports a temporary failure.
     pub(crate) fn is_outage(&self) -> bool {
         matches!(&*self.code, "server_error" | "temporarily_unavailable")
     }
 
-    /// Whether an error in the callback is about the gateway's request or its registration, which a person cannot change.
-    pub(crate) fn is_about_settings(&self) -> bool {
+    /// Whether a callback error is caused by the gateway's request or client registration, which the user cannot fix.
+    pub(crate) fn is_configuration_error(&self) -> bool {
         matches!(
             &*self.code,
             "invalid_client"
@@ -74,8 +74,8 @@ impl ProviderError {
         )
     }
 
-    /// Whether an error of the token endpoint is about this one login.
-    pub(crate) fn is_about_login(&self) -> bool {
+    /// Whether a token endpoint error only affects this login.
+    pub(crate) fn is_login_error(&self) -> bool {
         matches!(
             &*self.code,
             "invalid_grant" | "consent_required" | "interaction_required" | "login_required"
@@ -92,8 +92,8 @@ impl fmt::Display for ProviderError {
     }
 }
 
-/// One short line, without the secrets and without any JWT.
-fn for_log(description: &str, secrets: &[String]) -> String {
+/// Redacts secrets and JWTs, and shortens the description to one line.
+fn sanitize_for_log(description: &str, secrets: &[String]) -> String {
     let mut text = description.to_owned();
     for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
         text = text.replace(secret, "***");

@@ -1,4 +1,4 @@
-//! What a node remembers about sessions: refreshes and refusals.
+//! Caches the results of token refreshes on this node, so that requests with an old session cookie do not reuse its refresh token.
 
 use crate::session::SessionId;
 use dgate_core::expiring::{Entry, ExpiringCache};
@@ -8,35 +8,35 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long requests with the old cookie get the result of a refresh, after a response has carried it.
+/// How long a refresh result is kept after the new cookie was sent to the browser.
 const DELIVERED_TTL: Duration = Duration::from_secs(60);
-/// The same without such a response. The browser has then only the old cookie, whose refresh token is used up.
+/// How long an undelivered result is kept. The browser still has the old cookie, whose refresh token was consumed.
 const UNDELIVERED_TTL: Duration = Duration::from_secs(86_400);
-/// The memory for recent refreshes, in bytes.
+/// The size of the refresh cache, in bytes.
 const MAX_RECENT: u64 = 64 * 1024 * 1024;
-/// The number of refusals that a node remembers. The newest 100,000 are always among them.
-const MAX_REFUSED: u64 = 150_000;
-/// No session takes more memory, in bytes.
+/// The capacity for rejected refreshes. At least the newest 100,000 are retained.
+const MAX_REJECTED: u64 = 150_000;
+/// Maximum memory per session, in bytes.
 pub(crate) const MAX_WEIGHT: u64 = 1024 * 1024;
 
-/// How a refresh has ended.
+/// The result of a token refresh.
 #[derive(Clone)]
-pub(crate) enum Outcome {
+pub(crate) enum RefreshOutcome {
     /// The cookie of the new session.
     Renewed(Arc<str>),
     /// The session ends.
-    Refused,
+    Rejected,
     /// The provider is unavailable, and the session continues.
     Postponed,
 }
 
-/// A refresh that runs or has ended.
+/// A running or completed refresh, shared by concurrent requests.
 #[derive(Clone)]
 pub(crate) struct SharedRefresh {
     pub(crate) began: u64,
     pub(crate) weight: u32,
-    pub(crate) result: Shared<BoxFuture<'static, Outcome>>,
-    /// See [`History::settle`].
+    pub(crate) result: Shared<BoxFuture<'static, RefreshOutcome>>,
+    /// See [`RefreshHistory::settle`].
     pub(crate) is_settled: bool,
 }
 
@@ -52,25 +52,25 @@ impl SharedRefresh {
     }
 }
 
-/// The history of the sessions in one cookie name.
-pub(crate) struct History {
-    /// This also sets the pause after a provider has not responded.
+/// The refresh history of all sessions that use one cookie name.
+pub(crate) struct RefreshHistory {
+    /// Recent refreshes. A failed entry's TTL also acts as the retry delay.
     pub(crate) refreshes: ExpiringCache<SessionId, SharedRefresh>,
-    pub(crate) refused: ExpiringCache<SessionId, ()>,
+    pub(crate) rejected: ExpiringCache<SessionId, ()>,
     /// The `groups_claim` of all clients that share the sessions.
     pub(crate) groups_claims: Mutex<BTreeSet<String>>,
 }
 
-impl History {
+impl RefreshHistory {
     pub(crate) fn new() -> Self {
         Self {
             refreshes: ExpiringCache::with_weight(MAX_RECENT, MAX_WEIGHT),
-            refused: ExpiringCache::with_count(MAX_REFUSED),
+            rejected: ExpiringCache::with_count(MAX_REJECTED),
             groups_claims: Mutex::default(),
         }
     }
 
-    /// Starts the last minute of a refresh, because it has failed or a response has its cookie.
+    /// Shortens a refresh's TTL to one minute once it has failed or its cookie was delivered.
     pub(crate) fn settle(&self, id: &SessionId) {
         if let Some(mut refresh) = self.refreshes.get(id)
             && !refresh.is_settled

@@ -1,13 +1,13 @@
-//! The field `internal_url`: the address at which the gateway reaches the provider, if browsers use another one.
+//! Implements `internal_url`, for providers that the gateway reaches at a different URL than browsers do.
 
 use crate::config::OidcConfig;
 use http::{HeaderMap, HeaderValue, header};
 
-/// Translates between the URLs of the provider for browsers and those for the gateway.
+/// Translates between the provider's public and internal URLs.
 pub(crate) struct InternalAddress {
-    /// The starts of URLs that mean the same. The longer ones come first.
-    starts: [UrlPair; 2],
-    /// Many providers take their own name from these headers, and put it into their tokens.
+    /// Equivalent URL prefixes, longest first.
+    prefixes: [UrlPair; 2],
+    /// Headers with the public host and scheme, from which many providers derive the issuer in their tokens.
     headers: HeaderMap,
 }
 
@@ -23,9 +23,9 @@ impl InternalAddress {
             public: origin(&config.issuer).to_owned(),
             internal: origin(internal).to_owned(),
         };
-        // Without a path, the issuer has the same one at both addresses.
+        // If `internal_url` has no path, reuse the public issuer's path.
         let internal_issuer = if internal == origins.internal {
-            replace_start(&config.issuer, &origins.public, internal)?
+            replace_prefix(&config.issuer, &origins.public, internal)?
         } else {
             internal.to_owned()
         };
@@ -40,33 +40,33 @@ impl InternalAddress {
         headers.insert("x-forwarded-host", host);
         headers.insert("x-forwarded-proto", HeaderValue::from_str(scheme).ok()?);
         Some(Self {
-            starts: [issuers, origins],
+            prefixes: [issuers, origins],
             headers,
         })
     }
 
-    /// Changes a URL that the gateway requests. One on another host stays.
+    /// Rewrites a URL for use by the gateway. URLs on other hosts are unchanged.
     pub(crate) fn make_internal(&self, url: &mut String) {
-        let replace = |pair: &UrlPair| replace_start(url, &pair.public, &pair.internal);
-        if let Some(internal) = self.starts.iter().find_map(replace) {
+        let replace = |pair: &UrlPair| replace_prefix(url, &pair.public, &pair.internal);
+        if let Some(internal) = self.prefixes.iter().find_map(replace) {
             *url = internal;
         }
     }
 
-    /// Changes a URL that browsers open.
+    /// Rewrites a URL for use by browsers.
     pub(crate) fn make_public(&self, url: &mut String) {
-        let replace = |pair: &UrlPair| replace_start(url, &pair.internal, &pair.public);
-        if let Some(public) = self.starts.iter().find_map(replace) {
+        let replace = |pair: &UrlPair| replace_prefix(url, &pair.internal, &pair.public);
+        if let Some(public) = self.prefixes.iter().find_map(replace) {
             *url = public;
         }
     }
 
     pub(crate) fn contains(&self, url: &str) -> bool {
-        let [_, origins] = &self.starts;
+        let [_, origins] = &self.prefixes;
         origin(url) == origins.internal
     }
 
-    /// The further headers of a request for a URL.
+    /// Returns the extra headers to send with a request to `url`.
     pub(crate) fn headers_for(&self, url: &str) -> HeaderMap {
         if self.contains(url) {
             self.headers.clone()
@@ -85,8 +85,8 @@ fn origin(url: &str) -> &str {
     }
 }
 
-/// `None` unless `old` is the start of the URL up to the end of a segment.
-fn replace_start(url: &str, old: &str, new: &str) -> Option<String> {
+/// Replaces the prefix `old` with `new`. Returns `None` unless the prefix ends at a segment boundary.
+fn replace_prefix(url: &str, old: &str, new: &str) -> Option<String> {
     let rest = url.strip_prefix(old)?;
     if !rest.is_empty() && !rest.starts_with(['/', '?']) {
         return None;

@@ -2,11 +2,11 @@
 //! code flow with PKCE. Sessions are stored in encrypted cookies. The gateway stores only logouts
 //! and, in a cluster, recent token refreshes.
 //!
-//! - `config`, `claims`, `person`, `admission`, `assurance`: settings and access control
-//! - `site`, `cookies`, `seal`, `session`, `visit`: browser-side state
+//! - `config`, `claims`, `user`, `admission`, `assurance`: settings and access control
+//! - `site`, `cookies`, `seal`, `session`, `browser`: browser-side state
 //! - `provider`, `internal`, `verifier`, `requests`, `tokens`, `failure`: the provider and its tokens
 //! - `client`, `refresh`, `history`: the sessions of one registered OIDC client
-//! - `refresher`, `logouts`: what the nodes of a cluster share
+//! - `refresher`, `logouts`: state shared across a cluster
 //! - `endpoints`, `login`, `logout`, `back_channel`, `pages`: the plugin's HTTP endpoints
 //! - `bearer`: requests with a token in place of a session
 
@@ -14,6 +14,7 @@ mod admission;
 mod assurance;
 mod back_channel;
 mod bearer;
+mod browser;
 mod claims;
 mod client;
 mod config;
@@ -26,7 +27,6 @@ mod login;
 mod logout;
 mod logouts;
 mod pages;
-mod person;
 mod provider;
 mod refresh;
 mod refresher;
@@ -36,14 +36,15 @@ mod session;
 mod site;
 mod time;
 mod tokens;
+mod user;
 mod verifier;
-mod visit;
 
 pub use config::{ForwardToken, OidcConfig};
 
-use admission::Emails;
+use admission::EmailAllowlist;
+use browser::BrowserRequest;
 use client::{Client, Clients, Endpoint};
-use cookies::Jar;
+use cookies::CookieJar;
 use dgate_core::authenticate::{Access, refusal};
 use dgate_core::plugin::{CacheRole, Fact, Login};
 use dgate_core::{
@@ -53,13 +54,12 @@ use dgate_core::{
 use endpoints::EndpointService;
 use http::{HeaderValue, header};
 use pages::Link;
-use person::Person;
 use refresh::{PendingRenewals, Renewal, SessionStatus};
 use session::Session;
 use site::Site;
 use std::sync::Arc;
 use time::now;
-use visit::Visit;
+use user::User;
 
 /// A 401 response needs a challenge (RFC 9110 §11.6.1). Browsers show no dialog for this one.
 const CHALLENGE: HeaderValue = HeaderValue::from_static("OIDC realm=\"dgate\"");
@@ -68,13 +68,13 @@ const CHALLENGE: HeaderValue = HeaderValue::from_static("OIDC realm=\"dgate\"");
 pub struct Oidc {
     client: Arc<Client>,
     clients: Arc<Clients>,
-    emails: Emails,
+    emails: EmailAllowlist,
     access: Access,
 }
 
-/// Marks a request whose 403 a person reads, also one of a later plugin such as `acl`. It has the link to the logout.
+/// Marks a browser request, so that a 403 is rendered as a page with this logout link. Also applies to later plugins such as `acl`.
 #[derive(Clone)]
-struct RefusalPage(Link);
+struct ForbiddenPage(Link);
 
 #[plugin]
 impl Plugin for Oidc {
@@ -95,7 +95,7 @@ impl Plugin for Oidc {
             setup.provides(Fact::header(header::AUTHORIZATION));
         }
         let config = config.checked(setup)?;
-        let emails = Emails::parse(&config.emails)?;
+        let emails = EmailAllowlist::parse(&config.emails)?;
         let clients = setup.shared(|| Ok(Clients::default()))?;
         let client = clients.get_or_create(config, setup)?;
         warn_of_missing_callback(&client, setup);
@@ -112,13 +112,13 @@ impl Plugin for Oidc {
         Ok(plugin)
     }
 
-    /// The usual case, which does not wait: a session whose tokens are still good.
+    /// The synchronous fast path for sessions that need no refresh.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         if self.client.endpoint_at(req.uri().path()).is_some() {
             return Ok(Guard::Undecided);
         }
         let site = self.client.site(Site::from_request(ctx, req)?);
-        let jar = Jar::from_headers(ctx, req.headers());
+        let jar = CookieJar::from_headers(ctx, req.headers());
         let Some(session) = self.client.session(&site, &jar) else {
             return Ok(Guard::Undecided);
         };
@@ -134,22 +134,22 @@ impl Plugin for Oidc {
             let response = self.service(endpoint).serve(ctx, req).await?;
             return Err(Interrupt::reply(response));
         }
-        let visit = Visit::new(&self.client, ctx, &req)?;
-        if let Some(session) = self.current_session(ctx, &visit).await? {
-            self.admit_session(ctx, &mut req, &visit.site, &session)?;
+        let browser = BrowserRequest::new(&self.client, ctx, &req)?;
+        if let Some(session) = self.current_session(ctx, &browser).await? {
+            self.admit_session(ctx, &mut req, &browser.site, &session)?;
             return Ok(req);
         }
-        if let Some(person) = bearer::person(&self.client, ctx, req.headers()).await? {
-            self.admit(ctx, &mut req, &person)?;
+        if let Some(user) = bearer::user(&self.client, ctx, req.headers()).await? {
+            self.admit(ctx, &mut req, &user)?;
             return Ok(req);
         }
-        // A copy would start a login that no browser follows.
-        refuse_shadow(ctx)?;
-        if !pages::opens_page(&req) {
-            return Err(self.ask_for_login().into());
+        // A shadow request would start a login that no browser completes.
+        reject_shadow(ctx)?;
+        if !pages::is_navigation(&req) {
+            return Err(self.login_required_error().into());
         }
         let target = site::target(ctx, &req);
-        let redirect = login::begin(&self.client, &visit, target).await?;
+        let redirect = login::begin(&self.client, &browser, target).await?;
         Err(Interrupt::reply(redirect))
     }
 
@@ -160,7 +160,7 @@ impl Plugin for Oidc {
 
     /// A renewed session must reach the browser even if the upstream fails.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
-        let err = with_refusal_page(ctx, err);
+        let err = with_forbidden_page(ctx, err);
         match PendingRenewals::deliver(ctx) {
             Some(cookies) => Err(pages::with_cookies(err, cookies)),
             None => Err(err),
@@ -177,22 +177,24 @@ impl Oidc {
         }
     }
 
-    /// The session of a request after its refresh. The response then gets the new cookie.
+    /// Returns the request's session, refreshing it if necessary and queuing the new cookie for the response.
     async fn current_session(
         &self,
         ctx: &Exchange,
-        visit: &Visit<'_>,
+        browser: &BrowserRequest<'_>,
     ) -> Result<Option<Arc<Session>>, Error> {
-        let Some(session) = self.client.session(&visit.site, &visit.jar) else {
+        let Some(session) = self.client.session(&browser.site, &browser.jar) else {
             return Ok(None);
         };
-        // A copy would use up a refresh token.
-        refuse_shadow(ctx)?;
-        match refresh::current(&self.client, session).await {
+        // A shadow request would consume the refresh token.
+        reject_shadow(ctx)?;
+        match refresh::refresh_if_due(&self.client, session).await {
             SessionStatus::Same(session) => Ok(Some(session)),
             SessionStatus::Renewed(session, replaced) => {
                 let renewal = Renewal {
-                    cookies: self.client.cookies_for(&session, &visit.site, &visit.jar),
+                    cookies: self
+                        .client
+                        .cookies_for(&session, &browser.site, &browser.jar),
                     client: self.client.clone(),
                     session: session.clone(),
                     replaced,
@@ -205,7 +207,7 @@ impl Oidc {
         }
     }
 
-    fn ask_for_login(&self) -> Error {
+    fn login_required_error(&self) -> Error {
         let error = refusal(&CHALLENGE);
         if self.client.config.bearer_audiences.is_empty() {
             return error.with_detail("log in by opening a page of this site");
@@ -215,7 +217,7 @@ impl Oidc {
             .with_detail("send a bearer token, or log in by opening a page of this site")
     }
 
-    /// Lets the request of a session pass, with its token for the upstream.
+    /// Authorizes a session's request and adds the token to forward, if configured.
     fn admit_session(
         &self,
         ctx: &Exchange,
@@ -223,13 +225,13 @@ impl Oidc {
         site: &Site,
         session: &Session,
     ) -> Result<(), Error> {
-        if pages::shows_response(req.headers()) {
+        if pages::expects_html(req.headers()) {
             let url = site.url(&self.client.path_of(Endpoint::Logout));
             let label = "Log out, and use another account";
-            ctx.vars().insert(RefusalPage(Link { label, url }));
+            ctx.vars().insert(ForbiddenPage(Link { label, url }));
         }
-        self.admit(ctx, req, &session.person)
-            .map_err(|error| with_refusal_page(ctx, error))?;
+        self.admit(ctx, req, &session.user)
+            .map_err(|error| with_forbidden_page(ctx, error))?;
         if let Some(bearer) = &session.bearer {
             dgate_core::authenticate::hide(ctx, req.headers_mut(), &header::AUTHORIZATION);
             req.headers_mut()
@@ -238,14 +240,14 @@ impl Oidc {
         Ok(())
     }
 
-    /// Lets the request of a person pass, without the cookies of this plugin.
-    fn admit(&self, ctx: &Exchange, req: &mut Request, person: &Person) -> Result<(), Error> {
-        if let Err(reason) = self.emails.admit(person) {
+    /// Authorizes the user and strips the plugin's cookies from the request.
+    fn admit(&self, ctx: &Exchange, req: &mut Request, user: &User) -> Result<(), Error> {
+        if let Err(reason) = self.emails.admit(user) {
             return Err(Error::new(ErrorKind::Forbidden).with_detail(reason));
         }
         cookies::hide(ctx, req.headers_mut());
         self.access
-            .admit(ctx, req.headers_mut(), person.proof.clone())
+            .admit(ctx, req.headers_mut(), user.proof.clone())
     }
 }
 
@@ -271,7 +273,7 @@ fn add_renewed_cookies(ctx: &Exchange, res: &mut Response) {
     }
 }
 
-fn refuse_shadow(ctx: &Exchange) -> Result<(), Error> {
+fn reject_shadow(ctx: &Exchange) -> Result<(), Error> {
     if ctx.is_shadow() {
         ctx.discard_shadow();
         return Err(Error::new(ErrorKind::AuthUnavailable));
@@ -279,13 +281,13 @@ fn refuse_shadow(ctx: &Exchange) -> Result<(), Error> {
     Ok(())
 }
 
-fn with_refusal_page(ctx: &Exchange, error: Error) -> Error {
+fn with_forbidden_page(ctx: &Exchange, error: Error) -> Error {
     if error.kind() != ErrorKind::Forbidden {
         return error;
     }
-    let page = ctx.vars().remove::<RefusalPage>();
+    let page = ctx.vars().remove::<ForbiddenPage>();
     match page {
-        Some(RefusalPage(link)) => pages::as_page(error, ctx, &link),
+        Some(ForbiddenPage(link)) => pages::as_page(error, ctx, &link),
         None => error,
     }
 }

@@ -1,17 +1,16 @@
-//! The login: the redirect to the identity provider, and its callback. Each attempt has its own cookie, which ties the
-//! callback to the browser that has started it.
+//! The authorization code flow: redirects the browser to the identity provider and handles the callback. Each login attempt has its own cookie, which binds the callback to the browser that started it.
 
 use crate::CHALLENGE;
+use crate::browser::BrowserRequest;
 use crate::client::{Client, Clients, Endpoint};
-use crate::cookies::{self, Jar, MAX_VALUE};
+use crate::cookies::{self, CookieJar, MAX_VALUE};
 use crate::failure::{Failure, ProviderError};
 use crate::pages::{page, redirect, set_cookies, with_cookies, with_query};
-use crate::seal::random_text;
+use crate::seal::random_string;
 use crate::session::Session;
 use crate::site::Site;
 use crate::time::now;
 use crate::tokens::{self, Grant};
-use crate::visit::Visit;
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64URL_NOPAD;
 use dgate_core::authenticate::refusal;
@@ -21,13 +20,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// How long a person has for a login, in seconds.
+/// How long a user has to complete a login, in seconds.
 const ATTEMPT_SECONDS: u64 = 600;
-/// The number of attempts that a browser keeps.
+/// Maximum number of concurrent login attempts per browser.
 const MAX_ATTEMPTS: usize = 5;
-/// The start of the names of their cookies. The time follows, so that they sort by age.
+/// The name prefix of attempt cookies. A timestamp follows, so that names sort by age.
 const ATTEMPT_PREFIX: &str = "login_";
-/// The longest target in `state`. Providers limit its length.
+/// Maximum length of the redirect target in `state`, which providers limit in size.
 const MAX_IN_STATE: usize = 200;
 
 const UNKNOWN_ATTEMPT: &str =
@@ -36,7 +35,7 @@ const UNKNOWN_ATTEMPT: &str =
 const MISSING_ISSUER: &str = "the response lacks the parameter `iss`, which the provider announces. At Keycloak, the \
     operator has to turn off \"Exclude Issuer From Authentication Response\"";
 
-/// The content of the parameter `state`. It is sealed as an array, because providers limit its length.
+/// The contents of the `state` parameter, serialized as an array because providers limit its length.
 struct StateParameter {
     /// The name of the attempt's cookie.
     attempt_name: String,
@@ -53,7 +52,7 @@ impl StateParameter {
         Ok(format!("{}.{sealed}", client.name))
     }
 
-    /// Also returns the client that has begun the login.
+    /// Decrypts `state` and returns it with the client that started the login.
     fn open(text: &str, clients: &Clients, site: &Site) -> Option<(Self, Arc<Client>)> {
         let (client_name, sealed) = text.split_once('.')?;
         let candidates = clients.with_name(client_name);
@@ -83,45 +82,45 @@ struct Attempt {
     /// A path, or a URL if the callback may be on another host.
     target: String,
     ends_at: u64,
-    /// Whether its callback has failed. The code may be used up, so a reload starts another login.
+    /// Whether the callback failed. The code may have been consumed, so a reload starts a new login.
     #[serde(default)]
     has_failed: bool,
 }
 
-/// Starts a login for a link, unless the browser has a session. The parameter `next` is the target.
-pub(crate) async fn follow_link(
+/// Serves `/login`, starting a login unless the browser has a session. The `next` parameter is the redirect target.
+pub(crate) async fn serve_login(
     client: &Client,
-    visit: &Visit<'_>,
+    browser: &BrowserRequest<'_>,
     query: &HashMap<String, String>,
 ) -> Result<Response, Error> {
-    let site = &visit.site;
+    let site = &browser.site;
     let target = query
         .get("next")
         .map(String::as_str)
         .filter(|target| !target.is_empty())
         .unwrap_or("/");
-    if !site.may_lead_to(target) {
+    if !site.is_safe_redirect(target) {
         let error = Error::new(ErrorKind::BadRequest)
             .with_detail("`next` must be a path such as `/orders`, or a URL of this site");
-        return Err(visit.explain(error, site.url(&client.path_of(Endpoint::Login))));
+        return Err(browser.with_retry_page(error, site.url(&client.path_of(Endpoint::Login))));
     }
-    // A session that is due may have ended at the provider.
-    let session = client.session(site, &visit.jar);
+    // A session that needs a refresh may have ended at the provider.
+    let session = client.session(site, &browser.jar);
     if session.is_some_and(|session| !session.needs_refresh(now())) {
         return redirect(&site.target_url(target), []);
     }
-    begin(client, visit, target.to_owned()).await
+    begin(client, browser, target.to_owned()).await
 }
 
-/// Sends the browser to the provider. It returns to `target`.
+/// Redirects the browser to the provider. After the login, the browser returns to `target`.
 pub(crate) async fn begin(
     client: &Client,
-    visit: &Visit<'_>,
+    browser: &BrowserRequest<'_>,
     mut target: String,
 ) -> Result<Response, Error> {
-    let site = &visit.site;
+    let site = &browser.site;
     let provider = client.discovered().await;
-    let provider = provider.map_err(|failure| failed(client, visit, failure, &target))?;
+    let provider = provider.map_err(|failure| login_error(client, browser, failure, &target))?;
     let mut start_page = "/".to_owned();
     if site.cookie_domain.is_some() {
         target = site.target_url(&target);
@@ -140,8 +139,8 @@ pub(crate) async fn begin(
     };
     let state = state.seal(client, site)?;
     let mut attempt = Attempt {
-        verifier: random_text()?,
-        nonce: random_text()?,
+        verifier: random_string()?,
+        nonce: random_string()?,
         ends_at: now() + ATTEMPT_SECONDS * 1000,
         target,
         has_failed: false,
@@ -153,7 +152,7 @@ pub(crate) async fn begin(
             sealed = client.seal.seal(&name, site.scope(), &attempt)?;
         }
     }
-    let mut cookies = remove_oldest_attempts(site, &visit.jar);
+    let mut cookies = remove_oldest_attempts(site, &browser.jar);
     cookies.extend(cookies::set(site, &name, &sealed, ATTEMPT_SECONDS));
     let endpoint = &provider.document.authorization_endpoint;
     let url = authorization_url(endpoint, client, site, &state, &attempt);
@@ -161,7 +160,7 @@ pub(crate) async fn begin(
 }
 
 fn new_attempt_name() -> Result<String, Error> {
-    let unique: String = random_text()?
+    let unique: String = random_string()?
         .chars()
         .filter(char::is_ascii_alphanumeric)
         .take(8)
@@ -169,8 +168,8 @@ fn new_attempt_name() -> Result<String, Error> {
     Ok(format!("{ATTEMPT_PREFIX}{:011x}{unique}", now()))
 }
 
-/// The headers that make room for the cookie of one more attempt.
-fn remove_oldest_attempts(site: &Site, jar: &Jar) -> Vec<HeaderValue> {
+/// Returns `Set-Cookie` values that delete the oldest attempts to make room for a new one.
+fn remove_oldest_attempts(site: &Site, jar: &CookieJar) -> Vec<HeaderValue> {
     let mut names: Vec<_> = jar
         .plugin_cookies(site)
         .map(|(name, _)| name)
@@ -215,38 +214,38 @@ fn authorization_url(
 /// Completes a login when the browser returns from the provider.
 pub(crate) async fn callback(
     clients: &Clients,
-    visit: Visit<'_>,
+    browser: BrowserRequest<'_>,
     query: &HashMap<String, String>,
 ) -> Result<Response, Error> {
     let unknown_attempt =
         |url: String| page(StatusCode::BAD_REQUEST, UNKNOWN_ATTEMPT, url, Vec::new());
     let opened = query
         .get("state")
-        .and_then(|text| StateParameter::open(text, clients, &visit.site));
+        .and_then(|text| StateParameter::open(text, clients, &browser.site));
     let Some((state, client)) = opened else {
-        return Ok(unknown_attempt(visit.site.url("/")));
+        return Ok(unknown_attempt(browser.site.url("/")));
     };
-    let visit = visit.for_client(&client);
-    let site = &visit.site;
-    let jar = &visit.jar;
+    let browser = browser.for_client(&client);
+    let site = &browser.site;
+    let jar = &browser.jar;
     let name = &state.attempt_name;
     let attempt = jar
         .get(site, name)
         .and_then(|sealed| client.seal.open::<Attempt>(name, site.scope(), sealed));
     let Some(mut attempt) = attempt.filter(|attempt| now() < attempt.ends_at) else {
-        // Without a session, the target would start the next login, and a browser without cookies would never stop.
+        // Redirecting without a session would start another login, which loops forever if cookies are disabled.
         let url = site.target_url(&state.target);
         return match client.session(site, jar) {
             Some(_) => redirect(&url, []),
             None if has_newer_attempt(site, jar, name) => {
-                begin(&client, &visit, state.target).await
+                begin(&client, &browser, state.target).await
             }
             None => Ok(unknown_attempt(url)),
         };
     };
     let attempt_removal = cookies::remove(site, name);
     if attempt.has_failed {
-        let mut response = begin(&client, &visit, attempt.target).await?;
+        let mut response = begin(&client, &browser, attempt.target).await?;
         set_cookies(&mut response, attempt_removal);
         return Ok(response);
     }
@@ -265,24 +264,22 @@ pub(crate) async fn callback(
             let sealed = client.seal.seal(name, site.scope(), &attempt)?;
             cookies::set(site, name, &sealed, ATTEMPT_SECONDS)
         }
-        Failure::Refused(_) | Failure::Invalid(_) => attempt_removal,
+        Failure::Rejected(_) | Failure::Invalid(_) => attempt_removal,
     };
     Err(with_cookies(
-        failed(&client, &visit, failure, &attempt.target),
+        login_error(&client, &browser, failure, &attempt.target),
         cookie,
     ))
 }
 
-/// Whether the logins of other tabs may have pushed out the cookie of an attempt. This browser keeps cookies, so it can start
-/// again. The new attempt is then the newest, so that happens only once.
-fn has_newer_attempt(site: &Site, jar: &Jar, name: &str) -> bool {
+/// Whether logins in other tabs may have evicted this attempt's cookie. If so, the browser accepts cookies and can safely retry. The retry becomes the newest attempt, so it cannot loop.
+fn has_newer_attempt(site: &Site, jar: &CookieJar, name: &str) -> bool {
     let mut names = jar.plugin_cookies(site).map(|(other, _)| other);
     names.any(|other| other.starts_with(ATTEMPT_PREFIX) && other > name)
 }
 
-/// The headers that remove the sessions of earlier settings, if they take much room. A few may belong to a gateway on another
-/// port of this host.
-fn remove_abandoned_sessions(clients: &Clients, site: &Site, jar: &Jar) -> Vec<HeaderValue> {
+/// Returns `Set-Cookie` values that delete sessions from earlier configurations. Small amounts are left alone, because they may belong to a gateway on another port of this host.
+fn remove_abandoned_sessions(clients: &Clients, site: &Site, jar: &CookieJar) -> Vec<HeaderValue> {
     let is_unknown = |name: &str| {
         let client_name = name.split('_').next().unwrap_or(name);
         !name.starts_with(ATTEMPT_PREFIX) && clients.with_name(client_name).is_empty()
@@ -302,14 +299,14 @@ fn remove_abandoned_sessions(clients: &Clients, site: &Site, jar: &Jar) -> Vec<H
         .collect()
 }
 
-/// Checks what the browser brings from the provider, and redeems the code.
+/// Validates the callback parameters and redeems the authorization code.
 async fn finish(
     client: &Client,
     site: &Site,
     query: &HashMap<String, String>,
     attempt: &Attempt,
 ) -> Result<Arc<Session>, Failure> {
-    // RFC 9207: the code of another provider must not reach this one.
+    // Prevents mix-up attacks (RFC 9207): another provider's code must not be sent to this provider.
     let issuer = query.get("iss");
     if issuer.is_some_and(|issuer| issuer.trim_end_matches('/') != client.config.issuer) {
         return Err(Failure::Invalid("the response comes from another provider"));
@@ -322,14 +319,14 @@ async fn finish(
                 "the provider reports {error}"
             )));
         }
-        if error.is_about_settings() {
+        if error.is_configuration_error() {
             return Err(Failure::Unavailable(format!(
                 "the provider reports {error}: check `scopes`, `parameters` and the registration of `client_id`"
             )));
         }
-        return Err(Failure::Refused(error));
+        return Err(Failure::Rejected(error));
     }
-    if issuer.is_none() && client.discovered().await?.document.names_issuer() {
+    if issuer.is_none() && client.discovered().await?.document.sends_iss_parameter() {
         return Err(Failure::Invalid(MISSING_ISSUER));
     }
     let Some(code) = query.get("code") else {
@@ -344,8 +341,8 @@ async fn finish(
     };
     match tokens::redeem(client, &grant).await {
         Ok(content) => client.new_session(site.scope(), content),
-        // With the code, the provider has admitted the person. It refuses the gateway now.
-        Err(Failure::Refused(error)) if !error.is_about_login() => {
+        // The provider already accepted the user by issuing a code, so it is rejecting the gateway.
+        Err(Failure::Rejected(error)) if !error.is_login_error() => {
             Err(Failure::Unavailable(format!(
                 "the token endpoint reports {error}: check `client_secret` and the registration of `client_id`"
             )))
@@ -354,8 +351,13 @@ async fn finish(
     }
 }
 
-/// The error for the client. The operator finds the reason in the log.
-fn failed(client: &Client, visit: &Visit<'_>, failure: Failure, target: &str) -> Error {
+/// Converts a failure to a client-facing error. The details only go to the log.
+fn login_error(
+    client: &Client,
+    browser: &BrowserRequest<'_>,
+    failure: Failure,
+    target: &str,
+) -> Error {
     let namespace = client.provider.namespace.as_deref();
     let issuer = &client.config.issuer;
     let error = match failure {
@@ -365,17 +367,15 @@ fn failed(client: &Client, visit: &Visit<'_>, failure: Failure, target: &str) ->
                 .with_header(header::RETRY_AFTER, HeaderValue::from_static("5"))
                 .with_cause(format!("the login at {issuer} has failed: {failure}"))
         }
-        Failure::Refused(reason) => {
-            tracing::info!(namespace, issuer, %reason, "the provider has refused a login");
-            Error::new(ErrorKind::Forbidden).with_detail(format!(
-                "the provider has refused the login: {}",
-                reason.code
-            ))
+        Failure::Rejected(reason) => {
+            tracing::info!(namespace, issuer, %reason, "the provider rejected a login");
+            Error::new(ErrorKind::Forbidden)
+                .with_detail(format!("the provider rejected the login: {}", reason.code))
         }
         Failure::Invalid(reason) => {
             tracing::warn!(namespace, issuer, reason, "a login has failed");
             refusal(&CHALLENGE).with_detail(reason)
         }
     };
-    visit.explain(error, visit.site.target_url(target))
+    browser.with_retry_page(error, browser.site.target_url(target))
 }

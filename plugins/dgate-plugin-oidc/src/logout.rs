@@ -1,5 +1,6 @@
-//! The logout that a person asks for.
+//! Serves the `/logout` endpoint, which revokes the user's sessions, deletes their cookies and redirects to the provider.
 
+use crate::browser::BrowserRequest;
 use crate::client::{Client, Clients};
 use crate::cookies;
 use crate::logouts::Logout;
@@ -7,7 +8,6 @@ use crate::pages::{page, redirect, with_query};
 use crate::session::Session;
 use crate::site::Site;
 use crate::time::now;
-use crate::visit::Visit;
 use dgate_core::{Error, Response};
 use futures_util::future::join_all;
 use http::{HeaderValue, StatusCode};
@@ -15,24 +15,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest ID token in the address of a logout. Servers limit the length of URLs.
+/// Maximum length of `id_token_hint`, because servers limit URL length.
 const MAX_HINT: usize = 6000;
-/// The most cookies that a logout looks at.
+/// Maximum number of cookies examined during a logout.
 const MAX_COOKIES: usize = 64;
 
-/// Ends all sessions of this host, and sends the browser to the logout of the provider.
+/// Ends all of the browser's sessions on this host and redirects to the provider's logout page.
 pub(crate) async fn serve(
     fallback: &Arc<Client>,
     clients: &Clients,
-    visit: &Visit<'_>,
+    browser: &BrowserRequest<'_>,
 ) -> Result<Response, Error> {
-    let names: BTreeSet<_> = visit.jar.names().take(MAX_COOKIES).collect();
+    let names: BTreeSet<_> = browser.jar.names().take(MAX_COOKIES).collect();
     let mut owners = clients.matching(|client| names.contains(&*client.name));
-    // The browser can visit only one provider. That of the client which serves this path comes first.
+    // The browser can only be redirected to one provider, so prefer the client that serves this path.
     owners.sort_by_key(|client| !Arc::ptr_eq(client, fallback));
     let mut sessions: Vec<(Arc<Session>, &Arc<Client>)> = Vec::new();
     for client in &owners {
-        if let Some(session) = client.session(&client.site(visit.site.clone()), &visit.jar)
+        if let Some(session) = client.session(&client.site(browser.site.clone()), &browser.jar)
             && !sessions.iter().any(|(known, _)| known.id == session.id)
         {
             sessions.push((session, client));
@@ -44,10 +44,12 @@ pub(crate) async fn serve(
             .map(|(session, client)| end(client, session)),
     )
     .await;
-    let cookies = remove_cookies(&owners, visit);
+    let cookies = remove_cookies(&owners, browser);
     match sessions.first() {
-        Some((session, client)) => leave(client, Some(session), &visit.site, cookies).await,
-        None => leave(fallback, None, &visit.site, cookies).await,
+        Some((session, client)) => {
+            logout_response(client, Some(session), &browser.site, cookies).await
+        }
+        None => logout_response(fallback, None, &browser.site, cookies).await,
     }
 }
 
@@ -66,20 +68,22 @@ async fn end(client: &Client, session: &Session) {
     }
 }
 
-/// The headers that remove the cookies of the host, and those of the domains of these clients.
-fn remove_cookies(clients: &[Arc<Client>], visit: &Visit<'_>) -> Vec<HeaderValue> {
-    let of_host = visit.site.clone().with_cookie_domain(None);
-    let of_clients = clients.iter().map(|client| client.site(visit.site.clone()));
+/// Returns `Set-Cookie` values that delete the host-only cookies and the clients' domain cookies.
+fn remove_cookies(clients: &[Arc<Client>], browser: &BrowserRequest<'_>) -> Vec<HeaderValue> {
+    let host_site = browser.site.clone().with_cookie_domain(None);
+    let client_sites = clients
+        .iter()
+        .map(|client| client.site(browser.site.clone()));
     let mut headers = BTreeSet::new();
-    for site in of_clients.chain([of_host]) {
-        let present = visit.jar.plugin_cookies(&site).take(MAX_COOKIES);
+    for site in client_sites.chain([host_site]) {
+        let present = browser.jar.plugin_cookies(&site).take(MAX_COOKIES);
         headers.extend(present.filter_map(|(name, _)| cookies::remove(&site, name)));
     }
     headers.into_iter().collect()
 }
 
-/// The way to the logout of the provider, or to the page after it.
-async fn leave(
+/// Redirects to the provider's logout page or to `after_logout`, or shows a confirmation page.
+async fn logout_response(
     client: &Client,
     session: Option<&Session>,
     site: &Site,

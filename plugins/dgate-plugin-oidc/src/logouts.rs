@@ -1,5 +1,4 @@
-//! The logouts that all nodes know. A cookie cannot be taken back, so each request asks whether a logout has ended its
-//! session. A logout is a record of the gateway until all sessions that it can concern are over.
+//! The cluster-wide session revocation list. A session cookie remains decryptable after logout, so every request is checked against this list. Each logout is stored as a plugin record until all affected sessions have expired.
 
 use crate::config::OidcConfig;
 use crate::seal::{RecordId, record_id};
@@ -14,32 +13,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The number of logouts in the memory of a node. The newest 100,000 are always among them.
+/// The capacity for logouts in memory. At least the newest 100,000 are retained.
 const MAX_KNOWN: u64 = 150_000;
-/// How long a logout waits until it is stored.
+/// The timeout for persisting a logout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A client at a provider, in a namespace. The provider of one namespace cannot end the sessions of another one.
+/// Identifies a client by namespace, issuer and client ID, so that one namespace's provider cannot revoke another's sessions.
 #[derive(PartialEq)]
 pub(crate) struct Registration(Value);
 
-/// What a logout can name.
+/// The set of sessions that a logout revokes.
 #[derive(Serialize)]
 enum Subject<'a> {
     /// One login at this gateway.
     Login(u64),
     /// A session at the provider: the claim `sid`.
     ProviderSession(&'a Value),
-    /// All sessions of a person.
+    /// All of a user's sessions.
     Person(&'a Value),
-    /// The sessions of a person whose ID token has no `sid`. Some providers have it only in logout tokens.
+    /// A user's sessions whose ID token has no `sid`. Some providers only include it in logout tokens.
     PersonWithoutSid(&'a Value),
 }
 
-/// The subjects of a session or of a token.
+/// The subjects through which a session or token can be revoked.
 pub(crate) struct Subjects {
     ids: Vec<RecordId>,
-    /// The [`KnownLogouts::version`] at which no logout had ended it.
+    /// The last [`KnownLogouts::version`] at which the session was known to be valid.
     valid_at: AtomicU64,
 }
 
@@ -57,12 +56,12 @@ impl Registration {
     }
 
     pub(crate) fn subjects(&self, claims: &Claims, login: Option<u64>) -> Subjects {
-        let person = claims.get("sub").unwrap_or(&Value::Null);
+        let user = claims.get("sub").unwrap_or(&Value::Null);
         let session = match claims.get("sid") {
             Some(id) => Subject::ProviderSession(id),
-            None => Subject::PersonWithoutSid(person),
+            None => Subject::PersonWithoutSid(user),
         };
-        let mut ids = vec![self.id(session), self.id(Subject::Person(person))];
+        let mut ids = vec![self.id(session), self.id(Subject::Person(user))];
         ids.extend(login.map(|login| self.login(login)));
         Subjects {
             ids,
@@ -70,16 +69,16 @@ impl Registration {
         }
     }
 
-    /// The subjects that a logout token names.
-    pub(crate) fn named_by(&self, claims: &Claims) -> Vec<RecordId> {
+    /// Returns the subjects that a logout token revokes.
+    pub(crate) fn revoked_subjects(&self, claims: &Claims) -> Vec<RecordId> {
         let text = |name: &str| claims.get(name).filter(|value| value.is_string());
-        let person = text("sub");
+        let user = text("sub");
         let subjects = match text("sid") {
             Some(id) => [
                 Some(Subject::ProviderSession(id)),
-                person.map(Subject::PersonWithoutSid),
+                user.map(Subject::PersonWithoutSid),
             ],
-            None => [person.map(Subject::Person), None],
+            None => [user.map(Subject::Person), None],
         };
         subjects
             .into_iter()
@@ -89,10 +88,10 @@ impl Registration {
     }
 }
 
-/// The data of a record.
+/// A stored logout.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Logout {
-    /// It ends the sessions that have begun until then.
+    /// Sessions that began at or before this time are revoked.
     pub(crate) at: u64,
     /// Identifies the logout token, if the provider has sent one.
     pub(crate) token: Option<RecordId>,
@@ -107,7 +106,7 @@ pub(crate) struct Logouts {
 
 struct KnownLogouts {
     by_subject: ExpiringCache<RecordId, Logout>,
-    /// Grows with each logout. While it stays the same, requests look nothing up.
+    /// Incremented by each logout. Requests skip the lookup while it is unchanged.
     version: AtomicU64,
 }
 
@@ -160,7 +159,7 @@ impl Logouts {
     }
 
     /// Whether a logout has ended a session that began at this time.
-    pub(crate) fn has_ended(&self, subjects: &Subjects, began: u64) -> bool {
+    pub(crate) fn is_revoked(&self, subjects: &Subjects, began: u64) -> bool {
         let version = self.known.version.load(Ordering::Acquire);
         if subjects.valid_at.load(Ordering::Relaxed) == version {
             return false;
@@ -172,7 +171,7 @@ impl Logouts {
         false
     }
 
-    /// The time for a session that begins now. It is after all logouts, even if the clock of another node is ahead.
+    /// Returns a new session's start time, which follows all known logouts even if another node's clock is ahead.
     pub(crate) fn start_time(&self, subjects: &Subjects) -> u64 {
         let after_logouts = self.latest(subjects).map_or(0, |at| at.saturating_add(1));
         now().max(after_logouts)
@@ -186,14 +185,14 @@ impl Logouts {
         logouts.map(|logout| logout.at).max()
     }
 
-    /// Ends the sessions of a subject, which last for `ttl` at most. After an error, only this node knows of it.
+    /// Revokes a subject's sessions, which last at most `ttl`. On error, the revocation only applies on this node.
     pub(crate) async fn add(
         &self,
         subject: RecordId,
         mut logout: Logout,
         ttl: Duration,
     ) -> Result<(), BoxError> {
-        // A token that is sent again must not end the sessions that have begun since.
+        // A replayed logout token must not revoke newer sessions.
         if let Some(known) = self.known.by_subject.get(&subject)
             && known.token == logout.token
         {
@@ -205,6 +204,6 @@ impl Logouts {
         }
         let write = self.records.put(&subject, logout, Some(ttl));
         let result = tokio::time::timeout(WRITE_TIMEOUT, write).await;
-        result.map_err(|_| format!("the write has not ended within {WRITE_TIMEOUT:?}"))?
+        result.map_err(|_| format!("the write did not complete within {WRITE_TIMEOUT:?}"))?
     }
 }

@@ -1,26 +1,26 @@
-//! The responses of the plugin: redirects, and short pages.
+//! Builds the plugin's redirects and HTML pages, and detects browser navigations.
 
 use dgate_core::{Body, Error, ErrorKind, Exchange, Request, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
-/// Whether a person waits for a page. Other requests cannot follow a login, and a form would lose its content.
-pub(crate) fn opens_page(req: &Request) -> bool {
+/// Whether the request is a GET navigation. Other requests cannot follow a login redirect, and a form would lose its data.
+pub(crate) fn is_navigation(req: &Request) -> bool {
     let headers = req.headers();
     let navigates = match headers.get("sec-fetch-mode") {
         Some(mode) => mode == "navigate",
         None => accepts_html(headers),
     };
-    // `Sec-Purpose` marks pages that the browser loads in advance.
+    // `Sec-Purpose` marks prefetch requests.
     req.method() == Method::GET
         && navigates
         && !headers.contains_key("sec-purpose")
         && !headers.contains_key(header::UPGRADE)
 }
 
-/// Whether a person reads the response, and not a script.
-pub(crate) fn shows_response(headers: &HeaderMap) -> bool {
+/// Whether the response will be displayed to a user rather than read by a script.
+pub(crate) fn expects_html(headers: &HeaderMap) -> bool {
     headers
         .get("sec-fetch-mode")
         .is_none_or(|mode| mode == "navigate")
@@ -40,7 +40,7 @@ pub(crate) struct Link {
     pub(crate) url: String,
 }
 
-/// Shows an error as a page. It stays an error, so the log, error handlers and `error-pages` see it.
+/// Attaches an HTML page to an error. It remains an error for logging, error handlers and `error-pages`.
 pub(crate) fn as_page(error: Error, ctx: &Exchange, link: &Link) -> Error {
     let mut letters = error.public_detail().chars();
     let first: String = letters
@@ -61,7 +61,7 @@ pub(crate) fn with_cookies(error: Error, cookies: impl IntoIterator<Item = Heade
     })
 }
 
-/// Adds cookies to a response. No cache may then store it, because the next client would get them.
+/// Adds cookies to a response and disables caching, so that they cannot leak to other clients.
 pub(crate) fn set_cookies(response: &mut Response, cookies: impl IntoIterator<Item = HeaderValue>) {
     let headers = response.headers_mut();
     let overriding: Vec<_> = headers
@@ -78,7 +78,7 @@ pub(crate) fn set_cookies(response: &mut Response, cookies: impl IntoIterator<It
     }
 }
 
-/// Caches of other makers obey these headers before `Cache-Control`.
+/// Whether third-party caches give this header precedence over `Cache-Control`.
 fn overrides_cache_control(name: &HeaderName) -> bool {
     let name = name.as_str();
     name.ends_with("-cache-control")
@@ -108,7 +108,7 @@ fn escape(text: &str) -> String {
         .replace('>', "&gt;")
 }
 
-/// The page sends no `Referer`, because the address of the callback has the code.
+/// Renders a page. `Referer` is disabled because the callback URL contains the authorization code.
 fn html(sentence: &str, link: &Link, footer: &str) -> String {
     let sentence = escape(sentence);
     let url = escape(&link.url);
@@ -144,7 +144,7 @@ pub(crate) fn page(
     response
 }
 
-/// A URL with further query parameters.
+/// Appends query parameters to a URL.
 pub(crate) fn with_query<'a>(
     url: &str,
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,

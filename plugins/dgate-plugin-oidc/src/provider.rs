@@ -1,4 +1,4 @@
-//! The provider: requests to it, and its discovery document (OpenID Connect Discovery 1.0).
+//! The HTTP client for the identity provider. Fetches and caches the discovery document (OpenID Connect Discovery 1.0), and reports outages.
 
 use crate::config::{DISCOVERY_PATH, OidcConfig, is_secure};
 use crate::failure::Failure;
@@ -16,11 +16,11 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The time for one request to the provider.
+/// The timeout for each request to the provider.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a discovery document is used before it is read again.
 const DISCOVERY_TTL: Duration = Duration::from_secs(3600);
-/// How long the result of a failed request counts for other logins too.
+/// How long a failed discovery is cached.
 const FAILURE_TTL: Duration = Duration::from_secs(1);
 /// Only a request can clear an outage, so its condition expires on a route without traffic.
 const OUTAGE_TTL: Duration = Duration::from_secs(300);
@@ -40,8 +40,8 @@ pub(crate) struct Document {
 }
 
 impl Document {
-    /// Whether the provider names itself in each callback (RFC 9207).
-    pub(crate) fn names_issuer(&self) -> bool {
+    /// Whether the provider includes `iss` in every callback (RFC 9207).
+    pub(crate) fn sends_iss_parameter(&self) -> bool {
         self.authorization_response_iss_parameter_supported == Some(true)
     }
 
@@ -70,24 +70,24 @@ impl Document {
     }
 }
 
-/// A discovery document with the keys that it leads to.
-pub(crate) struct Discovered {
+/// A discovery document and a verifier for its key set.
+pub(crate) struct ProviderMetadata {
     pub(crate) document: Document,
     pub(crate) verifier: Verifier,
 }
 
 struct CachedDiscovery {
-    result: Result<Arc<Discovered>, Failure>,
+    result: Result<Arc<ProviderMetadata>, Failure>,
     expires_at: Instant,
 }
 
 pub(crate) struct Provider {
-    /// The namespace of the plugin, for the log.
+    /// The namespace to include in log records.
     pub(crate) namespace: Option<String>,
     client: Fetcher,
     internal: Option<InternalAddress>,
     cached: ArcSwapOption<CachedDiscovery>,
-    /// Makes logins share one request for the document.
+    /// Coalesces concurrent discovery requests.
     discovering: Mutex<()>,
     outage: ConditionFlag,
     key_set_outage: ConditionFlag,
@@ -147,8 +147,11 @@ impl Provider {
             .unwrap_or_default()
     }
 
-    /// The discovery document. While the provider is unavailable or another request asks it, an old one stays in use.
-    pub(crate) async fn discovered(&self, config: &OidcConfig) -> Result<Arc<Discovered>, Failure> {
+    /// Returns the discovery document. A stale document is used while the provider is unavailable or another request is fetching it.
+    pub(crate) async fn discovered(
+        &self,
+        config: &OidcConfig,
+    ) -> Result<Arc<ProviderMetadata>, Failure> {
         if let Some(result) = self.fresh_result() {
             return result;
         }
@@ -188,7 +191,7 @@ impl Provider {
         result
     }
 
-    fn fresh_result(&self) -> Option<Result<Arc<Discovered>, Failure>> {
+    fn fresh_result(&self) -> Option<Result<Arc<ProviderMetadata>, Failure>> {
         let cached = self.cached.load();
         let fresh = cached
             .as_ref()
@@ -244,7 +247,7 @@ impl Provider {
         }
     }
 
-    /// Gives each endpoint the address for its user. Returns one to which no secret may be sent.
+    /// Rewrites each endpoint to its public or internal URL. Returns the first insecure URL, if any.
     fn resolve_endpoints(&self, document: &mut Document) -> Option<String> {
         for url in document.browser_endpoints() {
             if let Some(internal) = &self.internal {
@@ -268,7 +271,11 @@ impl Provider {
         None
     }
 
-    fn with_keys(&self, document: Document, config: &OidcConfig) -> Result<Discovered, Failure> {
+    fn with_keys(
+        &self,
+        document: Document,
+        config: &OidcConfig,
+    ) -> Result<ProviderMetadata, Failure> {
         let mut algorithms = document
             .id_token_signing_alg_values_supported
             .iter()
@@ -284,6 +291,6 @@ impl Provider {
         let verifier = Verifier::new(&source, config).map_err(|error| {
             Failure::Unavailable(format!("`jwks_uri` of the provider: {error}"))
         })?;
-        Ok(Discovered { document, verifier })
+        Ok(ProviderMetadata { document, verifier })
     }
 }

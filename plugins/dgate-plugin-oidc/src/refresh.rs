@@ -1,9 +1,8 @@
-//! Refreshes the tokens of sessions. Many providers accept a refresh token once, so concurrent requests share one refresh,
-//! and the node remembers its result.
+//! Refreshes session tokens. Refresh tokens are often single-use, so concurrent requests share one refresh and the node caches the result.
 
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::history::{Outcome, SharedRefresh};
+use crate::history::{RefreshOutcome, SharedRefresh};
 use crate::session::{Session, SessionId};
 use crate::time::now;
 use crate::tokens;
@@ -15,28 +14,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long requests wait for a refresh after its start, in milliseconds. Then they pass with the old tokens.
+/// How long requests wait, in milliseconds from the start of a refresh, before proceeding with the old tokens.
 const MAX_WAIT_MS: u64 = 5_000;
-/// The most refreshes that one request follows: tokens that last a few seconds are refreshed several times in a minute.
+/// Maximum length of the refresh chain that one request follows. Short-lived tokens are refreshed several times a minute.
 const MAX_STEPS: usize = 64;
 
-/// What has become of a session.
+/// The state of a session after any due refresh.
 pub(crate) enum SessionStatus {
     Same(Arc<Session>),
-    /// The browser needs the new cookie. The ids are those of the sessions that it replaces.
+    /// The new session, which must be sent to the browser, and the IDs of the sessions it replaces.
     Renewed(Arc<Session>, Vec<SessionId>),
     Ended,
 }
 
 /// Refreshes a session if it is due.
-pub(crate) async fn current(client: &Arc<Client>, mut session: Arc<Session>) -> SessionStatus {
+pub(crate) async fn refresh_if_due(
+    client: &Arc<Client>,
+    mut session: Arc<Session>,
+) -> SessionStatus {
     let requested_at = now();
     let mut replaced = Vec::new();
     for _ in 0..MAX_STEPS {
         if !session.needs_refresh(requested_at) {
             break;
         }
-        if client.history.refused.get(&session.id).is_some() {
+        if client.history.rejected.get(&session.id).is_some() {
             return SessionStatus::Ended;
         }
         let refresh = client
@@ -50,18 +52,18 @@ pub(crate) async fn current(client: &Arc<Client>, mut session: Arc<Session>) -> 
             break;
         };
         let cookie = match result {
-            Outcome::Renewed(cookie) => cookie,
-            Outcome::Refused => {
+            RefreshOutcome::Renewed(cookie) => cookie,
+            RefreshOutcome::Rejected => {
                 client.history.settle(&session.id);
                 return SessionStatus::Ended;
             }
-            Outcome::Postponed => {
+            RefreshOutcome::Postponed => {
                 // The task may have ended before its entry was stored.
                 client.history.settle(&session.id);
                 break;
             }
         };
-        // Another client may have refreshed it, which reads other claims.
+        // Reopen the cookie, because the refresh may have run on a client that uses different claims.
         let Some(new) = client.open(cookie.as_bytes(), &session.scope) else {
             return SessionStatus::Ended;
         };
@@ -77,24 +79,26 @@ pub(crate) async fn current(client: &Arc<Client>, mut session: Arc<Session>) -> 
     }
 }
 
-/// A refresh has its own task, because the provider may have used up the token when the request is cancelled. Each of its
-/// steps has a time limit.
+/// Starts a refresh in its own task, so that cancelling the request cannot lose the result after the token was consumed. Every step has a timeout.
 fn begin(client: Arc<Client>, session: Arc<Session>) -> SharedRefresh {
     let weight = session.weight;
     let task = tokio::spawn(async move {
-        let refresh = ask_provider(&client, &session);
-        let outcome = client.refresher.once(&session, &client.seal, refresh).await;
+        let refresh = refresh_with_provider(&client, &session);
+        let outcome = client
+            .refresher
+            .run_once(&session, &client.seal, refresh)
+            .await;
         match outcome {
-            Outcome::Renewed(_) => {}
-            Outcome::Refused => {
-                client.history.refused.insert(session.id, Entry::new(()));
+            RefreshOutcome::Renewed(_) => {}
+            RefreshOutcome::Rejected => {
+                client.history.rejected.insert(session.id, Entry::new(()));
                 client.history.settle(&session.id);
             }
-            Outcome::Postponed => client.history.settle(&session.id),
+            RefreshOutcome::Postponed => client.history.settle(&session.id),
         }
         outcome
     });
-    let result = task.map(|result| result.unwrap_or(Outcome::Postponed));
+    let result = task.map(|result| result.unwrap_or(RefreshOutcome::Postponed));
     SharedRefresh {
         began: now(),
         weight,
@@ -103,12 +107,12 @@ fn begin(client: Arc<Client>, session: Arc<Session>) -> SharedRefresh {
     }
 }
 
-async fn ask_provider(client: &Client, session: &Session) -> Outcome {
+async fn refresh_with_provider(client: &Client, session: &Session) -> RefreshOutcome {
     let content = tokens::refresh(client, session.content.clone()).await;
     let namespace = client.provider.namespace.as_deref();
     let issuer = &client.config.issuer;
     match content.and_then(|content| client.new_session(&session.scope, content)) {
-        Ok(new) => Outcome::Renewed(new.cookie.as_str().into()),
+        Ok(new) => RefreshOutcome::Renewed(new.cookie.as_str().into()),
         Err(Failure::Unavailable(error)) => {
             tracing::warn!(
                 namespace,
@@ -116,20 +120,20 @@ async fn ask_provider(client: &Client, session: &Session) -> Outcome {
                 error,
                 "cannot refresh a session, which continues"
             );
-            Outcome::Postponed
+            RefreshOutcome::Postponed
         }
         Err(reason @ Failure::UnknownClient(_)) => {
-            tracing::warn!(namespace, issuer, %reason, "a session ends, because its refresh was refused");
-            Outcome::Refused
+            tracing::warn!(namespace, issuer, %reason, "a session ended because its refresh was rejected");
+            RefreshOutcome::Rejected
         }
         Err(reason) => {
-            tracing::info!(namespace, issuer, %reason, "a session ends, because its refresh was refused");
-            Outcome::Refused
+            tracing::info!(namespace, issuer, %reason, "a session ended because its refresh was rejected");
+            RefreshOutcome::Rejected
         }
     }
 }
 
-/// A refreshed session whose cookies the response still has to get.
+/// A refreshed session whose cookies must be added to the response.
 #[derive(Clone)]
 pub(crate) struct Renewal {
     pub(crate) client: Arc<Client>,
@@ -149,8 +153,7 @@ impl PendingRenewals {
         renewals.push(renewal);
     }
 
-    /// Takes the cookies out of a request. A late response must not bring back a session that has been refreshed again
-    /// meanwhile, or has logged out.
+    /// Takes the request's pending cookies. Skips sessions that were refreshed again or logged out, which a slow response must not restore.
     pub(crate) fn deliver(ctx: &Exchange) -> Option<Vec<HeaderValue>> {
         let Self(renewals) = ctx.vars().remove()?;
         let mut cookies = Vec::new();

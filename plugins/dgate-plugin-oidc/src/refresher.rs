@@ -1,8 +1,7 @@
-//! Lets one node of a cluster refresh a session. It claims the refresh with a record that can be created only once, and
-//! then stores the outcome there for the others. A single gateway stores nothing.
+//! Ensures that only one node in a cluster refreshes a session. A node claims the refresh by atomically creating a record, and then stores the outcome there for the other nodes. A standalone gateway stores nothing.
 
-use crate::history::Outcome;
-use crate::seal::{RecordId, Seal, record_id};
+use crate::history::RefreshOutcome;
+use crate::seal::{CookieCipher, RecordId, record_id};
 use crate::session::Session;
 use crate::time::now;
 use dgate_core::BoxError;
@@ -15,30 +14,30 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const COLLECTION: &str = "oidc.refreshes";
-/// The kind of the sealed cookie in a record. Somebody who reads the storage cannot use it as a cookie.
+/// The encryption context for a stored cookie, which prevents anyone who reads the storage from using the value as a session cookie.
 const SEALED_COOKIE: &str = "refresh";
 
-/// If the node of a refresh dies, another one takes over after this time.
+/// If the refreshing node fails, another node takes over after this time.
 const CLAIM_TTL: Duration = Duration::from_secs(6);
-/// How often a refresh that takes long renews its claim.
+/// How often a slow refresh renews its claim.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a node waits for the refresh of another one. All requests of a refresh together take less.
+/// How long to wait for another node's refresh. Exceeds the sum of a refresh's request timeouts.
 const MAX_WAIT: Duration = Duration::from_secs(60);
-/// How long no node asks a provider again that has not responded.
+/// The cluster-wide retry delay after the provider failed to respond.
 const POSTPONED_TTL: Duration = Duration::from_secs(50);
-/// How long other nodes find the new cookie.
+/// How long the outcome remains available to other nodes.
 const OUTCOME_TTL: Duration = Duration::from_secs(300);
-/// How long a node waits for its claim. An election takes less.
+/// The timeout for acquiring a claim. Longer than a leader election.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the requests of a refresh wait until its outcome is stored. The write goes on after that.
+/// How long requests wait for the outcome to be stored. The write continues afterwards.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a node refreshes alone after a claim has failed, in milliseconds.
-const ALONE_MS: u64 = 10_000;
+/// How long a node refreshes without coordination after a failed claim, in milliseconds.
+const UNCOORDINATED_MS: u64 = 10_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The number of replaced sessions that a node remembers.
 const MAX_REPLACED: u64 = 150_000;
 
-/// The data of a record.
+/// The stored state of a refresh.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Progress {
@@ -48,21 +47,21 @@ enum Progress {
     Postponed,
 }
 
-/// Who refreshes a session.
-enum Turn {
-    /// This node, which holds the claim or may still get it.
+/// The result of trying to claim a refresh.
+enum ClaimResult {
+    /// This node refreshes. It holds the claim, or its write is still pending.
     Claimed,
-    /// This node, without the others.
-    Alone,
-    Done(Outcome),
+    /// This node refreshes without coordination.
+    Uncoordinated,
+    Done(RefreshOutcome),
 }
 
-/// The refreshes of all clients.
+/// Coordinates refreshes for all clients.
 pub(crate) struct Refresher {
     records: Records,
     /// The sessions that some node refreshes or has refreshed.
     replaced: Arc<ExpiringCache<RecordId, ()>>,
-    alone_until: AtomicU64,
+    uncoordinated_until: AtomicU64,
     _subscription: Subscription,
 }
 
@@ -84,7 +83,7 @@ impl Refresher {
         Ok(Self {
             records,
             replaced,
-            alone_until: AtomicU64::new(0),
+            uncoordinated_until: AtomicU64::new(0),
             _subscription: subscription,
         })
     }
@@ -94,36 +93,40 @@ impl Refresher {
         self.replaced.get(&record_id(&session.id)).is_some()
     }
 
-    /// Runs `refresh`, unless another node does that. `seal` is that of the session.
-    pub(crate) async fn once(
+    /// Runs `refresh` unless another node does. `seal` must be the session's cipher.
+    pub(crate) async fn run_once(
         &self,
         session: &Session,
-        seal: &Seal,
-        refresh: impl Future<Output = Outcome>,
-    ) -> Outcome {
+        seal: &CookieCipher,
+        refresh: impl Future<Output = RefreshOutcome>,
+    ) -> RefreshOutcome {
         let id = record_id(&session.id);
         self.replaced.insert(id.clone(), Entry::new(()));
-        let turn = timeout(MAX_WAIT, self.wait_for_turn(&id, session, seal)).await;
-        let outcome = match turn.unwrap_or(Turn::Done(Outcome::Postponed)) {
-            Turn::Done(outcome) => outcome,
-            Turn::Alone => refresh.await,
-            Turn::Claimed => {
+        let claim = timeout(MAX_WAIT, self.claim_or_wait(&id, session, seal)).await;
+        let outcome = match claim.unwrap_or(ClaimResult::Done(RefreshOutcome::Postponed)) {
+            ClaimResult::Done(outcome) => outcome,
+            ClaimResult::Uncoordinated => refresh.await,
+            ClaimResult::Claimed => {
                 let outcome = self.keep_claim_during(&id, refresh).await;
                 if let Ok(Err(error)) =
                     timeout(STORE_TIMEOUT, self.store(&id, &outcome, session, seal)).await
                 {
-                    tracing::warn!(%error, "cannot tell the other nodes about the refresh of a session");
+                    tracing::warn!(%error, "cannot share a session refresh with the other nodes");
                 }
                 outcome
             }
         };
-        if matches!(outcome, Outcome::Postponed) {
+        if matches!(outcome, RefreshOutcome::Postponed) {
             self.replaced.remove(&id);
         }
         outcome
     }
 
-    async fn keep_claim_during(&self, id: &str, refresh: impl Future<Output = Outcome>) -> Outcome {
+    async fn keep_claim_during(
+        &self,
+        id: &str,
+        refresh: impl Future<Output = RefreshOutcome>,
+    ) -> RefreshOutcome {
         let mut refresh = std::pin::pin!(refresh);
         loop {
             if let Ok(outcome) = timeout(RENEWAL_INTERVAL, &mut refresh).await {
@@ -138,9 +141,9 @@ impl Refresher {
         }
     }
 
-    async fn wait_for_turn(&self, id: &str, session: &Session, seal: &Seal) -> Turn {
+    async fn claim_or_wait(&self, id: &str, session: &Session, seal: &CookieCipher) -> ClaimResult {
         if !self.records.are_replicated() {
-            return Turn::Alone;
+            return ClaimResult::Uncoordinated;
         }
         loop {
             match self.read(id).await {
@@ -148,14 +151,16 @@ impl Refresher {
                 Some(Progress::Renewed(sealed)) => {
                     let cookie =
                         seal.open::<String>(SEALED_COOKIE, &session.scope, sealed.as_bytes());
-                    return Turn::Done(
-                        cookie.map_or(Outcome::Postponed, |cookie| Outcome::Renewed(cookie.into())),
-                    );
+                    return ClaimResult::Done(cookie.map_or(RefreshOutcome::Postponed, |cookie| {
+                        RefreshOutcome::Renewed(cookie.into())
+                    }));
                 }
-                Some(Progress::Refused) => return Turn::Done(Outcome::Refused),
-                Some(Progress::Postponed) => return Turn::Done(Outcome::Postponed),
-                None if now() < self.alone_until.load(Relaxed) => return Turn::Alone,
-                None if self.claim(id).await => return Turn::Claimed,
+                Some(Progress::Refused) => return ClaimResult::Done(RefreshOutcome::Rejected),
+                Some(Progress::Postponed) => return ClaimResult::Done(RefreshOutcome::Postponed),
+                None if now() < self.uncoordinated_until.load(Relaxed) => {
+                    return ClaimResult::Uncoordinated;
+                }
+                None if self.claim(id).await => return ClaimResult::Claimed,
                 None => {}
             }
             sleep(POLL_INTERVAL).await;
@@ -171,7 +176,7 @@ impl Refresher {
         serde_json::from_value(stored.ok()??.data).ok()
     }
 
-    /// Returns whether this node refreshes. Without a majority it does, because the upstream needs valid tokens.
+    /// Returns whether this node should refresh. Without a quorum it proceeds anyway, because the upstream needs valid tokens.
     async fn claim(&self, id: &str) -> bool {
         let created = self.records.create(id, Progress::Running, CLAIM_TTL);
         let error = match timeout(CLAIM_TIMEOUT, created).await {
@@ -183,24 +188,25 @@ impl Refresher {
             error,
             "the cluster cannot agree on a node for the refresh of a session: each node refreshes by itself"
         );
-        self.alone_until.store(now() + ALONE_MS, Relaxed);
+        self.uncoordinated_until
+            .store(now() + UNCOORDINATED_MS, Relaxed);
         true
     }
 
     async fn store(
         &self,
         id: &str,
-        outcome: &Outcome,
+        outcome: &RefreshOutcome,
         session: &Session,
-        seal: &Seal,
+        seal: &CookieCipher,
     ) -> Result<(), BoxError> {
         let (progress, ttl) = match outcome {
-            Outcome::Renewed(cookie) => {
+            RefreshOutcome::Renewed(cookie) => {
                 let sealed = seal.seal(SEALED_COOKIE, &session.scope, &&**cookie)?;
                 (Progress::Renewed(sealed), OUTCOME_TTL)
             }
-            Outcome::Refused => (Progress::Refused, OUTCOME_TTL),
-            Outcome::Postponed => (Progress::Postponed, POSTPONED_TTL),
+            RefreshOutcome::Rejected => (Progress::Refused, OUTCOME_TTL),
+            RefreshOutcome::Postponed => (Progress::Postponed, POSTPONED_TTL),
         };
         self.records.put(id, progress, Some(ttl)).await
     }

@@ -1,9 +1,9 @@
-//! The requests to the token endpoint and the userinfo endpoint of the provider.
+//! Calls the provider's token and userinfo endpoints, and parses their responses.
 
 use crate::claims::additional_claims;
 use crate::client::Client;
 use crate::failure::{Failure, ProviderError};
-use crate::provider::Discovered;
+use crate::provider::ProviderMetadata;
 use crate::session::Jwt;
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -24,11 +24,10 @@ pub(crate) struct Tokens {
     pub(crate) expires_in: Value,
 }
 
-/// Asks the token endpoint. A provider lists all its ways to send a secret, but may accept only one for a client, so the
-/// other one is tried too, and remembered.
+/// Calls the token endpoint. A provider may advertise both client authentication methods but accept only one per client, so a rejected request is retried with the other method, which is then remembered.
 pub(crate) async fn tokens(
     client: &Client,
-    provider: &Discovered,
+    provider: &ProviderMetadata,
     form: &[(&str, &str)],
 ) -> Result<Tokens, Failure> {
     let offered = provider
@@ -51,11 +50,11 @@ pub(crate) async fn tokens(
             client.uses_other_auth_method.store(!is_swapped, Relaxed);
         }
     }
-    parse_tokens(status, body, &secrets_of(client, form))
+    parse_tokens(status, body, &secrets_to_redact(client, form))
 }
 
-/// The values in a request for tokens that must not reach the log.
-fn secrets_of(client: &Client, form: &[(&str, &str)]) -> Vec<String> {
+/// Returns the token request's values that must be redacted from logs.
+fn secrets_to_redact(client: &Client, form: &[(&str, &str)]) -> Vec<String> {
     let is_secret = |name: &str| !matches!(name, "grant_type" | "redirect_uri");
     let fields = form.iter().filter(|(name, _)| is_secret(name));
     let mut secrets: Vec<_> = fields.map(|(_, value)| (*value).to_owned()).collect();
@@ -66,7 +65,7 @@ fn secrets_of(client: &Client, form: &[(&str, &str)]) -> Vec<String> {
     }
     let form_encoded: Vec<_> = secrets.iter().map(|secret| form_encode(secret)).collect();
     secrets.extend(form_encoded);
-    // A short secret may be a part of a long one.
+    // Redact longer secrets first, because they may contain shorter ones.
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     secrets
 }
@@ -87,7 +86,7 @@ fn parse_tokens(status: StatusCode, body: Value, secrets: &[String]) -> Result<T
                 "the token endpoint responds with {status}: {error}"
             )));
         }
-        return Err(Failure::Refused(error));
+        return Err(Failure::Rejected(error));
     }
     let has_tokens = body["access_token"].is_string() || body["id_token"].is_string();
     if !status.is_success() || !has_tokens {
@@ -95,7 +94,7 @@ fn parse_tokens(status: StatusCode, body: Value, secrets: &[String]) -> Result<T
             "the token endpoint responds with {status}, and without tokens"
         )));
     }
-    // The message of serde would quote a token.
+    // serde's error message could quote a token.
     serde_json::from_value(body)
         .map_err(|_| Failure::Unavailable("the token endpoint sends invalid tokens".to_owned()))
 }
@@ -106,7 +105,7 @@ fn is_temporary(status: StatusCode) -> bool {
 
 fn rejects_client(status: StatusCode, body: &Value) -> bool {
     match body["error"].as_str() {
-        // Auth0 answers a wrong secret with `access_denied`.
+        // Auth0 returns `access_denied` for a wrong secret.
         None | Some("access_denied") => status == StatusCode::UNAUTHORIZED,
         Some(error) => matches!(error, "invalid_client" | "unauthorized_client"),
     }
@@ -124,7 +123,7 @@ fn basic_credentials(id: &str, secret: &str) -> String {
 
 async fn post(
     client: &Client,
-    provider: &Discovered,
+    provider: &ProviderMetadata,
     form: &[(&str, &str)],
     secret_in_body: bool,
 ) -> Result<(StatusCode, Value), Failure> {
@@ -153,11 +152,10 @@ async fn post(
     ))
 }
 
-/// The claims that only the userinfo endpoint has. Many providers keep the address and the groups out of the ID token.
-/// `None` if it tells nothing, as for an access token that is meant for an API.
+/// Fetches the userinfo claims that the ID token lacks, often the email address and groups. Returns `None` if there are no usable claims, for example because the access token is meant for another API.
 pub(crate) async fn userinfo(
     client: &Client,
-    provider: &Discovered,
+    provider: &ProviderMetadata,
     tokens: &Tokens,
     claims: &Claims,
 ) -> Result<Option<Claims>, Failure> {
@@ -192,7 +190,7 @@ pub(crate) async fn userinfo(
     }
 }
 
-/// The claims as JSON or in a JWT (OpenID Connect Core 1.0 §5.3.2). Both come from the provider itself, so they count alike.
+/// Parses JSON or JWT claims (OpenID Connect Core 1.0 §5.3.2). Both come directly from the provider, so they are equally trusted.
 fn parse_userinfo(body: &[u8]) -> Option<Claims> {
     if let Ok(claims) = serde_json::from_slice(body) {
         return Some(claims);

@@ -1,4 +1,4 @@
-//! Encrypts values that the browser keeps: compressed JSON under AES-256-GCM-SIV, as URL-safe Base64.
+//! Encrypts values stored in the browser. Values are serialized as JSON, compressed, encrypted with AES-256-GCM-SIV and encoded as URL-safe Base64.
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -11,14 +11,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::Read;
 
-/// The largest value after decompression.
+/// Maximum size of a decompressed value.
 const MAX_PLAIN: u64 = 1024 * 1024;
 
-/// Seals and opens the values of one client.
-pub(crate) struct Seal {
+/// Encrypts and decrypts values for one OIDC client.
+pub(crate) struct CookieCipher {
     source: SecretKey,
     purpose: Vec<u8>,
-    /// The key outside a gateway.
+    /// A random key, used when the plugin runs outside a gateway.
     fallback_key: [u8; 32],
 }
 
@@ -34,18 +34,18 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
 }
 
 /// 256 random bits as 43 characters.
-pub(crate) fn random_text() -> Result<String, Error> {
+pub(crate) fn random_string() -> Result<String, Error> {
     random::<32>().map(|bytes| BASE64URL_NOPAD.encode(&bytes))
 }
 
-/// The id of a record of the gateway. Records are not encrypted, so it is a digest.
+/// The ID of a plugin record. It is a digest because records are not encrypted.
 pub(crate) type RecordId = String;
 
 pub(crate) fn record_id(source: &[u8]) -> RecordId {
     BASE64URL_NOPAD.encode(&digest(&SHA256, source).as_ref()[..18])
 }
 
-impl Seal {
+impl CookieCipher {
     pub(crate) fn new(source: SecretKey, purpose: Vec<u8>) -> Result<Self, Error> {
         Ok(Self {
             source,
@@ -64,7 +64,7 @@ impl Seal {
             .map(LessSafeKey::new)
     }
 
-    /// The result opens only with the same `kind` and `scope`.
+    /// Encrypts `value`. Decryption requires the same `kind` and `scope`.
     pub(crate) fn seal(
         &self,
         kind: &str,
@@ -87,7 +87,7 @@ impl Seal {
         sealed().ok_or_else(|| internal("cannot encrypt a cookie"))
     }
 
-    /// `None` unless [`Self::seal`] has made the text.
+    /// Decrypts the output of [`Self::seal`]. Returns `None` for any other input.
     pub(crate) fn open<T: DeserializeOwned>(
         &self,
         kind: &str,

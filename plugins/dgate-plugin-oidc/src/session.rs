@@ -1,9 +1,9 @@
-//! A session: the content of its cookie, and what requests need from it.
+//! Defines the data stored in a session cookie, and the decrypted session that requests use.
 
 use crate::claims::AccessGroups;
 use crate::config::{ForwardToken, OidcConfig};
 use crate::logouts::{Logouts, Registration, Subjects};
-use crate::person::Person;
+use crate::user::User;
 use data_encoding::BASE64URL_NOPAD;
 use dgate_core::jwt::Claims;
 use http::HeaderValue;
@@ -21,21 +21,21 @@ pub(crate) struct SessionData {
     pub(crate) earlier_claims: Claims,
     /// The claims of the userinfo endpoint that the ID token lacks.
     pub(crate) more_claims: Claims,
-    /// Whether the provider has a userinfo endpoint that has told nothing.
+    /// Whether the provider has a userinfo endpoint that returned no claims.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lacks_userinfo: bool,
-    /// Only if the access token is a JWT.
+    /// Present if the access token is a JWT.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access_groups: Option<AccessGroups>,
-    /// The claim `sid` of the login. The tokens of a refresh may lack it.
+    /// The `sid` claim from the login, which refreshed tokens may omit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) provider_session: Option<String>,
-    /// Only if the upstream gets it.
+    /// Stored only if it is forwarded to the upstream.
     pub(crate) access_token: Option<String>,
     pub(crate) refresh_token: Option<String>,
     /// When the tokens are refreshed.
     pub(crate) refresh_at: u64,
-    /// When the person has to log in again.
+    /// When the user must log in again.
     pub(crate) ends_at: u64,
 }
 
@@ -48,7 +48,7 @@ impl SessionData {
         claims
     }
 
-    /// What a logout can name to end this session.
+    /// Returns the subjects through which a logout can revoke this session.
     pub(crate) fn subjects(&self, registration: &Registration) -> Subjects {
         let mut claims = self.id_token.claims();
         if let Some(id) = &self.provider_session {
@@ -92,18 +92,18 @@ pub(crate) fn session_id(cookie: &[u8]) -> Option<SessionId> {
     Some(id)
 }
 
-/// An opened cookie.
+/// A decrypted session cookie and the values derived from it.
 pub(crate) struct Session {
     pub(crate) id: SessionId,
     pub(crate) cookie: String,
     /// See [`Site::scope`](crate::site::Site::scope).
     pub(crate) scope: String,
     pub(crate) content: SessionData,
-    pub(crate) person: Person,
+    pub(crate) user: User,
     pub(crate) subjects: Subjects,
     /// `Authorization` for the upstream.
     pub(crate) bearer: Option<HeaderValue>,
-    /// About the bytes that it takes in memory.
+    /// Approximate memory usage in bytes.
     pub(crate) weight: u32,
 }
 
@@ -114,7 +114,7 @@ fn bearer_header(token: &str) -> Option<HeaderValue> {
 }
 
 impl Session {
-    /// `None` if the name or the token is not valid in a header, or if the content lacks what the settings need.
+    /// Returns `None` if the user name or token is not a valid header value, or if `content` lacks data that the configuration requires.
     pub(crate) fn new(
         cookie: String,
         scope: &str,
@@ -140,7 +140,7 @@ impl Session {
         Some(Self {
             id: session_id(cookie.as_bytes())?,
             weight: u32::try_from(size).unwrap_or(u32::MAX),
-            person: Person::from_claims(claims, config, content.lacks_userinfo)?,
+            user: User::from_claims(claims, config, content.lacks_userinfo)?,
             subjects: content.subjects(registration),
             scope: scope.to_owned(),
             cookie,
@@ -149,12 +149,10 @@ impl Session {
         })
     }
 
-    /// Whether a logout has ended it.
     pub(crate) fn is_logged_out(&self, logouts: &Logouts) -> bool {
-        logouts.has_ended(&self.subjects, self.content.began)
+        logouts.is_revoked(&self.subjects, self.content.began)
     }
 
-    /// Whether its tokens have to be refreshed.
     pub(crate) fn needs_refresh(&self, now: u64) -> bool {
         self.content.refresh_token.is_some() && now >= self.content.refresh_at
     }

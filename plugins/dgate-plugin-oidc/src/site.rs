@@ -1,4 +1,4 @@
-//! The address at which the browser sees the site.
+//! Determines the site's public URL as the browser sees it, for use in redirects and cookie scopes.
 
 use crate::config::is_in_domain;
 use dgate_core::authenticate::{shown_path, shown_target};
@@ -10,9 +10,9 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) https: bool,
-    /// With the port.
+    /// The host and optional port.
     authority: HeaderValue,
-    /// The part of the path that a proxy in front has removed.
+    /// The path prefix that a downstream proxy stripped.
     prefix: Option<Box<str>>,
     /// Set if the cookies are for all hosts of this domain.
     pub(crate) cookie_domain: Option<Arc<str>>,
@@ -35,7 +35,7 @@ impl Site {
         }
     }
 
-    /// In a stack without a gateway, only the request itself tells the address.
+    /// Derives the site from the request alone, for stacks outside a gateway.
     fn outside_gateway(ctx: &Exchange, req: &Request) -> Option<Self> {
         let authority = match req.headers().get(header::HOST) {
             Some(host) => host.clone(),
@@ -49,7 +49,7 @@ impl Site {
         })
     }
 
-    /// Widens the cookies to a domain. A host outside of it keeps its own ones, because browsers would refuse the others.
+    /// Scopes cookies to `domain`. A host outside the domain keeps host-only cookies, because browsers would reject the `Domain` attribute.
     pub(crate) fn with_cookie_domain(mut self, domain: Option<&Arc<str>>) -> Self {
         self.cookie_domain = domain
             .filter(|domain| is_in_domain(self.host(), domain))
@@ -57,12 +57,12 @@ impl Site {
         self
     }
 
-    /// The host or the domain on which the sealed values of this site can be opened.
+    /// The host or domain to which this site's encrypted values are bound.
     pub(crate) fn scope(&self) -> &str {
         self.cookie_domain.as_deref().unwrap_or_else(|| self.host())
     }
 
-    /// The same site on another host. Without a port, that has the port of this one.
+    /// Returns this site with another host, keeping the current port unless `host` specifies one.
     pub(crate) fn on_host(&self, host: &str) -> Option<Self> {
         let port = if host.contains(':') {
             ""
@@ -84,7 +84,7 @@ impl Site {
         without_port(self.authority())
     }
 
-    /// The URL of the target of a login, which is a path or a URL already.
+    /// Converts a post-login redirect target to an absolute URL.
     pub(crate) fn target_url(&self, target: &str) -> String {
         if url_authority(target).is_some() {
             return target.to_owned();
@@ -92,8 +92,8 @@ impl Site {
         self.url(target)
     }
 
-    /// Whether a login may lead to a target that a link names: a path, or a URL on a host that gets the session.
-    pub(crate) fn may_lead_to(&self, target: &str) -> bool {
+    /// Prevents open redirects. The target must be a path, or a URL on a host that receives the session cookie.
+    pub(crate) fn is_safe_redirect(&self, target: &str) -> bool {
         if target.contains(char::is_control) {
             return false;
         }
@@ -110,7 +110,7 @@ impl Site {
         }
     }
 
-    /// The absolute URL of a path. Whatever the path is, the URL has this host.
+    /// Builds an absolute URL. No value of `path` can change the host.
     pub(crate) fn url(&self, path: &str) -> String {
         let (scheme, default_port) = if self.https {
             ("https", ":443")
@@ -135,7 +135,7 @@ fn is_authority(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(is_allowed)
 }
 
-/// Browsers send cookies to all ports of a host.
+/// Strips the port, which browsers ignore when sending cookies.
 pub(crate) fn without_port(authority: &str) -> &str {
     match authority.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => host,
@@ -151,7 +151,7 @@ fn url_authority(url: &str) -> Option<&str> {
     rest.split(['/', '?', '#']).next()
 }
 
-/// The path and the query that the browser has asked for.
+/// Returns the path and query that the browser requested.
 pub(crate) fn target(ctx: &Exchange, req: &Request) -> String {
     let uri = shown_target(ctx).unwrap_or_else(|| req.uri().clone());
     let path = shown_path(ctx, uri.path());

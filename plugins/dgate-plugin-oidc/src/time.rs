@@ -1,8 +1,8 @@
-//! The time of the plugin. It comes from the system clock, because it is compared with the times in tokens.
+//! The plugin's clock. It uses system time because its timestamps are compared with token claims.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The time in milliseconds since 1970. All times of the plugin have this form.
+/// Returns the current Unix time in milliseconds, the unit of all timestamps in this plugin.
 pub(crate) fn now() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -1,4 +1,4 @@
-//! Gets tokens from the provider, for a code or for a refresh token, and makes the content of a session from them.
+//! Exchanges an authorization code or refresh token for tokens, and builds the session data from them.
 
 use crate::claims::{AccessGroups, additional_claims, carried_over, supersede};
 use crate::client::Client;
@@ -11,14 +11,14 @@ use crate::time::now;
 use dgate_core::jwt::Claims;
 use serde_json::Value;
 
-/// How long before their expiry tokens are refreshed at most, in milliseconds. They must last until the upstream reads them.
+/// Maximum time before expiry at which tokens are refreshed, in milliseconds. They must still be valid when they reach the upstream.
 const REFRESH_MARGIN_MS: u64 = 30_000;
-/// The time between refreshes if the provider names no lifetime.
+/// The refresh interval if the provider specifies no lifetime.
 const DEFAULT_LIFETIME_MS: u64 = 300_000;
-/// The shortest session. A shorter one could end during the redirect after the login, which would start the next.
+/// Minimum session lifetime. A session that expired during the post-login redirect would cause a login loop.
 const MIN_SESSION_MS: u64 = 5_000;
 
-/// What belongs to the code of a login.
+/// An authorization code and the values needed to redeem it.
 pub(crate) struct Grant<'a> {
     pub(crate) code: &'a str,
     pub(crate) verifier: &'a str,
@@ -28,7 +28,7 @@ pub(crate) struct Grant<'a> {
     pub(crate) began: u64,
 }
 
-/// Redeems the code of a login.
+/// Exchanges an authorization code for a new session.
 pub(crate) async fn redeem(client: &Client, grant: &Grant<'_>) -> Result<SessionData, Failure> {
     let provider = client.discovered().await?;
     let form = [
@@ -51,7 +51,7 @@ pub(crate) async fn redeem(client: &Client, grant: &Grant<'_>) -> Result<Session
         .assurance
         .check_login(&claims, elapsed)
         .map_err(Failure::Invalid)?;
-    // Without its claims, the person would get 403 for the whole session.
+    // Fail the login if userinfo is unavailable, because missing claims would cause 403 for the whole session.
     let more_claims = userinfo(client, &provider, &tokens, &claims).await?;
     let login = random().map_err(|error| Failure::Unavailable(error.to_string()))?;
     let mut content = SessionData {
@@ -74,7 +74,7 @@ pub(crate) async fn redeem(client: &Client, grant: &Grant<'_>) -> Result<Session
     Ok(with_tokens(client, content, tokens, Some(&claims)))
 }
 
-/// Refreshes the tokens of a session. What the provider does not send again stays.
+/// Refreshes a session's tokens, keeping any values that the provider does not resend.
 pub(crate) async fn refresh(
     client: &Client,
     mut content: SessionData,
@@ -91,7 +91,7 @@ pub(crate) async fn refresh(
     if let Some(text) = tokens.id_token.as_deref().filter(|text| !text.is_empty()) {
         match provider.verifier.id_token(text).await {
             Ok(claims) if claims.get("sub") != content.id_token.claims().get("sub") => {
-                return Err(Failure::Invalid("the token names another person"));
+                return Err(Failure::Invalid("the token belongs to another user"));
             }
             Ok(claims) => {
                 client
@@ -121,7 +121,7 @@ pub(crate) async fn refresh(
     Ok(with_tokens(client, content, tokens, new_claims.as_ref()))
 }
 
-/// Puts the tokens into a session, and sets its times. `claims` are those of a new ID token.
+/// Stores the tokens and updates the session's refresh and expiry times. `claims` is set if there is a new ID token.
 fn with_tokens(
     client: &Client,
     mut content: SessionData,
@@ -170,7 +170,7 @@ fn with_tokens(
     content
 }
 
-/// `None` unless the access token is a JWT. It comes from the provider itself, so its signature is not checked.
+/// Extracts groups from a JWT access token. The signature is not checked because the token came directly from the provider.
 fn access_groups(client: &Client, token: &str, content: &SessionData) -> Option<AccessGroups> {
     let claims = Jwt::parse(token)?.claims();
     let names = client

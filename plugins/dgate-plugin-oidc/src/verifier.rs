@@ -1,5 +1,4 @@
-//! Verifies the tokens of a provider: ID tokens, bearer tokens and logout tokens. The same keys sign all three, so each
-//! check also rejects the tokens that are meant for another one.
+//! Verifies a provider's ID tokens, bearer tokens and logout tokens. The same keys sign all three types, so each check also guards against token type confusion.
 
 use crate::config::OidcConfig;
 use crate::failure::Failure;
@@ -12,22 +11,22 @@ use http::HeaderMap;
 use serde_json::Value;
 use std::time::Duration;
 
-/// The largest ID token, and the largest response of the provider.
+/// Maximum size of an ID token or provider response.
 pub(crate) const MAX_TOKEN: usize = 512 * 1024;
 /// How long a key set is used before it is read again.
 const KEYS_TTL: Duration = Duration::from_secs(3600);
-/// The tolerated difference between clocks for `exp` and `nbf`.
+/// Allowed clock skew for `exp` and `nbf`.
 const LEEWAY: units::Duration = units::Duration::from_secs(60);
 /// How many seconds `iat` may be in the future.
 const MAX_ISSUED_AHEAD: f64 = 300.0;
-/// The age in seconds up to which a logout token without `exp` counts. Keycloak had no `exp` before version 24.
+/// Maximum age in seconds of a logout token without `exp`, which Keycloak omitted before version 24.
 const MAX_LOGOUT_AGE: f64 = 600.0;
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
-/// Where the keys of a provider are.
+/// Settings for fetching a provider's signing keys.
 pub(crate) struct KeySource<'a> {
-    /// The namespace of the plugin, for the log.
+    /// The namespace to include in log records.
     pub(crate) namespace: Option<&'a str>,
     pub(crate) outage: &'a ConditionFlag,
     pub(crate) issuer: &'a str,
@@ -39,10 +38,10 @@ pub(crate) struct KeySource<'a> {
 
 pub(crate) struct Verifier {
     client_id: String,
-    /// For tokens from the provider itself. An unknown key is a new one.
+    /// Verifies tokens received directly from the provider. An unknown key always triggers a key set fetch.
     id_tokens: Issuer,
-    /// For tokens that anybody can send, so they cannot cause many fetches. It checks neither `aud` nor whether `exp` exists.
-    received_tokens: Issuer,
+    /// Verifies untrusted tokens, so key set fetches are rate-limited. Does not check `aud` or require `exp`.
+    untrusted_tokens: Issuer,
     by_secret: Option<Issuer>,
     client_rules: Rules,
     bearer_rules: Rules,
@@ -82,7 +81,7 @@ impl Verifier {
             client_id: config.client_id.clone(),
             id_tokens: with_key_set(client_rules.clone(), Duration::ZERO)?
                 .max_token_size(MAX_TOKEN),
-            received_tokens: with_key_set(
+            untrusted_tokens: with_key_set(
                 rules.clone().with_optional_expiry(),
                 MIN_FETCH_INTERVAL,
             )?,
@@ -93,7 +92,7 @@ impl Verifier {
         })
     }
 
-    /// Verifies an ID token (OpenID Connect Core 1.0 §3.1.3.7), except for what its login has asked for.
+    /// Verifies an ID token (OpenID Connect Core 1.0 §3.1.3.7). The caller checks login-specific claims such as `nonce`.
     pub(crate) async fn id_token(&self, token: &str) -> Result<Claims, Failure> {
         let claims = self.verify(&self.id_tokens, token).await?;
         let has_other_audiences = claims
@@ -118,9 +117,9 @@ impl Verifier {
         Ok(claims)
     }
 
-    /// Verifies the token of a client. The caller makes sure that `bearer_audiences` is not empty.
+    /// Verifies a bearer token. The caller must ensure that `bearer_audiences` is not empty.
     pub(crate) async fn bearer_token(&self, token: &[u8]) -> Result<Claims, Refused> {
-        let claims = self.received_tokens.verify(token).await?;
+        let claims = self.untrusted_tokens.verify(token).await?;
         self.bearer_rules.check(&claims)?;
         if is_logout_token(&claims) {
             return Err(Rejected::Audience.into());
@@ -128,15 +127,15 @@ impl Verifier {
         Ok(claims)
     }
 
-    /// The error for a token that [`Self::bearer_token`] has refused.
-    pub(crate) fn bearer_refusal(&self, reason: Refused) -> dgate_core::Error {
+    /// Builds the error for a token that [`Self::bearer_token`] rejected.
+    pub(crate) fn bearer_error(&self, reason: Refused) -> dgate_core::Error {
         let error = dgate_core::jwt::bearer::refused(reason);
-        self.received_tokens.add_cause(error)
+        self.untrusted_tokens.add_cause(error)
     }
 
     /// Verifies a logout token (OpenID Connect Back-Channel Logout 1.0 §2.6).
     pub(crate) async fn logout_token(&self, token: &str) -> Result<Claims, Failure> {
-        let claims = self.verify(&self.received_tokens, token).await?;
+        let claims = self.verify(&self.untrusted_tokens, token).await?;
         let rules = self.client_rules.clone().with_optional_expiry();
         rules
             .check(&claims)

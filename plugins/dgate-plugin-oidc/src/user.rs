@@ -1,4 +1,4 @@
-//! The facts about the user of a session or a bearer token that decide whether that user may pass.
+//! Extracts the user attributes needed for authorization from a session's or bearer token's claims.
 
 use crate::claims::{has_verification, put_groups, verified_email};
 use crate::config::{GOOGLE, OidcConfig};
@@ -6,27 +6,26 @@ use dgate_core::authenticate::{Proof, omits_claim};
 use dgate_core::jwt::{Claims, proof_of};
 use serde_json::json;
 
-pub(crate) struct Person {
+pub(crate) struct User {
     pub(crate) proof: Proof,
     pub(crate) email: Email,
-    /// Whether the provider has left out the groups, because there are too many.
+    /// Whether the provider omitted the groups because there are too many.
     pub(crate) has_unknown_groups: bool,
 }
 
-/// What the provider says about the address of a person.
+/// The user's email address and its verification status.
 pub(crate) enum Email {
-    /// The provider has verified it. It is in lower case.
+    /// A verified address, in lowercase.
     Verified(String),
-    /// The same, for an account that the owner of the domain does not manage. Anybody who has once had an address can make
-    /// a private account at Google with it, and keeps that after leaving the company.
+    /// A verified address on an account that the domain's owner does not manage. An employee can register a personal Google account with a work address and keep it after leaving.
     Private(String),
     Unverified,
-    /// The claims do not say whether it is verified.
+    /// The claims contain no verification status.
     Unknown,
 }
 
-impl Person {
-    /// `None` if the name is not valid in a header. With `lacks_userinfo`, the provider may have further claims.
+impl User {
+    /// Returns `None` if the user name is not a valid header value. `lacks_userinfo` means that the claims may be incomplete.
     pub(crate) fn from_claims(
         mut claims: Claims,
         config: &OidcConfig,
@@ -34,7 +33,7 @@ impl Person {
     ) -> Option<Self> {
         let has_unknown_groups = omits_claim(&claims, &config.groups_claim);
         put_groups(&mut claims, &config.groups_claim);
-        // Most such people have no groups, so only a rule that denies groups refuses them.
+        // Most such users have no groups, so mark the groups as omitted, which only fails deny rules.
         if lacks_userinfo && !claims.contains_key("groups") {
             claims.insert("_claim_names".to_owned(), json!({"groups": "userinfo"}));
         }
@@ -59,7 +58,7 @@ impl Email {
     }
 }
 
-/// Only accounts of Google Workspace have the claim `hd`.
+/// Whether a custom address belongs to a personal Google account. Only Google Workspace accounts have the `hd` claim.
 fn is_private_at_google(address: &str, claims: &Claims) -> bool {
     let is_gmail = address.ends_with("@gmail.com") || address.ends_with("@googlemail.com");
     !is_gmail && !claims.contains_key("hd")
