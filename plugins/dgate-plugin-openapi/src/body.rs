@@ -5,7 +5,7 @@ use crate::media::{essence, has_form_charset, includes, is_json};
 use crate::parameters::{Form, Shapes};
 use crate::recording::Recording;
 use crate::schema::{SchemaCompiler, SchemaId, Schemas};
-use crate::violation::{Violation, about_body, rejection};
+use crate::violation::{Violation, rejection, with_body_violation};
 use bytes::Bytes;
 use dgate_core::content::{JsonBody, is_encoded, media_type};
 use dgate_core::{Error, ErrorKind, Exchange, Request, query};
@@ -41,9 +41,9 @@ pub(crate) enum BodyCheck {
     Missing,
     /// The media type is not declared, so the body must turn out to be empty.
     Undeclared(Recording),
-    /// The body's encoding or charset, which are in these headers, cannot be read.
+    /// The headers specify an unsupported encoding or charset.
     Unreadable(Box<HeaderMap>),
-    /// The number is an argument for [`BodyRules::check`].
+    /// The recorded body and the media type index to pass to [`BodyRules::check`].
     Content(Recording, usize),
 }
 
@@ -170,7 +170,7 @@ impl BodyRules {
         ))
     }
 
-    /// Media types that differ only in parameters, such as `version`, are alternatives.
+    /// Validates a body. Media types that differ only in parameters, such as `version`, are treated as alternatives.
     pub(crate) fn check(&self, schemas: &Schemas, index: usize, body: &Bytes) -> Result<(), Error> {
         let first = &self.contents[index];
         let result = first.check(schemas, body);
@@ -189,13 +189,13 @@ impl Content {
         let result = match &self.format {
             Format::Json(schema) => {
                 let value = JsonBody::new(&HeaderMap::new(), body.clone()).parse();
-                schemas.check(schema, value.map_err(about_body)?)
+                schemas.check(schema, value.map_err(with_body_violation)?)
             }
             Format::Form(schema, form) => {
                 let text = String::from_utf8_lossy(body);
                 if query::parameters(&text).nth(MAX_FORM_FIELDS).is_some() {
                     let detail = format!("the form has more than {MAX_FORM_FIELDS} fields");
-                    return Err(about_body(
+                    return Err(with_body_violation(
                         Error::new(ErrorKind::BodyTooLarge).with_detail(detail),
                     ));
                 }

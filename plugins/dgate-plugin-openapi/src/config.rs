@@ -1,4 +1,4 @@
-//! The plugin's settings.
+//! Configuration for the `openapi` plugin.
 
 use dgate_core::FieldError;
 use schemars::{JsonSchema, Schema, SchemaGenerator};

@@ -1,4 +1,4 @@
-//! A parsed document during compilation: its references, and warnings about its defects.
+//! Navigates a parsed OpenAPI document during compilation. Resolves `$ref` and collects warnings about parts that cannot be validated.
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -10,7 +10,7 @@ const MAX_WARNINGS: usize = 20;
 /// The maximum number of schemas that [`Document::related`] returns.
 const MAX_RELATED: usize = 1024;
 
-/// Identifies a value in the document by its address.
+/// Identifies a value in the document by its memory address.
 pub(crate) type NodeId = *const Value;
 
 pub(crate) fn id_of(value: &Value) -> NodeId {
@@ -139,7 +139,7 @@ impl<'a> Document<'a> {
         None
     }
 
-    /// The schemas in `start`, and those that they include through `$ref` and these keywords.
+    /// Returns the schemas in `start` and all schemas reachable through `$ref` and `keywords`.
     pub(crate) fn related(&self, start: &[&'a Value], keywords: &[&str]) -> Vec<&'a Value> {
         let mut found = start.to_vec();
         let mut seen = HashSet::new();

@@ -51,7 +51,7 @@ use http::{HeaderMap, HeaderValue, Method, header};
 use publish::Publication;
 use shared::NodeResources;
 use std::sync::Arc;
-use violation::{Violation, about_body, rejection};
+use violation::{Violation, rejection, with_body_violation};
 
 /// Larger bodies are checked on another thread.
 const MAX_INLINE_SIZE: usize = 16 * 1024;
@@ -79,9 +79,9 @@ impl std::fmt::Debug for OpenApi {
     }
 }
 
-/// What an instance's `guard` has found, for its request handler.
+/// The result of an instance's `guard`, passed to its request handler.
 struct Inspection {
-    /// The address of the instance, because a route can have several.
+    /// The instance's memory address, because a route can have several instances.
     instance: usize,
     finding: Finding,
     earlier: Option<Arc<Inspection>>,
@@ -162,10 +162,11 @@ impl Plugin for OpenApi {
         mut req: Request,
         next: Next,
     ) -> Flow<Response> {
-        let inspection =
-            std::iter::successors(ctx.call_var::<Inspection>(), |one| one.earlier.clone())
-                .find(|one| one.instance == self.address())
-                .unwrap_or_else(|| Arc::new(self.inspect(ctx, &mut req)));
+        let inspection = std::iter::successors(ctx.call_var::<Inspection>(), |inspection| {
+            inspection.earlier.clone()
+        })
+        .find(|inspection| inspection.instance == self.address())
+        .unwrap_or_else(|| Arc::new(self.inspect(ctx, &mut req)));
         match &inspection.finding {
             Finding::Exempt => {}
             Finding::Document(publication) => {
@@ -239,7 +240,7 @@ impl OpenApi {
                 .unwrap_or_default();
             return Finding::UnknownOperation { allowed_methods };
         }
-        // Many upstreams ignore extra slashes, which must not switch validation off.
+        // Many upstreams ignore extra slashes, so they must not bypass validation.
         let segments = path.split('/').filter(|segment| !segment.is_empty());
         let plain: String = segments.flat_map(|segment| ["/", segment]).collect();
         self.match_operation(ctx, req, &plain)
@@ -309,7 +310,8 @@ impl OpenApi {
         else {
             return Ok(());
         };
-        let Some((content, bytes)) = rules.receive(check).await.map_err(about_body)? else {
+        let Some((content, bytes)) = rules.receive(check).await.map_err(with_body_violation)?
+        else {
             return Ok(());
         };
         if bytes.len() <= MAX_INLINE_SIZE {

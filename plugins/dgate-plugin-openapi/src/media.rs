@@ -1,4 +1,4 @@
-//! Compares media types.
+//! Matches request media types and charsets against the types that an OpenAPI document declares.
 
 use http::{HeaderMap, header};
 

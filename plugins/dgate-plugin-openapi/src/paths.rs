@@ -75,7 +75,7 @@ pub(crate) struct PathTree<T> {
     value: T,
     tail: T,
     literals: HashMap<String, PathTree<T>>,
-    /// Segments with variables. Those with the most literal text come first.
+    /// Segments with variables, ordered by decreasing literal length.
     patterns: Vec<(Vec<String>, PathTree<T>)>,
 }
 

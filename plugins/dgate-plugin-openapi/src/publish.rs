@@ -1,4 +1,4 @@
-//! Serves the document with the gateway as its only server, in the author's order of fields.
+//! Publishes the OpenAPI document with the gateway as its only server, preserving field order.
 
 use bytes::Bytes;
 use dgate_core::{Body, Exchange, Response};
@@ -54,7 +54,7 @@ impl Publication {
     }
 }
 
-/// The objects on the way to a list of servers. Elsewhere, `servers` may be a property's name.
+/// The objects that can lead to a `servers` list. Elsewhere, `servers` may be an ordinary property name.
 #[derive(Clone, Copy)]
 enum Level {
     Root,

@@ -36,12 +36,12 @@ struct Recorder {
 impl Recording {
     /// Replaces `body` with one that records up to `limit` bytes.
     pub(crate) fn start(ctx: &Exchange, body: &mut Body, limit: u64) -> Self {
-        let fits = body.size_hint().lower() <= limit;
+        let is_within_limit = body.size_hint().lower() <= limit;
         let timeout = ctx.route().and_then(|route| route.body_timeout);
         let recorder = Arc::new(Mutex::new(Recorder {
             source: patient(std::mem::take(body), timeout),
             has_ended: false,
-            copy: if fits {
+            copy: if is_within_limit {
                 Ok(BytesMut::new())
             } else {
                 Err(ErrorKind::BodyTooLarge)

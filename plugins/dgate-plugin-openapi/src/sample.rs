@@ -26,7 +26,7 @@ struct Sampler<'a> {
 }
 
 impl<'a> Sampler<'a> {
-    /// Returns `None` where a schema recurses, or says nothing about its values.
+    /// Returns `None` for a recursive or unconstrained schema.
     fn sample(&mut self, schema: &'a Value) -> Option<Value> {
         self.budget = self.budget.checked_sub(COST_PER_SCHEMA)?;
         let given = [

@@ -1,4 +1,4 @@
-//! What all instances of the plugin on a node share.
+//! Resources shared by all `openapi` instances on a node: compiled documents, and the concurrency limit for validating large bodies.
 
 use crate::api::Api;
 use dgate_core::{Error, ErrorKind};
@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 
-/// Parsed JSON takes many times the memory of its text.
+/// Limits concurrent validations, because parsed JSON uses many times the memory of its source.
 const MAX_PARALLEL_CHECKS: usize = 4;
 
 pub(crate) struct NodeResources {

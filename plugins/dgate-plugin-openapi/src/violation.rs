@@ -46,7 +46,7 @@ pub(crate) fn rejection(kind: ErrorKind, violations: &[Violation]) -> Error {
 }
 
 /// Adds `errors` to an error that concerns the whole body.
-pub(crate) fn about_body(error: Error) -> Error {
+pub(crate) fn with_body_violation(error: Error) -> Error {
     let item = json!({"in": "body", "name": "", "message": error.public_detail()});
     error.with_errors(vec![item])
 }

@@ -33,7 +33,7 @@ impl Escaping {
     }
 }
 
-/// How a value is written.
+/// How a parameter value is serialized.
 #[derive(Clone, Copy)]
 pub(super) struct Syntax {
     pub(super) escaping: Escaping,
@@ -62,11 +62,11 @@ impl Syntax {
         }
     }
 
-    fn split(self, raw: &str, reading: Reading) -> Vec<String> {
+    fn split(self, raw: &str, interpretation: Interpretation) -> Vec<String> {
         match self.delimiter {
             None => vec![self.escaping.decode(raw).into_owned()],
             Some(_) if raw.is_empty() => Vec::new(),
-            Some(delimiter @ (',' | '.' | ';')) if reading.keeps_escaped_delimiters => raw
+            Some(delimiter @ (',' | '.' | ';')) if interpretation.keeps_escaped_delimiters => raw
                 .split(delimiter)
                 .map(|item| self.escaping.decode(item).into_owned())
                 .collect(),
@@ -84,28 +84,30 @@ impl Syntax {
     }
 }
 
-/// One way to resolve the ambiguities of a string.
+/// One interpretation of an ambiguous string, such as `7` as a number, string or list.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Reading {
+pub(super) struct Interpretation {
     prefers_strings: bool,
     prefers_lists: bool,
     /// By the specification, `%2C` is part of an item, but many clients also escape the delimiter.
     keeps_escaped_delimiters: bool,
 }
 
-/// Accepts a value if any reading of it is valid.
-pub(super) fn check_readings(
+/// Accepts a value if any interpretation of it is valid.
+pub(super) fn check_interpretations(
     schemas: &Schemas,
     schema: &SchemaId,
-    read: impl Fn(Reading) -> Value,
+    read: impl Fn(Interpretation) -> Value,
 ) -> Result<(), InvalidValue> {
-    let result = schemas.check(schema, read(Reading::default()));
-    let mut others = (1..8).map(|bits| Reading {
+    let result = schemas.check(schema, read(Interpretation::default()));
+    let mut others = (1..8).map(|bits| Interpretation {
         prefers_strings: bits & 1 != 0,
         prefers_lists: bits & 2 != 0,
         keeps_escaped_delimiters: bits & 4 != 0,
     });
-    if result.is_err() && others.any(|reading| schemas.check(schema, read(reading)).is_ok()) {
+    if result.is_err()
+        && others.any(|interpretation| schemas.check(schema, read(interpretation)).is_ok())
+    {
         return Ok(());
     }
     result
@@ -138,10 +140,15 @@ impl<'r> Field<'r> {
     }
 
     /// Values that do not fit the shape keep their own type, so that the schema rejects them.
-    pub(super) fn to_json(&self, shape: &Shape, syntax: Syntax, reading: Reading) -> Value {
+    pub(super) fn to_json(
+        &self,
+        shape: &Shape,
+        syntax: Syntax,
+        interpretation: Interpretation,
+    ) -> Value {
         if self.children.is_empty() {
             if let [raw] = self.values[..]
-                && let Some(value) = single_value(raw, shape, syntax, reading)
+                && let Some(value) = single_value(raw, shape, syntax, interpretation)
             {
                 return value;
             }
@@ -151,7 +158,7 @@ impl<'r> Field<'r> {
                 .map(|(key, child)| {
                     (
                         key.clone(),
-                        child.to_json(shape.property(key), syntax, reading),
+                        child.to_json(shape.property(key), syntax, interpretation),
                     )
                 })
                 .collect();
@@ -160,9 +167,9 @@ impl<'r> Field<'r> {
         for raw in &self.values {
             list.extend(
                 syntax
-                    .split(raw, reading)
+                    .split(raw, interpretation)
                     .iter()
-                    .map(|item| scalar(item, shape.item(), reading)),
+                    .map(|item| scalar(item, shape.item(), interpretation)),
             );
         }
         for (key, child) in &self.children {
@@ -171,10 +178,10 @@ impl<'r> Field<'r> {
                     child
                         .unzip()
                         .iter()
-                        .map(|item| item.to_json(shape.item(), syntax, reading)),
+                        .map(|item| item.to_json(shape.item(), syntax, interpretation)),
                 );
             } else {
-                list.push(child.to_json(shape.item(), syntax, reading));
+                list.push(child.to_json(shape.item(), syntax, interpretation));
             }
         }
         Value::Array(list)
@@ -204,23 +211,33 @@ impl<'r> Field<'r> {
 }
 
 /// Converts a field's only string. Returns `None` if it is a list.
-fn single_value(raw: &str, shape: &Shape, syntax: Syntax, reading: Reading) -> Option<Value> {
-    let value = scalar(&syntax.escaping.decode(raw), shape, reading);
-    let fits = !value.is_string() || shape.allows(Types::SCALAR);
-    if fits && !reading.prefers_lists {
+fn single_value(
+    raw: &str,
+    shape: &Shape,
+    syntax: Syntax,
+    interpretation: Interpretation,
+) -> Option<Value> {
+    let value = scalar(&syntax.escaping.decode(raw), shape, interpretation);
+    let matches_shape = !value.is_string() || shape.allows(Types::SCALAR);
+    if matches_shape && !interpretation.prefers_lists {
         return Some(value);
     }
     if shape.allows(Types::ARRAY) {
         return None;
     }
-    Some(delimited_object(raw, shape, syntax, reading).unwrap_or(value))
+    Some(delimited_object(raw, shape, syntax, interpretation).unwrap_or(value))
 }
 
-fn delimited_object(raw: &str, shape: &Shape, syntax: Syntax, reading: Reading) -> Option<Value> {
+fn delimited_object(
+    raw: &str,
+    shape: &Shape,
+    syntax: Syntax,
+    interpretation: Interpretation,
+) -> Option<Value> {
     if !shape.allows(Types::OBJECT) || syntax.delimiter.is_none() {
         return None;
     }
-    let parts = syntax.split(raw, reading);
+    let parts = syntax.split(raw, interpretation);
     let mut parts = parts.iter().map(String::as_str);
     let mut object = Map::new();
     while let Some(part) = parts.next() {
@@ -230,7 +247,10 @@ fn delimited_object(raw: &str, shape: &Shape, syntax: Syntax, reading: Reading) 
             (part, parts.next()?)
         };
         if object
-            .insert(key.to_owned(), scalar(text, shape.property(key), reading))
+            .insert(
+                key.to_owned(),
+                scalar(text, shape.property(key), interpretation),
+            )
             .is_some()
         {
             return None;
@@ -239,8 +259,10 @@ fn delimited_object(raw: &str, shape: &Shape, syntax: Syntax, reading: Reading) 
     Some(Value::Object(object))
 }
 
-fn scalar(text: &str, shape: &Shape, reading: Reading) -> Value {
-    if shape.allows(Types::STRING) && (reading.prefers_strings || shape.literals.contains(text)) {
+fn scalar(text: &str, shape: &Shape, interpretation: Interpretation) -> Value {
+    if shape.allows(Types::STRING)
+        && (interpretation.prefers_strings || shape.literals.contains(text))
+    {
         return text.into();
     }
     if let Some(number) = number(text, shape) {

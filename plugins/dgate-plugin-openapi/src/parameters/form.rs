@@ -1,6 +1,6 @@
 //! Validates URL-encoded bodies, whose fields are written like query parameters.
 
-use super::field::{Field, Syntax, check_readings, parse_json};
+use super::field::{Field, Syntax, check_interpretations, parse_json};
 use super::shape::{Shape, Shapes, Types};
 use crate::document::{Document, entries};
 use crate::media::is_json;
@@ -53,13 +53,13 @@ impl Form {
             self.insert(&mut root, &pair.name(), pair.raw_value);
         }
         let default_syntax = Syntax::for_form(&Value::Null);
-        check_readings(schemas, schema, |reading| {
+        check_interpretations(schemas, schema, |interpretation| {
             let mut object = Map::new();
             for (name, field) in &root.children {
                 let syntax = self.syntaxes.get(name).copied().unwrap_or(default_syntax);
-                let value = self
-                    .json_value(name, field)
-                    .unwrap_or_else(|| field.to_json(self.shape.property(name), syntax, reading));
+                let value = self.json_value(name, field).unwrap_or_else(|| {
+                    field.to_json(self.shape.property(name), syntax, interpretation)
+                });
                 object.insert(name.clone(), value);
             }
             Value::Object(object)

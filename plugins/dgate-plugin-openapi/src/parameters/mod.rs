@@ -13,7 +13,7 @@ use crate::schema::{SchemaCompiler, SchemaId, Schemas};
 use crate::violation::{MAX_VIOLATIONS, Violation};
 use dgate_core::authenticate::{shown, shown_target};
 use dgate_core::{Exchange, cookie, query};
-use field::{Escaping, Field, Syntax, check_readings, parse_json};
+use field::{Escaping, Field, Syntax, check_interpretations, parse_json};
 use http::{HeaderMap, HeaderName, header};
 use serde_json::Value;
 use shape::{Shape, Types};
@@ -182,7 +182,7 @@ impl Parameter {
 
     fn check(&self, field: &Field<'_>, schemas: &Schemas) -> Result<(), String> {
         if field.is_empty() {
-            // An object without declared properties leaves no trace that could be recognized.
+            // An exploded object without declared properties is indistinguishable from a missing one.
             let may_be_empty = || {
                 self.style == Style::Spread
                     && schemas
@@ -204,8 +204,8 @@ impl Parameter {
                 let value = parse_json(&self.syntax.escaping.decode(raw));
                 schemas.check(&self.schema, value.map_err(|_| "value is not valid JSON")?)
             }
-            _ => check_readings(schemas, &self.schema, |reading| {
-                field.to_json(&self.shape, self.syntax, reading)
+            _ => check_interpretations(schemas, &self.schema, |interpretation| {
+                field.to_json(&self.shape, self.syntax, interpretation)
             }),
         };
         result.map_err(|value| {
@@ -244,7 +244,7 @@ fn syntax_of(definition: &Value, source: &Source) -> Syntax {
     }
 }
 
-/// The parameters of an operation. Those that authentication has removed still count as present.
+/// An operation's parameters. Parameters stripped by authentication still count as present.
 #[derive(Default)]
 pub(crate) struct Parameters(Vec<Parameter>);
 

@@ -47,7 +47,7 @@ struct HeightMeter<'a> {
 }
 
 impl HeightMeter<'_> {
-    /// The height of a definition, unless that is too much below `depth` other schemas.
+    /// Returns a definition's height, or `None` if it is circular or would exceed the limit at `depth`.
     fn definition(&mut self, index: usize, depth: usize) -> Option<usize> {
         if self.heights[index].is_none() && !self.definitions[index].is_null() && depth < MAX_HEIGHT
         {
