@@ -1,4 +1,4 @@
-//! The configuration. [`Fields`] is its written form, whose numbers are wider than those of [`RateLimitConfig`].
+//! Configuration for the `rate-limit` plugin. [`Fields`] is the deserialized form, which accepts fractional and larger limits than the public fields of [`RateLimitConfig`] can hold.
 
 use dgate_core::quota::Period;
 use dgate_core::units::Duration;
@@ -11,7 +11,7 @@ use std::num::NonZeroU32;
 
 const MIN_AMOUNT: f64 = 0.000_001;
 
-/// Up to here, a header can name a number, and an `f64` counts single tokens.
+/// The largest integer allowed in a structured header field. An `f64` represents it exactly.
 pub(crate) const MAX_AMOUNT: f64 = 999_999_999_999_999.0;
 
 /// Accounts with a shorter window do not survive a restart.
@@ -50,9 +50,9 @@ pub struct RateLimitConfig {
     /// Whether requests above the limit are rejected.
     pub enforce: bool,
     has_explicit_window: bool,
-    /// A parsed number that `limit` cannot hold.
+    /// The configured limit, if `limit` cannot represent it exactly.
     wide_limit: Option<f64>,
-    /// The same for `burst`.
+    /// The configured burst, if `burst` cannot represent it exactly.
     wide_burst: Option<f64>,
 }
 
@@ -292,8 +292,8 @@ impl RateLimitConfig {
         !self.is_fixed_window() || self.by == Key::Consumer && self.has_long_window()
     }
 
-    /// Ends the name of a window's count, so that a trial never spends the tokens of an enforced limit.
-    pub(crate) fn trial_suffix(&self) -> &'static str {
+    /// A suffix for the counter name, so that an unenforced limit never consumes an enforced limit's tokens.
+    pub(crate) fn unenforced_suffix(&self) -> &'static str {
         if self.enforce { "" } else { " trial" }
     }
 
@@ -312,7 +312,7 @@ impl RateLimitConfig {
         }
     }
 
-    /// Checks what the schema cannot express. Returns the status of a refusal.
+    /// Checks constraints that the schema cannot express. Returns the status code for rejected requests.
     pub(crate) fn validate(&self) -> Result<StatusCode, FieldError> {
         if self.window.is_zero() {
             let detail = "the window must be longer than 0s";

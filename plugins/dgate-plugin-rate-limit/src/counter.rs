@@ -18,7 +18,7 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// `live` is the other version of the limit, if it has the same keys. Its counts are taken over.
+    /// Creates a counter. A rollout candidate inherits the counts of `live`, which must use the same keys.
     pub(crate) fn new(
         config: &RateLimitConfig,
         rate: Rate,
@@ -49,8 +49,8 @@ impl Counter {
         }
     }
 
-    /// A counter by address, which shares its buckets with no other limit.
-    pub(crate) fn for_failed_logins(
+    /// Creates a per-IP counter for authentication failures, with its own buckets.
+    pub(crate) fn for_auth_failures(
         config: &RateLimitConfig,
         rate: Rate,
         setup: &Setup,
@@ -61,7 +61,7 @@ impl Counter {
         Self::new(&config.clone().by(Key::ClientIp), rate, &setup, live)
     }
 
-    /// A counter for the requests of two versions with the same keys.
+    /// Creates a combined counter for both versions of a rollout, which must use the same keys.
     pub(crate) fn joint(&self, live: &Self) -> Self {
         let rate = self.rate.covering(live.rate);
         let leases = match (&self.leases, &live.leases) {
@@ -84,7 +84,7 @@ impl Counter {
         }
     }
 
-    /// The leases, if the cluster has the counts.
+    /// Returns the leases if requests are counted cluster-wide.
     fn in_cluster(&self) -> Option<&Arc<Leases>> {
         self.leases.as_ref().filter(|leases| leases.in_cluster())
     }
@@ -102,8 +102,14 @@ impl Counter {
     }
 
     /// Counts a request on this node, unless it would leave fewer than `reserve` for others.
-    pub(crate) fn count_above(&self, reserve: u32, ctx: &Exchange, headers: &HeaderMap) -> Verdict {
-        self.buckets.take_above(reserve, self.keys.of(ctx, headers))
+    pub(crate) fn count_with_reserve(
+        &self,
+        reserve: u32,
+        ctx: &Exchange,
+        headers: &HeaderMap,
+    ) -> Verdict {
+        self.buckets
+            .take_with_reserve(reserve, self.keys.of(ctx, headers))
     }
 
     /// Like [`Self::count`], but waits for the cluster.
@@ -116,7 +122,7 @@ impl Counter {
         }
     }
 
-    /// Counts on this node, and also in the cluster. [`Self::exhausted`] then knows of it while the cluster is asked.
+    /// Counts locally and then in the cluster, so that [`Self::exhausted`] sees the request while the cluster call is pending.
     pub(crate) async fn count_everywhere(&self, ctx: &Exchange, headers: &HeaderMap) -> Verdict {
         let local = self.count_locally(ctx, headers);
         if !local.allowed() || self.in_cluster().is_none() {
@@ -125,7 +131,7 @@ impl Counter {
         self.verdict(ctx, headers).await
     }
 
-    /// The refusal that a request would get, as far as this node knows. It counts nothing.
+    /// Returns the rejecting verdict if this node knows that the limit is exhausted. Does not count the request.
     pub(crate) fn exhausted(&self, ctx: &Exchange, headers: &HeaderMap) -> Option<Verdict> {
         let local = self.buckets.peek(self.keys.of(ctx, headers));
         if !local.allowed() {
@@ -135,7 +141,7 @@ impl Counter {
         leases.exhausted(self.keys.shared(&leases.name, ctx, headers))
     }
 
-    /// Takes back the count of a request.
+    /// Refunds a counted request.
     pub(crate) fn refund(&self, ctx: &Exchange, headers: &HeaderMap) {
         match self.in_cluster() {
             Some(leases) => leases.refund(self.keys.shared(&leases.name, ctx, headers)),

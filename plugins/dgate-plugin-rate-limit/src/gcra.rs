@@ -25,9 +25,9 @@ type Shard = HashMap<u128, u64, BuildHasherDefault<Bits>>;
 /// A rate and a burst size.
 #[derive(Clone, Copy, Debug)]
 pub struct Rate {
-    /// The time that one request uses, in nanoseconds.
+    /// The emission interval, which is the time to replenish one request, in nanoseconds.
     pub(crate) interval: u64,
-    /// The time of a whole burst, in nanoseconds.
+    /// The time to replenish a whole burst, in nanoseconds.
     pub(crate) capacity: u64,
 }
 
@@ -66,20 +66,19 @@ impl Rate {
         })
     }
 
-    /// Number of requests that may arrive at once.
+    /// The burst size in requests.
     pub(crate) fn burst(self) -> u64 {
         self.capacity / self.interval
     }
 
-    /// The time that a response names. With no request left, it is the time until the next one passes, as in
-    /// `Retry-After`. Otherwise, it is the time until the whole burst is available again.
+    /// Returns the reset time to report. If no requests remain, this is the time until the next one is allowed, as in `Retry-After`. Otherwise, it is the time until the whole burst is available.
     pub(crate) fn reset(self, verdict: Verdict) -> Duration {
         match verdict.wait {
             Some(wait) => wait,
             None if verdict.remaining > 0 => verdict.full,
             None => {
                 let rest_of_burst = Duration::from_nanos(self.capacity - self.interval);
-                // The verdict of a cluster is an estimate, and that of a rollout may be for another rate.
+                // Clamp because a cluster's verdict is an estimate, and a rollout's verdict may use another rate.
                 let next = verdict.full.saturating_sub(rest_of_burst);
                 next.clamp(Duration::from_nanos(1), Duration::from_nanos(self.interval))
             }
@@ -95,7 +94,7 @@ impl Rate {
         }
     }
 
-    /// The higher rate with the higher burst.
+    /// Combines the higher of the two rates with the larger of the two bursts.
     pub(crate) fn covering(self, other: Self) -> Self {
         let interval = self.interval.min(other.interval);
         Self {
@@ -104,14 +103,13 @@ impl Rate {
         }
     }
 
-    /// The time that the same requests use at this rate, if they use `used` at another one. At most a whole burst.
+    /// Rescales `used` nanoseconds from the `other` rate to this one, preserving the request count up to a whole burst.
     pub(crate) fn converted(self, used: u64, other: Self) -> u64 {
         let used = u128::from(used) * u128::from(self.interval) / u128::from(other.interval);
         used.min(u128::from(self.capacity)) as u64
     }
 
-    /// Decides about a request at the time `now`, for a bucket that will be full at `full_at`. Also returns the new value
-    /// of `full_at`.
+    /// Evaluates a request at `now` for a bucket that is full at `full_at`. Returns the new `full_at` and the verdict.
     fn decide(self, full_at: u64, now: u64) -> (u64, Verdict) {
         let full_at = full_at.max(now);
         let next = full_at.saturating_add(self.interval);
@@ -149,7 +147,7 @@ enum Storage {
     Sharded(Shards),
 }
 
-/// The shards take 2.5 KiB, so they are created at their first use. Most limits never count a failed login.
+/// The shards take 2.5 KiB and are allocated lazily, because most authentication failure counters are never used.
 #[derive(Debug, Default)]
 struct Shards(OnceLock<Box<[Mutex<Shard>]>>);
 
@@ -175,11 +173,12 @@ impl Buckets {
     }
 
     /// Creates a single bucket for all keys.
+    #[doc(alias = "single")]
     pub fn one(rate: Rate) -> Self {
         Self::with_storage(rate, Storage::Single(AtomicU64::new(0)))
     }
 
-    /// Creates buckets with another rate, in which the same number of requests is used.
+    /// Copies the buckets to a new rate, preserving the number of consumed requests.
     pub(crate) fn converted(&self, rate: Rate) -> Self {
         let now = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let used = |full_at: u64| rate.converted(full_at.saturating_sub(now), self.rate);
@@ -226,7 +225,7 @@ impl Buckets {
         verdict
     }
 
-    /// Takes back the count of a request.
+    /// Refunds a counted request.
     pub(crate) fn refund(&self, key: u128) {
         let refunded = |full_at: u64| full_at.saturating_sub(self.rate.interval);
         match &self.storage {
@@ -248,7 +247,7 @@ impl Buckets {
     }
 
     /// Like [`Self::take`], but a request must leave `reserve` requests in the bucket.
-    pub(crate) fn take_above(&self, reserve: u32, key: u128) -> Verdict {
+    pub(crate) fn take_with_reserve(&self, reserve: u32, key: u128) -> Verdict {
         self.take_with(self.rate.without(reserve), key, self.started.elapsed())
     }
 

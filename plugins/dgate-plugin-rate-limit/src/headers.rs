@@ -6,14 +6,14 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::Duration;
 
-/// The headers of draft-ietf-httpapi-ratelimit-headers. They are lists, so limits further out can add their own values.
+/// The headers from draft-ietf-httpapi-ratelimit-headers. They are lists, so outer limits can append their own values.
 #[derive(Debug)]
 pub(crate) struct RateLimitHeaders {
     name: String,
     count: Count,
     has_legacy_headers: bool,
     /// The configured policy, and its `RateLimit-Policy` value.
-    usual: (AdvertisedPolicy, HeaderValue),
+    configured: (AdvertisedPolicy, HeaderValue),
 }
 
 /// The numbers in `RateLimit-Policy`. They vary with `limit_from`, and with the length of the month.
@@ -28,7 +28,7 @@ impl RateLimitHeaders {
         let name = policy_name(config);
         let policy = AdvertisedPolicy { limit, window };
         Self {
-            usual: (policy, policy_header(&name, config.count, policy)),
+            configured: (policy, policy_header(&name, config.count, policy)),
             name,
             count: config.count,
             has_legacy_headers: config.legacy_headers,
@@ -45,8 +45,8 @@ impl RateLimitHeaders {
         const RATELIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
         const RATELIMIT: HeaderName = HeaderName::from_static("ratelimit");
         let reset = seconds(reset);
-        let policy_value = match &self.usual {
-            (usual, value) if *usual == policy => value.clone(),
+        let policy_value = match &self.configured {
+            (configured, value) if *configured == policy => value.clone(),
             _ => policy_header(&self.name, self.count, policy),
         };
         header(RATELIMIT_POLICY, policy_value);
@@ -64,7 +64,7 @@ impl RateLimitHeaders {
     }
 }
 
-/// Sets the headers that OpenAI's clients read, in place of those of the provider.
+/// Sets the OpenAI-compatible token limit headers, replacing the provider's values.
 pub(crate) fn set_token_headers(limit: u64, verdict: Verdict, headers: &mut HeaderMap) {
     let full = seconds(verdict.full);
     let reset = match (full / 3600, full / 60 % 60, full % 60) {
@@ -90,7 +90,7 @@ pub(crate) fn retry_headers(wait_seconds: u64, can_succeed: bool) -> HeaderMap {
     headers
 }
 
-/// Lets clients tell the policies of a response apart. An enforced window keeps its released name, such as `consumer`.
+/// Builds the name that distinguishes this policy from others in a response. For compatibility, an enforced window uses just its key, such as `consumer`.
 fn policy_name(config: &RateLimitConfig) -> String {
     let mut words = vec![config.by.word()];
     if let Some(period) = config.period {
@@ -134,7 +134,7 @@ fn ratelimit_header(word: &str, remaining: u64, reset: u64) -> HeaderValue {
         .expect("a word, two numbers and their punctuation are visible ASCII")
 }
 
-/// Rounds up to whole seconds, so that a client that waits for this time passes.
+/// Rounds up to whole seconds, so that a client never retries too early.
 pub(crate) fn seconds(span: Duration) -> u64 {
     span.as_secs() + u64::from(span.subsec_nanos() > 0)
 }

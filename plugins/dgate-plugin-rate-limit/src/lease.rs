@@ -1,7 +1,6 @@
-//! `scope: cluster`: a node takes tokens from the cluster's bucket in batches, and spends them without asking.
+//! Implements `scope: cluster`. Each node leases batches of tokens from a cluster-wide bucket and spends them locally.
 //!
-//! A token leaves the bucket before it is spent, so the average never exceeds the limit. A window can exceed it by the
-//! tokens that the nodes held at its start, which are at most a tenth of the limit, and no more than refills in three seconds.
+//! Tokens leave the bucket before they are spent, so the average rate never exceeds the limit. A single window can exceed it by the tokens that nodes held when it began: at most a tenth of the limit, and at most three seconds of refill.
 
 use crate::RateLimitConfig;
 use crate::gcra::{KEYS_PER_SHARD, Rate, SHARDS, Verdict};
@@ -15,8 +14,8 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// An empty bucket may collect tokens for this many nanoseconds, so that a flood causes few claims.
-const REFILL_PAUSE: u64 = 20_000_000;
+/// Minimum wait before claiming from an empty bucket again, in nanoseconds, so that a flood causes few claims.
+const MIN_REFILL_WAIT: u64 = 20_000_000;
 
 /// Spare tokens are lost when a node stops, so nodes hold only what refills in this many nanoseconds.
 const MAX_RESERVED_TIME: u64 = 3_000_000_000;
@@ -45,18 +44,18 @@ pub(crate) struct Leases {
     has_returns: bool,
 }
 
-/// The version of the limit that was live when a rollout created this one. A key starts with the count that it has there.
+/// The limit that was live when a rollout created this one. Each key inherits its count from that limit.
 #[derive(Debug)]
 struct PreviousVersion {
     name: String,
     rate: Rate,
     leases: Weak<Leases>,
-    /// When its end was noticed.
+    /// When that limit was first seen to be dropped.
     ended: OnceLock<Instant>,
 }
 
 impl PreviousVersion {
-    /// Whether all its buckets are full for good.
+    /// Whether the limit was dropped and all its buckets have since refilled.
     fn is_over(&self) -> bool {
         if self.leases.strong_count() > 0 {
             return false;
@@ -72,11 +71,11 @@ struct PreviousBucket {
     rate: Rate,
 }
 
-/// What this node holds and knows for one key. Times are in nanoseconds since [`Leases::started`].
+/// This node's tokens and view of the cluster bucket for one key. Times are in nanoseconds since [`Leases::started`].
 #[derive(Debug, Default)]
 struct Lease {
     tokens: u64,
-    /// The spare tokens of the next claim. They double with each one, so that rare clients leave few unused.
+    /// Extra tokens to request in the next claim. Starts at zero and doubles, so that infrequent clients waste few tokens.
     spare: u64,
     /// The tokens in the bucket after the last claim.
     remaining: u64,
@@ -90,7 +89,7 @@ struct Lease {
     full_at: u64,
     /// Whether this node has claimed tokens for the key before.
     claimed: bool,
-    /// A claim is under way while requests wait here.
+    /// Requests waiting for the claim in progress.
     waiting: Vec<oneshot::Sender<Verdict>>,
 }
 
@@ -131,7 +130,7 @@ impl Leases {
         } = setup;
         let RateLimitConfig { by, limit, .. } = config;
         let Rate { interval, capacity } = rate;
-        let trial = config.trial_suffix();
+        let trial = config.unenforced_suffix();
         let name = format!("{namespace} {place} {by} {limit} {interval} {capacity}{trial}");
         let tenth = u64::from(limit.get()).min(capacity / interval) / 10;
         Self {
@@ -153,7 +152,7 @@ impl Leases {
         }
     }
 
-    /// The leases for the requests of two versions. Their buckets start full.
+    /// Creates combined leases for both versions of a rollout. The buckets start full.
     pub(crate) fn joint(&self, live: &Self, rate: Rate) -> Self {
         Self {
             name: format!("{} and {}", live.name, self.name),
@@ -204,7 +203,7 @@ impl Leases {
         }
     }
 
-    /// The refusal for a key whose bucket is known to be empty.
+    /// Returns a rejecting verdict if the key's bucket is known to be empty.
     pub(crate) fn exhausted(&self, key: u128) -> Option<Verdict> {
         let now = self.now();
         let mut shard = self.shard(key);
@@ -217,7 +216,7 @@ impl Leases {
         self.quota.source().is_some()
     }
 
-    /// Counts a request. `key_for` returns its key for the limit with a name.
+    /// Counts a request. `key_for` computes the request's key for a given limit name.
     pub(crate) fn take(self: &Arc<Self>, key_for: impl Fn(&str) -> u128) -> Decision {
         let key = key_for(&self.name);
         let now = self.now();
@@ -241,7 +240,7 @@ impl Leases {
                 _ => None,
             };
             lease.claimed = true;
-            // In a task, because a cancelled request must not lose the tokens of others.
+            // Use a task, so that cancelling this request cannot lose the other requests' tokens.
             tokio::spawn(self.clone().renew(key, previous));
         }
         Decision::Later(receiver)
@@ -252,7 +251,7 @@ impl Leases {
         if let Some(source) = self.quota.source()
             && let Some(previous) = previous
         {
-            self.take_over(source, key, previous).await;
+            self.inherit_count(source, key, previous).await;
         }
         while let Some(source) = self.quota.source() {
             let claim = self.claim(key);
@@ -267,8 +266,8 @@ impl Leases {
         self.shard(key).remove(&key);
     }
 
-    /// Raises the count of a key to that of a bucket with another rate. Several nodes can do this at once.
-    async fn take_over(&self, source: &dyn Source, key: u128, previous: PreviousBucket) {
+    /// Raises a key's count to match the previous version's bucket. Safe to run concurrently on several nodes.
+    async fn inherit_count(&self, source: &dyn Source, key: u128, previous: PreviousBucket) {
         // A claim for no tokens only reads the bucket.
         let mut claim = Claim::default();
         claim.bucket = previous.key;
@@ -305,7 +304,7 @@ impl Leases {
         claim
     }
 
-    /// Decides about the waiting requests. Returns false if some have arrived after the claim and need another one.
+    /// Distributes granted tokens to the waiting requests. Returns false if later arrivals need another claim.
     fn distribute(&self, claim: Claim, claimed_at: u64, grant: Grant) -> bool {
         let now = self.now();
         let mut shard = self.shard(claim.bucket);
@@ -316,7 +315,7 @@ impl Leases {
         lease.empty_until = match grant.wait {
             0 => 0,
             wait => {
-                let min_wait = REFILL_PAUSE.min(claim.capacity / 10);
+                let min_wait = MIN_REFILL_WAIT.min(claim.capacity / 10);
                 claimed_at.saturating_add(wait.max(min_wait))
             }
         };

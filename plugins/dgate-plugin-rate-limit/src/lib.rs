@@ -17,10 +17,10 @@
 //! # Ok(()) }
 //! ```
 
+mod auth_failures;
 mod budget;
 mod config;
 mod counter;
-mod failed_logins;
 pub mod gcra;
 mod headers;
 mod lease;
@@ -31,7 +31,7 @@ mod zones;
 pub use config::{Count, RateLimitConfig, Scope};
 pub use dgate_core::quota::Period;
 
-use budget::{Budget, Budgeted, View};
+use budget::{AdminView, Budget, BudgetService};
 use counter::Counter;
 use dgate_core::pipeline::{Answer, Inner};
 use dgate_core::plugin::{CacheRole, Fact};
@@ -71,14 +71,14 @@ enum Policy {
 #[derive(Debug)]
 struct Limiter {
     counter: Counter,
-    /// By address. Only a limit that the gateway may move behind a login has it.
-    failed_logins: Option<Arc<Counter>>,
+    /// Authentication failures per IP address. Only set if the gateway may reorder the limit to run after authentication.
+    auth_failures: Option<Arc<Counter>>,
     other_versions: OtherVersions,
     status: StatusCode,
     headers: RateLimitHeaders,
     limit: u32,
     window: Duration,
-    /// Keeps the list alive in which later entries of its zone find it.
+    /// Keeps the zone registry alive so that later plugin entries can share this limiter.
     _zones: Option<Arc<Zones>>,
 }
 
@@ -95,13 +95,13 @@ impl RateLimitLayer {
     fn with_setup(config: RateLimitConfig, setup: &Setup) -> Result<Self, FieldError> {
         let status = config.validate()?;
         if config.count == Count::Requests && config.period.is_none() {
-            // For a budget, it counts only the failed logins.
+            // A budget uses this limiter only to count authentication failures.
             let limiter = match &config.zone {
                 Some(zone) => zones::limiter(zone, &config, status, setup)?,
                 None => Limiter::new(&config, status, setup, None)?,
             };
             if config.enforce
-                && let Some(watch) = failed_logins::watch(&limiter)
+                && let Some(watch) = auth_failures::watch(&limiter)
             {
                 setup.watch_logins(watch);
             }
@@ -118,7 +118,7 @@ impl RateLimitLayer {
         let budget = Budget::new(config, status, setup)
             .map_err(|error| FieldError::new("", format!("cannot load the budgets: {error}")))?;
         let budget = Arc::new(budget);
-        setup.show_budget(Arc::new(View::new(budget.clone())));
+        setup.show_budget(Arc::new(AdminView::new(budget.clone())));
         Ok(Self(Policy::Budget(budget)))
     }
 }
@@ -141,10 +141,10 @@ impl Limiter {
         // Counts can be taken over only for the same keys.
         let live_counter = live.as_ref().map(|live| &live.counter);
         let live_counter = live_counter.filter(|live| *live.keys.by() == config.by);
-        let live_failures = live.as_ref().and_then(|live| live.failed_logins.as_deref());
-        let may_move = Fact::from_key(&config.by).is_some();
-        let failed_logins = may_move.then(|| {
-            Arc::new(Counter::for_failed_logins(
+        let live_failures = live.as_ref().and_then(|live| live.auth_failures.as_deref());
+        let may_be_reordered = Fact::from_key(&config.by).is_some();
+        let auth_failures = may_be_reordered.then(|| {
+            Arc::new(Counter::for_auth_failures(
                 config,
                 rate,
                 setup,
@@ -153,7 +153,7 @@ impl Limiter {
         });
         let limiter = Arc::new(Self {
             counter: Counter::new(config, rate, setup, live_counter),
-            failed_logins,
+            auth_failures,
             other_versions: OtherVersions::default(),
             headers: RateLimitHeaders::new(config, limit.into(), config.window.get()),
             status,
@@ -185,7 +185,7 @@ impl Plugin for RateLimitLayer {
             setup.reads("/limit_from", Fact::Consumer);
         }
         if config.limit_from.is_some() && config.by == Key::ClientIp {
-            let detail = "`limit_from` takes the limit from the consumer, but requests count by address: set `by: consumer`";
+            let detail = "`limit_from` takes the limit from the consumer, but requests are counted by IP address: set `by: consumer`";
             setup.warn("/limit_from", detail);
         }
         if config.legacy_headers && config.count == Count::Cost {
@@ -220,7 +220,7 @@ impl<S: Inner> Layer<S> for RateLimitLayer {
                 reserve,
                 overage,
             }),
-            Policy::Budget(budget) => Pipeline::of(Budgeted { budget, inner }),
+            Policy::Budget(budget) => Pipeline::of(BudgetService { budget, inner }),
         }
     }
 }
@@ -243,13 +243,13 @@ impl Answer for RateLimit {
             return self.inner.answer_in(ctx, req);
         }
         if self.reserve > 0 {
-            let verdict = self
-                .limiter
-                .counter
-                .count_above(self.reserve, &ctx, req.headers());
+            let verdict =
+                self.limiter
+                    .counter
+                    .count_with_reserve(self.reserve, &ctx, req.headers());
             return self.enforce(verdict, ctx, req);
         }
-        // During a rollout, the other version of the limit has a say too.
+        // During a rollout, the request also counts against the other version of the limit.
         if let Some(other) = self.limiter.other_versions.current() {
             let this = self.clone();
             return Box::pin(async move {
@@ -286,17 +286,17 @@ impl RateLimit {
     ) -> BoxFuture<Result<Response, BoxError>> {
         if !verdict.allowed() {
             let Some(overage) = &self.overage else {
-                let error = self.limiter.refusal(verdict);
+                let error = self.limiter.limit_error(verdict);
                 return Box::pin(std::future::ready(Err(error.into())));
             };
             ctx.trace_note(|| "the limit is exceeded, but is not enforced");
             overage.record(&ctx);
         }
-        let answer = self.inner.answer_in(ctx, req);
+        let future = self.inner.answer_in(ctx, req);
         let limiter = self.limiter.clone();
         let reserve = self.reserve;
         Box::pin(async move {
-            let mut response = answer.await?;
+            let mut response = future.await?;
             if is_relayed_error(&response) {
                 return Ok(response);
             }
@@ -310,7 +310,7 @@ impl RateLimit {
 }
 
 impl Limiter {
-    fn refusal(&self, verdict: Verdict) -> Error {
+    fn limit_error(&self, verdict: Verdict) -> Error {
         let wait = seconds(verdict.wait.unwrap_or_default());
         let detail = format!(
             "the limit of {} requests in {} is reached: try again in {wait} s",
@@ -321,7 +321,7 @@ impl Limiter {
             .with_status(self.status)
             .with_detail(detail);
         let mut headers = headers::retry_headers(wait, true);
-        // The wait of a refusal includes the reserve already.
+        // The verdict's wait already accounts for the reserve.
         self.write_headers(verdict, 0, |name, value| {
             headers.insert(name, value);
         });

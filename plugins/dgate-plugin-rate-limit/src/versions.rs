@@ -1,10 +1,8 @@
-//! The two versions of a limit during a rollout. A request has to pass the limit of its own version, and a joint limit
-//! with the higher rate and the higher burst, so they do not add up. Under overload, the joint limit admits requests in
-//! their order of arrival. Debts would not do that: the version with the lower limit could never repay them.
+//! Coordinates the live and candidate versions of a limit during a rollout.
 //!
-//! An admitted request also counts for the other version as far as that has room, so that its count is right after the
-//! rollout. If one version allows ten times as much, only every tenth of its requests counts there. Otherwise a candidate
-//! with a raised limit would leave nothing for the clients of the live version.
+//! A request must pass its own version's limit and a joint limit with the higher rate and burst, so the two limits do not add up. Under overload, the joint limit admits requests in arrival order. Letting the versions overdraw each other would instead starve the lower limit.
+//!
+//! An admitted request also counts against the other version if it has capacity, so that counts are correct after the rollout. Requests are weighted by the ratio of the limits: if one version allows ten times as much, every tenth request counts. Otherwise, a candidate with a higher limit would starve the live version's clients.
 
 use crate::Limiter;
 use crate::counter::Counter;
@@ -23,7 +21,7 @@ const FULL_WEIGHT: u64 = 1 << 20;
 pub(crate) struct OtherVersions {
     /// False if `versions` is empty, so that a limit without a rollout takes no lock.
     has_versions: AtomicBool,
-    /// The newest one that lives is the other version. A dry run adds one for a moment.
+    /// The newest entry that is still alive is the other version. A dry run adds a short-lived entry.
     versions: RwLock<Vec<WeakVersion>>,
     /// The sum of the weights of all requests.
     weights: AtomicU64,
@@ -71,7 +69,7 @@ impl OtherVersions {
         newest
     }
 
-    /// Adds the weight of a request. Returns whether it is the one that counts for the other version.
+    /// Accumulates a request's weight. Returns whether the request should count against the other version.
     fn add_weight(&self, weight: u64) -> bool {
         let before = self.weights.fetch_add(weight, Relaxed);
         // Rounds the sum up, because each node of a cluster has its own, and must not leave requests uncounted.
@@ -80,7 +78,7 @@ impl OtherVersions {
 }
 
 impl OtherVersion {
-    /// Decides about a request of the version `own`, and counts it.
+    /// Checks and counts a request served by the version `own`.
     pub(crate) async fn decide(
         &self,
         own: &Limiter,
@@ -110,7 +108,7 @@ impl OtherVersion {
     }
 }
 
-/// How much a request counts for the other version. It is less than [`FULL_WEIGHT`] if both its rate and its burst are lower.
+/// How much a request counts against the other version. Less than [`FULL_WEIGHT`] if that version's rate and burst are both lower.
 fn weight(own: Rate, other: Rate) -> u64 {
     let by_rate = own.interval as f64 / other.interval as f64;
     let by_burst = other.burst() as f64 / own.burst() as f64;
@@ -131,7 +129,7 @@ mod tests {
     use tokio::time::Instant;
     use tower::{Layer, ServiceExt};
 
-    /// The buckets of a cluster.
+    /// A mock cluster leader that holds the shared buckets.
     struct Leader {
         started: Instant,
         buckets: Mutex<HashMap<u128, u64>>,

@@ -1,5 +1,4 @@
-//! `zone`: the entries of a namespace with the same settings have one [`Limiter`]. The old configuration lives while the new
-//! one is compiled, so the counts outlast each change that leaves an entry in the zone.
+//! Implements `zone`, which lets plugin entries in a namespace share one [`Limiter`] if their settings match. The old configuration stays alive while a new one is compiled, so counts survive any change that keeps an entry in the zone.
 
 use crate::{Limiter, RateLimitConfig, Scope};
 use dgate_core::handover::Handover;
@@ -9,11 +8,11 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-/// The limiters of all zones on this node, by namespace and place. Only changes of the configuration take the lock.
+/// This node's zone limiters, keyed by namespace and zone identifier. Only configuration changes take the lock.
 #[derive(Debug, Default)]
 pub(crate) struct Zones(Mutex<HashMap<(String, String), Weak<Limiter>>>);
 
-/// The limiter of a zone. It is new if no entry has it yet.
+/// Returns a zone's limiter, creating it if necessary.
 pub(crate) fn limiter(
     zone: &str,
     config: &RateLimitConfig,
@@ -25,7 +24,7 @@ pub(crate) fn limiter(
         .map_err(|error| FieldError::new("/zone", error.to_string()))?;
     let mut setup = setup.clone();
     setup.place = place(zone, config);
-    // Other routes may keep the live limiter after a rollout, so the two versions would stay connected.
+    // Do not link the rollout's versions, because other routes may keep using the live limiter afterwards.
     setup.handover = Handover::default();
     let key = (setup.namespace.clone(), setup.place.clone());
     let mut limiters = zones.0.lock();
@@ -40,7 +39,7 @@ pub(crate) fn limiter(
     Ok(limiter)
 }
 
-/// A zone with its settings. It is part of the names of the buckets in a cluster, so it must not change between releases.
+/// Identifies a zone and its settings. The result is part of cluster bucket names, so it must not change between releases.
 pub(crate) fn place(zone: &str, config: &RateLimitConfig) -> String {
     let RateLimitConfig {
         by,
@@ -53,7 +52,7 @@ pub(crate) fn place(zone: &str, config: &RateLimitConfig) -> String {
     let window = config.window.as_nanos();
     let in_cluster = config.scope == Scope::Cluster;
     let limit_from = config.limit_from.as_deref().unwrap_or_default();
-    let trial = config.trial_suffix();
+    let trial = config.unenforced_suffix();
     format!(
         "zone/{zone} {by} {limit} {burst} {window} {in_cluster} {status} {legacy_headers} {limit_from}{trial}"
     )

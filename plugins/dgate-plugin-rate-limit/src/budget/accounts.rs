@@ -1,18 +1,17 @@
-//! What each key has spent. Unlike a bucket of [GCRA](crate::gcra), an account holds an amount and not a time. So it
-//! keeps its meaning when the limit changes, and has room for fractions and debts.
+//! In-memory usage accounts for budgets, one per key. An account is a leaky bucket that stores the amount spent. Unlike a [GCRA](crate::gcra) timestamp, the amount stays meaningful when the limit changes, and can be fractional or exceed the limit.
 
 use crate::gcra::{KEYS_PER_SHARD, SHARDS};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 
-/// An amount that falls evenly. Times are in seconds since 1970.
+/// A spent amount that decays linearly. Times are Unix timestamps in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Balance {
     pub(super) spent: f64,
-    /// When it had this amount.
+    /// The time at which `spent` was measured.
     pub(super) at: f64,
-    /// How much it falls in a second.
+    /// The decay per second.
     pub(super) rate: f64,
 }
 
@@ -22,7 +21,7 @@ impl Balance {
         (self.spent - elapsed * self.rate).max(0.0)
     }
 
-    /// When nothing is left of it.
+    /// The time at which the spent amount reaches zero.
     pub(super) fn end(self) -> f64 {
         self.at + self.spent / self.rate.max(f64::MIN_POSITIVE)
     }
@@ -33,19 +32,19 @@ pub(super) fn is_same_rate(a: f64, b: f64) -> bool {
     (a - b).abs() <= a * 1e-12
 }
 
-/// A balance as a node tells it to the others.
+/// An account's balance as replicated to other nodes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Statement {
+pub(super) struct BalanceUpdate {
     #[serde(with = "hexadecimal")]
     pub(super) key: u128,
     pub(super) balance: Balance,
-    /// The part of the balance that the node has not told before.
+    /// The amount that the sending node charged since its previous update.
     pub(super) added: f64,
     #[serde(default)]
     pool: u32,
 }
 
-/// JSON numbers have too few digits for a key.
+/// Serializes keys as hex strings, because JSON numbers cannot hold 128 bits.
 mod hexadecimal {
     use serde::{Deserialize, Deserializer, Serializer, de};
 
@@ -58,14 +57,14 @@ mod hexadecimal {
     }
 }
 
-/// The account of a request, with the terms of its limit.
+/// Identifies a request's account and carries its limit's parameters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AccountRef {
     pub(super) key: u128,
     pub(super) rate: f64,
     /// Each pool has its own capacity, so a new account evicts only accounts of the same pool.
     pub(super) pool: u32,
-    /// Whether it goes into the journal.
+    /// Whether the account is persisted in the journal.
     pub(super) is_recorded: bool,
 }
 
@@ -76,9 +75,9 @@ struct Account {
     previous: Option<Box<Balance>>,
     pool: u32,
     is_recorded: bool,
-    /// Whether this process has charged it.
+    /// Whether this process has charged the account.
     is_charged_here: bool,
-    /// Set if the journal lacks the balance: the amount that this node has added.
+    /// The amount charged locally since the last journal write, or `None` if no write is needed.
     unrecorded: Option<f64>,
 }
 
@@ -116,7 +115,7 @@ impl Shard {
         })
     }
 
-    /// Evicts at least the quarter of a full pool that is refilled first.
+    /// Evicts at least a quarter of a full pool, choosing the accounts that reach zero soonest.
     fn evict(&mut self, pool: u32, now: f64) {
         let members = self
             .accounts
@@ -141,7 +140,7 @@ impl Shard {
 pub(super) struct Accounts(Box<[Mutex<Shard>]>);
 
 /// The result of [`Accounts::charge`].
-pub(super) struct Charged {
+pub(super) struct ChargeResult {
     pub(super) spent_before: f64,
     pub(super) needs_record: bool,
 }
@@ -151,8 +150,8 @@ impl Accounts {
         Self((0..SHARDS).map(|_| Mutex::default()).collect())
     }
 
-    /// Adds an amount. From now on, the balance falls at the rate of `to`.
-    pub(super) fn charge(&self, to: AccountRef, amount: f64, now: f64) -> Charged {
+    /// Charges `amount` and switches the account to `to.rate`.
+    pub(super) fn charge(&self, to: AccountRef, amount: f64, now: f64) -> ChargeResult {
         let mut shard = self.shard(to.key);
         let known = shard.accounts.get(&to.key).map(|account| account.balance);
         let spent_before = known.map_or(0.0, |balance| balance.spent_at(now));
@@ -171,7 +170,7 @@ impl Accounts {
                 *account.unrecorded.get_or_insert_default() += amount;
             }
         }
-        Charged {
+        ChargeResult {
             spent_before,
             needs_record: is_changed && to.is_recorded,
         }
@@ -212,34 +211,33 @@ impl Accounts {
             .any(|shard| shard.lock().sizes.contains_key(&pool))
     }
 
-    /// Adds what another node has spent. Returns whether the sum needs a record, because both have spent at once.
-    pub(super) fn merge(&self, statement: Statement, now: f64) -> bool {
-        let mut shard = self.shard(statement.key);
-        let account = shard.open(statement.key, statement.pool, now);
+    /// Merges another node's update. Returns whether the total must be journaled because both nodes charged the account concurrently.
+    pub(super) fn merge(&self, update: BalanceUpdate, now: f64) -> bool {
+        let mut shard = self.shard(update.key);
+        let account = shard.open(update.key, update.pool, now);
         let own = account.balance;
-        let other = statement.balance;
+        let other = update.balance;
         let newest = if other.at > own.at { other } else { own };
-        let spent_there = other.spent_at(newest.at);
-        // Only the nodes that spend add up, and they tell the sum. Statements from a backup come in any order, so a
-        // balance may include them already.
+        let remote_spent = other.spent_at(newest.at);
+        // Only nodes that charge the account sum the deltas, and they publish the total. Updates restored from a backup arrive in any order, so a balance may already include them.
         let added = if account.is_charged_here {
-            // A node that was cut off tells amounts of which a part has been refilled since.
-            statement.added.min(spent_there)
+            // After a network partition, part of the reported amount may have already decayed.
+            update.added.min(remote_spent)
         } else {
             0.0
         };
-        let spent = (own.spent_at(newest.at) + added).max(spent_there);
+        let spent = (own.spent_at(newest.at) + added).max(remote_spent);
         account.set_balance(Balance { spent, ..newest });
         account.is_recorded = true;
-        let needs_record = added > 0.0 && spent > spent_there * (1.0 + 1e-6);
+        let needs_record = added > 0.0 && spent > remote_spent * (1.0 + 1e-6);
         if needs_record {
             account.unrecorded.get_or_insert_default();
         }
         needs_record
     }
 
-    /// Lets the next pages have all recorded balances. Returns whether there are any.
-    pub(super) fn record_again(&self) -> bool {
+    /// Marks all persistent balances for rewriting. Returns whether there are any.
+    pub(super) fn mark_all_dirty(&self) -> bool {
         let mut has_any = false;
         for shard in &self.0 {
             for account in shard
@@ -255,19 +253,19 @@ impl Accounts {
         has_any
     }
 
-    /// Takes all balances of one shard, and up to `max_changes` changes of the others. Also returns whether changes remain.
-    pub(super) fn statements(
+    /// Collects all balances in `whole_shard` and up to `max_changes` changes from other shards. Also returns whether changes remain.
+    pub(super) fn collect_updates(
         &self,
         whole_shard: usize,
         mut max_changes: usize,
         now: f64,
-    ) -> (Vec<Statement>, bool) {
-        // Otherwise the pool of a deleted entry would stay in memory.
+    ) -> (Vec<BalanceUpdate>, bool) {
+        // Drop expired accounts, or a deleted plugin entry's pool would stay in memory.
         self.0[whole_shard]
             .lock()
             .retain(|account| account.unrecorded.is_some() || account.balance.end() > now);
-        let mut statements = Vec::new();
-        // Begins at another shard each time, so that each one gets its turn under the limit.
+        let mut updates = Vec::new();
+        // Rotate the starting shard, so that `max_changes` cannot starve any shard.
         for index in (whole_shard..SHARDS).chain(0..whole_shard) {
             for (key, account) in &mut self.0[index].lock().accounts {
                 let is_due = index == whole_shard && account.is_recorded;
@@ -276,11 +274,11 @@ impl Accounts {
                         continue;
                     }
                     if max_changes == 0 {
-                        return (statements, true);
+                        return (updates, true);
                     }
                     max_changes -= 1;
                 }
-                statements.push(Statement {
+                updates.push(BalanceUpdate {
                     key: *key,
                     balance: account.balance,
                     added: account.unrecorded.take().unwrap_or_default(),
@@ -288,7 +286,7 @@ impl Accounts {
                 });
             }
         }
-        (statements, false)
+        (updates, false)
     }
 
     fn shard(&self, key: u128) -> MutexGuard<'_, Shard> {
@@ -327,27 +325,29 @@ mod tests {
         charge(&nodes[0], ANN, 100.0, 0.0);
         charge(&nodes[1], ANN, 30.0, 0.0);
         for _ in 0..3 {
-            let told = nodes.each_ref().map(|node| node.statements(7, 10, 0.0).0);
-            for (node, statements) in nodes.iter().rev().zip(told) {
-                node.merge(statements[0], 0.0);
+            let reported = nodes
+                .each_ref()
+                .map(|node| node.collect_updates(7, 10, 0.0).0);
+            for (node, updates) in nodes.iter().rev().zip(reported) {
+                node.merge(updates[0], 0.0);
             }
         }
         for node in &nodes {
             assert_eq!(charge(node, ANN, 0.0, 10.0), 120.0);
-            assert!(node.statements(0, 10, 10.0).0.is_empty());
+            assert!(node.collect_updates(0, 10, 10.0).0.is_empty());
         }
     }
 
     #[test]
-    fn restored_statements_count_once_in_any_order() {
+    fn restored_updates_count_once_in_any_order() {
         let old = Accounts::new();
-        let told = [100.0, 30.0].map(|amount| {
+        let reported = [100.0, 30.0].map(|amount| {
             charge(&old, ANN, amount, 0.0);
-            old.statements(0, 10, 0.0).0[0]
+            old.collect_updates(0, 10, 0.0).0[0]
         });
         let new = Accounts::new();
-        new.merge(told[1], 0.0);
-        new.merge(told[0], 0.0);
+        new.merge(reported[1], 0.0);
+        new.merge(reported[0], 0.0);
         assert_eq!(charge(&new, ANN, 0.0, 0.0), 130.0);
     }
 
@@ -366,19 +366,19 @@ mod tests {
                 now,
             );
         }
-        let (statements, has_more) = accounts.statements(7, 0, now);
-        assert!(!has_more && (3 * KEYS_PER_SHARD..=4 * KEYS_PER_SHARD).contains(&statements.len()));
+        let (updates, has_more) = accounts.collect_updates(7, 0, now);
+        assert!(!has_more && (3 * KEYS_PER_SHARD..=4 * KEYS_PER_SHARD).contains(&updates.len()));
         let restarted = Accounts::new();
-        for statement in statements {
-            restarted.merge(statement, now);
+        for update in updates {
+            restarted.merge(update, now);
         }
         assert_eq!(charge(&restarted, ANN, 0.0, now), 1.0);
-        restarted.statements(7, 0, now + 9000.0);
+        restarted.collect_updates(7, 0, now + 9000.0);
         assert!(restarted.shard(ANN.key).sizes.is_empty());
     }
 
     #[test]
-    fn a_flood_of_keys_forgets_no_large_debt() {
+    fn eviction_keeps_large_balances() {
         let accounts = Accounts::new();
         charge(&accounts, ANN, 1e6, 0.0);
         for key in 1..5000 {

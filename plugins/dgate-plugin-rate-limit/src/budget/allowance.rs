@@ -1,4 +1,4 @@
-//! The size of the budget for one request: the field `limit`, or the consumer's own number with `limit_from`.
+//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from` override, and checks usage against it.
 
 use crate::config::{Count, MAX_AMOUNT, RateLimitConfig};
 use crate::gcra::Verdict;
@@ -9,42 +9,42 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::plugins::rate_limit";
 
-/// The longest time that a response names, in seconds.
+/// Maximum wait reported to clients, in seconds.
 const MAX_WAIT: f64 = 10.0 * 366.0 * 86_400.0;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowance {
     pub(super) limit: f64,
-    /// The number of the consumer, if that is the limit.
-    pub(super) own_limit: Option<f64>,
+    /// The consumer's `limit_from` override, if any.
+    pub(super) limit_override: Option<f64>,
     pub(super) burst: f64,
-    /// The refill in a second.
+    /// The refill rate per second.
     pub(super) rate: f64,
-    /// The refill of an earlier, higher limit, while the account has spent more than `burst`.
+    /// The refill rate of an earlier, higher limit, which applies while spending exceeds `burst`.
     pub(super) debt_rate: Option<f64>,
     /// The window, or the length of the current period.
     pub(super) window: Duration,
     /// The time until a calendar quota resets.
     period_left: Option<Duration>,
-    /// A request passes if this much is left.
+    /// The minimum remaining amount required to allow a request.
     needed: f64,
 }
 
 impl Allowance {
     pub(super) fn new(config: &RateLimitConfig, meter: Option<&Meter>, ctx: &Exchange) -> Self {
-        let own_limit = config
+        let limit_override = config
             .limit_from
             .as_ref()
-            .and_then(|name| number(ctx, name));
-        Self::with_own_limit(config, meter, own_limit)
+            .and_then(|name| metadata_limit(ctx, name));
+        Self::with_override(config, meter, limit_override)
     }
 
-    pub(super) fn with_own_limit(
+    pub(super) fn with_override(
         config: &RateLimitConfig,
         meter: Option<&Meter>,
-        own_limit: Option<f64>,
+        limit_override: Option<f64>,
     ) -> Self {
-        let mut limit = own_limit.unwrap_or(config.exact_limit());
+        let mut limit = limit_override.unwrap_or(config.exact_limit());
         if config.count != Count::Cost {
             limit = limit.floor();
         }
@@ -54,7 +54,7 @@ impl Allowance {
             // Only enough to absorb rounding errors.
             needed = burst * 1e-9;
         } else if config.count == Count::Cost {
-            // The refill is continuous, so "more than nothing" would be left at once after a budget is spent.
+            // The budget refills continuously, so a zero threshold would allow requests immediately after it is exhausted.
             needed = (burst / 1000.0).min(1.0);
         } else {
             burst = burst.round().max(1.0) - f64::from(config.reserve);
@@ -62,7 +62,7 @@ impl Allowance {
         let (length, period_left) = meter.map(Meter::length_and_time_left).unzip();
         Self {
             limit,
-            own_limit,
+            limit_override,
             burst,
             rate: limit / config.window.as_secs_f64(),
             debt_rate: None,
@@ -81,7 +81,7 @@ impl Allowance {
         self.burst - self.needed
     }
 
-    /// The verdict for a request that finds `spent`, and takes `price` if it passes.
+    /// Evaluates a request that costs `price` against an account that has already `spent` an amount.
     pub(super) fn verdict(self, spent: f64, price: f64) -> Verdict {
         if self.is_zero() {
             let wait = self.period_left.unwrap_or(self.window);
@@ -91,10 +91,10 @@ impl Allowance {
                 full: wait,
             };
         }
-        let is_refused = spent > self.ceiling();
-        let spent = if is_refused { spent } else { spent + price };
+        let is_rejected = spent > self.ceiling();
+        let spent = if is_rejected { spent } else { spent + price };
         Verdict {
-            wait: is_refused.then(|| self.time_between(spent, self.ceiling())),
+            wait: is_rejected.then(|| self.time_between(spent, self.ceiling())),
             remaining: (self.burst - spent) as u64,
             full: self.time_between(spent, 0.0),
         }
@@ -127,16 +127,16 @@ impl Allowance {
     }
 }
 
-/// The number with this name in the metadata of the consumer.
-fn number(ctx: &Exchange, name: &str) -> Option<f64> {
+/// Reads the limit override from the consumer's metadata field `name`.
+fn metadata_limit(ctx: &Exchange, name: &str) -> Option<f64> {
     static NO_NUMBER: NamespaceRateLimit<1> = NamespaceRateLimit::new();
     let consumer = ctx.identity()?;
     let value = consumer.metadata.get(name)?;
     if value.is_null() {
         return None;
     }
-    let number = parse_limit(value);
-    if number.is_none()
+    let metadata_limit = parse_limit(value);
+    if metadata_limit.is_none()
         && let Some(suppressed) = NO_NUMBER.admit(ctx.namespace().as_deref())
     {
         tracing::warn!(
@@ -148,5 +148,5 @@ fn number(ctx: &Exchange, name: &str) -> Option<f64> {
             "the metadata of a consumer has no number for `limit_from`, so `limit` applies"
         );
     }
-    Some(number?.clamp(0.0, MAX_AMOUNT))
+    Some(metadata_limit?.clamp(0.0, MAX_AMOUNT))
 }

@@ -1,5 +1,4 @@
-//! Admits a request before it is known whether a later plugin rejects it. Like a hold on a credit card, a [`Hold`]
-//! lowers the remaining allowance on this node immediately, and is later either charged or released.
+//! Reserves quota for a request that a later plugin may still reject. A [`Hold`] immediately lowers the remaining allowance on this node, and is later either charged or released.
 
 use super::Budget;
 use super::accounts::AccountRef;
@@ -31,24 +30,24 @@ impl OpenHolds {
     }
 }
 
-/// In the variables of an exchange: the accounts in which it counts already, and through which entries.
+/// An exchange variable that lists the accounts in which the request was already counted, and by which plugin entries.
 #[derive(Clone, Default)]
-struct CountedIn(Vec<Counted>);
+struct CountedAccounts(Vec<CountedAccount>);
 
 #[derive(Clone)]
-struct Counted {
+struct CountedAccount {
     key: u128,
     budget: Arc<Budget>,
     is_charged: bool,
 }
 
-impl Counted {
+impl CountedAccount {
     fn belongs_to(&self, key: u128, budget: &Arc<Budget>) -> bool {
         self.key == key && Arc::ptr_eq(&self.budget, budget)
     }
 }
 
-impl CountedIn {
+impl CountedAccounts {
     /// Entries that share an account count a request once. A window also counts each call that a module repeats.
     fn covers(&self, key: u128, budget: &Arc<Budget>) -> bool {
         let is_quota = budget.config.period.is_some();
@@ -64,7 +63,7 @@ impl CountedIn {
     fn open_holds(&self, key: u128, budget: &Arc<Budget>) -> usize {
         self.0
             .iter()
-            .filter(|one| one.belongs_to(key, budget) && !one.is_charged)
+            .filter(|counted| counted.belongs_to(key, budget) && !counted.is_charged)
             .count()
     }
 
@@ -73,11 +72,11 @@ impl CountedIn {
         let was_charged = self
             .0
             .iter()
-            .any(|one| one.belongs_to(key, budget) && one.is_charged);
+            .any(|counted| counted.belongs_to(key, budget) && counted.is_charged);
         let open = self
             .0
             .iter()
-            .position(|one| one.belongs_to(key, budget) && !one.is_charged);
+            .position(|counted| counted.belongs_to(key, budget) && !counted.is_charged);
         match open {
             Some(position) if is_charged => self.0[position].is_charged = true,
             Some(position) => drop(self.0.remove(position)),
@@ -87,19 +86,19 @@ impl CountedIn {
     }
 }
 
-/// One request in an account.
+/// A reservation of one request in an account.
 pub(super) struct Hold {
     budget: Arc<Budget>,
     ctx: Exchange,
     account: AccountRef,
     limit: f64,
-    /// Where the request has taken a token of the cluster.
+    /// The leases and key from which the request took a cluster-wide token.
     lease: Option<(Arc<Leases>, u128)>,
     is_open: bool,
 }
 
 impl Hold {
-    /// Decides about a request. There is no hold if the request does not count.
+    /// Checks the limit and places a hold, unless the request is rejected or was already counted.
     pub(super) fn place(
         budget: &Arc<Budget>,
         account: AccountRef,
@@ -107,10 +106,10 @@ impl Hold {
         ctx: &Exchange,
     ) -> (Verdict, Option<Self>) {
         let mut vars = ctx.vars();
-        let counted = vars.get_or_insert_default::<CountedIn>();
+        let counted = vars.get_or_insert_default::<CountedAccounts>();
         let mut holds = budget.holds.shard(account.key);
         let entry = holds.entry(account.key);
-        let mut spent = budget.book.spent(account);
+        let mut spent = budget.accounts.spent(account);
         if let Entry::Occupied(open) = &entry {
             spent += f64::from(*open.get());
         }
@@ -129,7 +128,7 @@ impl Hold {
         }
         *entry.or_default() += 1;
         drop(holds);
-        counted.0.push(Counted {
+        counted.0.push(CountedAccount {
             key: account.key,
             budget: budget.clone(),
             is_charged: false,
@@ -145,7 +144,7 @@ impl Hold {
         (verdict, Some(hold))
     }
 
-    /// Also takes a token of the cluster, and releases the hold if there is none. `None` if the cluster has stopped.
+    /// Takes a cluster-wide token, or releases the hold if none is available. Returns `None` if the cluster has stopped.
     pub(super) async fn take_lease(&mut self, leases: Arc<Leases>, key: u128) -> Option<Verdict> {
         let verdict = match leases.take(|_| key) {
             Decision::Now(verdict) => verdict,
@@ -159,7 +158,7 @@ impl Hold {
         Some(verdict)
     }
 
-    /// Waits for the response. The request is charged as soon as it is sent on, so that other nodes learn of slow requests.
+    /// Awaits the response. The request is charged as soon as it is forwarded, so that other nodes see slow requests promptly.
     pub(super) async fn settle(mut self, mut response: BoxFuture<Outcome>) -> Outcome {
         if !self.is_quota() && !self.is_long_consumer_window() {
             self.close(true);
@@ -184,19 +183,19 @@ impl Hold {
     }
 
     fn is_long_consumer_window(&self) -> bool {
-        self.budget.config.has_long_window() && self.budget.book.consumer(&self.ctx).is_some()
+        self.budget.config.has_long_window() && self.budget.accounts.consumer(&self.ctx).is_some()
     }
 
     /// Whether a request counts although no upstream has received it.
     fn is_chargeable(&self, outcome: &Outcome) -> bool {
-        let book = &self.budget.book;
+        let accounts = &self.budget.accounts;
         match Rejection::from_outcome(outcome, &self.ctx) {
             None => true,
             Some(Rejection::Limit) => false,
-            // A window may exist to slow down guessing, so it counts all other failures.
+            // A window may be meant to throttle brute-force attacks, so it counts all other failures.
             Some(_) if !self.is_quota() => true,
             Some(Rejection::Authentication) => {
-                book.consumer(&self.ctx).is_none() && !book.is_shared_by_clients()
+                accounts.consumer(&self.ctx).is_none() && !accounts.is_shared_by_clients()
             }
             Some(Rejection::Other) => false,
         }
@@ -207,16 +206,16 @@ impl Hold {
             return;
         }
         let key = self.account.key;
-        let book = &self.budget.book;
-        let was_charged = self.ctx.vars().get_or_insert_default::<CountedIn>().close(
-            key,
-            &self.budget,
-            is_charged,
-        );
+        let accounts = &self.budget.accounts;
+        let was_charged = self
+            .ctx
+            .vars()
+            .get_or_insert_default::<CountedAccounts>()
+            .close(key, &self.budget, is_charged);
         let is_charged = is_charged && !(was_charged && self.is_quota());
         let mut holds = self.budget.holds.shard(key);
         if is_charged {
-            book.charge(self.account, 1.0, self.limit, &|| book.owner(&self.ctx));
+            accounts.charge(self.account, 1.0, self.limit, &|| accounts.owner(&self.ctx));
         }
         if let Entry::Occupied(mut open) = holds.entry(key) {
             *open.get_mut() -= 1;

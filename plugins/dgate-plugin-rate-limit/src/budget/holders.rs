@@ -1,5 +1,4 @@
-//! The names behind the hashed keys of accounts, for those that the configuration does not list: addresses, and the users
-//! of an identity provider. They stay in the memory of this node, and only the [view](super::view) reads them.
+//! Maps hashed account keys back to recently seen clients that are not in the configuration, such as IP addresses and identity provider users. The map is kept in this node's memory for the [Admin API view](super::view).
 
 use super::allowance::Allowance;
 use crate::gcra::SHARDS;
@@ -15,26 +14,26 @@ use std::time::Instant;
 const HOLDERS_PER_SHARD: usize = 16_384 / SHARDS;
 
 #[derive(Debug)]
-struct Visit {
+struct LastUse {
     /// Identifies the accounts of one budget.
     budget: u64,
     holder: BudgetHolder,
-    /// The consumer's number for `limit_from`.
-    own_limit: Option<f64>,
+    /// The consumer's `limit_from` override.
+    limit_override: Option<f64>,
     at: Instant,
 }
 
-/// The last visit to each account, for all budgets of a node.
+/// The most recent use of each account, for all budgets on a node.
 #[derive(Debug)]
-pub(super) struct RecentHolders(Box<[Mutex<HashMap<u128, Visit>>]>);
+pub(super) struct RecentHolders(Box<[Mutex<HashMap<u128, LastUse>>]>);
 
 impl RecentHolders {
     pub(super) fn new() -> Self {
         Self((0..SHARDS).map(|_| Mutex::default()).collect())
     }
 
-    /// Notes a request for the account with this key.
-    pub(super) fn note(
+    /// Records a request for the account with this key.
+    pub(super) fn record(
         &self,
         budget: u64,
         by: &Key,
@@ -47,19 +46,19 @@ impl RecentHolders {
             return;
         }
         let at = ctx.started();
-        let own_limit = allowance.own_limit;
+        let limit_override = allowance.limit_override;
         let mut shard = self.shard(key);
-        if let Some(visit) = shard.get_mut(&key) {
-            visit.budget = budget;
-            visit.own_limit = own_limit;
-            visit.at = at;
+        if let Some(last_use) = shard.get_mut(&key) {
+            last_use.budget = budget;
+            last_use.limit_override = limit_override;
+            last_use.at = at;
             return;
         }
         if shard.len() >= HOLDERS_PER_SHARD {
-            // Forgets at least the oldest quarter.
-            let mut times: Vec<_> = shard.values().map(|visit| visit.at).collect();
+            // Evict at least the oldest quarter.
+            let mut times: Vec<_> = shard.values().map(|last_use| last_use.at).collect();
             let (_, threshold, _) = times.select_nth_unstable(HOLDERS_PER_SHARD / 4);
-            shard.retain(|_, visit| visit.at > *threshold);
+            shard.retain(|_, last_use| last_use.at > *threshold);
         }
         let mut holder = holder(by, key, ctx, headers);
         if *by == Key::Consumer && ctx.is_authenticated() {
@@ -67,21 +66,23 @@ impl RecentHolders {
         }
         shard.insert(
             key,
-            Visit {
+            LastUse {
                 budget,
                 holder,
-                own_limit,
+                limit_override,
                 at,
             },
         );
     }
 
-    pub(super) fn of_budget(&self, budget: u64) -> Vec<(BudgetHolder, u128)> {
+    pub(super) fn for_budget(&self, budget: u64) -> Vec<(BudgetHolder, u128)> {
         let mut holders = Vec::new();
         for shard in &self.0 {
             let shard = shard.lock();
-            let visits = shard.iter().filter(|(_, visit)| visit.budget == budget);
-            holders.extend(visits.map(|(key, visit)| (visit.holder.clone(), *key)));
+            let uses = shard
+                .iter()
+                .filter(|(_, last_use)| last_use.budget == budget);
+            holders.extend(uses.map(|(key, last_use)| (last_use.holder.clone(), *key)));
         }
         holders
     }
@@ -90,11 +91,11 @@ impl RecentHolders {
         Some(self.shard(key).get(&key)?.holder.clone())
     }
 
-    pub(super) fn own_limit(&self, key: u128) -> Option<f64> {
-        self.shard(key).get(&key)?.own_limit
+    pub(super) fn limit_override(&self, key: u128) -> Option<f64> {
+        self.shard(key).get(&key)?.limit_override
     }
 
-    fn shard(&self, key: u128) -> MutexGuard<'_, HashMap<u128, Visit>> {
+    fn shard(&self, key: u128) -> MutexGuard<'_, HashMap<u128, LastUse>> {
         self.0[key as usize % SHARDS].lock()
     }
 }
@@ -106,7 +107,7 @@ fn holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> BudgetHol
             ctx.namespace(),
             ctx.identity().map(|consumer| consumer.name.clone()),
         ),
-        // The value is often a credential.
+        // Show a hash, because the header value is often a credential.
         Key::Header(name) if !shown(ctx, headers, name).is_empty() => {
             BudgetHolder::new(by.word(), None, Some(format!("#{:012x}", key >> 80)))
         }

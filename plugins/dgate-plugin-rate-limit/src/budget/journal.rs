@@ -1,11 +1,8 @@
-//! Writes the [accounts](super::accounts) to the records of the plugin, which brings them to the other nodes and over a
-//! restart. No request waits for that, and a node that is cut off tells its amounts later.
+//! Persists and replicates budget [accounts](super::accounts) as plugin records. Writes happen in the background, and a partitioned node reports its usage once it reconnects.
 //!
-//! Each node has a ring of records, one for each shard. A page has the changes since the last one, and all balances of
-//! its shard. So a change has been repeated by the time that its page is overwritten. A page that is too large for one
-//! record is written in parts.
+//! Each node writes a ring of pages, one per shard. A page contains the changes since the previous page and a full snapshot of one shard, so every change is included in a snapshot before its page is overwritten. A page that is too large for one record is split into parts.
 
-use super::accounts::{AccountRef, Accounts, Statement};
+use super::accounts::{AccountRef, Accounts, BalanceUpdate};
 use crate::gcra::{KEYS_PER_SHARD, SHARDS};
 use dgate_core::plugin::{Record, RecordEvent, Records, Subscription};
 use dgate_core::quota::Quota;
@@ -21,19 +18,19 @@ use std::time::{Duration, UNIX_EPOCH};
 
 const LOG_TARGET: &str = "dgate::plugins::rate_limit";
 
-/// The shortest time between two pages.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The minimum interval between page writes.
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A full page adds to the pause, so that a node writes less than 1 MB a second.
-const PAUSE_PER_STATEMENT: Duration = Duration::from_micros(150);
+/// Extends the interval after large pages, so that a node writes less than 1 MB per second.
+const DELAY_PER_UPDATE: Duration = Duration::from_micros(150);
 
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// This many statements fit into a record.
-const MAX_STATEMENTS: usize = 4096;
+/// Maximum number of balance updates per record.
+const MAX_UPDATES: usize = 4096;
 
 /// Leaves room for a shard with one pool, so a page of [`JournalKind::Budgets`] never has several parts.
-const MAX_CHANGES: usize = MAX_STATEMENTS - KEYS_PER_SHARD;
+const MAX_CHANGES: usize = MAX_UPDATES - KEYS_PER_SHARD;
 
 /// The range for the lifetime of a page, in seconds.
 const MIN_TTL: f64 = 60.0;
@@ -88,20 +85,20 @@ impl Journals {
 struct Page {
     node: u64,
     position: Position,
-    statements: Vec<Statement>,
+    statements: Vec<BalanceUpdate>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Position {
-    /// Tells the processes of a node apart.
+    /// Distinguishes successive processes on the same node.
     process: u64,
-    /// Counts the pages of the node.
+    /// The page's sequence number on its node.
     number: u64,
     #[serde(default)]
     part: usize,
 }
 
-/// The accounts of a node, with their records. All instances of the plugin share it.
+/// A node's accounts and their persistence, shared by all plugin instances.
 #[derive(Debug)]
 pub(super) struct Journal {
     kind: JournalKind,
@@ -141,7 +138,7 @@ impl Journal {
             }
         })?;
         let _ = journal.subscription.set(subscription);
-        // Not a task, because the runtimes of the workers end before the last charge is written.
+        // Use a thread, because the worker runtimes shut down before the last charge is written.
         let for_writer = Arc::downgrade(&journal);
         let writer = thread::Builder::new()
             .name("dgate-budgets".to_owned())
@@ -157,7 +154,7 @@ impl Journal {
         self.quota.node()
     }
 
-    /// Adds an amount. Returns what was spent before.
+    /// Charges `amount` and returns the amount spent before.
     pub(super) fn charge(&self, to: AccountRef, amount: f64) -> f64 {
         let charged = self.accounts.charge(to, amount, now());
         if charged.needs_record {
@@ -211,23 +208,23 @@ impl Journal {
         }
     }
 
-    /// Takes the newest balance of each key.
+    /// Loads the newest balance of each key.
     fn read_all(&self, records: &[Record]) {
-        let mut newest = HashMap::<u128, Statement>::new();
+        let mut newest = HashMap::<u128, BalanceUpdate>::new();
         for page in records.iter().filter_map(|record| self.kind.parse(record)) {
             self.advance(&page);
-            for statement in page.statements {
-                let rank = |told: &Statement| (told.balance.at, told.balance.spent);
-                let known = newest.entry(statement.key).or_insert(statement);
-                if rank(&statement) > rank(known) {
-                    *known = statement;
+            for update in page.statements {
+                let rank = |reported: &BalanceUpdate| (reported.balance.at, reported.balance.spent);
+                let known = newest.entry(update.key).or_insert(update);
+                if rank(&update) > rank(known) {
+                    *known = update;
                 }
             }
         }
         let now = now();
-        for mut statement in newest.into_values() {
-            statement.added = 0.0;
-            self.accounts.merge(statement, now);
+        for mut update in newest.into_values() {
+            update.added = 0.0;
+            self.accounts.merge(update, now);
         }
     }
 
@@ -235,37 +232,37 @@ impl Journal {
         let Some(page) = self.kind.parse(record) else {
             return;
         };
-        // A node repeats a page if it does not know whether that has arrived. So does a restore.
+        // Pages can be duplicated by a retried write or by a restore.
         let is_repeated = !self.advance(&page);
         if page.position.process == self.process {
-            if self.is_from_earlier_round(&page) && self.accounts.record_again() {
+            if self.is_from_earlier_round(&page) && self.accounts.mark_all_dirty() {
                 self.note_change();
             }
             return;
         }
         let now = now();
-        for mut statement in page.statements {
+        for mut update in page.statements {
             if is_repeated {
-                statement.added = 0.0;
+                update.added = 0.0;
             }
-            if self.accounts.merge(statement, now) {
+            if self.accounts.merge(update, now) {
                 self.note_change();
             }
         }
-        // A restored page has replaced one of this process, and its place in the ring says nothing about the next ones.
-        if page.node == self.node().unwrap_or_default() && self.accounts.record_again() {
+        // A restored page overwrote one of this process's pages at an unknown point in the ring, so rewrite all balances.
+        if page.node == self.node().unwrap_or_default() && self.accounts.mark_all_dirty() {
             self.note_change();
         }
     }
 
-    /// Whether a newer page has had the place of this one in the ring, so that only a restore can have written it.
+    /// Whether the page's ring slot was already reused, which means that a restore must have written it.
     fn is_from_earlier_round(&self, page: &Page) -> bool {
         let positions = self.positions.lock();
         let last = positions.get(&page.node).map_or(0, |last| last.number);
         last.saturating_sub(page.position.number) >= self.kind.ring_size()
     }
 
-    /// Notes the position of a page. Returns false if it is not the newest one of its node.
+    /// Records a page's position. Returns false unless it is the newest page from its node.
     fn advance(&self, page: &Page) -> bool {
         let mut positions = self.positions.lock();
         let last = positions.entry(page.node).or_default();
@@ -276,7 +273,7 @@ impl Journal {
         is_later
     }
 
-    fn next_page(&self, changes: u64) -> Draft {
+    fn next_page(&self, changes: u64) -> PendingPage {
         let node = self.node().unwrap_or_default();
         let last = self.positions.lock().get(&node).copied();
         let number = last.map_or(0, |last| last.number.wrapping_add(1));
@@ -287,16 +284,16 @@ impl Journal {
         };
         self.positions.lock().insert(node, position);
         let shard = number as usize % SHARDS;
-        let (statements, has_more) = self.accounts.statements(shard, MAX_CHANGES, now());
+        let (statements, has_more) = self.accounts.collect_updates(shard, MAX_CHANGES, now());
         let parts = statements
-            .chunks(MAX_STATEMENTS)
+            .chunks(MAX_UPDATES)
             .enumerate()
             .map(|(part, statements)| Page {
                 node,
                 position: Position { part, ..position },
                 statements: statements.to_vec(),
             });
-        Draft {
+        PendingPage {
             parts: parts.collect(),
             changes: if has_more { 0 } else { changes },
             has_failed: false,
@@ -304,7 +301,10 @@ impl Journal {
     }
 
     fn write(&self, page: &Page) -> Result<(), BoxError> {
-        let ends = page.statements.iter().map(|told| told.balance.end());
+        let ends = page
+            .statements
+            .iter()
+            .map(|reported| reported.balance.end());
         let ttl = (ends.fold(0.0, f64::max) - now()).clamp(MIN_TTL, MAX_TTL);
         let ttl = Duration::from_secs_f64(ttl);
         let id = format!(
@@ -330,9 +330,9 @@ impl Drop for Journal {
 }
 
 /// A page that is being written.
-struct Draft {
+struct PendingPage {
     parts: Vec<Page>,
-    /// How many of the unsaved changes it settles.
+    /// The number of unsaved changes that this page covers.
     changes: u64,
     has_failed: bool,
 }
@@ -340,36 +340,40 @@ struct Draft {
 fn write_until_dropped(journal: &Weak<Journal>) {
     let mut failed = None;
     while let Some(journal) = journal.upgrade() {
-        let pause = write_next(&journal, &mut failed);
+        let delay = write_next(&journal, &mut failed);
         drop(journal);
-        match pause {
-            Some(pause) => thread::sleep(pause),
+        match delay {
+            Some(delay) => thread::sleep(delay),
             None => thread::park(),
         }
     }
 }
 
-/// Writes the page that has `failed`, or a new one. Returns the time until the next one, or `None` if all is saved.
-fn write_next(journal: &Journal, failed: &mut Option<Draft>) -> Option<Duration> {
+/// Retries the `failed` page or writes a new one. Returns the delay before the next write, or `None` if everything is saved.
+fn write_next(journal: &Journal, failed: &mut Option<PendingPage>) -> Option<Duration> {
     let changes = journal.unsaved.load(SeqCst);
     if changes == 0 {
         return None;
     }
-    let mut draft = failed.take().unwrap_or_else(|| journal.next_page(changes));
-    if let Err(error) = draft.parts.iter().try_for_each(|part| journal.write(part)) {
-        if !draft.has_failed {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot save budgets: this node counts alone, and tries again");
+    let mut pending = failed.take().unwrap_or_else(|| journal.next_page(changes));
+    if let Err(error) = pending
+        .parts
+        .iter()
+        .try_for_each(|part| journal.write(part))
+    {
+        if !pending.has_failed {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot save budgets: this node counts locally and will retry");
         }
-        draft.has_failed = true;
-        *failed = Some(draft);
-        return Some(PAUSE_AFTER_FAILURE);
+        pending.has_failed = true;
+        *failed = Some(pending);
+        return Some(RETRY_DELAY);
     }
-    let statements: usize = draft.parts.iter().map(|part| part.statements.len()).sum();
-    journal.unsaved.fetch_sub(draft.changes, SeqCst);
-    Some(PAUSE + PAUSE_PER_STATEMENT * statements as u32)
+    let statements: usize = pending.parts.iter().map(|part| part.statements.len()).sum();
+    journal.unsaved.fetch_sub(pending.changes, SeqCst);
+    Some(WRITE_INTERVAL + DELAY_PER_UPDATE * statements as u32)
 }
 
-/// Seconds since 1970.
+/// The current Unix time in seconds.
 fn now() -> f64 {
     let elapsed = dgate_core::clock::now().duration_since(UNIX_EPOCH);
     elapsed.unwrap_or_default().as_secs_f64()

@@ -1,9 +1,8 @@
-//! Caches the stored keys of recent clients in each thread. These keys are SHA-256 hashes, which would otherwise be the
-//! most expensive part of a budget.
+//! A thread-local cache of recent clients' account keys. The keys are SHA-256 hashes, which would otherwise dominate the cost of a budget check.
 
 use std::cell::RefCell;
 
-/// A slot has 48 bytes, and holds the last of the clients that map to it.
+/// The number of slots in the direct-mapped cache, 48 bytes each.
 const SLOTS: usize = 16_384;
 
 /// The hashes that identify a client in one budget.
@@ -11,7 +10,7 @@ const SLOTS: usize = 16_384;
 pub(super) struct StoredKeys {
     /// The same on all nodes.
     pub(super) shared: u128,
-    /// With `scope: node`, it differs between nodes.
+    /// Differs between nodes with `scope: node`.
     pub(super) scoped: u128,
 }
 

@@ -1,57 +1,56 @@
-//! Budgets: limits with `period`, `count: tokens`, `count: cost` or `limit_from`, and long per-consumer windows.
+//! Budgets are limits that track usage in per-key accounts instead of token buckets. They are used for `period`, `count: tokens`, `count: cost`, `limit_from` and long per-consumer windows.
 //!
-//! A budget has no state of its own. Its accounts are found by its place or zone, `count`, `by` and `window` or `period`, so they outlast
-//! every other change, and both versions of a rollout charge the same ones.
+//! A budget does not own its accounts. They are keyed by the plugin's location or zone, `count`, `by`, and `window` or `period`. They therefore survive all other configuration changes, and are shared by both versions of a rollout.
 
 mod accounts;
 mod allowance;
-mod book;
 mod hold;
 mod holders;
 mod journal;
-mod keeper;
 mod key_cache;
-mod plans;
+mod lookup;
 mod service;
+mod store;
+mod tiers;
 mod view;
 
-pub(crate) use service::Budgeted;
-pub(crate) use view::View;
+pub(crate) use service::BudgetService;
+pub(crate) use view::AdminView;
 
 use crate::config::{Count, RateLimitConfig, Scope};
 use crate::gcra::Verdict;
 use crate::headers::{self, AdvertisedPolicy, RateLimitHeaders, seconds};
 use crate::overage::OverageReport;
 use allowance::Allowance;
-use book::AccountBook;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Response, Setup};
 use hold::OpenHolds;
 use holders::RecentHolders;
 use http::{HeaderMap, StatusCode};
-use plans::Plans;
+use lookup::BudgetAccounts;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use tiers::TierLeases;
 
 #[derive(Debug)]
 pub(crate) struct Budget {
     config: RateLimitConfig,
     status: StatusCode,
     headers: RateLimitHeaders,
-    book: Arc<AccountBook>,
-    /// Stands for the book's name and the scope in `holders`.
+    accounts: Arc<BudgetAccounts>,
+    /// Identifies this budget in `holders`. A hash of the accounts' name and the scope.
     id: u64,
     holders: Arc<RecentHolders>,
     holds: Arc<OpenHolds>,
-    /// Set if a service lists it. It then pays only for that service, although a module may call others.
+    /// The service that the plugin is attached to, if any. Only calls to that service are charged, even if a module calls others.
     service: Option<String>,
     /// Set for a window of requests with `scope: cluster`.
-    plans: Option<Plans>,
+    tiers: Option<TierLeases>,
     overage: Option<OverageReport>,
 }
 
-/// In the extensions of a response: the remaining tokens that its headers name.
+/// A response extension with the remaining token count reported in the response headers.
 #[derive(Clone, Copy)]
-struct ShownTokens(u64);
+struct ReportedTokens(u64);
 
 impl Budget {
     pub(crate) fn new(
@@ -59,18 +58,18 @@ impl Budget {
         status: StatusCode,
         setup: &Setup,
     ) -> Result<Self, BoxError> {
-        let book = AccountBook::new(&config, setup)?;
+        let accounts = BudgetAccounts::new(&config, setup)?;
         let is_shared = config.scope == Scope::Cluster;
-        let has_plans = config.count == Count::Requests && is_shared && config.period.is_none();
-        let usual = Allowance::with_own_limit(&config, book.meter.as_ref(), None);
+        let has_tiers = config.count == Count::Requests && is_shared && config.period.is_none();
+        let configured = Allowance::with_override(&config, accounts.meter.as_ref(), None);
         Ok(Self {
-            headers: RateLimitHeaders::new(&config, usual.limit as u64, usual.window),
-            id: id_from((&book.name, is_shared)),
-            book: Arc::new(book),
+            headers: RateLimitHeaders::new(&config, configured.limit as u64, configured.window),
+            id: id_from((&accounts.name, is_shared)),
+            accounts: Arc::new(accounts),
             holders: setup.shared(|| Ok(RecentHolders::new()))?,
             holds: setup.shared(|| Ok(OpenHolds::new()))?,
             service: setup.place.strip_prefix("service/").map(str::to_owned),
-            plans: has_plans.then(|| Plans::new(&config, setup)),
+            tiers: has_tiers.then(|| TierLeases::new(&config, setup)),
             overage: OverageReport::new(&config, setup),
             status,
             config,
@@ -78,14 +77,14 @@ impl Budget {
     }
 
     fn allowance(&self, ctx: &Exchange) -> Allowance {
-        Allowance::new(&self.config, self.book.meter.as_ref(), ctx)
+        Allowance::new(&self.config, self.accounts.meter.as_ref(), ctx)
     }
 
     fn covers(&self, service: Option<&str>) -> bool {
         self.service.is_none() || self.service.as_deref() == service
     }
 
-    fn refusal(&self, allowance: Allowance, verdict: Verdict) -> Error {
+    fn limit_error(&self, allowance: Allowance, verdict: Verdict) -> Error {
         let wait = seconds(verdict.wait.unwrap_or_default());
         let limit = allowance.limit;
         let window = self.config.window;
@@ -123,18 +122,18 @@ impl Budget {
 
     fn add_headers(&self, allowance: Allowance, verdict: Verdict, response: &mut Response) {
         self.add_ratelimit_headers(allowance, verdict, response.headers_mut());
-        // Of several budgets, the one with the fewest tokens left shows.
-        let shown = response.extensions().get::<ShownTokens>();
+        // If several budgets apply, report the one with the fewest remaining tokens.
+        let shown = response.extensions().get::<ReportedTokens>();
         let is_tightest = shown.is_none_or(|shown| verdict.remaining < shown.0);
         if self.config.count == Count::Tokens && is_tightest {
             headers::set_token_headers(allowance.limit as u64, verdict, response.headers_mut());
-            let shown = ShownTokens(verdict.remaining);
+            let shown = ReportedTokens(verdict.remaining);
             response.extensions_mut().insert(shown);
         }
     }
 
     fn add_ratelimit_headers(&self, allowance: Allowance, verdict: Verdict, to: &mut HeaderMap) {
-        // These headers have only whole numbers.
+        // These headers only support integers.
         if self.config.count == Count::Cost {
             return;
         }

@@ -1,10 +1,10 @@
-//! The path of a request through a [`Budget`].
+//! The service that checks each request against a [`Budget`] and charges its usage.
 
 use super::Budget;
 use super::accounts::AccountRef;
 use super::allowance::Allowance;
-use super::book::AccountAddress;
 use super::hold::Hold;
+use super::lookup::AccountLocator;
 use crate::config::{Count, MAX_AMOUNT};
 use crate::gcra::Verdict;
 use dgate_core::consumer::IdentitySource;
@@ -17,14 +17,14 @@ use std::sync::Arc;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// A [`Budget`] in a stack.
+/// Enforces a [`Budget`] in front of an inner pipeline.
 #[derive(Clone)]
-pub(crate) struct Budgeted {
+pub(crate) struct BudgetService {
     pub(crate) budget: Arc<Budget>,
     pub(crate) inner: Pipeline,
 }
 
-impl Answer for Budgeted {
+impl Answer for BudgetService {
     fn answer(&self, mut req: Request) -> ResponseFuture {
         self.answer_in(Exchange::ensure(&mut req), req)
     }
@@ -37,50 +37,50 @@ impl Answer for Budgeted {
             return self.inner.answer_in(ctx, req);
         }
         let budget = &self.budget;
-        let book = &budget.book;
+        let accounts = &budget.accounts;
         let allowance = budget.allowance(&ctx);
-        let address = book.address(allowance, &ctx, req.headers());
+        let locator = accounts.locator(allowance, &ctx, req.headers());
         // The configuration already lists declared consumers.
-        if book
+        if accounts
             .consumer(&ctx)
             .is_none_or(|consumer| consumer.source != IdentitySource::Declared)
         {
-            budget.holders.note(
+            budget.holders.record(
                 budget.id,
                 &budget.config.by,
-                address.original.key,
+                locator.original.key,
                 allowance,
                 &ctx,
                 req.headers(),
             );
         }
-        let account = book.account(address);
-        let Some(refresh) = book.refresh(address, account) else {
-            return self.count(address, account, allowance, ctx, req);
+        let account = accounts.account(locator);
+        let Some(refresh) = accounts.refresh(locator, account) else {
+            return self.count(locator, account, allowance, ctx, req);
         };
         let this = self.clone();
         Box::pin(async move {
             refresh.await;
-            let account = this.budget.book.account(address);
-            this.count(address, account, allowance, ctx, req).await
+            let account = this.budget.accounts.account(locator);
+            this.count(locator, account, allowance, ctx, req).await
         })
     }
 }
 
-impl Budgeted {
+impl BudgetService {
     /// Counts the request in its account, and enforces the verdict.
     fn count(
         &self,
-        address: AccountAddress,
+        locator: AccountLocator,
         account: AccountRef,
         mut allowance: Allowance,
         ctx: Exchange,
         req: Request,
     ) -> ResponseFuture {
         let budget = &self.budget;
-        if let Some(meter) = &budget.book.meter
+        if let Some(meter) = &budget.accounts.meter
             && !meter.has_room_for(account.key)
-            && budget.book.consumer(&ctx).is_some()
+            && budget.accounts.consumer(&ctx).is_some()
         {
             if !budget.config.enforce {
                 return self.inner.answer_in(ctx, req);
@@ -90,9 +90,9 @@ impl Budgeted {
         }
         let carryover =
             budget
-                .book
-                .carryover(address, account, allowance.burst, &ctx, req.headers());
-        let account = budget.book.carry_over(account, &carryover);
+                .accounts
+                .carryover(locator, account, allowance.burst, &ctx, req.headers());
+        let account = budget.accounts.apply_carryover(account, &carryover);
         allowance.debt_rate = carryover.debt_rate;
         if budget.config.count != Count::Requests {
             return self.count_tokens(account, allowance, ctx, req);
@@ -101,13 +101,17 @@ impl Budgeted {
         let Some(mut hold) = hold else {
             return self.enforce(allowance, verdict, None, ctx, req);
         };
-        let plans = budget.plans.as_ref();
-        let Some(leases) = plans.and_then(|plans| plans.leases(&budget.config, allowance)) else {
+        let tiers = budget.tiers.as_ref();
+        let Some(leases) = tiers.and_then(|tiers| tiers.leases(&budget.config, allowance)) else {
             return self.enforce(allowance, verdict, Some(hold), ctx, req);
         };
         // A reset replaces the bucket together with the account.
-        let reset_bits = address.original.key ^ account.key;
-        let lease_key = budget.book.keys.shared(&leases.name, &ctx, req.headers()) ^ reset_bits;
+        let reset_bits = locator.original.key ^ account.key;
+        let lease_key = budget
+            .accounts
+            .keys
+            .shared(&leases.name, &ctx, req.headers())
+            ^ reset_bits;
         let this = self.clone();
         Box::pin(async move {
             let verdict = match hold.take_lease(leases, lease_key).await {
@@ -127,13 +131,13 @@ impl Budgeted {
         req: Request,
     ) -> ResponseFuture {
         let budget = self.budget.clone();
-        let verdict = allowance.verdict(budget.book.spent(account), 0.0);
+        let verdict = allowance.verdict(budget.accounts.spent(account), 0.0);
         let is_free = !ctx.may_use_tokens(&req);
         if !is_free && let Some(error) = self.rejection(allowance, verdict, &ctx) {
             return reject(error);
         }
-        // Even for a free request, because a module may send a POST for it.
-        let owner = budget.book.owner(&ctx);
+        // Register the payer even for a free request, because a module may turn it into a POST.
+        let owner = budget.accounts.owner(&ctx);
         ctx.add_usage_payer(Arc::new(Payer {
             budget,
             account,
@@ -166,7 +170,7 @@ impl Budgeted {
             overage.record(ctx);
             return None;
         }
-        Some(self.budget.refusal(allowance, verdict))
+        Some(self.budget.limit_error(allowance, verdict))
     }
 
     fn pass(
@@ -196,7 +200,7 @@ fn reject(error: Error) -> ResponseFuture {
     Box::pin(std::future::ready(Err(error.into())))
 }
 
-/// The account of one request in a budget of tokens or cost.
+/// Charges one request's tokens or cost to its account.
 struct Payer {
     budget: Arc<Budget>,
     account: AccountRef,
@@ -215,8 +219,8 @@ impl UsagePayer for Payer {
             _ => usage.tokens() as f64,
         };
         if amount > 0.0 && self.budget.covers(service) {
-            let book = &self.budget.book;
-            book.charge(
+            let accounts = &self.budget.accounts;
+            accounts.charge(
                 self.account,
                 amount.min(MAX_AMOUNT),
                 self.allowance.limit,
@@ -232,10 +236,10 @@ impl UsagePayer for Payer {
         // Earlier calls of this request may have spent the budget.
         let verdict = self
             .allowance
-            .verdict(self.budget.book.spent(self.account), 0.0);
+            .verdict(self.budget.accounts.spent(self.account), 0.0);
         if verdict.allowed() {
             return None;
         }
-        Some(self.budget.refusal(self.allowance, verdict))
+        Some(self.budget.limit_error(self.allowance, verdict))
     }
 }

@@ -1,8 +1,8 @@
-//! Shows the Admin API what is left of a budget. It finds an account in the same way as a request, and charges nothing.
+//! Exposes a budget's balances to the Admin API. Accounts are located in the same way as for requests, but are never charged.
 
 use super::Budget;
 use super::allowance::Allowance;
-use super::book::AccountAddress;
+use super::lookup::AccountLocator;
 use crate::config::{Count, Scope};
 use crate::headers::seconds;
 use dgate_core::exchange::{Client, Identity, RouteInfo};
@@ -12,18 +12,18 @@ use dgate_core::{BoxFuture, Exchange};
 use http::HeaderMap;
 use std::sync::Arc;
 
-pub(crate) struct View {
+pub(crate) struct AdminView {
     budget: Arc<Budget>,
     terms: BudgetTerms,
 }
 
-impl View {
+impl AdminView {
     pub(crate) fn new(budget: Arc<Budget>) -> Self {
         let config = &budget.config;
         let limits = [config.exact_limit(), config.exact_burst()].map(f64::to_bits);
         let terms = BudgetTerms {
             id: super::id_from((budget.id, limits, &config.limit_from, config.enforce)),
-            place: budget.book.place.clone(),
+            place: budget.accounts.place.clone(),
             count: config.count.word(),
             by: config.by.word(),
             window: config.window,
@@ -36,28 +36,31 @@ impl View {
         Self { budget, terms }
     }
 
-    /// The limit of an account, and the account unless it is unused.
-    fn find(&self, wanted: BudgetAccount) -> (Allowance, Option<AccountAddress>) {
+    /// Returns an account's limit and, unless the account is unused, its locator.
+    fn find(&self, wanted: BudgetAccount) -> (Allowance, Option<AccountLocator>) {
         let budget = &self.budget;
         let BudgetAccount::Recent(key) = wanted else {
             let ctx = exchange_for(&wanted);
             let allowance = budget.allowance(&ctx);
-            let address = budget.book.address(allowance, &ctx, &HeaderMap::new());
+            let locator = budget.accounts.locator(allowance, &ctx, &HeaderMap::new());
             let is_used = !matches!(wanted, BudgetAccount::Unused);
-            return (allowance, is_used.then_some(address));
+            return (allowance, is_used.then_some(locator));
         };
         let consumer = budget.holders.holder(key).and_then(consumer_account);
         let ctx = exchange_for(&consumer.unwrap_or(wanted));
-        let own_limit = budget
+        let limit_override = budget
             .config
             .limit_from
             .as_ref()
-            .and(budget.holders.own_limit(key));
-        let allowance =
-            Allowance::with_own_limit(&budget.config, budget.book.meter.as_ref(), own_limit);
-        let mut address = budget.book.address(allowance, &ctx, &HeaderMap::new());
-        address.original.key = key;
-        (allowance, Some(address))
+            .and(budget.holders.limit_override(key));
+        let allowance = Allowance::with_override(
+            &budget.config,
+            budget.accounts.meter.as_ref(),
+            limit_override,
+        );
+        let mut locator = budget.accounts.locator(allowance, &ctx, &HeaderMap::new());
+        locator.original.key = key;
+        (allowance, Some(locator))
     }
 }
 
@@ -71,10 +74,10 @@ fn consumer_account(holder: BudgetHolder) -> Option<BudgetAccount> {
     ))
 }
 
-impl BudgetView for View {
+impl BudgetView for AdminView {
     fn terms(&self) -> BudgetTerms {
         let mut terms = self.terms.clone();
-        if let Some(meter) = &self.budget.book.meter {
+        if let Some(meter) = &self.budget.accounts.meter {
             let (length, _) = meter.length_and_time_left();
             terms.window = length.into();
         }
@@ -99,38 +102,38 @@ impl BudgetView for View {
             Some(period) => period >= Period::Hour,
             None => config.has_long_window(),
         };
-        is_persistent.then(|| self.budget.book.id())
+        is_persistent.then(|| self.budget.accounts.id())
     }
 
     fn may_be_used(&self) -> bool {
-        self.budget.book.may_be_used()
+        self.budget.accounts.may_be_used()
     }
 
     fn reset(self: Arc<Self>, account: BudgetAccount) -> BoxFuture<bool> {
-        let (_, address) = self.find(account);
+        let (_, locator) = self.find(account);
         Box::pin(async move {
-            match address {
-                Some(address) => self.budget.book.reset(address).await,
+            match locator {
+                Some(locator) => self.budget.accounts.reset(locator).await,
                 None => false,
             }
         })
     }
 
     fn recent_holders(&self) -> Vec<(BudgetHolder, u128)> {
-        self.budget.holders.of_budget(self.budget.id)
+        self.budget.holders.for_budget(self.budget.id)
     }
 
     fn balance(self: Arc<Self>, account: BudgetAccount) -> BoxFuture<BudgetBalance> {
         Box::pin(async move {
             let ctx = exchange_for(&account);
-            let (mut allowance, address) = self.find(account);
+            let (mut allowance, locator) = self.find(account);
             let mut spent = 0.0;
-            if let Some(address) = address {
-                let book = &self.budget.book;
-                let stored = book.inspect(address).await;
-                let carryover = book.carryover(
-                    address,
-                    book.account(address),
+            if let Some(locator) = locator {
+                let accounts = &self.budget.accounts;
+                let stored = accounts.inspect(locator).await;
+                let carryover = accounts.carryover(
+                    locator,
+                    accounts.account(locator),
                     allowance.burst,
                     &ctx,
                     &HeaderMap::new(),
@@ -155,7 +158,7 @@ impl BudgetView for View {
     }
 }
 
-/// An exchange with the consumer or the route of an account.
+/// Builds a synthetic exchange with the account's consumer or route.
 fn exchange_for(account: &BudgetAccount) -> Exchange {
     let ctx = Exchange::new(Client::default());
     let mut route = RouteInfo::default();

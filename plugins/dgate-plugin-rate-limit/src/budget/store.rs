@@ -1,5 +1,4 @@
-//! Chooses where the spent amounts of a budget are stored: in the Redis server of `counters` for `scope: cluster`, and
-//! otherwise in the replicated records of the plugin.
+//! Selects the storage backend for a budget's usage: Redis if `counters` is configured and the scope is `cluster`, and otherwise the replicated journal.
 
 use super::accounts::AccountRef;
 use super::journal::{Journal, JournalKind, Journals};
@@ -9,15 +8,15 @@ use dgate_core::{BoxError, BoxFuture, Setup};
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(super) struct Keeper {
+pub(super) struct AccountStore {
     journal: Arc<Journal>,
-    /// Keeps the list alive in which later entries find the journal.
+    /// Keeps the registry alive so that later plugin entries share the journal.
     _journals: Arc<Journals>,
-    /// It has no store with `scope: node`.
+    /// Provides the Redis store. Empty with `scope: node`.
     quota: Quota,
 }
 
-impl Keeper {
+impl AccountStore {
     pub(super) fn new(scope: Scope, kind: JournalKind, setup: &Setup) -> Result<Self, BoxError> {
         let quota = match scope {
             Scope::Cluster => setup.quota.clone(),
@@ -36,8 +35,7 @@ impl Keeper {
         self.journal.node()
     }
 
-    /// Converts a key of the journal to that of this keeper, and back. Without a cluster, both scopes have the same key
-    /// in the journal, but a request must pay into both accounts if one is in the store.
+    /// Converts between journal keys and this store's keys. Without a cluster, both scopes share a journal key, but a Redis account needs a distinct key so that a request is charged to both.
     pub(super) fn convert_key(&self, key: u128) -> u128 {
         if self.quota.store().is_some() {
             !key
@@ -46,21 +44,21 @@ impl Keeper {
         }
     }
 
-    /// What a decision about the account must wait for, if anything.
+    /// Returns a future that reloads the account from Redis, if the local copy is stale.
     pub(super) fn renew(&self, account: AccountRef) -> Option<BoxFuture<()>> {
-        let store = self.quota.store()?;
-        if store.is_current(account.key) {
+        let redis = self.quota.store()?;
+        if redis.is_current(account.key) {
             return None;
         }
-        // The journal has what was spent before the gateway got `counters`.
+        // The journal holds the usage from before `counters` was configured.
         let spent_earlier = self.journal.spent(self.convert_key(account.key));
-        Some(store.load(account.key, account.rate, spent_earlier))
+        Some(redis.load(account.key, account.rate, spent_earlier))
     }
 
-    /// What is spent, as far as this node knows.
+    /// Returns the amount spent, as known to this node.
     pub(super) fn spent(&self, key: u128) -> f64 {
         match self.quota.store() {
-            Some(store) => store.spent(key),
+            Some(redis) => redis.spent(key),
             None => self.journal.spent(key),
         }
     }
@@ -68,7 +66,7 @@ impl Keeper {
     /// The rate at which an account currently refills, if it exists.
     pub(super) fn rate(&self, key: u128) -> Option<f64> {
         match self.quota.store() {
-            Some(store) => store.rate(key),
+            Some(redis) => redis.rate(key),
             None => self.journal.rate(key),
         }
     }
@@ -78,10 +76,10 @@ impl Keeper {
         self.quota.store().is_none().then_some(&*self.journal)
     }
 
-    /// Adds an amount, and applies the account's current rate. Returns what was spent before.
+    /// Charges `amount` and applies the account's current rate. Returns the amount spent before.
     pub(super) fn charge(&self, to: AccountRef, amount: f64) -> f64 {
         match self.quota.store() {
-            Some(store) => store.charge(Charge::new(to.key, to.rate, amount, f64::INFINITY)),
+            Some(redis) => redis.charge(Charge::new(to.key, to.rate, amount, f64::INFINITY)),
             None => self.journal.charge(to, amount),
         }
     }

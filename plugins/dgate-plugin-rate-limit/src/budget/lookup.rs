@@ -1,5 +1,4 @@
-//! Finds, reads and charges the accounts of one budget. A window's accounts are with the [`Keeper`], and those of a
-//! calendar quota are in a [`Meter`].
+//! Locates, reads and charges a budget's per-key usage accounts. Time windows store their accounts in the [`AccountStore`], and calendar quotas in a [`Meter`].
 //!
 //! Amounts are never subtracted, because nodes and backups merge them by their maximum. A reset instead increments a
 //! counter that is part of the consumer's key, which opens a new account and leaves the recorded usage alone.
@@ -7,8 +6,8 @@
 use super::accounts::{AccountRef, is_same_rate};
 use super::allowance::Allowance;
 use super::journal::JournalKind;
-use super::keeper::Keeper;
 use super::key_cache::{self, StoredKeys};
+use super::store::AccountStore;
 use crate::config::{Count, RateLimitConfig, Scope};
 use dgate_core::consumer::IdentitySource;
 use dgate_core::exchange::Identity;
@@ -23,21 +22,21 @@ use std::sync::Arc;
 /// Distinguishes the key of a reset counter from the key of its account.
 const RESET_COUNTER: u128 = 1 << 127;
 
-/// A fixed window finds its counts again after it has moved past this many similar entries.
+/// How many similar plugin entries a fixed window can move past in its list and still keep its counts.
 const MAX_MOVE: usize = 3;
 
 /// What an account retains from before a configuration change.
 #[derive(Default)]
 pub(super) struct Carryover {
-    /// What the entry had counted at another position in its list, if that is more.
+    /// The usage counted at the plugin entry's previous list position, if it is higher.
     pub(super) moved: Option<f64>,
     /// See [`Allowance::debt_rate`].
     pub(super) debt_rate: Option<f64>,
 }
 
-/// Where to find the account of a request.
+/// The keys needed to locate a request's current account.
 #[derive(Clone, Copy)]
-pub(super) struct AccountAddress {
+pub(super) struct AccountLocator {
     /// The account before any reset.
     pub(super) original: AccountRef,
     /// Counts the resets of a consumer's account.
@@ -45,7 +44,7 @@ pub(super) struct AccountAddress {
 }
 
 #[derive(Debug)]
-pub(super) struct AccountBook {
+pub(super) struct BudgetAccounts {
     /// Identifies the accounts. It is part of their stored keys, so it must not change between releases.
     pub(super) name: String,
     /// The names that a fixed window would have at nearby positions in its list.
@@ -57,7 +56,7 @@ pub(super) struct AccountBook {
     pub(super) place: String,
     pub(super) keys: Keys,
     pub(super) meter: Option<Meter>,
-    keeper: Keeper,
+    store: AccountStore,
     /// See [`AccountRef::pool`].
     pool: u32,
     cache_seed: RandomState,
@@ -68,7 +67,7 @@ pub(super) struct AccountBook {
     has_long_window: bool,
 }
 
-impl AccountBook {
+impl BudgetAccounts {
     pub(super) fn new(config: &RateLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
         let mut name = stored_name(config, setup);
         let mut other_names = Vec::new();
@@ -104,14 +103,14 @@ impl AccountBook {
             place: config.displayed_place(setup),
             keys: Keys::new(config.by.clone()),
             meter: meter.transpose()?,
-            keeper: Keeper::new(config.scope, journal, setup)?,
+            store: AccountStore::new(config.scope, journal, setup)?,
             scope: config.scope,
             count: config.count,
             has_long_window: config.has_long_window(),
         })
     }
 
-    /// The consumer that owns the request's account, if a consumer does.
+    /// Returns the consumer that owns the request's account, if any.
     pub(super) fn consumer<'a>(&self, ctx: &'a Exchange) -> Option<&'a Identity> {
         if *self.keys.by() != Key::Consumer || !ctx.is_authenticated() {
             return None;
@@ -124,25 +123,25 @@ impl AccountBook {
         matches!(self.keys.by(), Key::Route | Key::Global)
     }
 
-    pub(super) fn address(
+    pub(super) fn locator(
         &self,
         allowance: Allowance,
         ctx: &Exchange,
         headers: &HeaderMap,
-    ) -> AccountAddress {
+    ) -> AccountLocator {
         let consumer = self.consumer(ctx);
         let is_quota = self.meter.is_some();
-        let node = self.keeper.node();
+        let node = self.store.node();
         let StoredKeys { shared, scoped } = self.stored_keys(node, ctx, headers);
         let key = match consumer {
-            _ if !is_quota => self.keeper.convert_key(scoped),
+            _ if !is_quota => self.store.convert_key(scoped),
             Some(consumer) => Meter::consumer_key(scoped, &consumer.name),
             None => scoped,
         };
-        // Leases share the requests of short windows.
+        // Request counts in short windows are shared through leases instead.
         let is_shared =
             node.is_some() && self.scope == Scope::Cluster && self.count != Count::Requests;
-        AccountAddress {
+        AccountLocator {
             original: AccountRef {
                 key,
                 rate: allowance.rate,
@@ -150,7 +149,7 @@ impl AccountBook {
                 is_recorded: is_shared || self.has_long_window,
             },
             resets: consumer.map(|_| AccountRef {
-                key: self.keeper.convert_key(shared ^ RESET_COUNTER),
+                key: self.store.convert_key(shared ^ RESET_COUNTER),
                 rate: 0.0,
                 pool: self.pool,
                 is_recorded: true,
@@ -177,7 +176,7 @@ impl AccountBook {
     fn hash_keys(&self, name: &str, ctx: &Exchange, headers: &HeaderMap) -> StoredKeys {
         let shared = self.keys.shared(name, ctx, headers);
         let scoped = if self.has_keys_per_node() {
-            let name = format!("{name} on {}", self.keeper.node().unwrap_or_default());
+            let name = format!("{name} on {}", self.store.node().unwrap_or_default());
             self.keys.shared(&name, ctx, headers)
         } else {
             shared
@@ -186,15 +185,15 @@ impl AccountBook {
     }
 
     fn has_keys_per_node(&self) -> bool {
-        self.scope == Scope::Node && (self.keeper.node().is_some() || self.meter.is_some())
+        self.scope == Scope::Node && (self.store.node().is_some() || self.meter.is_some())
     }
 
-    /// Equal for all books with the same accounts.
+    /// An ID that is equal for all budgets that share these accounts.
     pub(super) fn id(&self) -> u64 {
         super::id_from((
             &self.name,
             self.has_keys_per_node(),
-            self.keeper.journal().is_some(),
+            self.store.journal().is_some(),
         ))
     }
 
@@ -203,7 +202,7 @@ impl AccountBook {
     pub(super) fn may_be_used(&self) -> bool {
         let Some(meter) = &self.meter else {
             return self
-                .keeper
+                .store
                 .journal()
                 .is_none_or(|journal| journal.has_pool(self.pool));
         };
@@ -218,13 +217,13 @@ impl AccountBook {
         })
     }
 
-    /// Examines a window's account, unless the same limit has charged it last.
+    /// Computes what a window's account carries over after its limit or list position changed.
     ///
     /// After a limit was lowered, spending above the new burst keeps refilling at the old rate, so a
     /// consumer waits about one window at most. Subtracting it would not survive a merge.
     pub(super) fn carryover(
         &self,
-        address: AccountAddress,
+        locator: AccountLocator,
         account: AccountRef,
         burst: f64,
         ctx: &Exchange,
@@ -233,8 +232,8 @@ impl AccountBook {
         if self.meter.is_some() {
             return Carryover::default();
         }
-        let rate = self.keeper.rate(account.key);
-        let was_reset = account.key != address.original.key;
+        let rate = self.store.rate(account.key);
+        let was_reset = account.key != locator.original.key;
         let is_settled = match rate {
             // At a later position, the entry may find an outdated account that it left there before.
             Some(rate) => is_same_rate(rate, account.rate) && (self.ordinal == 0 || was_reset),
@@ -243,7 +242,7 @@ impl AccountBook {
         if is_settled {
             return Carryover::default();
         }
-        let spent = self.keeper.spent(account.key);
+        let spent = self.store.spent(account.key);
         let moved = self.spent_at_other_positions(account.rate, ctx, headers);
         Carryover {
             moved: (moved > spent).then_some(moved),
@@ -254,7 +253,7 @@ impl AccountBook {
     /// An unchanged entry recognizes its former account by the rate. This needs no record of the
     /// move, so it also works after a restart. With Redis, the entry's leases preserve its count.
     fn spent_at_other_positions(&self, rate: f64, ctx: &Exchange, headers: &HeaderMap) -> f64 {
-        let Some(journal) = self.keeper.journal() else {
+        let Some(journal) = self.store.journal() else {
             return 0.0;
         };
         let amounts = self.other_names.iter().filter_map(|name| {
@@ -266,44 +265,45 @@ impl AccountBook {
     }
 
     /// Applies a carryover, and returns the account with the rate that it must keep.
-    pub(super) fn carry_over(&self, mut account: AccountRef, carryover: &Carryover) -> AccountRef {
+    pub(super) fn apply_carryover(
+        &self,
+        mut account: AccountRef,
+        carryover: &Carryover,
+    ) -> AccountRef {
         account.rate = carryover.debt_rate.unwrap_or(account.rate);
         if let Some(moved) = carryover.moved
-            && let Some(journal) = self.keeper.journal()
+            && let Some(journal) = self.store.journal()
         {
             journal.raise(account, moved);
         }
         account
     }
 
-    /// The account that is in use at an address.
-    pub(super) fn account(&self, address: AccountAddress) -> AccountRef {
-        let resets = address
+    /// Resolves a locator to its current account, taking resets into account.
+    pub(super) fn account(&self, locator: AccountLocator) -> AccountRef {
+        let resets = locator
             .resets
-            .map_or(0.0, |counter| self.keeper.spent(counter.key));
+            .map_or(0.0, |counter| self.store.spent(counter.key));
         AccountRef {
-            key: key_after_resets(address.original.key, resets),
-            ..address.original
+            key: key_after_resets(locator.original.key, resets),
+            ..locator.original
         }
     }
 
-    /// What a decision must wait for, if this node's copy of an account in Redis is out of date.
+    /// Returns a future that reloads the account from Redis, if this node's copy is stale.
     pub(super) fn refresh(
         self: &Arc<Self>,
-        address: AccountAddress,
+        locator: AccountLocator,
         account: AccountRef,
     ) -> Option<BoxFuture<()>> {
         let balance = self.refresh_balance(account);
-        let Some(resets) = address
-            .resets
-            .and_then(|counter| self.keeper.renew(counter))
-        else {
+        let Some(resets) = locator.resets.and_then(|counter| self.store.renew(counter)) else {
             return balance;
         };
         let this = self.clone();
         Some(Box::pin(async move {
             resets.await;
-            let current = this.account(address);
+            let current = this.account(locator);
             let balance = if current.key == account.key {
                 balance
             } else {
@@ -318,27 +318,27 @@ impl AccountBook {
     fn refresh_balance(&self, account: AccountRef) -> Option<BoxFuture<()>> {
         match &self.meter {
             Some(meter) => meter.refresh(account.key),
-            None => self.keeper.renew(account),
+            None => self.store.renew(account),
         }
     }
 
-    /// What is spent, for a request. From now on, a window refills at the request's rate.
+    /// Returns the amount spent, and switches a window's account to the request's refill rate.
     pub(super) fn spent(&self, account: AccountRef) -> f64 {
         match &self.meter {
             Some(meter) => meter.used(account.key),
-            None => self.keeper.charge(account, 0.0),
+            None => self.store.charge(account, 0.0),
         }
     }
 
-    /// What is spent, without changing the account.
-    pub(super) async fn inspect(self: &Arc<Self>, address: AccountAddress) -> f64 {
-        if let Some(refresh) = self.refresh(address, self.account(address)) {
+    /// Returns the amount spent without modifying the account.
+    pub(super) async fn inspect(self: &Arc<Self>, locator: AccountLocator) -> f64 {
+        if let Some(refresh) = self.refresh(locator, self.account(locator)) {
             refresh.await;
         }
-        let key = self.account(address).key;
+        let key = self.account(locator).key;
         match &self.meter {
             Some(meter) => meter.used(key),
-            None => self.keeper.spent(key),
+            None => self.store.spent(key),
         }
     }
 
@@ -352,20 +352,20 @@ impl AccountBook {
         match &self.meter {
             Some(meter) => meter.add(account.key, amount, limit, owner),
             None => {
-                self.keeper.charge(account, amount);
+                self.store.charge(account, amount);
             }
         }
     }
 
-    /// Returns false unless the account belongs to a consumer.
-    pub(super) async fn reset(&self, address: AccountAddress) -> bool {
-        let Some(counter) = address.resets else {
+    /// Resets a consumer's account. Returns false for other accounts.
+    pub(super) async fn reset(&self, locator: AccountLocator) -> bool {
+        let Some(counter) = locator.resets else {
             return false;
         };
-        if let Some(renewal) = self.keeper.renew(counter) {
+        if let Some(renewal) = self.store.renew(counter) {
             renewal.await;
         }
-        self.keeper.charge(counter, 1.0);
+        self.store.charge(counter, 1.0);
         true
     }
 
@@ -388,7 +388,7 @@ fn key_after_resets(original: u128, resets: f64) -> u128 {
     original ^ (u128::from(resets as u64) << 64)
 }
 
-/// Builds [`AccountBook::name`], without a position. Entries with the same name share their accounts.
+/// Builds [`BudgetAccounts::name`], without a position. Entries with the same name share their accounts.
 fn stored_name(config: &RateLimitConfig, setup: &Setup) -> String {
     let place = match &config.zone {
         Some(zone) if config.is_fixed_window() => crate::zones::place(zone, config),
@@ -397,7 +397,7 @@ fn stored_name(config: &RateLimitConfig, setup: &Setup) -> String {
     };
     let span = match config.period {
         Some(period) => period.as_str().to_owned(),
-        None => format!("{}{}", config.window.as_nanos(), config.trial_suffix()),
+        None => format!("{}{}", config.window.as_nanos(), config.unenforced_suffix()),
     };
     let count = config.count.word();
     format!("{} {place} {count} {} {span}", setup.namespace, config.by)

@@ -1,8 +1,6 @@
-//! Counts failed logins by address, for a limit that the gateway has moved behind a login.
+//! Limits authentication failures per IP address, for rate limits that the gateway reorders to run after authentication.
 //!
-//! An address that has used up the limit is refused whatever it sends, because any other response would tell it that a
-//! guess was right. It is checked again after the login, which may have taken long enough for many parallel guesses.
-//! Taking a token first and returning it would instead refuse valid requests that arrive together.
+//! Once an IP address exhausts the limit, even valid credentials are rejected, because a different response would confirm a guess. The limit is checked again after authentication, during which many parallel guesses may have failed. Reserving a token up front would instead reject concurrent valid requests.
 
 use crate::Limiter;
 use crate::counter::Counter;
@@ -20,21 +18,21 @@ use tower_layer::layer_fn;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// The layers around a login. `None` for a limit that never moves.
+/// Returns the layers to place around authentication, or `None` for a limit that is never reordered.
 pub(crate) fn watch(limiter: &Arc<Limiter>) -> Option<LoginWatch> {
-    let failures = Arc::new(Failures {
-        counter: limiter.failed_logins.clone()?,
+    let failures = Arc::new(FailureLimit {
+        counter: limiter.auth_failures.clone()?,
         limiter: limiter.clone(),
     });
     let for_before = failures.clone();
     let before = move |inner| {
-        Pipeline::of(BeforeLogin {
+        Pipeline::of(BeforeAuth {
             failures: for_before.clone(),
             inner,
         })
     };
     let after = move |inner| {
-        Pipeline::of(AfterLogin {
+        Pipeline::of(AfterAuth {
             failures: failures.clone(),
             inner,
         })
@@ -45,29 +43,29 @@ pub(crate) fn watch(limiter: &Arc<Limiter>) -> Option<LoginWatch> {
     ))
 }
 
-struct Failures {
+struct FailureLimit {
     counter: Arc<Counter>,
     limiter: Arc<Limiter>,
 }
 
-impl Failures {
-    /// The error for an address that has used up the limit.
-    fn refusal(&self, ctx: &Exchange) -> Option<Error> {
+impl FailureLimit {
+    /// Returns an error if the client's IP address has exhausted the limit.
+    fn limit_error(&self, ctx: &Exchange) -> Option<Error> {
         let verdict = self.counter.exhausted(ctx, &HeaderMap::new())?;
-        Some(self.limiter.refusal(verdict))
+        Some(self.limiter.limit_error(verdict))
     }
 }
 
-/// A call variable that records whether the current attempt has reached its [`AfterLogin`].
+/// A call variable that records whether the current attempt has reached its [`AfterAuth`].
 struct Admission {
     has_passed: Arc<AtomicBool>,
     /// The attempt of another limit that may watch the same plugin.
     outer: Option<Arc<Admission>>,
 }
 
-/// A login in progress. It counts as failed if the client leaves, because the delay alone can show that a guess was wrong.
+/// An authentication attempt in progress. It counts as failed if the client disconnects, because the delay alone can reveal a wrong guess.
 struct Attempt {
-    failures: Arc<Failures>,
+    failures: Arc<FailureLimit>,
     ctx: Exchange,
     has_passed: Arc<AtomicBool>,
     has_ended: bool,
@@ -78,15 +76,15 @@ impl Attempt {
         self.has_passed.load(Relaxed)
     }
 
-    async fn finish(mut self, answer: ResponseFuture) -> Result<Response, BoxError> {
-        let result = answer.await;
+    async fn finish(mut self, future: ResponseFuture) -> Result<Response, BoxError> {
+        let result = future.await;
         self.has_ended = true;
         if self.has_passed() {
             return result;
         }
         let ending = Ending::from_result(&self.ctx, &result);
         let result = result.map_err(Error::classify);
-        // An outage says nothing about the credential. But some services answer a wrong one with 500.
+        // Outages do not count as failures. A service's own 500 response does, because some services return it for wrong credentials.
         let error_status = match &result {
             Ok(_) => ending.error.map(ErrorKind::status),
             Err(error) => Some(error.status()),
@@ -99,7 +97,7 @@ impl Attempt {
                 .count_everywhere(&self.ctx, &HeaderMap::new())
                 .await;
             if !verdict.allowed() {
-                return Err(self.failures.limiter.refusal(verdict).into());
+                return Err(self.failures.limiter.limit_error(verdict).into());
             }
         }
         Ok(result?)
@@ -116,12 +114,12 @@ impl Drop for Attempt {
     }
 }
 
-struct BeforeLogin {
-    failures: Arc<Failures>,
+struct BeforeAuth {
+    failures: Arc<FailureLimit>,
     inner: Pipeline,
 }
 
-impl Answer for BeforeLogin {
+impl Answer for BeforeAuth {
     fn answer(&self, mut req: Request) -> ResponseFuture {
         self.answer_in(Exchange::ensure(&mut req), req)
     }
@@ -130,7 +128,7 @@ impl Answer for BeforeLogin {
         if ctx.is_shadow() {
             return self.inner.answer_in(ctx, req);
         }
-        if let Some(error) = self.failures.refusal(&ctx) {
+        if let Some(error) = self.failures.limit_error(&ctx) {
             return Box::pin(ready(Err(error.into())));
         }
         let has_passed = Arc::<AtomicBool>::default();
@@ -138,10 +136,10 @@ impl Answer for BeforeLogin {
             has_passed: has_passed.clone(),
             outer: ctx.call_var(),
         });
-        let answer = self.inner.answer_in(ctx.clone(), req);
-        // Most logins decide without waiting.
+        let future = self.inner.answer_in(ctx.clone(), req);
+        // Most authentication plugins complete synchronously.
         if has_passed.load(Relaxed) {
-            return answer;
+            return future;
         }
         let attempt = Attempt {
             failures: self.failures.clone(),
@@ -149,16 +147,16 @@ impl Answer for BeforeLogin {
             has_passed,
             has_ended: false,
         };
-        Box::pin(attempt.finish(answer))
+        Box::pin(attempt.finish(future))
     }
 }
 
-struct AfterLogin {
-    failures: Arc<Failures>,
+struct AfterAuth {
+    failures: Arc<FailureLimit>,
     inner: Pipeline,
 }
 
-impl Answer for AfterLogin {
+impl Answer for AfterAuth {
     fn answer(&self, mut req: Request) -> ResponseFuture {
         self.answer_in(Exchange::ensure(&mut req), req)
     }
@@ -172,7 +170,7 @@ impl Answer for AfterLogin {
         {
             admission.has_passed.store(true, Relaxed);
         }
-        match self.failures.refusal(&ctx) {
+        match self.failures.limit_error(&ctx) {
             Some(error) => Box::pin(ready(Err(error.into()))),
             None => self.inner.answer_in(ctx, req),
         }
