@@ -1,4 +1,4 @@
-//! Tells the operator how each call was counted: in the access record, in a metric, and with one warning for each route.
+//! Reports whether each call's token count is exact, estimated or missing, through the access log, a metric and a one-time warning per route.
 
 use crate::LOG_TARGET;
 use dgate_core::Exchange;
@@ -6,11 +6,11 @@ use dgate_core::Exchange;
 /// How the tokens of a call were counted.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Accuracy {
-    /// The provider has stated them.
+    /// The provider reported the usage.
     Exact,
-    /// At least a part is derived from the size of the texts.
+    /// At least part of the usage was estimated from text length.
     Estimated,
-    /// The plugin cannot see them, as on a WebSocket.
+    /// The plugin cannot observe the usage, as with a WebSocket.
     Uncounted,
 }
 
@@ -24,8 +24,8 @@ impl Accuracy {
     }
 }
 
-/// Counts a call. `reason` says why it is not exact, if that is so.
-pub(crate) fn note_call(ctx: &Exchange, accuracy: Accuracy, reason: &str) {
+/// Records a call's accuracy. `reason` is logged if the count is not exact.
+pub(crate) fn record_call(ctx: &Exchange, accuracy: Accuracy, reason: &str) {
     if accuracy == Accuracy::Uncounted {
         ctx.mark_tokens_uncounted();
     }
@@ -53,12 +53,12 @@ pub(crate) fn note_call(ctx: &Exchange, accuracy: Accuracy, reason: &str) {
 }
 
 /// Counts an open WebSocket once, however many instances of the plugin it has passed.
-pub(crate) fn note_websocket(ctx: &Exchange) {
+pub(crate) fn record_websocket(ctx: &Exchange) {
     #[derive(Clone)]
-    struct Noted;
-    let is_new = ctx.vars().insert(Noted).is_none();
+    struct Recorded;
+    let is_new = ctx.vars().insert(Recorded).is_none();
     if is_new {
-        note_call(
+        record_call(
             ctx,
             Accuracy::Uncounted,
             "`token-usage` does not read the messages of a WebSocket",

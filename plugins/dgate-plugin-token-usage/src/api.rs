@@ -1,30 +1,30 @@
-//! What the path of a request says about its cost and its model.
+//! Infers from a request path whether an LLM API call is billed, and which model it uses.
 
 use percent_encoding::percent_decode_str;
 
-/// A longer segment is not the name of a model.
+/// Maximum length of a model name in a path.
 const MAX_MODEL_BYTES: usize = 200;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Api {
-    /// Its calls cost tokens, and its streams tell their usage only on request.
+    /// A billed API whose streams only report usage on request.
     Completions,
     /// Any other API whose calls cost tokens.
     Billed,
-    /// Its calls cost nothing, although they may have a model and a prompt. They are never estimated.
+    /// An unbilled API. Usage is never estimated, even if the request contains a model and a prompt.
     Free,
-    /// The bodies have to tell.
+    /// An unrecognized path, which must be classified from the bodies.
     Unknown,
 }
 
 impl Api {
-    /// Providers differ in the start of their paths.
+    /// Classifies a path by its last segment, because prefixes differ between providers.
     pub(crate) fn from_path(path: &str) -> Self {
         // Servers decode the path, and some ignore its case.
         let path = percent_decode_str(path)
             .decode_utf8_lossy()
             .to_ascii_lowercase();
-        // Gemini has its action after a colon.
+        // Gemini separates the action with a colon.
         let action = path.trim_end_matches('/').rsplit(['/', ':']).next();
         match action.unwrap_or_default() {
             "completions" => Self::Completions,
@@ -35,7 +35,7 @@ impl Api {
             "moderations" | "files" | "assistants" | "threads" | "conversations" | "cancel" => {
                 Self::Free
             }
-            // Ollama manages its models with these.
+            // Ollama's model management endpoints.
             "show" | "pull" | "push" | "copy" | "create" => Self::Free,
             "messages" if path.contains("/threads/") => Self::Free,
             _ => Self::Unknown,
@@ -57,7 +57,7 @@ pub(crate) fn model_in_path(path: &str) -> Option<String> {
     (name.len() <= MAX_MODEL_BYTES).then(|| name.to_owned())
 }
 
-/// Whether the path is one of Anthropic or Bedrock, which cache only the prompts that ask for it.
+/// Whether the path belongs to Anthropic or Bedrock, where prompt caching is opt-in.
 pub(crate) fn caches_only_on_request(path: &str) -> bool {
     path.ends_with("/messages") || path.contains("/model/")
 }

@@ -1,7 +1,7 @@
 //! Wraps the response body of a language model, and counts its tokens while it streams to the client.
 
 use crate::meter::{Meter, USAGE_WAIT};
-use crate::reader::Reader;
+use crate::reader::ResponseReader;
 use bytes::Bytes;
 use dgate_core::content::{about_another_body, is_encoded, list_items};
 use dgate_core::{Body, BoxError, Error, ErrorKind, Response};
@@ -17,19 +17,19 @@ use std::task::{Context, Poll, ready};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-/// A compressed chunk that decodes to more than this would keep its worker for too long.
+/// Maximum decompressed size of a chunk. Larger chunks would block the worker for too long.
 const MAX_DECODED_CHUNK: usize = 16 << 20;
 
-/// Lets a meter read a response. With `hides_usage`, a stream loses the event that the client has not asked for.
+/// Feeds the response body to `meter`. `hides_usage` removes the usage event, which the client did not request.
 pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bool) -> Response {
     let headers = response.headers_mut();
     let is_gzip = is_gzip(headers);
     let reader = if is_gzip || !is_encoded(headers) {
-        Reader::from_headers(headers, hides_usage)
+        ResponseReader::from_headers(headers, hides_usage)
     } else {
-        Reader::Nothing
+        ResponseReader::Unreadable
     };
-    let is_changed = hides_usage && matches!(reader, Reader::Events(_));
+    let is_changed = hides_usage && matches!(reader, ResponseReader::Events(_));
     meter.accept(headers, reader);
     if is_changed {
         headers.remove(CONTENT_LENGTH);
@@ -44,7 +44,7 @@ pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bo
             decoder,
             is_changed,
             has_ended: false,
-            may_read_on: true,
+            may_drain: true,
         })
     })
 }
@@ -65,13 +65,13 @@ struct MeteredBody {
     is_changed: bool,
     has_ended: bool,
     /// Whether the rest may be read for its usage when the client drops the body.
-    may_read_on: bool,
+    may_drain: bool,
 }
 
 impl Drop for MeteredBody {
-    /// Many programs leave at `finish_reason`, a moment before the usage. Any earlier drop cancels the call.
+    /// Keeps reading briefly, because many clients disconnect at `finish_reason`, just before the usage event. An earlier drop cancels the call.
     fn drop(&mut self) {
-        if !self.may_read_on || !self.meter.awaits_usage() {
+        if !self.may_drain || !self.meter.awaits_usage() {
             return;
         }
         let Ok(runtime) = Handle::try_current() else {
@@ -83,7 +83,7 @@ impl Drop for MeteredBody {
             decoder: self.decoder.take(),
             is_changed: false,
             has_ended: false,
-            may_read_on: false,
+            may_drain: false,
         };
         runtime.spawn(async move { timeout(USAGE_WAIT, rest.read_to_usage()).await });
     }
@@ -94,7 +94,7 @@ impl MeteredBody {
         while self.meter.awaits_usage() && matches!(self.frame().await, Some(Ok(_))) {}
     }
 
-    /// Returns what the client gets for a chunk.
+    /// Meters a chunk and returns the bytes to forward to the client.
     fn pass(&mut self, chunk: Bytes) -> Result<Bytes, Error> {
         let Some(decoder) = &mut self.decoder else {
             return Ok(self.meter.feed(chunk));
@@ -130,7 +130,7 @@ impl http_body::Body for MeteredBody {
                 let held = self.meter.end();
                 return Poll::Ready((!held.is_empty()).then(|| Ok(Frame::data(held))));
             };
-            self.may_read_on &= frame.is_ok();
+            self.may_drain &= frame.is_ok();
             let chunk = match frame.map_err(|error| error.into_inner())?.into_data() {
                 Ok(chunk) => chunk,
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),

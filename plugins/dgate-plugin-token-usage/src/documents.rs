@@ -1,6 +1,6 @@
-//! Reads JSON objects that arrive in pieces: a single one, one on each line (Ollama, Cohere), or a list of them (Gemini).
+//! Incrementally splits a response into JSON objects. Supports a single object, newline-delimited JSON (Ollama, Cohere) and an array of objects (Gemini).
 
-use crate::scan::{Findings, Scanner};
+use crate::scan::{ScanResult, Scanner};
 
 #[derive(Default)]
 pub(crate) struct DocumentReader {
@@ -10,7 +10,7 @@ pub(crate) struct DocumentReader {
 }
 
 impl DocumentReader {
-    /// For a media type that announces several objects.
+    /// Creates a reader for a streaming media type such as NDJSON.
     pub(crate) fn for_stream() -> Self {
         Self {
             is_stream: true,
@@ -18,8 +18,8 @@ impl DocumentReader {
         }
     }
 
-    /// Calls `on_object` for each object that ends in a chunk, and tells it whether that is the whole response.
-    pub(crate) fn feed(&mut self, mut chunk: &[u8], mut on_object: impl FnMut(&Findings, bool)) {
+    /// Calls `on_object` for each object that ends in `chunk`. Its second argument is true if the object is the whole response.
+    pub(crate) fn feed(&mut self, mut chunk: &[u8], mut on_object: impl FnMut(&ScanResult, bool)) {
         while let Some((&first, rest)) = chunk.split_first() {
             self.is_in_object |= first == b'{';
             if !self.is_in_object {
@@ -28,8 +28,8 @@ impl DocumentReader {
                 continue;
             }
             chunk = self.scanner.feed_to_end(chunk);
-            if self.scanner.findings.is_complete {
-                on_object(&self.scanner.findings, !self.is_stream);
+            if self.scanner.result.is_complete {
+                on_object(&self.scanner.result, !self.is_stream);
                 self.scanner.reset();
                 self.is_in_object = false;
             }

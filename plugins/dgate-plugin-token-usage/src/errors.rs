@@ -1,4 +1,4 @@
-//! Adds the member `error` to the gateway's problem documents, because the client libraries of providers show nothing else.
+//! Adds an `error` member to the gateway's problem documents, because LLM provider SDKs only display that member.
 
 use dgate_core::content::is_encoded;
 use dgate_core::reply::{OnResponseLayer, PROBLEM_JSON, is_early};
@@ -9,7 +9,7 @@ use http_body::Body as _;
 use http_body_util::BodyExt;
 use serde_json::{Map, Value, json};
 
-/// A larger body is no document of the gateway.
+/// The gateway's own problem documents never exceed this size.
 const MAX_DOCUMENT_BYTES: u64 = 1 << 20;
 
 /// The layer around all plugins of a route.
@@ -48,7 +48,7 @@ fn is_own_problem(response: &Response) -> bool {
         && size.is_some_and(|size| size <= MAX_DOCUMENT_BYTES)
 }
 
-/// The type that providers give to errors with this status.
+/// Maps a status to the error type that providers use for it.
 fn error_type(status: StatusCode) -> &'static str {
     match status {
         StatusCode::UNAUTHORIZED => "authentication_error",

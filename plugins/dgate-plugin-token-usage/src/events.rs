@@ -1,20 +1,21 @@
-//! Reads an [event stream](https://html.spec.whatwg.org/multipage/server-sent-events.html#event-stream-interpretation) that
-//! arrives in pieces, and can leave out the event with the usage.
+//! Incrementally parses [server-sent events], and can filter out the event that reports token usage.
+//!
+//! [server-sent events]: https://html.spec.whatwg.org/multipage/server-sent-events.html#event-stream-interpretation
 
-use crate::scan::{Findings, Scanner};
+use crate::scan::{ScanResult, Scanner};
 use bytes::Bytes;
 
 const DATA: &[u8] = b"data:";
 
-/// The start of a longer event is passed on before its end. The event with the usage is much smaller.
+/// Maximum bytes buffered for an incomplete event. The usage event is much smaller, so longer events are forwarded early.
 const MAX_HELD_BYTES: usize = 16 << 10;
 
-/// What the current line is, as far as it has arrived.
+/// The type of the current line, based on the bytes received so far.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Line {
     #[default]
     Empty,
-    /// So many bytes are the start of [`DATA`].
+    /// This many bytes of the [`DATA`] prefix have matched.
     MaybeData(usize),
     Data,
     Other,
@@ -28,7 +29,7 @@ enum Boundary {
     InEvent,
     EndOfEvent,
     /// After the LF of a CRLF whose CR has ended an event.
-    RestOfEnd,
+    TrailingLf,
 }
 
 /// Splits a stream into events, and scans their data.
@@ -36,18 +37,18 @@ enum Boundary {
 pub(crate) struct EventReader {
     scanner: Scanner,
     line: Line,
-    /// Whether the current event has a line that is no comment.
+    /// Whether the current event contains a non-comment line.
     is_in_event: bool,
     follows_cr: bool,
-    /// Set if the event with the usage is left out.
-    hiding: Option<Hiding>,
+    /// Set if the usage event must be removed.
+    usage_filter: Option<UsageFilter>,
 }
 
 #[derive(Default)]
-struct Hiding {
+struct UsageFilter {
     /// The start of the current event, from earlier chunks.
     held: Vec<u8>,
-    /// Whether the client has got the start of the current event.
+    /// Whether the start of the current event was already forwarded.
     is_released: bool,
     has_hidden_last: bool,
 }
@@ -55,13 +56,13 @@ struct Hiding {
 impl EventReader {
     pub(crate) fn new(hides_usage: bool) -> Self {
         Self {
-            hiding: hides_usage.then(Hiding::default),
+            usage_filter: hides_usage.then(UsageFilter::default),
             ..Self::default()
         }
     }
 
-    /// Calls `on_event` for each event that ends in a chunk. Returns what the client gets now.
-    pub(crate) fn feed(&mut self, chunk: Bytes, mut on_event: impl FnMut(&Findings)) -> Bytes {
+    /// Calls `on_event` for each event that ends in `chunk`. Returns the bytes to forward to the client.
+    pub(crate) fn feed(&mut self, chunk: Bytes, mut on_event: impl FnMut(&ScanResult)) -> Bytes {
         let mut output = Output::new(&chunk);
         let mut start = 0;
         while start < chunk.len() {
@@ -69,31 +70,31 @@ impl EventReader {
             let end = start + size;
             let mut is_only_usage = false;
             if boundary == Boundary::EndOfEvent {
-                let event = &self.scanner.findings;
+                let event = &self.scanner.result;
                 is_only_usage = !event.usage.is_empty() && !event.has_choice && !event.has_error;
                 on_event(event);
                 self.scanner.reset();
             }
-            if let Some(hiding) = &mut self.hiding {
-                hiding.sort(&mut output, start..end, boundary, is_only_usage);
+            if let Some(usage_filter) = &mut self.usage_filter {
+                usage_filter.filter(&mut output, start..end, boundary, is_only_usage);
             }
             start = end;
         }
         output.finish()
     }
 
-    /// The start of an event that the stream has not ended.
+    /// Takes the buffered bytes of an unterminated event.
     pub(crate) fn take_held(&mut self) -> Bytes {
         let held = self
-            .hiding
+            .usage_filter
             .as_mut()
-            .map(|hiding| std::mem::take(&mut hiding.held));
+            .map(|usage_filter| std::mem::take(&mut usage_filter.held));
         held.unwrap_or_default().into()
     }
 
-    /// What the unfinished event has had so far.
-    pub(crate) fn unfinished(&self) -> &Findings {
-        &self.scanner.findings
+    /// Returns the scan results for the unterminated event.
+    pub(crate) fn unfinished(&self) -> &ScanResult {
+        &self.scanner.result
     }
 
     /// Reads up to the end of an event, of a comment before an event, or of the input. Returns the number of bytes read.
@@ -103,7 +104,7 @@ impl EventReader {
             if std::mem::take(&mut self.follows_cr) && first == b'\n' {
                 size += 1;
                 if !self.is_in_event {
-                    return (size, Boundary::RestOfEnd);
+                    return (size, Boundary::TrailingLf);
                 }
                 continue;
             }
@@ -154,9 +155,9 @@ impl EventReader {
     }
 }
 
-impl Hiding {
-    /// Decides whether a part of a chunk is passed on, held back or left out.
-    fn sort(
+impl UsageFilter {
+    /// Forwards, buffers or drops a range of the chunk.
+    fn filter(
         &mut self,
         output: &mut Output<'_>,
         part: std::ops::Range<usize>,
@@ -164,27 +165,27 @@ impl Hiding {
         is_only_usage: bool,
     ) {
         match boundary {
-            Boundary::RestOfEnd if self.has_hidden_last => output.leave_out(part),
-            Boundary::RestOfEnd => {}
+            Boundary::TrailingLf if self.has_hidden_last => output.omit(part),
+            Boundary::TrailingLf => {}
             Boundary::BetweenEvents => self.has_hidden_last = false,
             Boundary::InEvent
                 if self.is_released || self.held.len() + part.len() > MAX_HELD_BYTES =>
             {
                 self.is_released = true;
-                output.put_first(std::mem::take(&mut self.held));
+                output.prepend(std::mem::take(&mut self.held));
             }
             Boundary::InEvent => {
                 self.held.extend_from_slice(&output.chunk[part.clone()]);
-                output.leave_out(part);
+                output.omit(part);
             }
             Boundary::EndOfEvent => {
                 let held = std::mem::take(&mut self.held);
                 let was_released = std::mem::take(&mut self.is_released);
                 self.has_hidden_last = is_only_usage && !was_released;
                 if self.has_hidden_last {
-                    output.leave_out(part);
+                    output.omit(part);
                 } else {
-                    output.put_first(held);
+                    output.prepend(held);
                 }
             }
         }
@@ -194,7 +195,7 @@ impl Hiding {
 /// A chunk without some of its parts. It is copied only if something changes.
 struct Output<'a> {
     chunk: &'a Bytes,
-    /// What the client gets for the chunk up to `copied`.
+    /// The output for the chunk up to the offset `copied`.
     start: Vec<u8>,
     copied: usize,
 }
@@ -208,14 +209,14 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Adds what was held back of earlier chunks. Only the first event of a chunk has that.
-    fn put_first(&mut self, held: Vec<u8>) {
+    /// Prepends bytes buffered from earlier chunks, which can only belong to this chunk's first event.
+    fn prepend(&mut self, held: Vec<u8>) {
         if !held.is_empty() {
             self.start = held;
         }
     }
 
-    fn leave_out(&mut self, part: std::ops::Range<usize>) {
+    fn omit(&mut self, part: std::ops::Range<usize>) {
         self.start
             .extend_from_slice(&self.chunk[self.copied..part.start]);
         self.copied = part.end;
@@ -238,7 +239,7 @@ mod tests {
     const USAGE: &str = "id: 2\ndata: {\"choices\": [], \"usage\": {\"prompt_tokens\": 3}}\n\n";
     const END: &str = "data: [DONE]\n\n";
 
-    /// What the client gets, and the number of events.
+    /// Returns the forwarded bytes and the number of events.
     fn pass(reader: &mut EventReader, pieces: &[&[u8]]) -> (Vec<u8>, usize) {
         let mut output = Vec::new();
         let mut events = 0;

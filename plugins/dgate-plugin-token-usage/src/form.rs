@@ -1,4 +1,4 @@
-//! Finds the model and the amount of text in a multipart form that arrives in pieces, as for image edits and transcriptions.
+//! Incrementally scans a multipart request, such as an image edit or transcription, for the model name and prompt size.
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
@@ -19,11 +19,11 @@ pub(crate) struct FormScanner {
     pub(crate) model: Option<String>,
     /// The size of the model's name and of the prompt.
     pub(crate) text_bytes: u64,
-    /// The start of the lines between the parts.
+    /// The boundary delimiter that separates the parts.
     delimiter: Vec<u8>,
     field: Field,
     is_in_head: bool,
-    /// The start and the size of the current line.
+    /// The current line, truncated to `MAX_LINE_BYTES`.
     line: Vec<u8>,
     line_size: usize,
 }

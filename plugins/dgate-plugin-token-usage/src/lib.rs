@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | request | `api` inspects the path, `request` enables usage reporting, `prompt` and `form` measure the input, and `prefixes` detects repeated prompts |
 //! | response | `body` forwards the data, `reader` selects `events`, `documents` or `frames` to split it, and `scan` reads the JSON in each part |
-//! | counting | `stated` reads each provider's usage fields, and `tally` estimates missing values |
+//! | counting | `provider_usage` reads each provider's usage fields, and `tracker` estimates missing values |
 //! | reporting | `meter` charges the usage once, however the call ends, and `accuracy` reports how exact it is |
 //!
 //! ```
@@ -31,13 +31,13 @@ mod meter;
 mod prefixes;
 mod prices;
 mod prompt;
+mod provider_usage;
 mod reader;
 mod request;
 mod scan;
-mod stated;
-mod tally;
 #[cfg(test)]
 mod tests;
+mod tracker;
 
 pub use prices::Price;
 
@@ -67,11 +67,11 @@ pub struct TokenUsageConfig {
     pub prices: BTreeMap<String, Price>,
     /// Adds `stream_options` to streaming chat requests so that the provider reports usage. Disable this if the
     /// provider rejects the option.
-    #[serde(default = "yes")]
+    #[serde(default = "default_ask_for_usage")]
     pub ask_for_usage: bool,
 }
 
-fn yes() -> bool {
+fn default_ask_for_usage() -> bool {
     true
 }
 
@@ -104,7 +104,7 @@ impl Plugin for TokenUsage {
         })
     }
 
-    /// A handler runs after all logins and limits, so a refused request is never read.
+    /// Runs after authentication and rate limits, so a rejected request's body is never read.
     async fn request_handler(
         &self,
         ctx: &Exchange,
@@ -126,42 +126,42 @@ impl Plugin for TokenUsage {
 }
 
 impl TokenUsage {
-    /// Passes a request on and counts its tokens, unless a budget is spent.
+    /// Forwards a request and counts its tokens. Rejects it if a budget is exhausted.
     async fn count_call(
         &self,
         ctx: &Exchange,
         mut req: Request,
         next: Next,
     ) -> Result<Response, BoxError> {
-        // No consumer has asked for a shadow copy.
+        // Consumers are not charged for shadow requests.
         if !ctx.may_use_tokens(&req) || ctx.is_shadow() {
             return next.run(req).await;
         }
-        if let Some(refusal) = ctx.usage_refusal(meter::provider(ctx, &req).as_deref()) {
-            return Err(refusal.into());
+        if let Some(error) = ctx.usage_refusal(meter::provider(ctx, &req).as_deref()) {
+            return Err(error.into());
         }
         if req.method() != Method::POST {
             let response = next.run(req).await?;
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                accuracy::note_websocket(ctx);
+                accuracy::record_websocket(ctx);
             }
             return Ok(response);
         }
         let api = Api::from_path(req.uri().path());
         let outer = req.extensions().get::<OuterInstance>();
-        let was_asked = outer.is_some_and(|outer| outer.has_asked);
-        let mut has_asked = false;
+        let outer_requested_usage = outer.is_some_and(|outer| outer.requested_usage);
+        let mut requested_usage = false;
         // The innermost instance decides, because it knows the provider.
-        if api == Api::Completions && (self.ask_for_usage || was_asked) {
+        if api == Api::Completions && (self.ask_for_usage || outer_requested_usage) {
             let is_changed = request::set_usage_option(ctx, &mut req, self.ask_for_usage).await?;
-            has_asked = is_changed && self.ask_for_usage;
+            requested_usage = is_changed && self.ask_for_usage;
         }
-        request::accept_readable_codings(req.headers_mut(), has_asked);
-        // If the client leaves during the wait, dropping the meter counts the prompt.
-        let meter = Meter::start(ctx, &mut req, self, api, has_asked);
+        request::accept_readable_codings(req.headers_mut(), requested_usage);
+        // If the client disconnects while waiting, dropping the meter charges the prompt.
+        let meter = Meter::start(ctx, &mut req, self, api, requested_usage);
         match next.run(req).await {
             Ok(response) if response.status().is_success() => {
-                Ok(body::metered(response, meter, has_asked))
+                Ok(body::metered(response, meter, requested_usage))
             }
             failed => {
                 meter.fail(may_be_billed(&failed));
@@ -174,7 +174,7 @@ impl TokenUsage {
 /// Whether the model may have worked on a call that has failed. Providers do not bill the errors that they send themselves.
 fn may_be_billed(failed: &Result<Response, BoxError>) -> bool {
     match failed {
-        // A proxy in front of the model has stopped waiting. Cloudflare says so with 524.
+        // A proxy in front of the model timed out. Cloudflare uses 524 for this.
         Ok(response) => matches!(response.status().as_u16(), 504 | 524),
         Err(error) => matches!(
             ErrorKind::of(&**error),

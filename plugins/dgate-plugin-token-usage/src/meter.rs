@@ -6,9 +6,9 @@ use crate::api::Api;
 use crate::prefixes::RecentPrefixes;
 use crate::prices::Prices;
 use crate::prompt::Prompt;
-use crate::reader::Reader;
-use crate::stated::{Tokens, TokensByModel};
-use crate::tally::{SentPrompt, Tally};
+use crate::provider_usage::{Tokens, TokensByModel};
+use crate::reader::ResponseReader;
+use crate::tracker::{SentPrompt, UsageTracker};
 use bytes::Bytes;
 use dgate_core::exchange::{ServiceChoice, UsageMeter};
 use dgate_core::{Exchange, Request};
@@ -21,22 +21,21 @@ use tokio::runtime::Handle;
 /// An access record, which is written when its last clone is dropped.
 type HeldRecord = Arc<dyn Send + Sync>;
 
-/// How long the usage is awaited for a client that has left with the whole answer.
+/// How long to wait for the usage event after a client disconnects with the complete output.
 pub(crate) const USAGE_WAIT: Duration = Duration::from_secs(2);
 
-/// In the extensions of a request that has passed the plugin. It may get several meters: on its route, behind a module, and
-/// on the service that the module chooses. The innermost one counts the call.
+/// A request extension with the state of outer plugin instances. A request can pass several meters: on its route, after a module, and on the service that the module selects. Only the innermost meter counts the call.
 #[derive(Clone, Default)]
 pub(crate) struct OuterInstance {
-    /// Whether it, or one further out, has asked for the usage.
-    pub(crate) has_asked: bool,
-    /// From the innermost to the outermost.
+    /// Whether any outer instance added `include_usage` to the request.
+    pub(crate) requested_usage: bool,
+    /// The price lists, from innermost to outermost.
     pub(crate) prices: Vec<Arc<Prices>>,
     /// One for each meter that the request has passed.
     inner_calls: Vec<Arc<Mutex<InnerCalls>>>,
 }
 
-/// What a meter knows of the meters further in.
+/// Statistics about the calls counted by inner meters.
 #[derive(Clone, Copy, Default)]
 struct InnerCalls {
     started: usize,
@@ -51,26 +50,26 @@ pub(crate) struct Meter {
     recent_prefixes: Arc<RecentPrefixes>,
     prompt: Prompt,
     inner_calls: Arc<Mutex<InnerCalls>>,
-    /// The `inner_calls` of the meters further out.
-    known_to: Vec<Arc<Mutex<InnerCalls>>>,
-    state: Mutex<Reading>,
+    /// The outer meters' `inner_calls`, which this meter updates.
+    outer_meters: Vec<Arc<Mutex<InnerCalls>>>,
+    state: Mutex<MeterState>,
 }
 
 #[derive(Default)]
-struct Reading {
-    reader: Reader,
-    tally: Tally,
+struct MeterState {
+    reader: ResponseReader,
+    tracker: UsageTracker,
     sent: SentPrompt,
     has_response: bool,
     is_cancelled: bool,
-    /// Whether the metric of calls has this one.
-    is_noted: bool,
-    reported: TokensByModel,
+    /// Whether this call was recorded in the call metric.
+    is_recorded: bool,
+    charged: TokensByModel,
     /// Set while the access record waits for the usage.
     record: Option<HeldRecord>,
 }
 
-/// The service that a module has chosen for a request, or that of its route.
+/// Returns the service that a module selected, or else the route's service.
 pub(crate) fn provider(ctx: &Exchange, req: &Request) -> Option<Arc<str>> {
     match req.extensions().get::<ServiceChoice>() {
         Some(choice) => Some(choice.name.clone()),
@@ -84,10 +83,10 @@ impl Meter {
         req: &mut Request,
         plugin: &TokenUsage,
         api: Api,
-        has_asked: bool,
+        requested_usage: bool,
     ) -> Arc<Self> {
         let mut outer: OuterInstance = req.extensions_mut().remove().unwrap_or_default();
-        outer.has_asked |= has_asked;
+        outer.requested_usage |= requested_usage;
         for calls in &outer.inner_calls {
             calls.lock().started += 1;
         }
@@ -102,12 +101,12 @@ impl Meter {
             recent_prefixes: plugin.recent_prefixes.clone(),
             prompt: Prompt::watch(req, api, wants_prefixes),
             inner_calls: Arc::default(),
-            known_to: outer.inner_calls.clone(),
+            outer_meters: outer.inner_calls.clone(),
             state: Mutex::default(),
         });
         outer.inner_calls.push(meter.inner_calls.clone());
         req.extensions_mut().insert(outer);
-        // Those so far belong to other requests of the exchange.
+        // Discard earlier failed attempts, which belong to the exchange's other requests.
         ctx.take_lost_attempts();
         let weak = Arc::downgrade(&meter);
         ctx.add_usage_meter(weak);
@@ -116,7 +115,7 @@ impl Meter {
 
     /// Ends a call without a successful response. Each attempt that may be billed costs its prompt.
     pub(crate) fn fail(&self, may_be_billed: bool) {
-        for calls in &self.known_to {
+        for calls in &self.outer_meters {
             calls.lock().failed += 1;
         }
         let attempts = self.ctx.take_lost_attempts() + u64::from(may_be_billed);
@@ -125,113 +124,114 @@ impl Meter {
         state.sent.lost_attempts += attempts.saturating_sub(1);
     }
 
-    /// Takes the head of a successful response.
-    pub(crate) fn accept(&self, headers: &HeaderMap, reader: Reader) {
+    /// Processes the headers of a successful response.
+    pub(crate) fn accept(&self, headers: &HeaderMap, reader: ResponseReader) {
         let state = &mut *self.state.lock();
         state.has_response = true;
-        if matches!(reader, Reader::Documents(_)) {
-            state.tally.expect_document();
+        if matches!(reader, ResponseReader::Documents(_)) {
+            state.tracker.expect_document();
         }
         state.reader = reader;
-        state.tally.add_headers(headers);
+        state.tracker.add_headers(headers);
         state.sent.lost_attempts += self.ctx.take_lost_attempts();
     }
 
-    /// Notes that the rest of the response cannot be decoded.
+    /// Stops parsing because the rest of the response cannot be decoded.
     pub(crate) fn stop_reading(&self) {
-        self.state.lock().reader = Reader::Nothing;
+        self.state.lock().reader = ResponseReader::Unreadable;
     }
 
-    /// Reads a decoded chunk. Returns what the client gets of it.
+    /// Parses a decoded chunk. Returns the bytes to forward to the client.
     pub(crate) fn feed(&self, chunk: Bytes) -> Bytes {
         let state = &mut *self.state.lock();
-        let output = state.reader.feed(chunk, &mut state.tally);
-        // A client may send its next request as soon as it has this chunk, so the budget must know by then.
-        if std::mem::take(&mut state.tally.is_due) {
+        let output = state.reader.feed(chunk, &mut state.tracker);
+        // Charge the budget first, because the client may send its next request as soon as it receives this chunk.
+        if std::mem::take(&mut state.tracker.is_due) {
             self.report(state);
         }
         output
     }
 
-    /// Notes the regular end of the response. Returns what was held back of it.
+    /// Handles the normal end of the response. Returns any buffered bytes.
     pub(crate) fn end(&self) -> Bytes {
         let state = &mut *self.state.lock();
-        let held = state.reader.end(&mut state.tally);
+        let held = state.reader.end(&mut state.tracker);
         self.report(state);
         held
     }
 
-    /// Whether the answer is finished, and its exact usage is worth a short wait.
+    /// Whether the output is complete and the exact usage is worth a short wait.
     pub(crate) fn awaits_usage(&self) -> bool {
         let state = self.state.lock();
-        state.tally.awaits_usage() && !self.is_counted_further_in(&state)
+        state.tracker.awaits_usage() && !self.is_counted_by_inner_meter(&state)
     }
 
-    fn is_counted_further_in(&self, state: &Reading) -> bool {
+    fn is_counted_by_inner_meter(&self, state: &MeterState) -> bool {
         let inner = *self.inner_calls.lock();
         if inner.started == inner.failed {
-            // A module may have found another provider with `fetch`, or may only apologise.
+            // The module may have called another provider with `fetch`, or returned a canned response.
             return inner.started > 0
-                && state.tally.stated.model.is_none()
-                && !state.tally.has_usage();
+                && state.tracker.reported.model.is_none()
+                && !state.tracker.has_usage();
         }
-        // A module may copy or add up the usage of its calls. More than that is from a call with `fetch`.
-        !state.tally.has_final_usage() || state.tally.stated.answer.output <= inner.output_tokens
+        // A module may copy or sum the usage of its calls. Any excess comes from a `fetch` call.
+        !state.tracker.has_final_usage()
+            || state.tracker.reported.primary.output <= inner.output_tokens
     }
 
-    /// Charges what is new, and releases the access record.
-    fn report(&self, state: &mut Reading) {
-        state.reader.note_unfinished(&mut state.tally);
-        if !state.is_cancelled && !self.is_counted_further_in(state) {
+    /// Charges any unreported usage and releases the access log record.
+    fn report(&self, state: &mut MeterState) {
+        state.reader.record_unfinished(&mut state.tracker);
+        if !state.is_cancelled && !self.is_counted_by_inner_meter(state) {
             if self.has_used_model(state) {
                 self.charge_new_tokens(state);
             } else if (state.has_response || self.prompt.has_begun())
                 && self.prompt.api != Api::Free
             {
-                self.note_call(state, Accuracy::Uncounted);
+                self.record_call(state, Accuracy::Uncounted);
             }
         }
         state.record = None;
     }
 
-    fn has_used_model(&self, state: &Reading) -> bool {
+    fn has_used_model(&self, state: &MeterState) -> bool {
         if !state.has_response {
             return self.prompt.is_for_model() && self.prompt.text_bytes() > 0;
         }
-        let names_model = state.tally.stated.model.is_some() && self.prompt.api != Api::Free;
-        names_model || state.tally.has_usage() || self.prompt.is_for_model()
+        let names_model = state.tracker.reported.model.is_some() && self.prompt.api != Api::Free;
+        names_model || state.tracker.has_usage() || self.prompt.is_for_model()
     }
 
-    /// It never takes anything back.
-    fn charge_new_tokens(&self, state: &mut Reading) {
-        let asked_model = self.prompt.model();
+    /// Charges the increase since the last report. Tokens are never refunded.
+    fn charge_new_tokens(&self, state: &mut MeterState) {
+        let requested_model = self.prompt.model();
         state.sent.text_bytes = self.prompt.text_bytes();
         if let Some(prefixes) = self.prompt.take_prefixes() {
             state.sent.cached_share = self
                 .recent_prefixes
-                .add((&self.service, &asked_model), &prefixes);
+                .add((&self.service, &requested_model), &prefixes);
         }
         if !state.has_response {
             state.sent.lost_attempts += self.ctx.take_lost_attempts();
         }
-        let count = state.tally.count(state.sent);
+        let count = state.tracker.count(state.sent);
         let accuracy = if count.is_estimated {
             Accuracy::Estimated
         } else {
             Accuracy::Exact
         };
-        let main_model = state.tally.stated.model.clone().or(asked_model);
+        let main_model = state.tracker.reported.model.clone().or(requested_model);
         self.ctx
             .describe_token_usage(main_model.as_deref(), count.is_estimated);
         for (model, tokens) in count.tokens {
-            let reported = state.reported.entry(model.clone()).or_default();
-            let added = tokens.combine(*reported, u64::saturating_sub);
-            *reported = tokens.combine(*reported, u64::max);
+            let charged = state.charged.entry(model.clone()).or_default();
+            let added = tokens.combine(*charged, u64::saturating_sub);
+            *charged = tokens.combine(*charged, u64::max);
             if added != Tokens::default() {
                 self.charge(model.as_deref().or(main_model.as_deref()), added);
             }
         }
-        self.note_call(state, accuracy);
+        self.record_call(state, accuracy);
     }
 
     fn charge(&self, model: Option<&str>, tokens: Tokens) {
@@ -251,25 +251,25 @@ impl Meter {
             let consumer = self.ctx.identity().map(|identity| identity.name.as_str());
             route.metrics.add_tokens(consumer, price.and(model), usage);
         }
-        for calls in &self.known_to {
+        for calls in &self.outer_meters {
             calls.lock().output_tokens += tokens.output;
         }
     }
 
-    fn note_call(&self, state: &mut Reading, accuracy: Accuracy) {
-        if std::mem::replace(&mut state.is_noted, true) {
+    fn record_call(&self, state: &mut MeterState, accuracy: Accuracy) {
+        if std::mem::replace(&mut state.is_recorded, true) {
             return;
         }
         let reason = if accuracy == Accuracy::Uncounted {
             "the call has no model, prompt or usage that `token-usage` knows"
         } else if !state.has_response || state.sent.lost_attempts > 0 {
             "the prompt was sent, but no response has arrived"
-        } else if state.tally.has_ended || state.tally.has_final_usage() {
+        } else if state.tracker.has_ended || state.tracker.has_final_usage() {
             "the response has no complete usage that `token-usage` knows"
         } else {
-            "the response broke off, or the client left"
+            "the response was interrupted, or the client disconnected"
         };
-        accuracy::note_call(&self.ctx, accuracy, reason);
+        accuracy::record_call(&self.ctx, accuracy, reason);
     }
 
     fn report_now(&self) {
@@ -284,7 +284,7 @@ impl UsageMeter for Meter {
             _ => return self.report_now(),
         };
         self.state.lock().record = Some(record);
-        // The body reads on when it is dropped, but a module may keep it.
+        // The body is drained on drop, but a module may hold on to it, so also report after a timeout.
         let meter = Arc::downgrade(&self);
         runtime.spawn(async move {
             tokio::time::sleep(USAGE_WAIT).await;

@@ -1,8 +1,6 @@
-//! Estimates how much of a prompt the provider has read from its cache, for a call that ends before the provider says so.
+//! Estimates how much of a prompt hit the provider's prompt cache, for calls that end before usage is reported.
 //!
-//! Providers cache the start of a prompt, and a conversation repeats its start in each call. So the plugin keeps a hash of
-//! each recent prompt up to each of its blocks. The share of the previous call would be simpler, but a client could then
-//! send any new text at the lower price.
+//! Providers cache prompt prefixes, and a conversation repeats its prefix in every call. The plugin therefore stores a prefix hash at each block boundary of recent prompts. Reusing the previous call's cache ratio would be simpler, but would let a client send new text at the cached price.
 
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::sync::OnceLock;
@@ -10,14 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::time::Instant;
 
 const BLOCK_BYTES: usize = 1024;
-/// Providers cache no less than about 1,000 tokens.
+/// Providers only cache prefixes of at least about 1,000 tokens.
 const MIN_BLOCKS: usize = 4;
 /// About two million tokens.
 const MAX_BLOCKS: usize = 8192;
 
-/// The blocks that an instance of the plugin remembers, in 512 KiB. A new one replaces the one in its slot.
+/// The size of each instance's direct-mapped hash table (512 KiB).
 const SLOTS: usize = 1 << 16;
-/// The bits of a slot that have the minute of its last use. The others are from the hash.
+/// The slot bits that hold the minute of last use. The remaining bits hold the hash.
 const MINUTE_MASK: u64 = (1 << 24) - 1;
 const CACHE_MINUTES: u64 = 10;
 
@@ -31,7 +29,7 @@ pub(crate) struct Prefixes {
 }
 
 impl Prefixes {
-    /// Starts a member of the request, such as `messages` or `tools`. Their order means nothing.
+    /// Starts hashing a top-level member such as `messages` or `tools`. Members are hashed separately because their order is irrelevant.
     pub(crate) fn start_member(&mut self) {
         self.hasher = DefaultHasher::new();
         self.bytes_in_block = 0;
@@ -52,7 +50,7 @@ impl Prefixes {
     }
 }
 
-/// The prefixes that providers have got lately.
+/// The prompt prefixes recently sent to providers.
 #[derive(Debug)]
 pub(crate) struct RecentPrefixes {
     slots: OnceLock<Box<[AtomicU64]>>,
@@ -71,7 +69,7 @@ impl Default for RecentPrefixes {
 }
 
 impl RecentPrefixes {
-    /// Adds a prompt. Returns the share of it, from 0 to 1, that this `recipient` has got before.
+    /// Records a prompt. Returns the fraction of it, from 0 to 1, that `recipient` received recently.
     pub(crate) fn add(&self, recipient: impl Hash, prompt: &Prefixes) -> f64 {
         if prompt.hashes.len() < MIN_BLOCKS {
             return 0.0;

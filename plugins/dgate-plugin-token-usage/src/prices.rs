@@ -1,7 +1,7 @@
-//! The prices of models, by patterns of their names.
+//! Looks up model prices by wildcard pattern and calculates the cost of token usage.
 
 use crate::LOG_TARGET;
-use crate::stated::Tokens;
+use crate::provider_usage::Tokens;
 use dgate_core::FieldError;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -36,11 +36,11 @@ pub struct Price {
 
 impl Price {
     pub(crate) fn cost(&self, usage: Tokens) -> f64 {
-        let input = usage.fresh as f64 * self.input;
-        let written = usage.written as f64 * self.cache_write.unwrap_or(self.input);
+        let input = usage.uncached as f64 * self.input;
+        let cache_write = usage.cache_write as f64 * self.cache_write.unwrap_or(self.input);
         let cached = usage.cached as f64 * self.cached.unwrap_or(self.input);
         let output = usage.output as f64 * self.output;
-        (input + written + cached + output) / 1e6
+        (input + cache_write + cached + output) / 1e6
     }
 }
 
@@ -81,7 +81,7 @@ impl Prices {
             .any(|(_, price)| price.cached.is_some())
     }
 
-    /// Logs the first model without a price, because a budget of cost does not limit it.
+    /// Warns once about a model without a price, because cost budgets do not limit it.
     pub(crate) fn warn_of_missing(&self, namespace: Option<&str>, model: Option<&str>) {
         if !self.patterns.is_empty() && !self.has_warned.swap(true, Relaxed) {
             tracing::warn!(
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_most_specific_pattern_counts() {
+    fn the_most_specific_pattern_wins() {
         let patterns = ["*", "gpt-5", "gpt-5*", "gpt-5-mini*", "*/llama-*b", "aa*aa"];
         let price = |index: usize| Price {
             input: index as f64,

@@ -1,4 +1,4 @@
-//! Measures a request while it is sent, for an estimate if the response does not tell its usage.
+//! Measures a request body as it streams to the provider, so that input tokens can be estimated if the response reports no usage.
 
 use crate::api::{Api, caches_only_on_request, model_in_path};
 use crate::form::FormScanner;
@@ -18,16 +18,16 @@ use std::task::{Context, Poll};
 /// Text is about this many times larger than its compressed form.
 const COMPRESSION_RATIO: u64 = 4;
 
-/// What has been sent of a request.
+/// Measurements of the request body sent so far.
 pub(crate) struct Prompt {
-    sent: Arc<Mutex<Sent>>,
+    sent: Arc<Mutex<PromptScanner>>,
     pub(crate) api: Api,
     model_in_path: Option<String>,
     caches_only_on_request: bool,
     has_begun: Arc<AtomicBool>,
 }
 
-enum Sent {
+enum PromptScanner {
     Json(Box<Scanner>),
     Form(FormScanner),
     Media,
@@ -37,20 +37,20 @@ enum Sent {
 impl Prompt {
     pub(crate) fn watch(req: &mut Request, api: Api, wants_prefixes: bool) -> Self {
         let sent = if api == Api::Unknown && is_media(req) {
-            Sent::Media
+            PromptScanner::Media
         } else if is_encoded(req.headers()) {
-            Sent::Compressed { bytes: 0 }
+            PromptScanner::Compressed { bytes: 0 }
         } else if let Some(form) = FormScanner::from_headers(req.headers()) {
-            Sent::Form(form)
+            PromptScanner::Form(form)
         } else {
             let mut scanner = Box::<Scanner>::default();
             scanner.prefixes = wants_prefixes.then(Box::default);
-            Sent::Json(scanner)
+            PromptScanner::Json(scanner)
         };
         let sent = Arc::new(Mutex::new(sent));
         let has_begun = Arc::<AtomicBool>::default();
         let inner = std::mem::take(req.body_mut());
-        *req.body_mut() = Body::new(WatchedPrompt {
+        *req.body_mut() = Body::new(MeasuredBody {
             inner,
             sent: sent.clone(),
             has_begun: has_begun.clone(),
@@ -69,45 +69,45 @@ impl Prompt {
         self.has_begun.load(Relaxed)
     }
 
-    /// Whether the request alone shows that a model is asked to work.
+    /// Whether the request alone identifies the call as model inference.
     pub(crate) fn is_for_model(&self) -> bool {
         if self.api != Api::Unknown {
             return self.api != Api::Free;
         }
         let may_have_prompt = match &*self.sent.lock() {
-            Sent::Json(scanner) => scanner.findings.has_prompt,
-            Sent::Form(form) => form.text_bytes > 0,
-            Sent::Media => false,
-            Sent::Compressed { .. } => true,
+            PromptScanner::Json(scanner) => scanner.result.has_prompt,
+            PromptScanner::Form(form) => form.text_bytes > 0,
+            PromptScanner::Media => false,
+            PromptScanner::Compressed { .. } => true,
         };
         may_have_prompt || self.model().is_some()
     }
 
-    /// A provider that has the model in the path ignores one in the body.
+    /// Returns the requested model. Providers give a model in the path precedence over one in the body.
     pub(crate) fn model(&self) -> Option<String> {
         if self.model_in_path.is_some() {
             return self.model_in_path.clone();
         }
         match &*self.sent.lock() {
-            Sent::Json(scanner) => scanner.findings.model_name(),
-            Sent::Form(form) => form.model.clone(),
-            Sent::Media | Sent::Compressed { .. } => None,
+            PromptScanner::Json(scanner) => scanner.result.model_name(),
+            PromptScanner::Form(form) => form.model.clone(),
+            PromptScanner::Media | PromptScanner::Compressed { .. } => None,
         }
     }
 
     pub(crate) fn text_bytes(&self) -> u64 {
         match &*self.sent.lock() {
-            Sent::Json(scanner) => scanner.findings.string_bytes,
-            Sent::Form(form) => form.text_bytes,
-            Sent::Media => 0,
-            Sent::Compressed { bytes } => bytes.saturating_mul(COMPRESSION_RATIO),
+            PromptScanner::Json(scanner) => scanner.result.string_bytes,
+            PromptScanner::Form(form) => form.text_bytes,
+            PromptScanner::Media => 0,
+            PromptScanner::Compressed { bytes } => bytes.saturating_mul(COMPRESSION_RATIO),
         }
     }
 
     pub(crate) fn take_prefixes(&self) -> Option<Box<Prefixes>> {
         match &mut *self.sent.lock() {
-            Sent::Json(scanner)
-                if scanner.findings.asks_for_cache || !self.caches_only_on_request =>
+            PromptScanner::Json(scanner)
+                if scanner.result.requests_caching || !self.caches_only_on_request =>
             {
                 scanner.prefixes.take()
             }
@@ -125,13 +125,13 @@ fn is_media(req: &Request) -> bool {
     matches!(kind, Some("audio" | "image" | "video"))
 }
 
-struct WatchedPrompt {
+struct MeasuredBody {
     has_begun: Arc<AtomicBool>,
     inner: Body,
-    sent: Arc<Mutex<Sent>>,
+    sent: Arc<Mutex<PromptScanner>>,
 }
 
-impl http_body::Body for WatchedPrompt {
+impl http_body::Body for MeasuredBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -145,10 +145,10 @@ impl http_body::Body for WatchedPrompt {
         {
             self.has_begun.store(true, Relaxed);
             match &mut *self.sent.lock() {
-                Sent::Json(scanner) => scanner.feed(chunk),
-                Sent::Form(form) => form.feed(chunk),
-                Sent::Media => {}
-                Sent::Compressed { bytes } => *bytes += chunk.len() as u64,
+                PromptScanner::Json(scanner) => scanner.feed(chunk),
+                PromptScanner::Form(form) => form.feed(chunk),
+                PromptScanner::Media => {}
+                PromptScanner::Compressed { bytes } => *bytes += chunk.len() as u64,
             }
         }
         polled.map_err(|error| error.into_inner())

@@ -1,19 +1,19 @@
-//! Chooses the parser for the format of a model's response, and passes what that finds on to the count of tokens.
+//! Selects the parser for an LLM response's format, and feeds the parsed events to the usage tracker.
 
 use crate::documents::DocumentReader;
 use crate::events::EventReader;
 use crate::frames::FrameReader;
-use crate::tally::Tally;
+use crate::tracker::UsageTracker;
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 
-/// The form of a response.
+/// The parser for a response format.
 #[derive(Default)]
-pub(crate) enum Reader {
+pub(crate) enum ResponseReader {
     /// There is no response yet, or it cannot be read.
     #[default]
-    Nothing,
+    Unreadable,
     Documents(DocumentReader),
     Events(EventReader),
     Frames(FrameReader),
@@ -22,8 +22,8 @@ pub(crate) enum Reader {
     Text,
 }
 
-impl Reader {
-    /// With `hides_usage`, an event stream loses the event that has only the usage.
+impl ResponseReader {
+    /// Selects a parser by `Content-Type`. `hides_usage` removes the usage-only event from an event stream.
     pub(crate) fn from_headers(headers: &HeaderMap, hides_usage: bool) -> Self {
         let value = headers
             .get(CONTENT_TYPE)
@@ -37,12 +37,12 @@ impl Reader {
             }
             other if other.contains("json") => Self::Documents(DocumentReader::default()),
             other if other.starts_with("text/") => Self::TextOrJson,
-            _ => Self::Nothing,
+            _ => Self::Unreadable,
         }
     }
 
-    /// Reads a decoded chunk. Returns what the client gets of it.
-    pub(crate) fn feed(&mut self, chunk: Bytes, tally: &mut Tally) -> Bytes {
+    /// Parses a decoded chunk. Returns the bytes to forward to the client.
+    pub(crate) fn feed(&mut self, chunk: Bytes, tracker: &mut UsageTracker) -> Bytes {
         if matches!(self, Self::TextOrJson) {
             match chunk.trim_ascii_start().first() {
                 Some(b'{') => *self = Self::Documents(DocumentReader::default()),
@@ -51,39 +51,39 @@ impl Reader {
             }
         }
         match self {
-            Self::Nothing | Self::TextOrJson => {}
-            Self::Text => tally.add_output(chunk.len() as u64),
+            Self::Unreadable | Self::TextOrJson => {}
+            Self::Text => tracker.add_output(chunk.len() as u64),
             Self::Documents(documents) => documents.feed(&chunk, |object, is_whole| {
                 if is_whole {
-                    tally.add_document(object);
+                    tracker.add_document(object);
                 } else {
-                    tally.add_event(object);
+                    tracker.add_event(object);
                 }
             }),
-            Self::Frames(frames) => frames.feed(&chunk, |event| tally.add_event(event)),
-            Self::Events(events) => return events.feed(chunk, |event| tally.add_event(event)),
+            Self::Frames(frames) => frames.feed(&chunk, |event| tracker.add_event(event)),
+            Self::Events(events) => return events.feed(chunk, |event| tracker.add_event(event)),
         }
         chunk
     }
 
-    /// Tells the tally about a document that has not ended.
-    pub(crate) fn note_unfinished(&self, tally: &mut Tally) {
+    /// Reports a partially received document to the tracker.
+    pub(crate) fn record_unfinished(&self, tracker: &mut UsageTracker) {
         if let Self::Documents(DocumentReader { scanner, .. }) = self {
-            tally.set_unfinished(&scanner.findings, scanner.unfinished_output_bytes());
+            tracker.set_unfinished(&scanner.result, scanner.unfinished_output_bytes());
         }
     }
 
-    /// Notes the regular end of the response. Returns what was held back of it.
-    pub(crate) fn end(&mut self, tally: &mut Tally) -> Bytes {
+    /// Handles the normal end of the response. Returns any buffered bytes.
+    pub(crate) fn end(&mut self, tracker: &mut UsageTracker) -> Bytes {
         let mut held = Bytes::new();
         if let Self::Events(events) = self {
             // Some providers leave out the last empty line.
             if events.unfinished().is_complete {
-                tally.add_event(events.unfinished());
+                tracker.add_event(events.unfinished());
             }
             held = events.take_held();
         }
-        tally.end();
+        tracker.end();
         held
     }
 }

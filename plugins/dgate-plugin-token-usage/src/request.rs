@@ -1,4 +1,4 @@
-//! Prepares a request so that its response can be counted.
+//! Adjusts an LLM request so that the response reports token usage in an encoding that the plugin can read.
 
 use bytes::Bytes;
 use dgate_core::body::patient;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Leaves only gzip in `Accept-Encoding`, and no coding for a stream that will lose an event.
+/// Restricts `Accept-Encoding` to gzip, or to `identity` if an event will be removed from the stream.
 pub(crate) fn accept_readable_codings(headers: &mut HeaderMap, will_change_stream: bool) {
     if !headers.contains_key(ACCEPT_ENCODING) {
         return;
@@ -35,9 +35,9 @@ fn is_accepted_gzip(item: &[u8]) -> bool {
     name.trim() == "gzip" && weight.parse() != Ok(0.0)
 }
 
-/// Sets or removes `stream_options.include_usage` in a request for a stream. Returns whether that has changed it.
+/// Sets or removes `stream_options.include_usage` in a streaming request. Returns whether the body changed.
 ///
-/// A body above the limit for buffered bodies goes on as it is, and its usage is estimated.
+/// A body above the buffering limit is forwarded unchanged, and its usage is estimated.
 pub(crate) async fn set_usage_option(
     ctx: &Exchange,
     req: &mut Request,
@@ -74,7 +74,7 @@ pub(crate) async fn set_usage_option(
     Ok(is_changed)
 }
 
-/// The other values stay as they are written, because their order and their digits can matter.
+/// Rewrites the option. Other values are copied verbatim, because their key order and numeric precision can matter.
 fn with_usage_option(json: &[u8], is_wanted: bool) -> Option<Vec<u8>> {
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
     if members.get("stream")?.get() != "true" {

@@ -1,7 +1,6 @@
-//! Finds the usage, the model and the amount of text in a JSON document that arrives in pieces.
+//! A streaming JSON scanner that extracts the token usage, model name and text size from LLM requests and responses.
 //!
-//! A parser would keep whole strings, and a response can have images of many megabytes. This scanner keeps at most
-//! [`MAX_USAGE_BYTES`]. It does not check the syntax: an invalid document only gives wrong or no findings.
+//! A full parser would buffer whole strings, and responses can embed images of many megabytes. This scanner buffers at most [`MAX_USAGE_BYTES`]. It does not validate syntax, so invalid JSON only produces wrong or empty results.
 
 use crate::prefixes::Prefixes;
 
@@ -9,30 +8,30 @@ use crate::prefixes::Prefixes;
 const MAX_USAGE_BYTES: usize = 64 << 10;
 /// Only this much of a string is kept, so longer names of models are ignored.
 const MAX_NAME_BYTES: usize = 200;
-/// A longer string without words is taken for an encoded file, unless its member is known to have text.
+/// A longer string without spaces is assumed to be an encoded file, unless its key is known to hold text.
 const MAX_WORD_BYTES: usize = 4096;
 
-/// The member that a value belongs to.
+/// The category of a JSON object key.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Key {
     Usage,
     /// Cohere's usage, which is at various depths.
     BilledUnits,
-    /// Ollama's numbers, which are members of the document itself.
+    /// Ollama's token counts, which are top-level members.
     InputCount,
     OutputCount,
     FinishReason,
-    /// What a request gives a model to work on.
+    /// The model's input.
     Prompt,
     Model,
     Type,
     Choices,
     Error,
-    /// An object in an event that has `usage` and `model` in place of the event. Ollama has its text there.
+    /// A wrapper object that holds the event's `usage` and `model`. Ollama puts its output text here.
     Envelope,
-    /// What a model has written.
+    /// The model's output.
     Text,
-    /// An image, a sound or a file, whose size says nothing about its tokens.
+    /// An image, audio or file, whose size is unrelated to its token count.
     Media,
     #[default]
     Other,
@@ -73,10 +72,10 @@ impl Key {
     }
 }
 
-/// What a document has had so far. Texts are as they are written in JSON, without their quotes.
+/// The data extracted from a document so far. Strings are raw JSON without their quotes.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Findings {
-    /// The whole object, or empty.
+pub(crate) struct ScanResult {
+    /// The complete usage object, or empty if none was found.
     pub(crate) usage: Vec<u8>,
     pub(crate) input_count: u64,
     pub(crate) output_count: u64,
@@ -86,19 +85,19 @@ pub(crate) struct Findings {
     pub(crate) has_choice: bool,
     pub(crate) has_error: bool,
     pub(crate) has_prompt: bool,
-    pub(crate) asks_for_cache: bool,
+    pub(crate) requests_caching: bool,
     pub(crate) has_finish_reason: bool,
     /// Whether the document starts with `[`, as `[DONE]` does.
     pub(crate) is_list: bool,
     /// Whether the document has ended.
     pub(crate) is_complete: bool,
-    /// The size of what a model has written.
+    /// The size of the model's output text.
     pub(crate) output_bytes: u64,
-    /// The size of all strings but names and media.
+    /// The total size of all string values except media.
     pub(crate) string_bytes: u64,
 }
 
-impl Findings {
+impl ScanResult {
     /// Whether the document or event reports that the provider has failed.
     pub(crate) fn is_failure(&self) -> bool {
         self.has_error || matches!(&self.kind[..], b"error" | b"response.failed")
@@ -124,21 +123,21 @@ enum Position {
 
 #[derive(Default)]
 pub(crate) struct Scanner {
-    pub(crate) findings: Findings,
+    pub(crate) result: ScanResult,
     /// Set for a prompt that is compared with earlier ones.
     pub(crate) prefixes: Option<Box<Prefixes>>,
     position: Position,
     depth: usize,
-    /// The last key, and the last one of the outermost object.
+    /// The most recent key. `outer_key` is the most recent top-level key.
     key: Key,
     outer_key: Key,
-    /// The start and the size of the last string. The next token says whether it is a key or a value.
+    /// The most recent string, if it is short. The next token determines whether it is a key or a value.
     string: Vec<u8>,
     string_size: usize,
-    /// The number of `\uXXXX` in it.
+    /// The number of `\uXXXX` escapes in that string.
     unicode_escapes: usize,
     has_words: bool,
-    /// While inside `usage`: the depth around it, and its bytes so far.
+    /// While inside the usage object, the depth of its parent.
     usage_depth: Option<usize>,
     usage: Vec<u8>,
 }
@@ -150,26 +149,26 @@ impl Scanner {
             buffer.clear();
             std::mem::take(buffer)
         };
-        let findings = Findings {
-            model: emptied(&mut self.findings.model),
-            kind: emptied(&mut self.findings.kind),
-            ..Findings::default()
+        let result = ScanResult {
+            model: emptied(&mut self.result.model),
+            kind: emptied(&mut self.result.kind),
+            ..ScanResult::default()
         };
         *self = Self {
-            findings,
+            result,
             string: emptied(&mut self.string),
             ..Self::default()
         };
     }
 
-    /// Reads the next piece.
+    /// Scans the next chunk.
     pub(crate) fn feed(&mut self, mut input: &[u8]) {
         while !input.is_empty() {
             input = self.feed_to_end(input);
         }
     }
 
-    /// Reads a piece up to the end of the document. Returns the rest.
+    /// Scans a chunk up to the end of the document. Returns the remaining input.
     pub(crate) fn feed_to_end<'a>(&mut self, mut input: &'a [u8]) -> &'a [u8] {
         while !input.is_empty() {
             let is_in_usage = self.usage_depth.is_some();
@@ -188,14 +187,14 @@ impl Scanner {
                 self.add_to_usage(read);
             }
             input = rest;
-            if self.findings.is_complete {
+            if self.result.is_complete {
                 break;
             }
         }
         input
     }
 
-    /// Reads up to the next byte that gives structure, and returns the number of bytes read.
+    /// Reads through the next structural character, and returns the number of bytes read.
     fn read_token(&mut self, input: &[u8]) -> usize {
         let is_structural =
             |byte: &u8| matches!(byte, b'"' | b':' | b',' | b'{' | b'}' | b'[' | b']');
@@ -210,13 +209,13 @@ impl Scanner {
             b',' => self.end_value(),
             b'{' => self.open_object(),
             b'[' => {
-                self.findings.is_list |= self.depth == 0;
+                self.result.is_list |= self.depth == 0;
                 self.depth += 1;
             }
             _ => {
                 self.end_value();
                 self.depth = self.depth.saturating_sub(1);
-                self.findings.is_complete |= self.depth == 0;
+                self.result.is_complete |= self.depth == 0;
             }
         }
         index + 1
@@ -240,14 +239,14 @@ impl Scanner {
 
     fn add_to_number(&mut self, part: &[u8]) {
         let number = match self.key {
-            Key::InputCount if self.depth == 1 => &mut self.findings.input_count,
-            Key::OutputCount if self.depth == 1 => &mut self.findings.output_count,
+            Key::InputCount if self.depth == 1 => &mut self.result.input_count,
+            Key::OutputCount if self.depth == 1 => &mut self.result.output_count,
             _ => return,
         };
         for byte in part.iter().filter(|byte| !byte.is_ascii_whitespace()) {
             *number = match char::from(*byte).to_digit(10) {
                 Some(digit) => number.saturating_mul(10).saturating_add(digit.into()),
-                // Too high to be believed.
+                // Not an unsigned integer. This value is later rejected as implausible.
                 None => u64::MAX,
             };
         }
@@ -275,11 +274,11 @@ impl Scanner {
 
     fn end_key(&mut self) {
         self.key = Key::from_name(&self.string);
-        self.findings.asks_for_cache |=
+        self.result.requests_caching |=
             matches!(&self.string[..], b"cache_control" | b"cachePoint");
         if self.depth == 1 {
             self.outer_key = self.key;
-            self.findings.has_prompt |= self.key == Key::Prompt;
+            self.result.has_prompt |= self.key == Key::Prompt;
             if let Some(prefixes) = &mut self.prefixes {
                 prefixes.start_member();
             }
@@ -294,7 +293,7 @@ impl Scanner {
         self.has_words = false;
     }
 
-    /// The size of the last string. The six bytes of an escape stand for at most three.
+    /// The approximate decoded size of the last string. A six-byte escape decodes to at most three bytes.
     fn text_size(&self) -> u64 {
         self.string_size.saturating_sub(3 * self.unicode_escapes) as u64
     }
@@ -306,24 +305,24 @@ impl Scanner {
         }
         let size = self.text_size();
         match self.key {
-            Key::Model if self.is_at_top() => self.findings.model.clone_from(&self.string),
-            Key::Type if self.depth == 1 => self.findings.kind.clone_from(&self.string),
-            Key::Error if self.depth == 1 => self.findings.has_error = true,
-            Key::FinishReason => self.findings.has_finish_reason = true,
-            Key::Envelope if self.depth == 1 => self.findings.output_bytes += size,
-            Key::Text => self.findings.output_bytes += size,
+            Key::Model if self.is_at_top() => self.result.model.clone_from(&self.string),
+            Key::Type if self.depth == 1 => self.result.kind.clone_from(&self.string),
+            Key::Error if self.depth == 1 => self.result.has_error = true,
+            Key::FinishReason => self.result.has_finish_reason = true,
+            Key::Envelope if self.depth == 1 => self.result.output_bytes += size,
+            Key::Text => self.result.output_bytes += size,
             _ => {}
         }
         let is_long_word =
             self.string_size > MAX_WORD_BYTES && !self.has_words && self.unicode_escapes == 0;
         let is_media = self.key == Key::Media || self.key == Key::Other && is_long_word;
         if !is_media {
-            self.findings.string_bytes += size;
+            self.result.string_bytes += size;
         }
         self.clear_string();
     }
 
-    /// The size of a text of the model that has not ended yet.
+    /// The size of an unterminated output string.
     pub(crate) fn unfinished_output_bytes(&self) -> u64 {
         if self.key == Key::Text {
             self.text_size()
@@ -342,8 +341,8 @@ impl Scanner {
             self.usage_depth = Some(self.depth);
             self.usage = b"{".to_vec();
         }
-        self.findings.has_choice |= self.depth == 2 && self.outer_key == Key::Choices;
-        self.findings.has_error |= self.depth == 1 && self.key == Key::Error;
+        self.result.has_choice |= self.depth == 2 && self.outer_key == Key::Choices;
+        self.result.has_error |= self.depth == 1 && self.key == Key::Error;
         self.depth += 1;
     }
 
@@ -360,7 +359,7 @@ impl Scanner {
         self.usage.extend_from_slice(part);
         if self.usage_depth == Some(self.depth) {
             self.usage_depth = None;
-            self.findings.usage = std::mem::take(&mut self.usage);
+            self.result.usage = std::mem::take(&mut self.usage);
         }
     }
 }
@@ -379,20 +378,20 @@ mod tests {
     }
 
     #[test]
-    fn finds_only_what_describes_the_whole_response() {
-        let findings = scan([DOCUMENT.as_bytes()]).findings;
+    fn ignores_nested_usage_and_model() {
+        let result = scan([DOCUMENT.as_bytes()]).result;
         assert_eq!(
-            findings.usage,
+            result.usage,
             br#"{"input_tokens": 3, "details": {"x": "}"}}"#
         );
-        assert_eq!(findings.model_name().as_deref(), Some("meta/llama"));
-        assert_eq!(findings.kind, b"response.completed");
-        assert_eq!(findings.output_bytes, 4);
-        assert!(findings.is_complete);
+        assert_eq!(result.model_name().as_deref(), Some("meta/llama"));
+        assert_eq!(result.kind, b"response.completed");
+        assert_eq!(result.output_bytes, 4);
+        assert!(result.is_complete);
     }
 
     #[test]
-    fn the_pieces_of_any_input_do_not_matter() {
+    fn results_are_independent_of_chunk_boundaries() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..3000 {
             let mut input = DOCUMENT.as_bytes().to_vec();
@@ -401,18 +400,18 @@ mod tests {
                 input[index] = *random.choice(b"\"\\{}[]:, a\xff").unwrap();
             }
             let in_pieces = scan(input.chunks(random.usize(1..20)));
-            assert_eq!(in_pieces.findings, scan([&input[..]]).findings);
+            assert_eq!(in_pieces.result, scan([&input[..]]).result);
         }
     }
 
     #[test]
-    fn keeps_little_of_a_large_document() {
+    fn bounds_memory_for_large_documents() {
         let large = "x".repeat(1 << 20);
         let document =
             format!(r#"{{"model": "{large}", "usage": {{"a": "{large}"}}, "text": "{large}"}}"#);
         let scanner = scan(document.as_bytes().chunks(100));
-        assert!(scanner.findings.usage.is_empty() && scanner.findings.model.is_empty());
-        assert_eq!(scanner.findings.output_bytes, 1 << 20);
+        assert!(scanner.result.usage.is_empty() && scanner.result.model.is_empty());
+        assert_eq!(scanner.result.output_bytes, 1 << 20);
         assert!(scanner.usage.capacity() + scanner.string.capacity() < 4 * MAX_USAGE_BYTES);
     }
 }

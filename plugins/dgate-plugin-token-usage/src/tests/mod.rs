@@ -25,23 +25,23 @@ fn plugin(config: Value) -> ModuleLayer {
     ModuleLayer::plugin(TokenUsage::new(config, &Setup::default()).unwrap())
 }
 
-fn priced(price: u32) -> ModuleLayer {
+fn plugin_with_price(price: u32) -> ModuleLayer {
     plugin(json!({"prices": {"m*": {"input": price, "output": price}}}))
 }
 
-fn serving<Fut>(answer: impl Fn(Request) -> Fut + Clone + Send + Sync + 'static) -> Pipeline
+fn provider_fn<Fut>(handler: impl Fn(Request) -> Fut + Clone + Send + Sync + 'static) -> Pipeline
 where
     Fut: Future<Output: axum_core::response::IntoResponse + 'static> + Send + 'static,
 {
     Pipeline::new(tower::service_fn(move |req| {
-        answer(req).map(Ok::<_, BoxError>)
+        handler(req).map(Ok::<_, BoxError>)
     }))
 }
 
-/// Reads the request, and sends these chunks. With `None`, the connection breaks.
+/// A mock provider that reads the request and sends `chunks`. `None` simulates a connection reset.
 fn provider(headers: &[(&'static str, &'static str)], chunks: Vec<Option<Vec<u8>>>) -> Pipeline {
     let headers = headers.to_vec();
-    serving(move |req: Request| {
+    provider_fn(move |req: Request| {
         let headers = headers.clone();
         let chunks = chunks.clone();
         async move {
@@ -62,19 +62,19 @@ fn event(data: &Value) -> String {
     format!("data: {data}\n\n")
 }
 
-fn streaming(events: &[String]) -> Pipeline {
+fn sse_provider(events: &[String]) -> Pipeline {
     let chunks = events.iter().map(|event| Some(event.clone().into_bytes()));
     provider(&[("content-type", EVENTS)], chunks.collect())
 }
 
-fn answering(document: impl ToString) -> Pipeline {
+fn json_provider(document: impl ToString) -> Pipeline {
     provider(
         &[("content-type", JSON)],
         vec![Some(document.to_string().into_bytes())],
     )
 }
 
-fn word(text: &str) -> Value {
+fn text_chunk(text: &str) -> Value {
     json!({"model": "m-1", "choices": [{"delta": {"content": text}}]})
 }
 
@@ -83,13 +83,13 @@ fn with_usage(mut chunk: Value, usage: Value) -> Value {
     chunk
 }
 
-fn only_usage() -> String {
+fn usage_event() -> String {
     event(
         &json!({"model": "m-1", "choices": [], "usage": {"prompt_tokens": 10, "completion_tokens": 5}}),
     )
 }
 
-/// A request for a stream, whose texts have 400 bytes beside an image.
+/// Builds a streaming request with 400 bytes of text and an image.
 fn request(path: &str) -> (Exchange, Request) {
     let image = json!({"image_url": {"url": "A".repeat(50_000)}});
     let body =
@@ -102,8 +102,8 @@ fn request(path: &str) -> (Exchange, Request) {
     (ctx, req)
 }
 
-/// Input, cached and output, and whether they are estimated.
-fn logged(ctx: &Exchange) -> ([u64; 3], bool) {
+/// Returns the logged input, cached and output token counts, and whether they are estimated.
+fn logged_usage(ctx: &Exchange) -> ([u64; 3], bool) {
     let count = |kind| {
         ctx.log_field(&format!("tokens.{kind}"))
             .and_then(|value| value.as_u64())
@@ -114,7 +114,11 @@ fn logged(ctx: &Exchange) -> ([u64; 3], bool) {
 
 async fn call(path: &str, provider: Pipeline) -> (Exchange, Bytes) {
     let (ctx, req) = request(path);
-    let response = provider.layer(priced(1)).answer(req).await.unwrap();
+    let response = provider
+        .layer(plugin_with_price(1))
+        .answer(req)
+        .await
+        .unwrap();
     (
         ctx,
         response.into_body().collect().await.unwrap().to_bytes(),
@@ -130,7 +134,7 @@ async fn send(stack: &Pipeline, mut req: Request) -> Exchange {
 }
 
 #[tokio::test]
-async fn the_last_stated_number_of_a_message_counts() {
+async fn the_last_reported_count_wins() {
     let start = |usage| {
         event(&json!({"type": "message_start", "message": {"model": "m-1", "usage": usage}}))
     };
@@ -152,21 +156,21 @@ async fn the_last_stated_number_of_a_message_counts() {
             [32, 4970, 200],
         ),
     ] {
-        let (ctx, _) = call("/v1/messages", streaming(&[start(first), end(last)])).await;
-        assert_eq!(logged(&ctx), (expected, false));
+        let (ctx, _) = call("/v1/messages", sse_provider(&[start(first), end(last)])).await;
+        assert_eq!(logged_usage(&ctx), (expected, false));
     }
 }
 
 #[tokio::test]
-async fn usage_in_every_chunk_counts_once_with_reasoning_that_only_the_total_has() {
+async fn cumulative_usage_counts_once_and_includes_reasoning() {
     let chunk = |output: u64| {
         let usage =
             json!({"prompt_tokens": 10, "completion_tokens": output, "total_tokens": 350 + output});
-        event(&with_usage(word("a"), usage))
+        event(&with_usage(text_chunk("a"), usage))
     };
     let events = [chunk(1), chunk(20), chunk(50)];
-    let (ctx, body) = call(CHAT, streaming(&events)).await;
-    assert_eq!(logged(&ctx), ([10, 0, 390], false));
+    let (ctx, body) = call(CHAT, sse_provider(&events)).await;
+    assert_eq!(logged_usage(&ctx), ([10, 0, 390], false));
     assert_eq!(body, events.concat());
 }
 
@@ -174,10 +178,10 @@ async fn usage_in_every_chunk_counts_once_with_reasoning_that_only_the_total_has
 async fn only_an_event_with_nothing_but_usage_is_hidden() {
     let usage = json!({"prompt_tokens": 10, "completion_tokens": 5});
     let filter = event(&json!({"model": "", "choices": [], "prompt_filter_results": []}));
-    let late_null = event(&with_usage(word(""), Value::Null));
-    for (told, is_hidden) in [
-        (only_usage(), true),
-        (event(&with_usage(word(""), usage.clone())), false),
+    let late_null = event(&with_usage(text_chunk(""), Value::Null));
+    for (event_with_usage, is_hidden) in [
+        (usage_event(), true),
+        (event(&with_usage(text_chunk(""), usage.clone())), false),
         (
             event(&json!({"choices": [{"finish_reason": "stop"}], "x_groq": {"usage": usage}})),
             false,
@@ -189,13 +193,13 @@ async fn only_an_event_with_nothing_but_usage_is_hidden() {
     ] {
         let mut events = vec![
             filter.clone(),
-            event(&word("a")),
-            told,
+            event(&text_chunk("a")),
+            event_with_usage,
             late_null.clone(),
             DONE.to_owned(),
         ];
-        let (ctx, body) = call(CHAT, streaming(&events)).await;
-        assert_eq!(logged(&ctx), ([10, 0, 5], false));
+        let (ctx, body) = call(CHAT, sse_provider(&events)).await;
+        assert_eq!(logged_usage(&ctx), ([10, 0, 5], false));
         assert_eq!(ctx.log_field("model"), Some(json!("m-1")));
         if is_hidden {
             events.remove(2);
@@ -216,8 +220,8 @@ async fn cached_tokens_are_taken_off_the_prompt() {
         (json!({"cached_tokens": 20_000}), [0, 10_000, 100]),
     ] {
         let usage = json!({"prompt_tokens": 10_000, "prompt_tokens_details": details, "completion_tokens": 100});
-        let (ctx, _) = call(CHAT, answering(json!({"model": "m-1", "usage": usage}))).await;
-        assert_eq!(logged(&ctx), (expected, false));
+        let (ctx, _) = call(CHAT, json_provider(json!({"model": "m-1", "usage": usage}))).await;
+        assert_eq!(logged_usage(&ctx), (expected, false));
         assert_eq!(ctx.log_field("cost"), Some(json!(0.0101)));
     }
 }
@@ -237,8 +241,8 @@ async fn a_missing_malformed_or_absurd_usage_is_estimated() {
             r#"{{"model": "m-1", "choices": [{{"text": "{}"}}], "usage": {usage}}}"#,
             "y".repeat(80)
         );
-        let (ctx, body) = call(CHAT, answering(&document)).await;
-        assert_eq!(logged(&ctx), ([100, 0, 20], true), "{usage}");
+        let (ctx, body) = call(CHAT, json_provider(&document)).await;
+        assert_eq!(logged_usage(&ctx), ([100, 0, 20], true), "{usage}");
         assert_eq!(body, document);
     }
 }
@@ -254,21 +258,21 @@ async fn other_apis_and_errors_cost_nothing() {
         ("/v1/messages/count_tokens", json!({"input_tokens": 7})),
     ] {
         assert_eq!(
-            logged(&call(path, answering(document)).await.0),
+            logged_usage(&call(path, json_provider(document)).await.0),
             ([0; 3], false),
             "{path}"
         );
     }
-    let busy = serving(|req: Request| async {
+    let busy = provider_fn(|req: Request| async {
         req.into_body().collect().await.unwrap();
         http::StatusCode::TOO_MANY_REQUESTS
     });
-    assert_eq!(logged(&call(CHAT, busy).await.0), ([0; 3], false));
+    assert_eq!(logged_usage(&call(CHAT, busy).await.0), ([0; 3], false));
 }
 
 #[tokio::test]
-async fn a_compressed_stream_is_counted_and_loses_its_usage() {
-    let events = [event(&word("a")), only_usage(), DONE.to_owned()];
+async fn counts_and_strips_usage_in_compressed_streams() {
+    let events = [event(&text_chunk("a")), usage_event(), DONE.to_owned()];
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(events.concat().as_bytes()).unwrap();
     let compressed = encoder.finish().unwrap();
@@ -284,17 +288,21 @@ async fn a_compressed_stream_is_counted_and_loses_its_usage() {
     };
 
     let (ctx, req) = request(CHAT);
-    let response = in_pieces().layer(priced(1)).answer(req).await.unwrap();
+    let response = in_pieces()
+        .layer(plugin_with_price(1))
+        .answer(req)
+        .await
+        .unwrap();
     assert_eq!(response.headers().get("content-encoding"), None);
     assert_eq!(
         response.into_body().collect().await.unwrap().to_bytes(),
         events[0].clone() + DONE
     );
-    assert_eq!(logged(&ctx), ([10, 0, 5], false));
+    assert_eq!(logged_usage(&ctx), ([10, 0, 5], false));
 
     let (ctx, body) = call("/v1/responses", in_pieces()).await;
     assert_eq!(
-        (logged(&ctx), body),
+        (logged_usage(&ctx), body),
         (([10, 0, 5], false), compressed.clone().into())
     );
 }
@@ -309,7 +317,7 @@ async fn an_unreadable_response_passes_and_costs_its_prompt() {
         )
         .await;
         assert_eq!(
-            (logged(&ctx), body),
+            (logged_usage(&ctx), body),
             (([100, 0, 0], true), "this is not compressed".into())
         );
     }
@@ -318,7 +326,7 @@ async fn an_unreadable_response_passes_and_costs_its_prompt() {
 #[tokio::test]
 async fn the_usage_is_reported_before_the_client_gets_the_last_event() {
     let (ctx, req) = request(CHAT);
-    let stack = streaming(&[only_usage(), DONE.to_owned()]).layer(priced(1));
+    let stack = sse_provider(&[usage_event(), DONE.to_owned()]).layer(plugin_with_price(1));
     let mut chunks = stack
         .answer(req)
         .await
@@ -326,14 +334,15 @@ async fn the_usage_is_reported_before_the_client_gets_the_last_event() {
         .into_body()
         .into_data_stream();
     assert_eq!(chunks.next().await.unwrap().unwrap(), DONE);
-    assert_eq!(logged(&ctx), ([10, 0, 5], false));
+    assert_eq!(logged_usage(&ctx), ([10, 0, 5], false));
 }
 
 #[tokio::test]
 async fn a_stream_that_breaks_off_fails_and_counts_what_was_sent() {
-    let text = event(&word(&"y".repeat(2000))).into_bytes();
+    let text = event(&text_chunk(&"y".repeat(2000))).into_bytes();
     let (ctx, req) = request(CHAT);
-    let stack = provider(&[("content-type", EVENTS)], vec![Some(text), None]).layer(priced(1));
+    let stack =
+        provider(&[("content-type", EVENTS)], vec![Some(text), None]).layer(plugin_with_price(1));
     assert!(
         stack
             .answer(req)
@@ -344,42 +353,42 @@ async fn a_stream_that_breaks_off_fails_and_counts_what_was_sent() {
             .await
             .is_err()
     );
-    assert_eq!(logged(&ctx), ([100, 0, 500], true));
+    assert_eq!(logged_usage(&ctx), ([100, 0, 500], true));
 }
 
 #[tokio::test]
 async fn a_client_that_leaves_before_the_response_pays_for_its_prompt() {
-    let thinking = serving(|req: Request| async {
+    let thinking = provider_fn(|req: Request| async {
         req.into_body().collect().await.unwrap();
         std::future::pending::<()>().await
     });
     let (ctx, req) = request(CHAT);
     assert!(
         thinking
-            .layer(priced(1))
+            .layer(plugin_with_price(1))
             .answer(req)
             .now_or_never()
             .is_none()
     );
-    assert_eq!(logged(&ctx), ([100, 0, 0], true));
+    assert_eq!(logged_usage(&ctx), ([100, 0, 0], true));
     assert_eq!(ctx.log_field("model"), Some(json!("m")));
 }
 
 #[tokio::test]
 async fn two_instances_count_once_at_the_inner_price() {
     let (ctx, req) = request(CHAT);
-    let stack = streaming(&[only_usage(), DONE.to_owned()])
-        .layer(priced(2))
-        .layer(priced(1));
+    let stack = sse_provider(&[usage_event(), DONE.to_owned()])
+        .layer(plugin_with_price(2))
+        .layer(plugin_with_price(1));
     let body = stack.answer(req).await.unwrap().into_body();
     assert_eq!(body.collect().await.unwrap().to_bytes(), DONE);
-    assert_eq!(logged(&ctx), ([10, 0, 5], false));
+    assert_eq!(logged_usage(&ctx), ([10, 0, 5], false));
     assert_eq!(ctx.log_field("cost"), Some(json!(0.00003)));
 }
 
 /// The `Accept-Encoding` and the body that the provider gets.
 async fn forwarded(config: Value, path: &str, body: Body, limit: u64) -> String {
-    let echo = serving(|req: Request| async {
+    let echo = provider_fn(|req: Request| async {
         let coding = req.headers()["accept-encoding"]
             .to_str()
             .unwrap()
@@ -425,7 +434,7 @@ async fn only_chat_streams_ask_for_their_usage() {
 }
 
 #[tokio::test]
-async fn other_spellings_of_a_request_ask_for_the_usage_too() {
+async fn requests_usage_despite_encoded_paths_and_invalid_options() {
     let asked = r#"identity {"stream":true,"stream_options":{"include_usage":true}}"#;
     for (path, body) in [
         ("/v1/chat/%63ompletionS/", r#"{"stream": true}"#),
@@ -446,7 +455,8 @@ async fn no_form_of_a_request_makes_its_prompt_free() {
         let request = http::Request::post(path).header("content-encoding", coding);
         let mut req = request.body(Body::from(body)).unwrap();
         let ctx = Exchange::ensure(&mut req);
-        let stack = streaming(&[event(&word("a")), DONE.to_owned()]).layer(priced(1));
+        let stack =
+            sse_provider(&[event(&text_chunk("a")), DONE.to_owned()]).layer(plugin_with_price(1));
         stack
             .answer(req)
             .await
@@ -455,21 +465,21 @@ async fn no_form_of_a_request_makes_its_prompt_free() {
             .collect()
             .await
             .unwrap();
-        assert_eq!(logged(&ctx), ([100, 0, 1], true), "{path} {coding}");
+        assert_eq!(logged_usage(&ctx), ([100, 0, 1], true), "{path} {coding}");
     }
 }
 
 #[tokio::test]
-async fn an_inner_instance_takes_back_the_option_and_uses_the_outer_prices() {
-    let strict = serving(|req: Request| async {
+async fn an_inner_instance_removes_the_option_and_uses_the_outer_prices() {
+    let strict = provider_fn(|req: Request| async {
         let body = req.into_body().collect().await.unwrap().to_bytes();
         assert!(!String::from_utf8_lossy(&body).contains("stream_options"));
-        ([("content-type", EVENTS)], only_usage())
+        ([("content-type", EVENTS)], usage_event())
     });
     let (ctx, req) = request(CHAT);
     let stack = strict
         .layer(plugin(json!({"ask_for_usage": false})))
-        .layer(priced(1));
+        .layer(plugin_with_price(1));
     stack
         .answer(req)
         .await

@@ -1,9 +1,9 @@
-//! The forms in which providers state their usage.
+//! Tests the usage formats of individual providers.
 
 use super::*;
 
-/// Sends a body in pieces of 7 bytes.
-fn sending(media_type: &'static str, body: &[u8]) -> Pipeline {
+/// A mock provider that sends `body` in 7-byte chunks.
+fn chunked_provider(media_type: &'static str, body: &[u8]) -> Pipeline {
     let pieces = body.chunks(7).map(|piece| Some(piece.to_vec()));
     provider(&[("content-type", media_type)], pieces.collect())
 }
@@ -15,25 +15,42 @@ async fn assert_counts(
     expected: ([u64; 3], bool),
 ) -> Exchange {
     let body = body.as_ref();
-    let (ctx, passed) = call(path, sending(media_type, body)).await;
+    let (ctx, passed) = call(path, chunked_provider(media_type, body)).await;
     assert_eq!(passed, body);
-    assert_eq!(logged(&ctx), expected, "{}", String::from_utf8_lossy(body));
+    assert_eq!(
+        logged_usage(&ctx),
+        expected,
+        "{}",
+        String::from_utf8_lossy(body)
+    );
     ctx
 }
 
 #[tokio::test]
 async fn ollama_is_counted_whole_streamed_and_cut_off() {
     const LINES: &str = "application/x-ndjson";
-    let word = json!({"model": "m", "response": "8 bytes.", "done": false});
+    let text_chunk = json!({"model": "m", "response": "8 bytes.", "done": false});
     let last = json!({"model": "m", "done": true, "context": [1, 2], "prompt_eval_count": 1234, "eval_count": 56});
     let exact = ([1234, 0, 56], false);
-    assert_counts("/api/generate", LINES, format!("{word}\n{last}\n"), exact).await;
-    assert_counts("/api/chat", JSON, format!("{last:#}"), exact).await;
-    assert_counts("/api/chat", "text/plain", format!("{word}\n{last}"), exact).await;
     assert_counts(
         "/api/generate",
         LINES,
-        format!("{word}\n{word}\n"),
+        format!("{text_chunk}\n{last}\n"),
+        exact,
+    )
+    .await;
+    assert_counts("/api/chat", JSON, format!("{last:#}"), exact).await;
+    assert_counts(
+        "/api/chat",
+        "text/plain",
+        format!("{text_chunk}\n{last}"),
+        exact,
+    )
+    .await;
+    assert_counts(
+        "/api/generate",
+        LINES,
+        format!("{text_chunk}\n{text_chunk}\n"),
         ([100, 0, 4], true),
     )
     .await;
@@ -48,7 +65,7 @@ async fn ollama_is_counted_whole_streamed_and_cut_off() {
 }
 
 #[tokio::test]
-async fn gemini_has_thoughts_as_output_and_results_of_tools_as_input() {
+async fn gemini_counts_thoughts_as_output_and_tool_results_as_input() {
     let part = |usage| json!({"candidates": [{"content": {"parts": [{"text": "a"}]}}], "usageMetadata": usage});
     let first = part(json!({"promptTokenCount": 1000}));
     let last = part(
@@ -137,7 +154,7 @@ async fn bedrock_is_counted_in_documents_frames_and_headers() {
         ("x-amzn-bedrock-output-token-count", "4"),
     ];
     let (ctx, _) = call("/model/m/invoke", provider(&headers, Vec::new())).await;
-    assert_eq!(logged(&ctx), ([3, 0, 4], false));
+    assert_eq!(logged_usage(&ctx), ([3, 0, 4], false));
 }
 
 #[tokio::test]
@@ -154,27 +171,27 @@ async fn any_bytes_pass_unchanged_and_cost_the_prompt() {
 /// The tokens and the cost of a message. A token of `m` costs 1, or 2 as a cache write, and one of `large` costs 10.
 async fn message_with(usage: Value) -> ([u64; 3], f64) {
     let prices = json!({"m": {"input": 1e6, "cache_write": 2e6, "output": 1e6}, "large": {"input": 1e7, "output": 1e7}});
-    let stack =
-        answering(json!({"model": "m", "usage": usage})).layer(plugin(json!({"prices": prices})));
+    let stack = json_provider(json!({"model": "m", "usage": usage}))
+        .layer(plugin(json!({"prices": prices})));
     let ctx = send(&stack, request("/v1/messages").1).await;
-    assert!(!logged(&ctx).1);
+    assert!(!logged_usage(&ctx).1);
     (
-        logged(&ctx).0,
+        logged_usage(&ctx).0,
         ctx.log_field("cost").unwrap().as_f64().unwrap(),
     )
 }
 
 #[tokio::test]
 async fn each_iteration_counts_once_at_the_price_of_its_model() {
-    let answer = json!({"type": "message", "input_tokens": 10, "output_tokens": 1});
+    let message = json!({"type": "message", "input_tokens": 10, "output_tokens": 1});
     let compaction = json!({"type": "compaction", "input_tokens": 100, "cache_read_input_tokens": 50, "output_tokens": 5});
     let advice = json!({"type": "advisor_message", "model": "large", "input_tokens": 20, "output_tokens": 2});
     let declined = json!({"type": "message", "model": "m", "input_tokens": 7});
     let fallback = json!({"type": "fallback_message", "model": "large", "input_tokens": 10, "output_tokens": 1});
     for (steps, expected) in [
-        (json!([answer]), ([10, 0, 1], 11.0)),
-        (json!([compaction, answer]), ([110, 50, 6], 166.0)),
-        (json!([answer, advice, answer]), ([40, 0, 4], 242.0)),
+        (json!([message]), ([10, 0, 1], 11.0)),
+        (json!([compaction, message]), ([110, 50, 6], 166.0)),
+        (json!([message, advice, message]), ([40, 0, 4], 242.0)),
         (json!([declined, fallback]), ([17, 0, 1], 117.0)),
         (json!([null, 5]), ([10, 0, 1], 11.0)),
     ] {
@@ -194,7 +211,7 @@ async fn cache_writes_are_input_with_a_price_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_form_has_the_price_of_its_model_or_that_for_all() {
+async fn multipart_requests_use_the_model_or_wildcard_price() {
     let prices = json!({"prices": {"m-1": {"input": 2e6, "output": 2e6}, "*": {"input": 1e6, "output": 1e6}}});
     let head = "--b\r\nContent-Disposition: form-data; name=";
     let file = format!(
@@ -202,11 +219,15 @@ async fn a_form_has_the_price_of_its_model_or_that_for_all() {
         "x; name=model\n".repeat(500)
     );
     let with_model = format!("{file}{head}\"model\"\r\n\r\nm-1\r\n--b--\r\n");
-    let stating = answering(json!({"usage": {"input_tokens": 10, "output_tokens": 5}}));
+    let reporting = json_provider(json!({"usage": {"input_tokens": 10, "output_tokens": 5}}));
     for (form, provider, cost) in [
-        (&with_model, stating.clone(), 30.0),
-        (&file, stating, 15.0),
-        (&with_model, sending("text/plain", &[b'a'; 40]), 22.0),
+        (&with_model, reporting.clone(), 30.0),
+        (&file, reporting, 15.0),
+        (
+            &with_model,
+            chunked_provider("text/plain", &[b'a'; 40]),
+            22.0,
+        ),
     ] {
         let pieces: Vec<_> = form
             .as_bytes()
@@ -222,7 +243,7 @@ async fn a_form_has_the_price_of_its_model_or_that_for_all() {
 }
 
 #[tokio::test]
-async fn the_documents_that_a_reranker_repeats_are_no_output() {
+async fn echoed_reranker_documents_are_not_output() {
     let body =
         json!({"results": [{"document": {"text": "green tea"}}], "usage": {"total_tokens": 9}});
     assert_counts("/v1/rerank", JSON, body.to_string(), ([9, 0, 0], false)).await;

@@ -1,17 +1,17 @@
-//! Reads the numbers of tokens in the forms in which providers state them.
+//! Parses the token usage that providers report, and normalizes their different field names.
 
-use crate::scan::Findings;
+use crate::scan::ScanResult;
 use dgate_core::exchange::TokenUsage;
 use http::HeaderMap;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// No response has more tokens of one kind. A higher number would lock its consumer out, so it counts as missing.
+/// The largest plausible token count. Higher values are ignored, because they would lock the consumer out.
 const MAX_TOKENS: f64 = 1e8;
 
-/// The input with what is read from the cache and written to it: OpenAI's chats and Gemini.
+/// Input counts that include cache reads and writes (OpenAI chat and Gemini).
 const WHOLE_INPUT: &[&str] = &["/prompt_tokens", "/promptTokenCount"];
-/// The input without these, unless there is one of [`INCLUDED_CACHED`]: Anthropic, Bedrock and Cohere.
+/// Input counts that exclude cached tokens, unless an [`INCLUDED_CACHED`] field is present (Anthropic, Bedrock and Cohere).
 const INPUT: &[&str] = &[
     "/input_tokens",
     "/inputTokens",
@@ -47,47 +47,47 @@ const OUTPUT: &[&str] = &[
     "/tokens/output_tokens",
 ];
 
-/// Tokens of four kinds that do not overlap. Each has its own price.
+/// Token counts in four disjoint categories, each with its own price.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Tokens {
     /// Input that is neither read from the provider's cache nor written to it.
-    pub(crate) fresh: u64,
-    pub(crate) written: u64,
+    pub(crate) uncached: u64,
+    pub(crate) cache_write: u64,
     pub(crate) cached: u64,
     pub(crate) output: u64,
 }
 
 impl Tokens {
     pub(crate) fn all_input(self) -> u64 {
-        self.fresh + self.written + self.cached
+        self.uncached + self.cache_write + self.cached
     }
 
-    /// Combines the numbers of each kind.
+    /// Applies `operation` to each pair of counts.
     pub(crate) fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
         Self {
-            fresh: operation(self.fresh, other.fresh),
-            written: operation(self.written, other.written),
+            uncached: operation(self.uncached, other.uncached),
+            cache_write: operation(self.cache_write, other.cache_write),
             cached: operation(self.cached, other.cached),
             output: operation(self.output, other.output),
         }
     }
 
-    /// The log and the metrics have cache writes as input.
+    /// Converts to the form used by logs and metrics, which count cache writes as input.
     pub(crate) fn with_cost(self, cost: f64) -> TokenUsage {
         let mut usage = TokenUsage::default();
-        usage.input = self.fresh + self.written;
+        usage.input = self.uncached + self.cache_write;
         usage.cached = self.cached;
         usage.output = self.output;
         usage.cost = cost;
         usage
     }
 
-    /// Providers state totals, so each number replaces the one before it. Returns whether there is a valid one above 0.
+    /// Overwrites the counts, because providers report cumulative totals. Returns whether any count was valid and nonzero.
     fn update(&mut self, usage: &Value) -> bool {
         let has_input = self.update_input(usage);
         let thoughts = number(usage, &["/thoughtsTokenCount"]).unwrap_or(0);
         let mut output = number(usage, OUTPUT).unwrap_or(0) + thoughts;
-        // In OpenAI's form, Gemini has its reasoning only in the total.
+        // Gemini's OpenAI-compatible API only includes reasoning tokens in the total.
         if let Some(prompt) = number(usage, &["/prompt_tokens"])
             && let Some(total) = number(usage, &["/total_tokens"])
         {
@@ -102,14 +102,14 @@ impl Tokens {
     fn update_input(&mut self, usage: &Value) -> bool {
         let whole = number(usage, WHOLE_INPUT);
         let mut input = whole.or_else(|| number(usage, INPUT));
-        // Some APIs for embeddings state nothing else.
+        // Some embedding APIs only report a total.
         if usage.as_object().is_some_and(|fields| fields.len() == 1) {
             input = input.or_else(|| number(usage, &["/total_tokens", "/totalTokenCount"]));
         }
         let included_cached = number(usage, INCLUDED_CACHED);
         let read = number(usage, CACHE_READ);
-        let written = number(usage, CACHE_WRITE);
-        if [input, read, written]
+        let cache_write = number(usage, CACHE_WRITE);
+        if [input, read, cache_write]
             .iter()
             .flatten()
             .all(|count| *count == 0)
@@ -121,14 +121,14 @@ impl Tokens {
         {
             let from_tools = number(usage, &["/toolUsePromptTokenCount"]).unwrap_or(0);
             self.cached = included_cached.or(read).unwrap_or(0).min(input);
-            self.written = written.unwrap_or(0).min(input - self.cached);
-            self.fresh = input - self.cached - self.written + from_tools;
+            self.cache_write = cache_write.unwrap_or(0).min(input - self.cached);
+            self.uncached = input - self.cached - self.cache_write + from_tools;
             return true;
         }
         // A later event may leave some numbers out.
-        self.fresh = input.unwrap_or(self.fresh);
+        self.uncached = input.unwrap_or(self.uncached);
         self.cached = read.unwrap_or(self.cached);
-        self.written = written.unwrap_or(self.written);
+        self.cache_write = cache_write.unwrap_or(self.cache_write);
         true
     }
 }
@@ -136,40 +136,40 @@ impl Tokens {
 /// Tokens by their model. `None` is the model of the response.
 pub(crate) type TokensByModel = BTreeMap<Option<String>, Tokens>;
 
-/// What a provider has said about one call.
+/// The usage that a provider reported for one call.
 #[derive(Default)]
-pub(crate) struct Stated {
+pub(crate) struct ReportedUsage {
     pub(crate) model: Option<String>,
-    pub(crate) answer: Tokens,
-    /// Whether the total leaves no room for output, as with a reranker, which only repeats its documents.
+    pub(crate) primary: Tokens,
+    /// Whether the total equals the input, as with a reranker, which only echoes its documents.
     pub(crate) is_only_input: bool,
-    /// Anthropic's further steps: compactions, advisors, and models that have declined.
+    /// Anthropic's additional iterations: compactions, advisors and models that declined.
     pub(crate) other_steps: TokensByModel,
 }
 
-impl Stated {
-    /// Reads a document or an event. Returns whether it has a usage.
-    pub(crate) fn add(&mut self, findings: &Findings) -> bool {
+impl ReportedUsage {
+    /// Reads a document or event. Returns whether it contained usage.
+    pub(crate) fn add(&mut self, result: &ScanResult) -> bool {
         if self.model.is_none() {
-            self.model = findings.model_name();
+            self.model = result.model_name();
         }
-        if findings.usage.is_empty() {
-            return self.add_counts(findings.input_count, findings.output_count);
+        if result.usage.is_empty() {
+            return self.add_counts(result.input_count, result.output_count);
         }
-        let Ok(usage) = serde_json::from_slice::<Value>(&findings.usage) else {
+        let Ok(usage) = serde_json::from_slice::<Value>(&result.usage) else {
             return false;
         };
-        let has_answer = self.answer.update(&usage);
-        self.is_only_input = !findings.has_choice
+        let has_primary = self.primary.update(&usage);
+        self.is_only_input = !result.has_choice
             && number(&usage, OUTPUT).is_none()
-            && number(&usage, &["/total_tokens"]) == Some(self.answer.all_input());
+            && number(&usage, &["/total_tokens"]) == Some(self.primary.all_input());
         let has_steps = usage["iterations"]
             .as_array()
             .is_some_and(|steps| self.set_steps(steps));
-        has_answer || has_steps
+        has_primary || has_steps
     }
 
-    /// Reads the headers of Bedrock's `invoke`, whose bodies differ by model. Returns whether they have a usage.
+    /// Reads the usage headers of Bedrock's `invoke`, whose body format varies by model. Returns whether they contained usage.
     pub(crate) fn add_headers(&mut self, headers: &HeaderMap) -> bool {
         let count = |name: &str| -> Option<u64> { headers.get(name)?.to_str().ok()?.parse().ok() };
         let input = count("x-amzn-bedrock-input-token-count").unwrap_or(0);
@@ -181,43 +181,43 @@ impl Stated {
         if input == 0 && output == 0 {
             return false;
         }
-        self.answer
+        self.primary
             .update(&json!({"input_tokens": input, "output_tokens": output}))
     }
 
-    /// The numbers beside `iterations` cover only the steps that have written the answer.
+    /// Reads `iterations`, because the top-level counts only cover the steps that produced the final output.
     fn set_steps(&mut self, steps: &[Value]) -> bool {
-        let mut answering_type = "message";
+        let mut primary_type = "message";
         if let Some(fallback) = steps
             .iter()
             .rfind(|step| step["type"] == "fallback_message")
         {
-            answering_type = "fallback_message";
+            primary_type = "fallback_message";
             // The start of a stream names the model that has declined.
             if let Some(model) = fallback["model"].as_str() {
                 self.model = Some(model.to_owned());
             }
         }
         self.other_steps.clear();
-        let mut answer = Tokens::default();
+        let mut primary = Tokens::default();
         let mut has_usage = false;
         for step in steps {
             let mut tokens = Tokens::default();
             has_usage |= tokens.update(step);
-            let sum = if step["type"] == answering_type {
-                &mut answer
+            let sum = if step["type"] == primary_type {
+                &mut primary
             } else {
                 let model = step["model"].as_str().map(str::to_owned);
                 self.other_steps.entry(model).or_default()
             };
             *sum = sum.combine(tokens, u64::saturating_add);
         }
-        self.answer = self.answer.combine(answer, u64::max);
+        self.primary = self.primary.combine(primary, u64::max);
         has_usage
     }
 }
 
-/// The first possible number of tokens at one of these JSON pointers.
+/// Returns the first plausible token count at any of these JSON pointers.
 fn number(usage: &Value, pointers: &[&str]) -> Option<u64> {
     let mut numbers = pointers
         .iter()

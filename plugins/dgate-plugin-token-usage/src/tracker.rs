@@ -1,49 +1,49 @@
-//! Follows a response, and estimates the tokens that the provider has not [stated](crate::stated).
+//! Tracks a response's progress, and estimates any token counts that the provider has not [reported](crate::provider_usage).
 
-use crate::scan::Findings;
-use crate::stated::{Stated, Tokens, TokensByModel};
+use crate::provider_usage::{ReportedUsage, Tokens, TokensByModel};
+use crate::scan::ScanResult;
 use http::HeaderMap;
 
 /// The average for English text and for code.
 const BYTES_PER_TOKEN: u64 = 4;
 
-/// What is known about one response.
+/// Accumulates the reported usage and observed output of one response.
 #[derive(Default)]
-pub(crate) struct Tally {
-    pub(crate) stated: Stated,
+pub(crate) struct UsageTracker {
+    pub(crate) reported: ReportedUsage,
     /// Whether the usage should be reported before the client gets the current chunk.
     pub(crate) is_due: bool,
     pub(crate) has_ended: bool,
     /// Whether the provider has reported an error despite a successful status.
     has_error: bool,
     progress: Progress,
-    /// Whether the model has finished a text, and has written nothing since.
-    is_answer_finished: bool,
+    /// Whether the model finished an output block and has produced nothing since.
+    is_output_finished: bool,
     output_bytes: u64,
-    /// Those in a document that has not ended.
+    /// Output bytes in a partially received document.
     unfinished_output_bytes: u64,
-    /// Each has at least one token.
+    /// A lower bound for the output, because each such event carries at least one token.
     events_with_output: u64,
 }
 
-/// How far the stated numbers go.
+/// How complete the provider's reported usage is.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Progress {
-    /// There are none, or only those of the start.
+    /// No usage yet, or only the initial counts.
     #[default]
     Start,
-    /// They came with a part of the answer, which may be the last.
+    /// Running totals sent with an output chunk, which may be the last.
     Running,
     Final,
 }
 
-/// What the provider has got, for an estimate.
+/// Measurements of the prompt, used to estimate input tokens.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SentPrompt {
     pub(crate) text_bytes: u64,
-    /// The part that the provider probably has in its cache, from 0 to 1.
+    /// The estimated fraction in the provider's cache, from 0 to 1.
     pub(crate) cached_share: f64,
-    /// How often it was sent before, without a response.
+    /// The number of earlier attempts that received no response.
     pub(crate) lost_attempts: u64,
 }
 
@@ -52,7 +52,7 @@ impl SentPrompt {
         let input = self.text_bytes.div_ceil(BYTES_PER_TOKEN) * times;
         let cached = (input as f64 * self.cached_share) as u64;
         Tokens {
-            fresh: input.saturating_sub(cached),
+            uncached: input.saturating_sub(cached),
             cached,
             ..Tokens::default()
         }
@@ -65,40 +65,40 @@ pub(crate) struct Count {
     pub(crate) is_estimated: bool,
 }
 
-impl Tally {
+impl UsageTracker {
     pub(crate) fn add_headers(&mut self, headers: &HeaderMap) {
-        if self.stated.add_headers(headers) {
+        if self.reported.add_headers(headers) {
             self.progress = Progress::Final;
         }
     }
 
-    /// Notes a response in JSON, which a provider starts when the model has finished. Events with output disprove that.
+    /// Assumes that the output is complete, because providers only start a JSON response once the model finishes. A streamed output event resets this.
     pub(crate) fn expect_document(&mut self) {
-        self.is_answer_finished = true;
+        self.is_output_finished = true;
     }
 
-    pub(crate) fn add_event(&mut self, event: &Findings) {
+    pub(crate) fn add_event(&mut self, event: &ScanResult) {
         if event.is_list {
             return self.end();
         }
         self.has_error |= event.is_failure();
         let is_error_message = event.is_failure() && !event.has_choice;
-        // The other events of the API for responses repeat the text.
+        // Only count deltas, because the Responses API's other events repeat the text.
         if event.output_bytes > 0
             && !is_error_message
             && (event.kind.is_empty() || event.kind.ends_with(b"delta"))
         {
             self.add_output(event.output_bytes);
             self.events_with_output += 1;
-            self.is_answer_finished = false;
+            self.is_output_finished = false;
         }
-        self.is_answer_finished |= event.has_finish_reason || ends_a_text(&event.kind);
-        if !self.stated.add(event) || event.kind == b"message_start" {
+        self.is_output_finished |= event.has_finish_reason || is_end_of_output(&event.kind);
+        if !self.reported.add(event) || event.kind == b"message_start" {
             return;
         }
-        let is_before_answer =
-            !self.is_answer_finished && self.output_bytes == 0 && self.stated.answer.output == 0;
-        if event.has_choice || is_before_answer {
+        let is_before_output =
+            !self.is_output_finished && self.output_bytes == 0 && self.reported.primary.output == 0;
+        if event.has_choice || is_before_output {
             self.progress = Progress::Running;
         } else {
             self.progress = Progress::Final;
@@ -107,19 +107,19 @@ impl Tally {
     }
 
     /// Adds a response that is one document.
-    pub(crate) fn add_document(&mut self, document: &Findings) {
+    pub(crate) fn add_document(&mut self, document: &ScanResult) {
         self.has_error |= document.is_failure();
         self.add_output(document.output_bytes);
-        if self.stated.add(document) {
+        if self.reported.add(document) {
             self.progress = Progress::Final;
             self.is_due = true;
         }
     }
 
-    /// Takes a document as far as it has arrived. `open_text_bytes` is the size of the text in which it breaks off.
-    pub(crate) fn set_unfinished(&mut self, document: &Findings, open_text_bytes: u64) {
+    /// Records a partially received document. `open_text_bytes` is the size of its unterminated output string.
+    pub(crate) fn set_unfinished(&mut self, document: &ScanResult, open_text_bytes: u64) {
         self.unfinished_output_bytes = document.output_bytes + open_text_bytes;
-        if self.stated.add(document) {
+        if self.reported.add(document) {
             self.progress = Progress::Final;
         }
     }
@@ -128,7 +128,7 @@ impl Tally {
         self.output_bytes += bytes;
     }
 
-    /// Notes that the response is complete.
+    /// Marks the response as complete.
     pub(crate) fn end(&mut self) {
         self.has_ended = true;
         self.is_due = true;
@@ -137,9 +137,9 @@ impl Tally {
         }
     }
 
-    /// Whether probably nothing but the usage is still to come.
+    /// Whether the usage is probably the only data still to arrive.
     pub(crate) fn awaits_usage(&self) -> bool {
-        self.is_answer_finished && !self.has_ended && !self.has_final_usage()
+        self.is_output_finished && !self.has_ended && !self.has_final_usage()
     }
 
     pub(crate) fn has_final_usage(&self) -> bool {
@@ -147,10 +147,10 @@ impl Tally {
     }
 
     pub(crate) fn has_usage(&self) -> bool {
-        self.has_final_usage() || self.stated.answer != Tokens::default()
+        self.has_final_usage() || self.reported.primary != Tokens::default()
     }
 
-    /// Such a response costs nothing, like an error status, unless the provider states a final usage.
+    /// Whether the provider failed before producing output or final usage. Such a response is free, like an error status.
     fn has_failed_before_output(&self) -> bool {
         self.has_error && self.output_bytes == 0 && !self.has_final_usage()
     }
@@ -162,19 +162,19 @@ impl Tally {
                 is_estimated: prompt.lost_attempts > 0,
             };
         }
-        let stated = self.stated.answer;
-        let mut tokens = self.stated.other_steps.clone();
-        let lacks_input = stated.all_input() == 0 && tokens.is_empty();
+        let reported = self.reported.primary;
+        let mut tokens = self.reported.other_steps.clone();
+        let lacks_input = reported.all_input() == 0 && tokens.is_empty();
         let mut estimated = prompt.estimate(prompt.lost_attempts + u64::from(lacks_input));
-        let is_output_stated = self.has_final_usage()
-            && (stated.output > 0 || self.stated.is_only_input || !tokens.is_empty());
-        if !is_output_stated {
+        let is_output_reported = self.has_final_usage()
+            && (reported.output > 0 || self.reported.is_only_input || !tokens.is_empty());
+        if !is_output_reported {
             let bytes = self.output_bytes + self.unfinished_output_bytes;
             let seen = bytes.div_ceil(BYTES_PER_TOKEN).max(self.events_with_output);
-            estimated.output = seen.saturating_sub(stated.output);
+            estimated.output = seen.saturating_sub(reported.output);
         }
         let sum = tokens.entry(None).or_default();
-        for part in [stated, estimated] {
+        for part in [reported, estimated] {
             *sum = sum.combine(part, u64::saturating_add);
         }
         Count {
@@ -184,8 +184,8 @@ impl Tally {
     }
 }
 
-/// The events that take the place of `finish_reason` in OpenAI's responses, and with Anthropic and Cohere.
-fn ends_a_text(event_type: &[u8]) -> bool {
+/// Matches the equivalents of `finish_reason` in OpenAI's Responses API, Anthropic and Cohere.
+fn is_end_of_output(event_type: &[u8]) -> bool {
     matches!(
         event_type,
         b"response.output_text.done"
