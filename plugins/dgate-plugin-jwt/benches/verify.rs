@@ -12,14 +12,14 @@ mod support;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use serde_json::json;
 use std::time::Duration;
-use support::{Signer, of_ann, send};
+use support::{Signer, consumer_stack, send};
 use tokio::runtime::Builder;
 
 fn verify(c: &mut Criterion) {
     let rt = Builder::new_current_thread().enable_all().build().unwrap();
     for algorithm in ["HS256", "RS256", "PS256", "ES256", "ES384", "EdDSA"] {
         let signer = Signer::new(algorithm);
-        let stack = of_ann(json!({}), vec![signer.credential("them", algorithm)]);
+        let stack = consumer_stack(json!({}), vec![signer.credential("them", algorithm)]);
         let bearer = |id: u64| {
             let token = signer.sign(
                 algorithm,

@@ -23,7 +23,7 @@
 //! let token = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJhbm4ta2V5IiwiZXhwIjo0MTAyNDQ0ODAwfQ.\
 //!              dn5iIQy82Dej2gRcdldDA3aST4UXK_qoTfNNKM8YgKc";
 //! let request = http::Request::get("/").header("authorization", format!("Bearer {token}")).body(Body::empty())?;
-//! let answer = stack.oneshot(request).await.expect("the token is ann's");
+//! let response = stack.oneshot(request).await.expect("the token is ann's");
 //! # Ok(()) }
 //! ```
 
@@ -127,7 +127,7 @@ enum Keys {
     Issuer(Box<Issuer>),
 }
 
-/// The keys of the consumers.
+/// Verifies tokens against consumers' `jwt` credentials.
 struct ConsumerKeys {
     /// The claim with the `key` of the credential.
     claim: String,
@@ -146,7 +146,7 @@ fn credential_key<'t>(token: &'t Token<'_>, claim: &str) -> Option<&'t str> {
     }
 }
 
-/// Judges a constant that another plugin sets, by the issuer of its token.
+/// Classifies a constant token set by another plugin. Only the issuer is checked.
 fn recognize(config: &JwtConfig, text: &[u8], consumers: &Consumers) -> Recognition {
     let Ok(token) = Token::parse(text) else {
         return Recognition::Refused;
@@ -164,7 +164,7 @@ fn recognize(config: &JwtConfig, text: &[u8], consumers: &Consumers) -> Recognit
     }
 }
 
-/// The challenge that names this URL exactly as it is written.
+/// Builds a challenge that includes the `resource_metadata` URL verbatim.
 fn challenge_with_metadata(url: &str) -> Result<HeaderValue, FieldError> {
     let invalid = || {
         let detail = "expected a URL such as `https://mcp.example.com/.well-known/oauth-protected-resource/mcp`";
@@ -264,7 +264,7 @@ impl Plugin for Jwt {
             .verify_with_new_keys(token.as_deref())
             .await
             .inspect_err(|reason| explain(ctx, token.as_deref().unwrap_or_default(), *reason))
-            .map_err(|reason| self.refusal_after_fetch(reason))?;
+            .map_err(|reason| self.error_after_fetch(reason))?;
         self.admit(ctx, &mut req, &authorization, proof)?;
         Ok(req)
     }
@@ -273,12 +273,13 @@ impl Plugin for Jwt {
 impl Jwt {
     /// Authenticates against the given consumers instead of the route's consumers. Use this in
     /// stacks outside a gateway.
+    #[doc(alias = "with_consumers")]
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.access = self.access.among(consumers);
         self
     }
 
-    fn refusal_after_fetch(&self, reason: Refused) -> Error {
+    fn error_after_fetch(&self, reason: Refused) -> Error {
         let error = refused_with(&self.challenge, reason);
         match &self.keys {
             Keys::Issuer(issuer) => issuer.add_cause(error),
@@ -301,7 +302,7 @@ impl Jwt {
         Ok(())
     }
 
-    /// Checks a token with the present keys. Returns `None` if the key set has to be fetched first.
+    /// Verifies a token with the cached keys. Returns `None` if the key set must be fetched first.
     fn verify(&self, ctx: &Exchange, text: &[u8]) -> Result<Option<Proof>, Refused> {
         match &self.keys {
             Keys::Issuer(issuer) => {
@@ -325,7 +326,7 @@ impl Jwt {
     }
 }
 
-/// Shows a live trace the claim that caused a rejection.
+/// Adds the claim that caused a rejection to the live trace.
 fn explain(ctx: &Exchange, text: &[u8], reason: Refused) {
     let claim = match reason {
         Refused::Rejected(Rejected::Expired) => "exp",
@@ -356,7 +357,7 @@ impl ConsumerKeys {
         text: &[u8],
     ) -> Result<Proof, Rejected> {
         let token = Token::parse(text)?;
-        // Before the signature, because verifying it is expensive.
+        // Check the claims first, because signature verification is expensive.
         self.rules.check(&token.claims)?;
         let key_id = credential_key(&token, &self.claim).ok_or(Rejected::Key)?;
         let found = consumers?.by_issuer(key_id).ok_or(Rejected::Key)?;

@@ -1,6 +1,9 @@
-//! Tests `jwt` with keys of consumers through the public API: valid tokens of every algorithm, and forged ones.
+//! Tests `jwt` with consumer credentials, using valid and forged tokens for every algorithm.
 
-use crate::support::{Signer, b64, bear, challenge, good, in_seconds, mac, of_ann, reason, send};
+use crate::support::{
+    Signer, b64, challenge, consumer_stack, in_seconds, mac, rejection_reason, send, send_token,
+    valid_claims,
+};
 use dgate_core::consumer::JwtCredential;
 use dgate_core::{FieldError, Plugin, Setup};
 use dgate_plugin_jwt::{Algorithm, Jwt, JwtConfig, check};
@@ -8,10 +11,10 @@ use serde_json::{Value, json};
 
 const CLAIM: &str = "them";
 
-/// A key of `ann`, and a stack that accepts it.
-fn one(algorithm: &str) -> (Signer, dgate_core::Pipeline) {
+/// Creates a signer for the consumer `ann` and a stack that accepts its tokens.
+fn signer_and_stack(algorithm: &str) -> (Signer, dgate_core::Pipeline) {
     let signer = Signer::new(algorithm);
-    let stack = of_ann(json!({}), vec![signer.credential(CLAIM, algorithm)]);
+    let stack = consumer_stack(json!({}), vec![signer.credential(CLAIM, algorithm)]);
     (signer, stack)
 }
 
@@ -32,11 +35,11 @@ async fn accepts_each_algorithm_only_with_its_own_key() {
     let others: &'static _ = Box::leak(new_signers().into());
     for algorithm in Algorithm::ALL.map(Algorithm::as_str) {
         let signer = signer_for(own, algorithm);
-        let stack = of_ann(json!({}), vec![signer.credential(CLAIM, algorithm)]);
+        let stack = consumer_stack(json!({}), vec![signer.credential(CLAIM, algorithm)]);
         let token = signer.sign(algorithm, json!({}), json!({}));
         // The second request uses the cached result.
         for _ in 0..2 {
-            let sent = bear(&stack, &token).await.unwrap();
+            let sent = send_token(&stack, &token).await.unwrap();
             assert_eq!(sent["x-consumer-username"], "ann", "{algorithm}");
             assert_eq!(sent["x-consumer-groups"], "staff");
             assert_eq!(sent["x-credential-identifier"], CLAIM);
@@ -48,40 +51,44 @@ async fn accepts_each_algorithm_only_with_its_own_key() {
             if other == algorithm && algorithm.starts_with("HS") {
                 continue;
             }
-            let why = if other == algorithm {
+            let reason = if other == algorithm {
                 "the signature of the token does not match"
             } else {
                 "the algorithm of the token is not accepted"
             };
-            assert_eq!(reason(bear(&stack, &token).await), why, "{other}");
+            assert_eq!(
+                rejection_reason(send_token(&stack, &token).await),
+                reason,
+                "{other}"
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn cached_tokens_are_still_verified() {
-    let (signer, stack) = one("ES256");
+    let (signer, stack) = signer_and_stack("ES256");
     let token = signer.sign("ES256", json!({}), json!({}));
-    bear(&stack, &token).await.unwrap();
+    send_token(&stack, &token).await.unwrap();
     let (message, _) = token.rsplit_once('.').unwrap();
     for changed in [
         format!("{message}.{}", b64([0; 64])),
         format!("{message}."),
         format!("{token}A"),
     ] {
-        reason(bear(&stack, &changed).await);
+        rejection_reason(send_token(&stack, &changed).await);
     }
     // A key of another consumer with the same name.
     let other = Signer::new("ES256");
-    let stack = of_ann(json!({}), vec![other.credential(CLAIM, "ES256")]);
-    let why = reason(bear(&stack, &token).await);
-    assert_eq!(why, "the signature of the token does not match");
+    let stack = consumer_stack(json!({}), vec![other.credential(CLAIM, "ES256")]);
+    let reason = rejection_reason(send_token(&stack, &token).await);
+    assert_eq!(reason, "the signature of the token does not match");
 }
 
 #[tokio::test]
 async fn a_token_cannot_choose_how_it_is_verified() {
-    let (signer, stack) = one("RS256");
-    let claims = good(json!({})).to_string();
+    let (signer, stack) = signer_and_stack("RS256");
+    let claims = valid_claims(json!({})).to_string();
     let message = |header: &str| format!("{}.{}", b64(header), b64(&claims));
     // The public key in the role of a shared secret, in all common encodings.
     let n = signer.jwk()["n"].as_str().unwrap().to_owned();
@@ -96,47 +103,48 @@ async fn a_token_cannot_choose_how_it_is_verified() {
             let message = message(&format!("{{\"alg\":\"{algorithm}\"}}"));
             let signature = mac(algorithm, &secret, message.as_bytes());
             let token = format!("{message}.{}", b64(signature));
-            let why = reason(bear(&stack, &token).await);
-            assert_eq!(why, "the algorithm of the token is not accepted");
+            let reason = rejection_reason(send_token(&stack, &token).await);
+            assert_eq!(reason, "the algorithm of the token is not accepted");
         }
     }
     for algorithm in [
         "none", "None", "NONE", "nOnE", "", "rs256", "RS256 ", "HS1", "ES256K",
     ] {
         let message = message(&json!({"alg": algorithm}).to_string());
-        let why = reason(bear(&stack, &format!("{message}.")).await);
+        let reason = rejection_reason(send_token(&stack, &format!("{message}.")).await);
         assert_eq!(
-            why, "the algorithm of the token is not accepted",
+            reason, "the algorithm of the token is not accepted",
             "{algorithm}"
         );
     }
     // The same key with another algorithm.
     for other in ["RS384", "RS512", "PS256"] {
         let token = signer.sign(other, json!({}), json!({}));
-        reason(bear(&stack, &token).await);
-        let lying = signer.sign_text(other, r#"{"alg":"RS256"}"#, &claims);
-        reason(bear(&stack, &lying).await);
+        rejection_reason(send_token(&stack, &token).await);
+        let mislabeled = signer.sign_text(other, r#"{"alg":"RS256"}"#, &claims);
+        rejection_reason(send_token(&stack, &mislabeled).await);
     }
     // Keys in the token itself are ignored.
     let own = Signer::new("RS256");
-    let brought = json!({"jwk": own.jwk(), "jku": "http://127.0.0.1:1/", "x5c": [b64(own.der())]});
-    let token = own.sign("RS256", brought, json!({}));
-    let why = reason(bear(&stack, &token).await);
-    assert_eq!(why, "the signature of the token does not match");
+    let embedded_keys =
+        json!({"jwk": own.jwk(), "jku": "http://127.0.0.1:1/", "x5c": [b64(own.der())]});
+    let token = own.sign("RS256", embedded_keys, json!({}));
+    let reason = rejection_reason(send_token(&stack, &token).await);
+    assert_eq!(reason, "the signature of the token does not match");
 }
 
 #[tokio::test]
 async fn rejects_ambiguous_and_malformed_tokens() {
-    let (signer, stack) = one("HS256");
+    let (signer, stack) = signer_and_stack("HS256");
     let header = r#"{"alg":"HS256"}"#;
-    let claims = good(json!({})).to_string();
+    let claims = valid_claims(json!({})).to_string();
     let sign = |header: &str, claims: &str| signer.sign_text("HS256", header, claims);
-    bear(&stack, &sign(header, &claims)).await.unwrap();
+    send_token(&stack, &sign(header, &claims)).await.unwrap();
 
     let twice = "the token names a claim or a header parameter twice";
     let broken = "the token is malformed";
     let with = |more: &str| claims.replacen('{', &format!("{{{more},"), 1);
-    for (header, claims, why) in [
+    for (header, claims, reason) in [
         (
             r#"{"alg":"none","alg":"HS256"}"#,
             claims.clone(),
@@ -172,13 +180,17 @@ async fn rejects_ambiguous_and_malformed_tokens() {
         (header, String::new(), broken.into()),
     ] {
         let token = sign(header, &claims);
-        assert_eq!(reason(bear(&stack, &token).await), why, "{header} {claims}");
+        assert_eq!(
+            rejection_reason(send_token(&stack, &token).await),
+            reason,
+            "{header} {claims}"
+        );
     }
 }
 
 #[tokio::test]
-async fn rejects_texts_that_are_not_tokens() {
-    let (signer, stack) = one("HS256");
+async fn rejects_strings_that_are_not_tokens() {
+    let (signer, stack) = signer_and_stack("HS256");
     let token = signer.sign("HS256", json!({}), json!({}));
     let (message, signature) = token.rsplit_once('.').unwrap();
     let (header, claims) = message.split_once('.').unwrap();
@@ -206,29 +218,29 @@ async fn rejects_texts_that_are_not_tokens() {
     ];
     for text in bad {
         if text.trim() == token {
-            bear(&stack, text).await.unwrap();
+            send_token(&stack, text).await.unwrap();
             continue;
         }
-        reason(bear(&stack, text).await);
+        rejection_reason(send_token(&stack, text).await);
     }
     // The last base64url character has unused bits. They must be zero, so each signature has only one encoding.
     let last = signature.as_bytes()[signature.len() - 1];
     let spare = (last + 1) as char;
     let token = format!("{message}.{}{spare}", &signature[..signature.len() - 1]);
-    reason(bear(&stack, &token).await);
+    rejection_reason(send_token(&stack, &token).await);
 }
 
 #[tokio::test]
 async fn reads_the_token_from_the_authorization_header() {
-    let (signer, stack) = one("HS256");
+    let (signer, stack) = signer_and_stack("HS256");
     let token = signer.sign("HS256", json!({}), json!({}));
     for scheme in ["Bearer", "bearer", "BEARER", "Bearer  "] {
         send(&stack, &[&format!("{scheme} {token}")]).await.unwrap();
     }
     let bearer = &*format!("Bearer {token}");
     for several in [&[bearer, bearer][..], &["Basic YTpi", bearer]] {
-        let why = reason(send(&stack, several).await);
-        assert_eq!(why, "there is more than one Authorization header");
+        let reason = rejection_reason(send(&stack, several).await);
+        assert_eq!(reason, "there is more than one Authorization header");
     }
     // Without a token, the response contains a challenge but no error (RFC 6750 section 3.1).
     for nothing in [
@@ -245,9 +257,9 @@ async fn reads_the_token_from_the_authorization_header() {
 
 #[tokio::test]
 async fn checks_times_and_the_key_claim() {
-    let (signer, stack) = one("HS256");
+    let (signer, stack) = signer_and_stack("HS256");
     let expired = "the token has expired";
-    for (claims, why) in [
+    for (claims, reason) in [
         (json!({"exp": in_seconds(-30)}), None), // within the leeway of 60 s
         (json!({"exp": in_seconds(-90)}), Some(expired)),
         (json!({"exp": 0}), Some(expired)),
@@ -270,10 +282,10 @@ async fn checks_times_and_the_key_claim() {
         ),
     ] {
         let token = signer.sign("HS256", json!({}), claims.clone());
-        let sent = bear(&stack, &token).await;
-        match why {
+        let sent = send_token(&stack, &token).await;
+        match reason {
             None => assert!(sent.is_ok(), "{claims}"),
-            Some(why) => assert_eq!(reason(sent), why, "{claims}"),
+            Some(reason) => assert_eq!(rejection_reason(sent), reason, "{claims}"),
         }
     }
 }
@@ -284,31 +296,34 @@ async fn applies_its_configuration() {
     let credential = || vec![signer.credential(CLAIM, "HS256")];
     let token = |claims| signer.sign("HS256", json!({}), claims);
 
-    let stack = of_ann(json!({"algorithms": ["RS256", "HS512"]}), credential());
-    let why = reason(bear(&stack, &token(json!({}))).await);
-    assert_eq!(why, "the algorithm of the token is not accepted");
+    let stack = consumer_stack(json!({"algorithms": ["RS256", "HS512"]}), credential());
+    let reason = rejection_reason(send_token(&stack, &token(json!({}))).await);
+    assert_eq!(reason, "the algorithm of the token is not accepted");
 
-    let stack = of_ann(json!({"audiences": ["us"], "leeway": "0s"}), credential());
-    bear(&stack, &token(json!({}))).await.unwrap();
-    let why = reason(bear(&stack, &token(json!({"aud": "you"}))).await);
-    assert_eq!(why, "the token is meant for another audience");
+    let stack = consumer_stack(json!({"audiences": ["us"], "leeway": "0s"}), credential());
+    send_token(&stack, &token(json!({}))).await.unwrap();
+    let reason = rejection_reason(send_token(&stack, &token(json!({"aud": "you"}))).await);
+    assert_eq!(reason, "the token is meant for another audience");
     let late = token(json!({"exp": in_seconds(-5)}));
-    assert_eq!(reason(bear(&stack, &late).await), "the token has expired");
+    assert_eq!(
+        rejection_reason(send_token(&stack, &late).await),
+        "the token has expired"
+    );
 
-    let stack = of_ann(json!({"key_claim": "client"}), credential());
+    let stack = consumer_stack(json!({"key_claim": "client"}), credential());
     let named = token(json!({"client": CLAIM, "iss": "anybody"}));
-    bear(&stack, &named).await.unwrap();
-    reason(bear(&stack, &token(json!({}))).await);
+    send_token(&stack, &named).await.unwrap();
+    rejection_reason(send_token(&stack, &token(json!({}))).await);
 
-    let stack = of_ann(json!({"hide_credentials": false}), credential());
-    let sent = bear(&stack, &token(json!({}))).await.unwrap();
+    let stack = consumer_stack(json!({"hide_credentials": false}), credential());
+    let sent = send_token(&stack, &token(json!({}))).await.unwrap();
     assert!(sent.contains_key("authorization"));
 
-    let stack = of_ann(json!({"anonymous": "guest"}), credential());
+    let stack = consumer_stack(json!({"anonymous": "guest"}), credential());
     let sent = send(&stack, &["Basic YTpi"]).await.unwrap();
     assert_eq!(sent["x-consumer-username"], "guest");
     assert_eq!(sent["authorization"], "Basic YTpi");
-    reason(bear(&stack, "wrong").await);
+    rejection_reason(send_token(&stack, "wrong").await);
 }
 
 #[test]
@@ -316,7 +331,7 @@ fn rejects_invalid_credentials() {
     let [rsa, ec, ed] = ["RS256", "ES256", "EdDSA"].map(Signer::new);
     let p384 = Signer::new("ES384");
     let long = "x".repeat(64);
-    for (credential, pointer, says) in [
+    for (credential, pointer, expected_message) in [
         (json!({"key": "k", "secret": &long[..32]}), None, ""),
         (rsa.credential("k", "PS512"), None, ""),
         (p384.credential("k", "ES384"), None, ""),
@@ -411,7 +426,7 @@ fn rejects_invalid_credentials() {
         let at = found.as_ref().map(FieldError::pointer);
         assert_eq!(at, pointer, "{credential} {found:?}");
         let text = found.map(|error| error.to_string()).unwrap_or_default();
-        assert!(text.contains(says), "{credential}: {text}");
+        assert!(text.contains(expected_message), "{credential}: {text}");
         assert!(!text.contains("hush") && !text.contains(&long), "{text}");
     }
 }

@@ -41,7 +41,7 @@ impl Signer {
         }
     }
 
-    /// The public key as in key sets, without `kid` and `alg`.
+    /// The public key as a JWK, without `kid` and `alg`.
     pub(crate) fn jwk(&self) -> Value {
         match self {
             Self::Secret(secret) => json!({"kty": "oct", "k": b64(secret)}),
@@ -63,7 +63,7 @@ impl Signer {
         }
     }
 
-    /// The public key as in key sets, with additional parameters.
+    /// The public key as a JWK, with additional parameters.
     pub(crate) fn jwk_with(&self, more: Value) -> Value {
         let mut jwk = self.jwk();
         let more = more.as_object().unwrap().clone();
@@ -104,12 +104,16 @@ impl Signer {
         format!("{message}.{}", b64(signature))
     }
 
-    /// Signs a token with valid claims, and replaces these. `null` removes a claim.
+    /// Signs a valid token with the given header and claim overrides. `null` removes a claim.
     pub(crate) fn sign(&self, algorithm: &str, header: Value, claims: Value) -> String {
         let mut all = json!({"alg": algorithm, "typ": "JWT"});
         let header = header.as_object().unwrap().clone();
         all.as_object_mut().unwrap().extend(header);
-        self.sign_text(algorithm, &all.to_string(), &good(claims).to_string())
+        self.sign_text(
+            algorithm,
+            &all.to_string(),
+            &valid_claims(claims).to_string(),
+        )
     }
 
     fn signature(&self, algorithm: &str, message: &[u8]) -> Vec<u8> {
@@ -151,14 +155,14 @@ pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {
     BASE64URL_NOPAD.encode(bytes.as_ref())
 }
 
-/// The time in this many seconds, as in claims.
+/// Returns the Unix timestamp `seconds` from now.
 pub(crate) fn in_seconds(seconds: i64) -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     i64::try_from(now.as_secs()).unwrap() + seconds
 }
 
-/// Valid claims of the issuer `them`, with these replaced. `null` removes a claim.
-pub(crate) fn good(claims: Value) -> Value {
+/// Returns valid claims from the issuer `them`, with the given overrides. `null` removes a claim.
+pub(crate) fn valid_claims(claims: Value) -> Value {
     let mut all = json!({"iss": "them", "sub": "ann", "aud": "us", "exp": in_seconds(300)});
     let claims = claims.as_object().unwrap().clone();
     all.as_object_mut().unwrap().extend(claims);
@@ -172,8 +176,8 @@ pub(crate) fn plugin(config: Value) -> Jwt {
     Jwt::new(config, &Setup::default()).unwrap()
 }
 
-/// A stack with this configuration, whose consumer `ann` has these token keys.
-pub(crate) fn of_ann(config: Value, credentials: Vec<Value>) -> Pipeline {
+/// Builds a stack in which the consumer `ann` has the given JWT credentials.
+pub(crate) fn consumer_stack(config: Value, credentials: Vec<Value>) -> Pipeline {
     let credentials = credentials.into_iter().map(|jwt| {
         let credential: Credential = serde_json::from_value(json!({"jwt": jwt})).unwrap();
         credential
@@ -204,20 +208,20 @@ pub(crate) async fn send(stack: &Pipeline, authorization: &[&str]) -> Result<Hea
         let value = value.parse().unwrap();
         request.headers_mut().append("authorization", value);
     }
-    let answer = stack.clone().oneshot(request).await;
-    answer
+    let result = stack.clone().oneshot(request).await;
+    result
         .map(|response| response.headers().clone())
         .map_err(Error::classify)
 }
 
 /// Sends a request with a token. Returns the headers that the service received.
-pub(crate) async fn bear(stack: &Pipeline, token: &str) -> Result<HeaderMap, Error> {
+pub(crate) async fn send_token(stack: &Pipeline, token: &str) -> Result<HeaderMap, Error> {
     send(stack, &[&format!("Bearer {token}")]).await
 }
 
 /// The reason for the rejection of a token, as sent to the client.
 #[track_caller]
-pub(crate) fn reason(result: Result<HeaderMap, Error>) -> String {
+pub(crate) fn rejection_reason(result: Result<HeaderMap, Error>) -> String {
     let error = result.expect_err("the token is accepted");
     assert_eq!(error.kind(), ErrorKind::Unauthorized, "{error}");
     let challenge = challenge(&error);
