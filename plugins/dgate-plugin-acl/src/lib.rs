@@ -83,7 +83,7 @@ impl Plugin for Acl {
     type Config = AclConfig;
 
     fn new(config: AclConfig, setup: &Setup) -> Result<Self, BoxError> {
-        warn_of_no_effect(&config, setup);
+        warn_about_ineffective_settings(&config, setup);
         setup.needs("", Fact::Consumer);
         let acl = Self::new(config)?;
         setup.checks_groups(acl.0.clone());
@@ -93,7 +93,7 @@ impl Plugin for Acl {
     fn guard(&self, ctx: &Exchange, _: &mut Request) -> Flow<Guard> {
         let reason = match ctx.identity() {
             Some(identity) if !self.0.deny.is_empty() && has_unknown_groups(identity) => {
-                "the token leaves out the groups: configure the provider to include them (Entra ID includes at most 200)"
+                "the token omits the groups: configure the provider to include them (Entra ID includes at most 200)"
             }
             Some(identity) if self.0.allows(&identity.groups) => return Ok(Guard::Passed),
             Some(identity) => {
@@ -107,7 +107,7 @@ impl Plugin for Acl {
                         None => format!("none of the groups {:?} is in `allow`", identity.groups),
                     }
                 });
-                "no group of the consumer is allowed"
+                "the consumer's groups are not allowed"
             }
             // Not 401, because this plugin does not know which credentials to request.
             None => "the request has no authenticated consumer",
@@ -122,11 +122,11 @@ fn has_unknown_groups(identity: &Identity) -> bool {
     identity.groups.is_empty() && claims.is_some_and(|claims| omits_claim(claims, "groups"))
 }
 
-/// Warns about the entries that decide about no consumer.
-fn warn_of_no_effect(config: &AclConfig, setup: &Setup) {
+/// Warns about list entries that have no effect.
+fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
     for (field, groups) in [("allow", &config.allow), ("deny", &config.deny)] {
         for (index, group) in groups.iter().enumerate() {
-            let detail = if is_joined(group) {
+            let detail = if is_comma_separated(group) {
                 format!("`{group}` is one group: write each group as an item of `{field}`")
             } else if group == "*" {
                 format!(
@@ -142,7 +142,7 @@ fn warn_of_no_effect(config: &AclConfig, setup: &Setup) {
     }
 }
 
-/// Whether an entry has several groups. A name of LDAP, such as `cn=staff,dc=example`, is one.
-fn is_joined(group: &str) -> bool {
+/// Whether an entry looks like a comma-separated list of groups. An LDAP distinguished name, such as `cn=staff,dc=example`, is a single group.
+fn is_comma_separated(group: &str) -> bool {
     group.contains(',') && !group.contains('=')
 }

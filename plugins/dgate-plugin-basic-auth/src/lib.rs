@@ -33,7 +33,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
-use users::OwnUsers;
+use users::LocalUsers;
 
 /// Longer passwords are rejected without hashing them.
 const MAX_PASSWORD: usize = 4096;
@@ -44,7 +44,7 @@ const MALFORMED: Proof = Proof::Wrong("the credentials are malformed");
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-// The gateway hides the errors of `new` if a field has a secret, but not those of the schema.
+// The schema enforces this rule because the gateway redacts errors from `new` when a field contains a secret. Schema errors are not redacted.
 #[schemars(extend("allOf" = [{
     "not": {"type": "object", "required": ["users", "users_file"]},
     "x-expect": "either `users` or `users_file`",
@@ -62,7 +62,7 @@ pub struct BasicAuthConfig {
     pub users_file: Option<PathBuf>,
     /// The contents of an `htpasswd` file, usually `${secret:NAME}`, as an alternative to `users_file`. These users
     /// have no groups or metadata.
-    // Without the field, the consumers of the namespace could log in.
+    // A missing secret becomes an empty string, because omitting the field would let the namespace's consumers authenticate.
     #[schemars(with = "Option<Sensitive<String>>", extend("x-if-missing" = ""))]
     pub users: Option<String>,
 }
@@ -103,7 +103,7 @@ pub struct BasicAuth {
     access: Access,
     anonymous: Option<String>,
     hide: bool,
-    own_users: Option<OwnUsers>,
+    local_users: Option<LocalUsers>,
 }
 
 impl BasicAuth {
@@ -129,7 +129,7 @@ impl BasicAuth {
         };
         Ok(Self {
             access: Access::new(challenge).anonymous(config.anonymous.clone()),
-            own_users: OwnUsers::from_config(&config, setup)?,
+            local_users: LocalUsers::from_config(&config, setup)?,
             anonymous: config.anonymous,
             hide: config.hide_credentials,
         })
@@ -137,20 +137,20 @@ impl BasicAuth {
 
     /// Authenticates against the given consumers instead of the route's consumers. Use this in
     /// stacks outside a gateway.
+    #[doc(alias = "with_consumers")]
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.access = self.access.among(consumers);
         self
     }
 
-    /// Finds the consumer and the password of a user name. For an unknown name, it returns the password of another user,
-    /// because verifying that takes as long.
+    /// Looks up a user's consumer and credential. For an unknown user, returns another user's credential, so that verification takes the same time.
     fn user<'a>(
         &'a self,
         ctx: &'a Exchange,
-        own_users: &'a Option<Arc<Consumers>>,
+        local_users: &'a Option<Arc<Consumers>>,
         name: &str,
     ) -> Option<(Option<Found<'a>>, &'a BasicCredential)> {
-        let consumers = own_users
+        let consumers = local_users
             .as_deref()
             .or_else(|| self.access.consumers(ctx))?;
         let found = consumers.by_username(name);
@@ -160,23 +160,22 @@ impl BasicAuth {
         }
     }
 
-    /// The users of `users` or `users_file`, if the plugin has one of them.
+    /// Returns the users from `users` or `users_file`, if either is configured.
     fn current_users(&self) -> Result<Option<Arc<Consumers>>, Error> {
         let unreadable = || {
             Error::new(ErrorKind::AuthUnavailable)
                 .with_cause("`users_file` of `basic-auth` cannot be read")
         };
-        let Some(own_users) = &self.own_users else {
+        let Some(local_users) = &self.local_users else {
             return Ok(None);
         };
-        let users = own_users.get().ok_or_else(unreadable)?;
+        let users = local_users.get().ok_or_else(unreadable)?;
         Ok(Some(users))
     }
 
-    /// A user of the file has the groups and the metadata of the consumer with the same name, if there is one. One of
-    /// `users` has not: whoever writes that text may have no say over the consumers.
+    /// Builds the proof for a verified user. Users from `users_file` inherit the groups and metadata of the consumer with the same name. Inline `users` do not, because their author may lack permission to manage consumers.
     fn proof(&self, ctx: &Exchange, found: Found<'_>) -> Proof {
-        if matches!(self.own_users, Some(OwnUsers::File(_)))
+        if matches!(self.local_users, Some(LocalUsers::File(_)))
             && let Some(consumers) = self.access.consumers(ctx)
             && let Some(identity) = consumers.by_name(&found.consumer.name)
         {
@@ -186,7 +185,7 @@ impl BasicAuth {
             };
         }
         let mut proof = Proof::from(found);
-        if self.own_users.is_some()
+        if self.local_users.is_some()
             && let Proof::Of { identity, .. } = &mut proof
         {
             Arc::make_mut(identity).source = IdentitySource::External;
@@ -205,14 +204,14 @@ impl BasicAuth {
 }
 
 /// The credentials of a request.
-enum Presented {
-    Nothing,
+enum PresentedCredentials {
+    Missing,
     Malformed,
     User { name: String, password: String },
 }
 
-/// What follows `Basic` in a header.
-fn after_scheme(value: &[u8]) -> Option<&[u8]> {
+/// Strips the `Basic` scheme from an `Authorization` value.
+fn strip_basic_scheme(value: &[u8]) -> Option<&[u8]> {
     let (scheme, text) = value.split_first_chunk::<6>()?;
     scheme
         .eq_ignore_ascii_case(b"basic ")
@@ -220,22 +219,22 @@ fn after_scheme(value: &[u8]) -> Option<&[u8]> {
 }
 
 /// Reads the user name and the password. Headers with other schemes are for other plugins.
-fn read_credentials(ctx: &Exchange, headers: &HeaderMap) -> Presented {
+fn read_credentials(ctx: &Exchange, headers: &HeaderMap) -> PresentedCredentials {
     let values = authenticate::shown(ctx, headers, &header::AUTHORIZATION);
     let mut credentials = values
         .iter()
-        .filter_map(|value| after_scheme(value.as_bytes()));
+        .filter_map(|value| strip_basic_scheme(value.as_bytes()));
     let Some(text) = credentials.next() else {
-        return Presented::Nothing;
+        return PresentedCredentials::Missing;
     };
     if credentials.next().is_some() {
-        return Presented::Malformed;
+        return PresentedCredentials::Malformed;
     }
     match password::of_header(text) {
         Some((name, password)) if password.len() <= MAX_PASSWORD => {
-            Presented::User { name, password }
+            PresentedCredentials::User { name, password }
         }
-        _ => Presented::Malformed,
+        _ => PresentedCredentials::Malformed,
     }
 }
 
@@ -249,11 +248,11 @@ static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
     })
 });
 
-/// Whether a password is correct according to the cache, or to a credential without a hash.
+/// Whether the password can be accepted without slow hashing, because it is cached or matches a plaintext credential.
 fn is_known(basic: &BasicCredential, password: &str) -> bool {
     match (&basic.password_hash, &basic.password) {
         (Some(hash), _) => VERIFIER.is_known(hash, password),
-        // Only programs have credentials without a hash. They are never stored.
+        // Plaintext credentials only come from embedding applications and are never stored.
         (None, Some(plain)) => Sha256::digest(plain) == Sha256::digest(password),
         (None, None) => false,
     }
@@ -269,7 +268,7 @@ async fn verify(
     /// For IPv6, a client is a /64 network.
     static CLIENTS: LazyLock<Keys> = LazyLock::new(|| Keys::new(Key::ClientIp));
     match &basic.password_hash {
-        // A copy must not take a place in the queue.
+        // Shadow requests must not occupy the verification queue.
         Some(_) if ctx.is_shadow() => {
             ctx.discard_shadow();
             Verdict::Busy
@@ -283,17 +282,17 @@ async fn verify(
     }
 }
 
-/// Judges a constant that another plugin sets, by its user name.
-fn recognize(value: &str, consumers: &Consumers, own_users: Option<&OwnUsers>) -> Recognition {
-    let Some(text) = after_scheme(value.as_bytes()) else {
+/// Classifies a constant `Authorization` value set by another plugin. Only the user name is checked.
+fn recognize(value: &str, consumers: &Consumers, local_users: Option<&LocalUsers>) -> Recognition {
+    let Some(text) = strip_basic_scheme(value.as_bytes()) else {
         return Recognition::Ignored;
     };
     let Some((name, _)) = password::of_header(text) else {
         return Recognition::Refused;
     };
-    if let Some(own_users) = own_users {
-        // A file that cannot be read now may have the user.
-        let lacks_user = own_users
+    if let Some(local_users) = local_users {
+        // A file that is currently unreadable may still contain the user.
+        let lacks_user = local_users
             .get()
             .is_some_and(|users| users.owner_of_username(&name).is_none());
         if lacks_user {
@@ -320,9 +319,9 @@ impl Plugin for BasicAuth {
         login.hides_credentials = config.hide_credentials;
         setup.authenticates(login);
         let plugin = Self::create(config, setup)?;
-        let own_users = plugin.own_users.clone();
+        let local_users = plugin.local_users.clone();
         setup.recognizes(Arc::new(move |_, value, consumers| {
-            recognize(value, consumers, own_users.as_ref())
+            recognize(value, consumers, local_users.as_ref())
         }));
         setup.provides(Fact::Consumer);
         Ok(plugin)
@@ -335,12 +334,14 @@ impl Plugin for BasicAuth {
     /// Decides all requests except those with a password that has to be verified.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let proof = match read_credentials(ctx, req.headers()) {
-            Presented::Nothing => Proof::Missing,
-            Presented::Malformed => MALFORMED,
-            Presented::User { .. } if self.own_users.as_ref().is_some_and(OwnUsers::is_due) => {
+            PresentedCredentials::Missing => Proof::Missing,
+            PresentedCredentials::Malformed => MALFORMED,
+            PresentedCredentials::User { .. }
+                if self.local_users.as_ref().is_some_and(LocalUsers::is_due) =>
+            {
                 return Ok(Guard::Undecided);
             }
-            Presented::User { name, password } => {
+            PresentedCredentials::User { name, password } => {
                 match self.user(ctx, &self.current_users()?, &name) {
                     None => WRONG_CREDENTIALS,
                     Some((Some(found), basic)) if is_known(basic, &password) => {
@@ -355,14 +356,15 @@ impl Plugin for BasicAuth {
     }
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
-        let Presented::User { name, password } = read_credentials(ctx, req.headers()) else {
+        let PresentedCredentials::User { name, password } = read_credentials(ctx, req.headers())
+        else {
             return Err(Error::new(ErrorKind::Internal).into()); // the guard decides all others
         };
-        if let Some(OwnUsers::File(file)) = &self.own_users {
+        if let Some(LocalUsers::File(file)) = &self.local_users {
             file.refresh().await;
         }
-        let own_users = self.current_users()?;
-        let proof = match self.user(ctx, &own_users, &name) {
+        let local_users = self.current_users()?;
+        let proof = match self.user(ctx, &local_users, &name) {
             None => WRONG_CREDENTIALS,
             Some((Some(found), basic)) if is_known(basic, &password) => self.proof(ctx, found),
             Some((found, basic)) => match verify(basic, password, found.is_some(), ctx).await {

@@ -10,14 +10,14 @@ use std::sync::Arc;
 /// Maximum number of warnings for one file.
 const MAX_WARNINGS: usize = 10;
 
-/// The users that log in instead of the consumers of the namespace.
+/// Users configured on the plugin, which replace the namespace's consumers.
 #[derive(Clone, Debug)]
-pub(crate) enum OwnUsers {
-    Text(Arc<Consumers>),
+pub(crate) enum LocalUsers {
+    Inline(Arc<Consumers>),
     File(WatchedFile<Consumers>),
 }
 
-impl OwnUsers {
+impl LocalUsers {
     pub(crate) fn from_config(
         config: &BasicAuthConfig,
         setup: &Setup,
@@ -33,10 +33,10 @@ impl OwnUsers {
                 let mut warnings = Vec::new();
                 let users = parse(text.clone().into_bytes(), &mut warnings);
                 for detail in warnings {
-                    // The gateway would hide a warning at the field of a secret. This one quotes nothing.
+                    // Warnings attached to a secret field are redacted. This warning quotes no input, so it is attached to the root instead.
                     setup.warn("", format!("`users`: {detail}"));
                 }
-                Ok(Some(Self::Text(Arc::new(users))))
+                Ok(Some(Self::Inline(Arc::new(users))))
             }
         }
     }
@@ -44,24 +44,24 @@ impl OwnUsers {
     /// `None` while the file cannot be read.
     pub(crate) fn get(&self) -> Option<Arc<Consumers>> {
         match self {
-            Self::Text(users) => Some(users.clone()),
+            Self::Inline(users) => Some(users.clone()),
             Self::File(file) => file.get(),
         }
     }
 
-    /// Whether it is time to look for a change of the file.
+    /// Whether the file should be checked for changes.
     pub(crate) fn is_due(&self) -> bool {
         matches!(self, Self::File(file) if file.is_due())
     }
 }
 
-/// The users of a file. Invalid lines get a warning that does not repeat them, because they may contain a password.
+/// Parses an `htpasswd` file. Warnings do not quote invalid lines, which may contain a password.
 fn parse(bytes: Vec<u8>, warnings: &mut Vec<String>) -> Consumers {
     let text = decode(&bytes);
     let mut names = HashSet::new();
     let mut users = Vec::new();
     for (index, line) in text.lines().enumerate() {
-        // Files that were joined have several byte order marks.
+        // Concatenated files can contain several byte order marks.
         let line = line.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.starts_with('#') {
             continue;

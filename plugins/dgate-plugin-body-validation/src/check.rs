@@ -1,4 +1,4 @@
-//! Parses a body, and compares it with the schema.
+//! Parses a JSON request body and validates it against the configured schema.
 
 use dgate_core::content::JsonBody;
 use dgate_core::json_schema::{RecursionGuard, can_explain};
@@ -6,9 +6,9 @@ use dgate_core::{Error, ErrorKind};
 use jsonschema::{ValidationError, Validator};
 use serde_json::Value;
 
-/// The number of errors that a response names.
+/// Maximum number of validation errors in a response.
 const MAX_ERRORS: usize = 5;
-/// The length of each, in characters.
+/// Maximum length of each error message, in characters.
 const MAX_MESSAGE: usize = 200;
 
 /// A JSON Schema, ready for use.
@@ -19,29 +19,29 @@ pub(crate) struct CompiledSchema {
     pub(crate) source: Value,
 }
 
-/// Without `lists_all`, only the first error is named, because a large body may have millions.
+/// Validates `body`. Unless `report_multiple` is set, stops at the first error, because a large body may produce millions.
 pub(crate) fn check(
     schema: &CompiledSchema,
     body: &JsonBody,
-    lists_all: bool,
+    report_multiple: bool,
 ) -> Result<(), Error> {
     let value = body.parse()?;
     schema
         .guard
-        .run(&value, || validate(schema, &value, lists_all))
+        .run(&value, || validate(schema, &value, report_multiple))
         .ok_or_else(|| {
             Error::new(ErrorKind::InvalidBody)
                 .with_detail("the body is nested too deeply to be validated")
         })?
 }
 
-fn validate(schema: &CompiledSchema, value: &Value, lists_all: bool) -> Result<(), Error> {
+fn validate(schema: &CompiledSchema, value: &Value, report_multiple: bool) -> Result<(), Error> {
     if schema.validator.is_valid(value) {
         return Ok(());
     }
     let errors: Vec<_> = if !can_explain(&schema.source, value) {
         vec!["the body does not match the schema".to_owned()]
-    } else if lists_all {
+    } else if report_multiple {
         schema
             .validator
             .iter_errors(value)
@@ -55,7 +55,7 @@ fn validate(schema: &CompiledSchema, value: &Value, lists_all: bool) -> Result<(
     Err(Error::new(ErrorKind::InvalidBody).with_detail(errors.join("; ")))
 }
 
-/// It has no values of the body, because the log gets it too.
+/// Formats an error. Body values are masked because the message is also logged.
 fn message(error: ValidationError<'_>) -> String {
     let text = match error.instance_path().as_str() {
         "" => error.masked().to_string(),

@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 
 /// Larger bodies are checked on another thread.
 const MAX_INLINE_SIZE: usize = 16 * 1024;
-/// The number of large bodies that are checked at once. Parsed JSON takes many times the memory of its text.
+/// Maximum number of large bodies validated concurrently. Parsed JSON uses many times the memory of its source.
 const MAX_PARALLEL_CHECKS: usize = 4;
 
 /// Rejects request bodies that do not match a JSON Schema.
@@ -62,7 +62,7 @@ fn content_types() -> Vec<String> {
 pub struct BodyValidation {
     schema: Arc<check::CompiledSchema>,
     types: MediaTypes,
-    /// The types for messages.
+    /// The accepted media types, formatted for error messages.
     accepted: String,
     threads: Arc<Semaphore>,
 }
@@ -74,7 +74,7 @@ impl Plugin for BodyValidation {
     type Config = BodyValidationConfig;
 
     fn new(config: BodyValidationConfig, setup: &Setup) -> Result<Self, BoxError> {
-        warn_of_no_effect(&config, setup);
+        warn_about_ineffective_settings(&config, setup);
         for name in json_schema::unchecked_formats(&config.body_schema) {
             let detail = format!("the format `{name}` is not checked: use `pattern` or a range");
             setup.warn("/body_schema", detail);
@@ -104,7 +104,7 @@ impl Plugin for BodyValidation {
             return Ok(req);
         }
         let (mut head, body) = req.into_parts();
-        // A declared body of a wrong type is not read.
+        // If the body is known to be non-empty, reject a wrong type before reading it.
         if body.size_hint().lower() > 0 {
             self.check_type(&head.headers)?;
         }
@@ -123,7 +123,7 @@ impl Plugin for BodyValidation {
 }
 
 impl BodyValidation {
-    /// The upstream must read the bytes in the way in which they are checked.
+    /// Checks `Content-Type`, so that the upstream parses the body in the format that was validated.
     fn check_type(&self, headers: &HeaderMap) -> Result<(), Error> {
         if media_type(headers).is_some_and(|declared| self.types.contains(&declared)) {
             return Ok(());
@@ -148,8 +148,8 @@ impl BodyValidation {
     }
 }
 
-/// Warns about the schema of a field outside `properties`. JSON Schema ignores it as an unknown keyword.
-fn warn_of_no_effect(config: &BodyValidationConfig, setup: &Setup) {
+/// Warns about field schemas placed outside `properties`, which JSON Schema ignores as unknown keywords.
+fn warn_about_ineffective_settings(config: &BodyValidationConfig, setup: &Setup) {
     /// The keywords whose value is a schema, or any data.
     const KEYWORDS: [&str; 15] = [
         "additionalItems",
@@ -169,7 +169,7 @@ fn warn_of_no_effect(config: &BodyValidationConfig, setup: &Setup) {
         "unevaluatedProperties",
     ];
     let schema = &config.body_schema;
-    // A reference can point to any place.
+    // A `$ref` can point anywhere, including at an unknown keyword.
     if schema.to_string().contains("\"$ref\"") {
         return;
     }

@@ -1,9 +1,9 @@
-//! Compresses a body: a short or a stored one as a whole, and others while they stream.
+//! Compresses response bodies. Short and cached bodies are compressed in one piece, and all others as a stream.
 
 use crate::capacity;
 use crate::config::Encoding;
 use crate::encoder::{BYTES_PER_YIELD, Encoder};
-use crate::rules::{Negotiated, Rules, set_encoding_headers};
+use crate::rules::{CompressionRules, Negotiated, set_encoding_headers};
 use bytes::Bytes;
 use dgate_core::content::Encodings;
 use dgate_core::{Body, BoxError, Exchange, Response};
@@ -18,11 +18,11 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-/// How long data waits for more data. Without this, each small frame of the upstream would be compressed alone.
+/// How long to wait for more input before flushing, so that small upstream frames are compressed together.
 const FLUSH_DELAY: Duration = Duration::from_millis(5);
-/// The longest body that is read before the head is sent, which then has its length.
+/// Maximum number of bytes buffered before sending the headers. A fully buffered body gets a `Content-Length`.
 const MAX_BUFFERED: usize = 64 * 1024;
-/// The output that is worth a frame.
+/// The amount of compressed output that triggers a frame.
 const MIN_FRAME: usize = 16 * 1024;
 
 /// `None` at the end of the body.
@@ -35,7 +35,7 @@ async fn next_frame(body: &mut Body) -> NextFrame {
 /// The start of a body.
 struct BodyStart {
     data: Bytes,
-    /// The trailers, the error or the end that has followed it.
+    /// The trailers, error or end of stream that followed `data`, if already read.
     ending: Option<NextFrame>,
 }
 
@@ -69,7 +69,7 @@ async fn read_start(body: &mut Body) -> BodyStart {
 }
 
 pub(crate) async fn compress(
-    rules: &Rules,
+    rules: &CompressionRules,
     ctx: &Exchange,
     negotiated: Negotiated,
     response: Response,
@@ -84,7 +84,7 @@ pub(crate) async fn compress(
         if stored.is_some() || start.data.len() <= 2 * MAX_BUFFERED {
             let encoding = negotiated.preferred;
             let Some(compressed) =
-                whole_form(rules, encoding, &start.data, stored.as_deref()).await?
+                compress_or_reuse(rules, encoding, &start.data, stored.as_deref()).await?
             else {
                 return Ok(skip(rules, head, Body::from(start.data)));
             };
@@ -117,21 +117,21 @@ pub(crate) async fn compress(
     ))
 }
 
-/// The compressed form of a complete body, which a cache may have `stored`. `None` if the worker is overloaded.
-async fn whole_form(
-    rules: &Rules,
+/// Compresses a complete body, or reuses the cached result in `stored`. Returns `None` if the worker is overloaded.
+async fn compress_or_reuse(
+    rules: &CompressionRules,
     encoding: Encoding,
     data: &Bytes,
     stored: Option<&Encodings>,
 ) -> io::Result<Option<Bytes>> {
     let form = encoding as usize;
-    // An existing form needs no encoder.
+    // A cached result needs no encoder capacity.
     if let Some(stored) = stored
         && let Ok(existing) = stored.get_or_make(form, ready(Err(()))).await
     {
         return Ok(Some(existing));
     }
-    // A single slice is compressed without a pause, so it adds nothing to the backlog.
+    // A single slice is compressed without yielding, so it adds nothing to the backlog.
     if data.len() > BYTES_PER_YIELD && !capacity::wait_for_cpu().await {
         return Ok(None);
     }
@@ -162,14 +162,14 @@ async fn admit_stream(negotiated: Negotiated) -> Option<(Encoding, OwnedSemaphor
 }
 
 /// Returns and counts a response that is not compressed for lack of capacity.
-fn skip(rules: &Rules, head: Parts, body: Body) -> Response {
+fn skip(rules: &CompressionRules, head: Parts, body: Body) -> Response {
     if let Some(skipped) = &rules.skipped {
         skipped.add(1);
     }
     Response::from_parts(head, body)
 }
 
-/// Puts a body together again, after its start was read.
+/// Reassembles a partially read body.
 fn uncompressed(start: BodyStart, body: Body) -> Body {
     let unread = if start.ending.is_some() {
         Body::empty()
@@ -186,7 +186,11 @@ fn uncompressed(start: BodyStart, body: Body) -> Body {
     Body::new(StreamBody::new(stream::iter(already_read).chain(rest)))
 }
 
-async fn compress_whole(rules: &Rules, encoding: Encoding, mut data: Bytes) -> io::Result<Vec<u8>> {
+async fn compress_whole(
+    rules: &CompressionRules,
+    encoding: Encoding,
+    mut data: Bytes,
+) -> io::Result<Vec<u8>> {
     let mut encoder = Encoder::new(encoding, rules.levels, Some(data.len()))?;
     while !data.is_empty() {
         encoder.write(&mut data).await?;
@@ -232,7 +236,7 @@ impl CompressedStream {
                 Some(Some(Ok(frame))) if frame.is_data() => {
                     self.input = frame.into_data().unwrap_or_default()
                 }
-                // A broken body gets no proper end, so that the client notices.
+                // Leave the compressed stream unterminated, so that the client detects the error.
                 Some(Some(Err(error))) => return Err(error),
                 end => {
                     self.ending = end;

@@ -1,4 +1,4 @@
-//! The configuration of the plugin `compress`.
+//! Configuration for the `compress` plugin.
 
 use dgate_core::units::Size;
 use schemars::JsonSchema;

@@ -1,4 +1,4 @@
-//! One interface for the three codecs. It works in slices, and lets other requests run between them.
+//! A common interface for the Brotli, Zstandard and gzip encoders. Input is compressed in slices, yielding to other tasks between them.
 
 use crate::capacity;
 use crate::config::{Encoding, Levels};
@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::io::{self, Write};
 use zstd::stream::raw::CParameter;
 
-/// The input between two pauses, which takes about a millisecond.
+/// Input bytes compressed between yields, which takes about a millisecond.
 pub(crate) const BYTES_PER_YIELD: usize = 32 * 1024;
 /// The largest window of Brotli and Zstandard is 512 KiB. It determines the memory of the encoder and the decoder.
 const WINDOW_BITS: u32 = 19;
@@ -18,13 +18,12 @@ const WINDOW_BITS: u32 = 19;
 const STREAM_WINDOW_BITS: u32 = 17;
 
 thread_local! {
-    /// The state of the last gzip body, with its level. A new one costs more than compressing a small body.
+    /// A reusable gzip encoder and its level. Creating an encoder costs more than compressing a small body.
     static SPARE_GZIP: Cell<Option<(u8, Compress)>> = const { Cell::new(None) };
 }
 
 pub(crate) struct Encoder {
     codec: Codec,
-    /// The input since the last pause.
     bytes_since_yield: usize,
 }
 
@@ -80,7 +79,7 @@ impl Encoder {
         })
     }
 
-    /// Takes the next slice from `input`.
+    /// Consumes and compresses the next slice of `input`.
     pub(crate) async fn write(&mut self, input: &mut Bytes) -> io::Result<()> {
         if self.bytes_since_yield >= BYTES_PER_YIELD {
             self.bytes_since_yield = 0;
@@ -104,7 +103,7 @@ impl Encoder {
         }
     }
 
-    /// The output that nobody has taken yet.
+    /// Returns the buffer of pending output.
     pub(crate) fn output(&mut self) -> &mut Vec<u8> {
         match &mut self.codec {
             Codec::Br(codec) => codec.get_mut(),

@@ -1,6 +1,6 @@
 //! `compress`: compresses responses with Brotli, Zstandard or gzip.
 //!
-//! The plugin calls the codecs directly instead of using tower-http's compression layer.
+//! The plugin calls the codecs directly because tower-http's compression layer cannot share its output with a cache, does not yield during a long compression, and does not limit the number of encoders.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Pipeline};
@@ -12,9 +12,6 @@
 //! assert_eq!(stack.answer(req).await?.headers()["content-encoding"], "gzip");
 //! # Ok(()) }
 //! ```
-//!
-//! That layer cannot share its output with a cache, does not yield during a long compression, and
-//! does not limit the number of encoders.
 
 mod body;
 mod capacity;
@@ -33,14 +30,14 @@ use dgate_core::{
     Request, Response, Setup, plugin,
 };
 use http::header::CONTENT_TYPE;
-use rules::Rules;
+use rules::CompressionRules;
 use std::sync::Arc;
 use tower_layer::Layer;
 
 /// Compresses responses. Use it as a tower layer or as the `compress` plugin.
 #[derive(Clone, Debug)]
 pub struct CompressLayer {
-    rules: Arc<Rules>,
+    rules: Arc<CompressionRules>,
     /// Whether [`Plugin::guard`] runs too.
     has_guard: bool,
 }
@@ -52,7 +49,7 @@ impl CompressLayer {
     /// A media type or a level is invalid.
     pub fn new(config: CompressConfig) -> Result<Self, FieldError> {
         Ok(Self {
-            rules: Arc::new(Rules::new(config)?),
+            rules: Arc::new(CompressionRules::new(config)?),
             has_guard: false,
         })
     }
@@ -64,10 +61,10 @@ impl Plugin for CompressLayer {
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
     type Config = CompressConfig;
 
-    /// The layer is around all plugins and modules, so that they see plain bodies.
+    /// Installs the layer outside all plugins and modules, so that they see uncompressed bodies.
     fn new(config: CompressConfig, setup: &Setup) -> Result<Self, BoxError> {
-        warn_of_no_effect(&config, setup);
-        let mut rules = Rules::new(config)?;
+        warn_about_ineffective_settings(&config, setup);
+        let mut rules = CompressionRules::new(config)?;
         rules.skipped = Some(setup.counter("dgate_compress_skipped_total", &[]));
         let layer = Self {
             rules: Arc::new(rules),
@@ -80,7 +77,7 @@ impl Plugin for CompressLayer {
         Ok(layer)
     }
 
-    /// Changes the request at its place in the list, so that an earlier plugin can check a signature.
+    /// Modifies the request in plugin order, so that an earlier plugin can still verify a signature.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         if is_innermost(ctx, &self.rules) {
             self.rules.prepare_request(ctx, req);
@@ -104,20 +101,19 @@ struct Compress {
     inner: Pipeline,
 }
 
-/// Tells an instance in an outer call that the innermost one has decided about the response.
+/// Tells instances in outer calls that the innermost instance has already handled the response.
 #[derive(Clone)]
-struct Decided;
+struct AlreadyHandled;
 
-/// The address of the innermost instance that a call has entered.
+/// The memory address of the innermost instance that a call has entered.
 struct Innermost(usize);
 
-fn is_innermost(ctx: &Exchange, rules: &Arc<Rules>) -> bool {
+fn is_innermost(ctx: &Exchange, rules: &Arc<CompressionRules>) -> bool {
     ctx.call_var::<Innermost>()
         .is_some_and(|innermost| innermost.0 == Arc::as_ptr(rules).addr())
 }
 
-/// Whether the response stands for an error. It stays unchanged, as the error would, unless it has
-/// become an error page.
+/// Whether the response is a rendered gateway error. Errors are only compressed once they have been replaced by an error page.
 fn is_plain_error(response: &Response) -> bool {
     is_relayed_error(response)
         || is_early(response) && response.headers().get(CONTENT_TYPE) == Some(&PROBLEM_JSON)
@@ -140,16 +136,16 @@ impl Answer for Compress {
         if rules.is_enabled() && !self.layer.has_guard {
             rules.prepare_request(&ctx, &mut req);
         }
-        let answer = self.inner.answer_in(ctx.clone(), req);
+        let future = self.inner.answer_in(ctx.clone(), req);
         Box::pin(async move {
-            let mut response = answer.await?;
-            let is_decided =
-                !is_innermost(&ctx, &rules) || response.extensions().get::<Decided>().is_some();
-            if is_decided || is_plain_error(&response) {
+            let mut response = future.await?;
+            let is_handled = !is_innermost(&ctx, &rules)
+                || response.extensions().get::<AlreadyHandled>().is_some();
+            if is_handled || is_plain_error(&response) {
                 return Ok(response);
             }
             if is_nested {
-                response.extensions_mut().insert(Decided);
+                response.extensions_mut().insert(AlreadyHandled);
             }
             if !rules.is_enabled() {
                 return Ok(response);
@@ -163,7 +159,7 @@ impl Answer for Compress {
 }
 
 /// Warns about types that are never compressed, and about the levels of encodings that are not used.
-fn warn_of_no_effect(config: &CompressConfig, setup: &Setup) {
+fn warn_about_ineffective_settings(config: &CompressConfig, setup: &Setup) {
     for (index, name) in config.content_types.iter().enumerate() {
         if name.parse().is_ok_and(|media| is_stream(&media)) {
             let detail =

@@ -12,11 +12,11 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(crate) struct Rules {
+pub(crate) struct CompressionRules {
     encodings: Vec<Encoding>,
     types: MediaTypes,
     restores_if_match: bool,
-    serves_proxies: bool,
+    compresses_proxied: bool,
     pub(crate) min_bytes: u64,
     pub(crate) levels: Levels,
     /// Counts the responses that are sent uncompressed for lack of capacity. `None` outside a gateway.
@@ -31,18 +31,18 @@ pub(crate) struct Negotiated {
     pub(crate) allows_gzip: bool,
 }
 
-/// What a response needs to know about its request.
+/// The request properties that determine how its response is compressed.
 pub(crate) struct RequestInfo {
     encoding: Option<Negotiated>,
     is_head: bool,
-    /// Whether the client's copy has a weak tag, as compressed ones have.
+    /// Whether `If-None-Match` contains a weak ETag, which compressed responses use.
     has_weak_tag: bool,
 }
 
-impl Rules {
+impl CompressionRules {
     pub(crate) fn new(config: CompressConfig) -> Result<Self, FieldError> {
         let Levels { br, zstd, gzip } = config.levels;
-        // Higher levels work for many milliseconds without a pause.
+        // Higher levels can run for many milliseconds without yielding.
         for (name, level, highest) in [("br", br, 6), ("zstd", zstd, 9), ("gzip", gzip, 9)] {
             if !(1..=highest).contains(&level) {
                 return Err(FieldError::new(
@@ -56,7 +56,7 @@ impl Rules {
                 .map_err(|(at, detail)| FieldError::new(format!("/content_types/{at}"), detail))?,
             encodings: config.encodings,
             restores_if_match: config.restore_if_match,
-            serves_proxies: config.proxied,
+            compresses_proxied: config.proxied,
             min_bytes: config.min_bytes.bytes().max(1),
             levels: config.levels,
             skipped: None,
@@ -67,13 +67,13 @@ impl Rules {
         !self.encodings.is_empty()
     }
 
-    /// Deals with the conditions of a request that may refer to a compressed response.
+    /// Adjusts request preconditions that may refer to a compressed response.
     pub(crate) fn prepare_request(self: &Arc<Self>, ctx: &Exchange, req: &mut Request) {
         self.restore_tags(req.headers_mut());
-        // Only a strong tag shows that the client has the start of the plain body. Both forms have the same date.
+        // Only a strong ETag proves that the client is resuming the uncompressed body, because both representations have the same date.
         let condition = req.headers().get(header::IF_RANGE);
         if condition.is_some_and(|known| !known.as_bytes().starts_with(b"\""))
-            && self.choose(req.headers()).is_some()
+            && self.negotiate(req.headers()).is_some()
         {
             let rules = self.clone();
             require_whole_body(ctx, req, move |res| {
@@ -99,11 +99,11 @@ impl Rules {
             && !status.is_informational()
     }
 
-    /// Only a client that gets compressed responses can have a tag that the plugin has made weak.
+    /// Restores strong ETags in `If-Match`. The plugin only weakens ETags for clients that accept compression.
     fn restore_tags(&self, headers: &mut HeaderMap) {
         if self.restores_if_match
             && headers.contains_key(header::IF_MATCH)
-            && self.choose(headers).is_some()
+            && self.negotiate(headers).is_some()
         {
             restore_if_match(headers);
         }
@@ -111,17 +111,16 @@ impl Rules {
 
     pub(crate) fn request_info(&self, req: &Request) -> RequestInfo {
         RequestInfo {
-            encoding: self.choose(req.headers()),
+            encoding: self.negotiate(req.headers()),
             is_head: req.method() == Method::HEAD,
             has_weak_tag: list_items(req.headers(), header::IF_NONE_MATCH)
                 .any(|tag| tag.starts_with(b"W/")),
         }
     }
 
-    /// The encoding that the client likes best (RFC 9110 §12.5.3). Without the header it gets none, because many such
-    /// clients cannot decode any.
-    fn choose(&self, headers: &HeaderMap) -> Option<Negotiated> {
-        if !self.serves_proxies && headers.contains_key(header::VIA) {
+    /// Selects the client's preferred encoding (RFC 9110 §12.5.3). Selects none without `Accept-Encoding`, because many such clients cannot decompress.
+    fn negotiate(&self, headers: &HeaderMap) -> Option<Negotiated> {
+        if !self.compresses_proxied && headers.contains_key(header::VIA) {
             return None;
         }
         let weights = Weights::from_headers(headers);

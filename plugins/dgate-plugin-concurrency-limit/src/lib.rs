@@ -56,7 +56,7 @@ pub struct ConcurrencyLimitConfig {
     #[serde(default)]
     pub queue: u32,
     /// Maximum time that a request waits in the queue. Default 1s.
-    #[serde(default = "second")]
+    #[serde(default = "default_queue_timeout")]
     pub queue_timeout: Duration,
     /// The key to limit by: `global` (one limit for all requests), `client_ip` (the /64 network for IPv6), `consumer`,
     /// `header:NAME` or `route`. Requests without the consumer or header are limited by IP address. Default `global`.
@@ -64,7 +64,7 @@ pub struct ConcurrencyLimitConfig {
     pub by: Key,
 }
 
-fn second() -> Duration {
+fn default_queue_timeout() -> Duration {
     Duration::from_secs(1)
 }
 
@@ -78,7 +78,7 @@ impl ConcurrencyLimitConfig {
         Self {
             max_inflight,
             queue: 0,
-            queue_timeout: second(),
+            queue_timeout: default_queue_timeout(),
             by: default_key(),
         }
     }
@@ -124,7 +124,7 @@ impl Plugin for ConcurrencyLimitLayer {
     type Config = ConcurrencyLimitConfig;
 
     fn new(config: ConcurrencyLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
-        warn_of_no_effect(&config, setup);
+        warn_about_ineffective_settings(&config, setup);
         if let Some(fact) = Fact::from_key(&config.by) {
             setup.reads_even_if_hidden("/by", fact);
         }
@@ -178,36 +178,36 @@ impl<S: Inner> Service<Request> for ConcurrencyLimit<S> {
                 return Ok(inner.call(req).await.map_err(Into::into)?.into_response());
             }
             let key = slots.keys.of(&ctx, req.headers());
-            let terms = slots.allowance.limits_for(|| ctx.is_candidate());
-            let Some(place) = slots.enter(key, terms).await else {
-                return Err(refusal(terms.max_in_flight()).into());
+            let limits = slots.allowance.limits_for(|| ctx.is_candidate());
+            let Some(permit) = slots.enter(key, limits).await else {
+                return Err(overloaded_error(limits.max_in_flight()).into());
             };
-            let answer = inner.call(req).await.map_err(Into::into)?;
-            let mut answer = answer.into_response();
-            hold(&mut answer, place);
-            Ok(answer)
+            let response = inner.call(req).await.map_err(Into::into)?;
+            let mut response = response.into_response();
+            hold(&mut response, permit);
+            Ok(response)
         })
     }
 }
 
-fn refusal(limit: u32) -> Error {
-    // It is unknown when a place will be free. One second is longer than most requests, but short for a client.
+fn overloaded_error(limit: u32) -> Error {
+    // The wait for a free slot is unknown. One second is longer than most requests, but short for a client.
     Error::new(ErrorKind::Overloaded)
         .with_plugin("concurrency-limit")
         .with_detail(format!(
-            "{limit} requests are in flight already, which is the limit"
+            "{limit} requests are in flight, so the concurrency limit is reached"
         ))
         .with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
 }
 
-/// Warns about a queue in which no request waits.
-fn warn_of_no_effect(config: &ConcurrencyLimitConfig, setup: &Setup) {
-    let has_time = !config.queue_timeout.is_zero();
-    if config.queue == 0 && has_time && config.queue_timeout != second() {
+/// Warns about queue settings that prevent any request from waiting.
+fn warn_about_ineffective_settings(config: &ConcurrencyLimitConfig, setup: &Setup) {
+    let has_timeout = !config.queue_timeout.is_zero();
+    if config.queue == 0 && has_timeout && config.queue_timeout != default_queue_timeout() {
         let detail = "`queue_timeout` has no effect without `queue`: set the number of requests that may wait";
         setup.warn("/queue_timeout", detail);
     }
-    if config.queue > 0 && !has_time {
+    if config.queue > 0 && !has_timeout {
         let detail =
             "`queue` has no effect with `queue_timeout: 0s`: set the time that a request may wait";
         setup.warn("/queue_timeout", detail);

@@ -1,5 +1,4 @@
-//! Counts the running requests of each key. A request takes a place, which is free again when it is dropped. Waiting
-//! requests have a limited queue, and unused keys are removed.
+//! Per-key concurrency limiters. Each in-flight request holds a permit, excess requests wait in a bounded queue, and idle keys are removed.
 
 use dgate_core::Key;
 use dgate_core::key::{Bits, Keys};
@@ -14,8 +13,7 @@ const SHARDS: usize = 64;
 
 type Shard = HashMap<u128, Arc<Places>, BuildHasherDefault<Bits>>;
 
-/// All places of a limit. It only stores keys with a request, so their number is limited by the number of requests in
-/// flight.
+/// The limiters for all keys. Only keys with an active or queued request are stored, which bounds memory usage.
 #[derive(Debug)]
 pub(crate) struct Slots {
     pub(crate) keys: Keys,
@@ -23,7 +21,7 @@ pub(crate) struct Slots {
     by_key: ByKey,
 }
 
-/// Clones share the places.
+/// Maps keys to limiters. Clones share the same limiters.
 #[derive(Clone, Debug)]
 enum ByKey {
     /// All requests share one key, which needs no map.
@@ -43,7 +41,7 @@ impl Slots {
         }
     }
 
-    /// The candidate's version of `live`, with which it shares the places.
+    /// Creates the instance for a rollout candidate, which shares its limiters with `live`.
     pub(crate) fn sharing_with(live: &Self, allowance: Allowance) -> Self {
         Self {
             by_key: live.by_key.clone(),
@@ -52,16 +50,16 @@ impl Slots {
         }
     }
 
-    /// Waits for a place behind earlier requests. `None` if the queue is full or the time is over.
+    /// Waits for a permit in FIFO order. Returns `None` if the queue is full or the wait times out.
     pub(crate) async fn enter(
         self: &Arc<Self>,
         key: u128,
-        terms: AdmissionLimits,
-    ) -> Option<KeyedPlace> {
+        limits: AdmissionLimits,
+    ) -> Option<KeyedPermit> {
         let entry = self.entry(key);
-        let place = entry.slot.as_ref()?.enter(terms).await?;
-        Some(KeyedPlace {
-            _place: place,
+        let permit = entry.slot.as_ref()?.enter(limits).await?;
+        Some(KeyedPermit {
+            _permit: permit,
             _entry: entry,
         })
     }
@@ -74,7 +72,7 @@ impl Slots {
         }
     }
 
-    /// Refers to the places of a key without taking one.
+    /// Returns a reference to a key's limiter without acquiring a permit.
     fn entry(self: &Arc<Self>, key: u128) -> EntryRef {
         let slot = match &self.by_key {
             ByKey::One(slot) => slot.clone(),
@@ -93,7 +91,7 @@ impl Slots {
 
     /// Number of keys with a request in flight or waiting.
     #[cfg(test)]
-    fn known(&self) -> usize {
+    fn key_count(&self) -> usize {
         match &self.by_key {
             ByKey::One(_) => 1,
             ByKey::Many(shards) => shards.iter().map(|s| s.lock().len()).sum(),
@@ -115,8 +113,7 @@ impl Drop for EntryRef {
         if let Some(slot) = self.slot.take()
             && let Some(shard) = self.slots.shard(self.key)
         {
-            // The count only increases under this lock, and only decreases here under it. Therefore, the last one sees
-            // exactly two references: its own and that of the map.
+            // The reference count only changes under this lock, so the last user sees exactly two references: its own and the map's.
             let mut shard = shard.lock();
             if Arc::strong_count(&slot) == 2 {
                 shard.remove(&self.key);
@@ -126,11 +123,11 @@ impl Drop for EntryRef {
     }
 }
 
-/// A taken place. It is free again on drop.
+/// A permit for one key, released on drop.
 #[derive(Debug)]
-pub(crate) struct KeyedPlace {
-    /// It refers to the places of the key, so it is dropped before the entry counts the references.
-    _place: places::Place,
+pub(crate) struct KeyedPermit {
+    /// References the key's limiter, so it must be dropped before `_entry` checks the reference count.
+    _permit: places::Place,
     _entry: EntryRef,
 }
 
@@ -145,7 +142,7 @@ mod tests {
         Arc::new(Slots::new(Key::ClientIp, allowance))
     }
 
-    async fn enter(slots: &Arc<Slots>, key: u128) -> Option<KeyedPlace> {
+    async fn enter(slots: &Arc<Slots>, key: u128) -> Option<KeyedPermit> {
         slots.enter(key, slots.allowance.limits_for(|| false)).await
     }
 
@@ -155,45 +152,45 @@ mod tests {
         let first = enter(&slots, 7).await.unwrap();
         assert!(enter(&slots, 7).await.is_none());
         let other = enter(&slots, 8).await.unwrap();
-        assert_eq!(slots.known(), 2);
+        assert_eq!(slots.key_count(), 2);
         drop(first);
-        assert_eq!(slots.known(), 1);
+        assert_eq!(slots.key_count(), 1);
         assert!(enter(&slots, 7).await.is_some());
         drop(other);
-        assert_eq!(slots.known(), 0);
+        assert_eq!(slots.key_count(), 0);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 16)]
     async fn threads_never_exceed_the_limit() {
         let slots = slots(3, 4);
         let by_key = Arc::new(AtomicU32::new(0));
-        let most = Arc::new(AtomicU32::new(0));
+        let peak = Arc::new(AtomicU32::new(0));
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..16 {
             let slots = slots.clone();
             let by_key = by_key.clone();
-            let most = most.clone();
+            let peak = peak.clone();
             tasks.spawn(async move {
                 for _ in 0..2_000 {
-                    if let Some(place) = enter(&slots, 7).await {
-                        most.fetch_max(by_key.fetch_add(1, Relaxed) + 1, Relaxed);
+                    if let Some(permit) = enter(&slots, 7).await {
+                        peak.fetch_max(by_key.fetch_add(1, Relaxed) + 1, Relaxed);
                         by_key.fetch_sub(1, Relaxed);
-                        drop(place);
+                        drop(permit);
                     }
                 }
             });
         }
         tasks.join_all().await;
-        assert!((1..=3).contains(&most.load(Relaxed)));
-        assert_eq!(slots.known(), 0);
+        assert!((1..=3).contains(&peak.load(Relaxed)));
+        assert_eq!(slots.key_count(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn removes_keys_after_a_waiting_request_times_out() {
         let slots = slots(1, 1);
-        let place = enter(&slots, 7).await.unwrap();
+        let permit = enter(&slots, 7).await.unwrap();
         assert!(enter(&slots, 7).await.is_none());
-        drop(place);
-        assert_eq!(slots.known(), 0);
+        drop(permit);
+        assert_eq!(slots.key_count(), 0);
     }
 }

@@ -14,8 +14,8 @@
 //!     .layer(CorsLayer::new(CorsConfig::new(["https://app.test"]))?)
 //!     .service(Pipeline::handler(|_: Exchange| async { "ok" }));
 //! let request = http::Request::get("/").header("origin", "https://app.test").body(Body::empty())?;
-//! let answer = stack.oneshot(request).await?;
-//! assert_eq!(answer.headers()["access-control-allow-origin"], "https://app.test");
+//! let response = stack.oneshot(request).await?;
+//! assert_eq!(response.headers()["access-control-allow-origin"], "https://app.test");
 //! # Ok(()) }
 //! ```
 //!
@@ -117,7 +117,7 @@ impl CorsConfig {
 #[derive(Clone, Debug)]
 pub struct CorsLayer {
     policy: cors::CorsLayer,
-    /// `expose_headers` for preflights. Gateway API has the whole policy there, and tower-http leaves this part out.
+    /// `expose_headers` for preflight responses, where Gateway API requires it but tower-http omits it.
     exposed: Option<Arc<HeaderValue>>,
     ignores_preflights: bool,
 }
@@ -167,28 +167,31 @@ impl CorsLayer {
                 let origin = origin.to_str().unwrap_or_default();
                 let allowed = patterns.iter().any(|pattern| pattern.matches(origin));
                 if !allowed && let Some(ctx) = head.extensions.get() {
-                    note_refusal(ctx, origin);
+                    log_disallowed_origin(ctx, origin);
                 }
                 allowed
             }))
         };
-        layer = match listed::<Method>("allow_methods", &config.allow_methods)? {
+        layer = match parse_list::<Method>("allow_methods", &config.allow_methods)? {
             _ if config.allow_any_method => {
                 layer.allow_methods(cors::AllowMethods::mirror_request())
             }
             None => layer.allow_methods(cors::Any),
-            Some(methods) => {
-                layer.allow_methods(methods.into_iter().flat_map(spellings).collect::<Vec<_>>())
-            }
+            Some(methods) => layer.allow_methods(
+                methods
+                    .into_iter()
+                    .flat_map(case_variants)
+                    .collect::<Vec<_>>(),
+            ),
         };
-        layer = match listed::<HeaderName>("allow_headers", &config.allow_headers)? {
+        layer = match parse_list::<HeaderName>("allow_headers", &config.allow_headers)? {
             _ if config.allow_any_header => {
                 layer.allow_headers(cors::AllowHeaders::mirror_request())
             }
             None => layer.allow_headers(cors::Any),
             Some(names) => layer.allow_headers(names),
         };
-        layer = match listed::<HeaderName>("expose_headers", &config.expose_headers)? {
+        layer = match parse_list::<HeaderName>("expose_headers", &config.expose_headers)? {
             None => layer.expose_headers(cors::Any),
             Some(names) => layer.expose_headers(names),
         };
@@ -204,8 +207,8 @@ impl CorsLayer {
     }
 }
 
-/// Names an origin that is not allowed in the access log, because only the browser would notice the refusal.
-fn note_refusal(ctx: &Exchange, origin: &str) {
+/// Records a disallowed origin in the access log, because otherwise only the browser would notice it.
+fn log_disallowed_origin(ctx: &Exchange, origin: &str) {
     // Browsers also send `Origin` to the page's own site, which needs no permission.
     let address = ctx.client().address.as_ref();
     if !address.is_some_and(|address| address.same_origin) {
@@ -213,9 +216,8 @@ fn note_refusal(ctx: &Exchange, origin: &str) {
     }
 }
 
-/// The entries of a list, or `None` for a single `*`. With other entries, `*` is an ordinary one, because it does not
-/// include `Authorization`.
-fn listed<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>, FieldError> {
+/// Parses a list, or returns `None` if it contains only `*`. Entries alongside `*` are preserved, because the wildcard does not cover `Authorization`.
+fn parse_list<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>, FieldError> {
     if !list.is_empty() && list.iter().all(|entry| entry == "*") {
         return Ok(None);
     }
@@ -236,9 +238,8 @@ fn listed<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>, Fi
     parsed.collect::<Result<_, _>>().map(Some)
 }
 
-/// The spellings of a method in browsers. They always send six of the methods in upper case, and other methods as the
-/// page has written them (Fetch standard, "normalize a method").
-fn spellings(method: Method) -> impl Iterator<Item = Method> {
+/// Returns the case variants of a method that browsers may send. Browsers uppercase six standard methods and send all others as written (Fetch standard, "normalize a method").
+fn case_variants(method: Method) -> impl Iterator<Item = Method> {
     const NORMALIZED: [Method; 6] = [
         Method::DELETE,
         Method::GET,
@@ -264,7 +265,7 @@ impl Plugin for CorsLayer {
     type Config = CorsConfig;
 
     fn new(config: CorsConfig, setup: &Setup) -> Result<Self, BoxError> {
-        warn_of_no_effect(&config, setup);
+        warn_about_ineffective_settings(&config, setup);
         if config.ignore_preflights {
             setup.declare("/ignore_preflights", Behavior::IgnoresPreflights);
         }
@@ -319,9 +320,9 @@ impl Service<Request> for Cors {
         let traced = responds.then(|| TracedPreflight::new(&req)).flatten();
         let exposed = self.exposed.as_deref().filter(|_| responds).cloned();
         let is_grpc_web = Variant::of_call(&req).is_some_and(Variant::is_web);
-        let answer = self.inner.call(req);
+        let future = self.inner.call(req);
         Box::pin(async move {
-            let Ok(mut response) = answer.await;
+            let Ok(mut response) = future.await;
             if responds {
                 response = mark_plugin_reply(response, CorsLayer::NAME);
             }
@@ -379,7 +380,7 @@ struct DeferredError(Arc<Mutex<Option<BoxError>>>);
 const ALLOW_PRIVATE_NETWORK: HeaderName =
     HeaderName::from_static("access-control-allow-private-network");
 
-/// The other headers of a policy.
+/// The CORS response headers, except for `ALLOW_PRIVATE_NETWORK`.
 const POLICY_HEADERS: [HeaderName; 6] = [
     header::ACCESS_CONTROL_ALLOW_ORIGIN,
     header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
@@ -389,7 +390,7 @@ const POLICY_HEADERS: [HeaderName; 6] = [
     header::ACCESS_CONTROL_MAX_AGE,
 ];
 
-/// Removes the policy from a response: that of an upstream, or one that does not allow the origin.
+/// Removes CORS headers that the upstream set, or that were generated for a disallowed origin.
 fn remove_policy_headers(response: &mut Response) {
     // Most responses contain none of these headers, and one scan is cheaper than seven lookups.
     let mut names = response.headers().keys();
@@ -415,9 +416,9 @@ impl Service<Request> for ErrorsAsResponses {
         if req.extensions_mut().remove::<PlainOptions>().is_some() {
             *req.method_mut() = Method::OPTIONS;
         }
-        let answer = self.0.answer(req);
+        let future = self.0.answer(req);
         Box::pin(async move {
-            Ok(match answer.await {
+            Ok(match future.await {
                 Ok(mut response) => {
                     remove_policy_headers(&mut response);
                     response
@@ -434,7 +435,7 @@ impl Service<Request> for ErrorsAsResponses {
 }
 
 /// Warns about the entries that match nothing, or that browsers ignore.
-fn warn_of_no_effect(config: &CorsConfig, setup: &Setup) {
+fn warn_about_ineffective_settings(config: &CorsConfig, setup: &Setup) {
     for (index, entry) in config.allow_origins.iter().enumerate() {
         if let Ok(pattern) = OriginPattern::parse(entry)
             && let Some(detail) = pattern.warning()

@@ -88,9 +88,9 @@ impl Plugin for Csrf {
 fn is_own_origin(ctx: &Exchange, req: &Request, origin: &str) -> bool {
     let address = ctx.client().address.as_ref();
     let (authority, default_port) = match origin.split_once("://") {
-        // A proxy in front may have ended TLS without saying so.
+        // A downstream proxy may have terminated TLS without reporting it.
         Some(("https", authority)) => (authority, ":443"),
-        // Anybody on the network can forge the plain HTTP page of an HTTPS site.
+        // A network attacker can forge the plain HTTP version of an HTTPS site.
         Some(("http", authority)) if !address.is_some_and(|address| address.https) => {
             (authority, ":80")
         }

@@ -1,6 +1,6 @@
-//! Reads from `Accept` whether a client wants JSON rather than a page (RFC 9110 §12.5.1).
+//! Content negotiation between a JSON error and a custom error page, based on `Accept` (RFC 9110 §12.5.1).
 
-/// Whether JSON has a higher quality than the type of a page, or the same one from a more specific range.
+/// Whether the client prefers JSON to the page's media type, by quality value and then by specificity.
 pub(crate) fn prefers_json(accept: &[u8], page: &[u8]) -> bool {
     let accept = String::from_utf8_lossy(accept).to_ascii_lowercase();
     let page = &*media_type(page);
@@ -9,8 +9,8 @@ pub(crate) fn prefers_json(accept: &[u8], page: &[u8]) -> bool {
     !is_json(page) && json.quality > 0 && json > preference(&accept, &group, |name| name == page)
 }
 
-/// Whether `Accept` decides if a client gets a page of this type. All clients get one in JSON.
-pub(crate) fn matters_for(page: &[u8]) -> bool {
+/// Whether serving a page of this type depends on `Accept`. JSON pages are served to all clients.
+pub(crate) fn is_negotiable(page: &[u8]) -> bool {
     !is_json(&media_type(page))
 }
 
@@ -25,7 +25,7 @@ fn is_json(name: &str) -> bool {
     name == "application/json" || name.starts_with("application/") && name.ends_with("+json")
 }
 
-/// How much a client wants a media type. The quality decides first.
+/// A client's preference for a media type, ordered by quality first.
 #[derive(Default, PartialEq, PartialOrd)]
 struct Preference {
     /// In thousandths.

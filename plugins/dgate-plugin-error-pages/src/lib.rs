@@ -66,17 +66,17 @@ pub struct ErrorPagesLayer(Arc<Pages>);
 
 #[derive(Debug)]
 struct Pages {
-    /// By status, or by its first digit.
+    /// Keyed by status code, or by its first digit for `4xx` and `5xx`.
     pages: BTreeMap<u16, PreparedPage>,
     upstream: bool,
     has_remote_page: bool,
 }
 
-/// Marks a response for which a more specific place has had a page.
+/// Marks a response that a more specific plugin instance has already handled.
 #[derive(Clone, Copy)]
 struct PageChosen;
 
-// Without `#[plugin]`, because it has only an outer layer.
+// `#[plugin]` is not used because this plugin has no hooks, only an outer layer.
 impl Plugin for ErrorPagesLayer {
     const NAME: &'static str = "error-pages";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
@@ -137,12 +137,14 @@ impl Layer<Pipeline> for ErrorPagesLayer {
             let pages = pages.clone();
             let accept = req.headers().get(header::ACCEPT).cloned();
             let is_grpc = is_grpc(req.headers());
-            let for_page = pages
+            let fetch_headers = pages
                 .has_remote_page
                 .then(|| Box::new(remote::headers_for_page(req)));
             move |ctx: Exchange, mut response: Response| async move {
                 if !is_grpc {
-                    pages.replace(&ctx, &mut response, accept, for_page).await?;
+                    pages
+                        .replace(&ctx, &mut response, accept, fetch_headers)
+                        .await?;
                 }
                 Ok(response)
             }
@@ -157,7 +159,7 @@ impl Pages {
         ctx: &Exchange,
         response: &mut Response,
         accept: Option<HeaderValue>,
-        for_page: Option<Box<HeaderMap>>,
+        fetch_headers: Option<Box<HeaderMap>>,
     ) -> Result<(), BoxError> {
         let status = response.status().as_u16();
         let page = self
@@ -167,13 +169,13 @@ impl Pages {
         let Some(page) = page else {
             return Ok(());
         };
-        // The response of a module's error handler is a page already.
+        // A response from a module's error handler is already a custom page.
         let is_covered = is_early(response) || self.upstream && !is_for_error(response);
         if !is_covered || response.extensions().get::<PageChosen>().is_some() {
             return Ok(());
         }
         response.extensions_mut().insert(PageChosen);
-        if accept::matters_for(page.content_type()) {
+        if accept::is_negotiable(page.content_type()) {
             let name = HeaderValue::from_static("accept");
             response.headers_mut().append(header::VARY, name);
         }
@@ -182,7 +184,7 @@ impl Pages {
         {
             return Ok(());
         }
-        let for_page = for_page.unwrap_or_default();
-        Box::pin(page.put_into(ctx, response, *for_page)).await
+        let fetch_headers = fetch_headers.unwrap_or_default();
+        Box::pin(page.apply(ctx, response, *fetch_headers)).await
     }
 }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The headers that describe the body that a page replaces.
+/// Headers that describe the original body and must be removed with it.
 const BODY_HEADERS: [&str; 14] = [
     "accept-ranges",
     "content-digest",
@@ -186,7 +186,7 @@ impl PreparedPage {
         self.content_type.as_bytes()
     }
 
-    /// Keeps what the placeholders read from a request.
+    /// Captures the request values that the placeholders need.
     pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
         if let Content::Template(template) = &self.content {
             template.keep(ctx, req);
@@ -196,21 +196,20 @@ impl PreparedPage {
         }
     }
 
-    /// Replaces the body. Other headers stay, because clients need `WWW-Authenticate`, `Retry-After` and those of CORS.
-    /// If the file or the URL cannot be read, the response stays as it is.
-    pub(crate) async fn put_into(
+    /// Replaces the body but preserves unrelated headers, because clients need `WWW-Authenticate`, `Retry-After` and the CORS headers. If the file or URL cannot be read, the response is unchanged.
+    pub(crate) async fn apply(
         &self,
         ctx: &Exchange,
         response: &mut Response,
-        for_page: HeaderMap,
+        fetch_headers: HeaderMap,
     ) -> Result<(), BoxError> {
-        let Some(page) = self.load(ctx, for_page, response.status()).await? else {
+        let Some(page) = self.load(ctx, fetch_headers, response.status()).await? else {
             return Ok(());
         };
         let mut location = None;
         if let Some(template) = &self.location {
             location = template.header_value(ctx);
-            // The request has a value that the URL cannot have, so the error stays.
+            // A placeholder's value is invalid in the URL, so keep the original error.
             if location.is_none() {
                 return Ok(());
             }
@@ -241,11 +240,11 @@ impl PreparedPage {
         Ok(())
     }
 
-    /// Returns the content as a response. Only that of a `url` has headers.
+    /// Loads the page as a response. Only remote pages have headers.
     async fn load(
         &self,
         ctx: &Exchange,
-        for_page: HeaderMap,
+        fetch_headers: HeaderMap,
         error: StatusCode,
     ) -> Result<Option<Response>, BoxError> {
         let body: Bytes = match &self.content {
@@ -258,7 +257,7 @@ impl PreparedPage {
                 };
                 Bytes::clone(&content)
             }
-            Content::Remote(remote) => return Ok(remote.fetch(ctx, for_page, error).await),
+            Content::Remote(remote) => return Ok(remote.fetch(ctx, fetch_headers, error).await),
         };
         Ok(Some(Response::new(Body::from(body))))
     }

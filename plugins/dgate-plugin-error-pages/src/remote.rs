@@ -1,4 +1,4 @@
-//! A page with a `url`, which is fetched for each error.
+//! Fetches an error page from its configured `url` each time an error occurs.
 
 use dgate_core::exchange::random_id;
 use dgate_core::log_limit::NamespaceRateLimit;
@@ -14,13 +14,13 @@ use tower::ServiceExt;
 
 const LOG_TARGET: &str = "dgate::plugins::error_pages";
 
-/// How long the head of a page may take.
+/// The timeout for receiving the page's response headers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The headers of the client that a page gets. Credentials are not among them, and the last two reveal loops.
-const PASSED_HEADERS: [&str; 3] = ["accept-language", "cdn-loop", "via"];
+/// The client headers forwarded to the page's server. Credentials are excluded, and the last two enable loop detection.
+const FORWARDED_HEADERS: [&str; 3] = ["accept-language", "cdn-loop", "via"];
 
-/// The name for the detection of loops. It differs from that of the gateway, because a page may be behind this gateway.
+/// The `Via` pseudonym for loop detection. It differs from the gateway's, because this gateway may also serve the page.
 static VIA: LazyLock<Via> = LazyLock::new(|| {
     let name = random_id()
         .to_str()
@@ -109,7 +109,7 @@ impl RemotePage {
 /// Copies the headers for [`RemotePage::fetch`] from the client's request.
 pub(crate) fn headers_for_page(req: &Request) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    for name in PASSED_HEADERS {
+    for name in FORWARDED_HEADERS {
         for value in req.headers().get_all(name) {
             headers.append(name, value.clone());
         }
@@ -126,13 +126,13 @@ pub(crate) fn headers_for_page(req: &Request) -> HeaderMap {
     headers
 }
 
-/// The error may be about this very `Host`. The server of the page gets its own name then.
+/// Validates `Host`, which may itself have caused the error. An invalid value is replaced by the page server's host name.
 fn is_valid_host(host: &HeaderValue) -> bool {
     let Ok(text) = host.to_str() else {
         return false;
     };
-    let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-    text.bytes().all(is_usual)
+    let is_host_char = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+    text.bytes().all(is_host_char)
         && !text.starts_with(['.', ':'])
         && !text.contains("..")
         && text.parse::<Authority>().is_ok()

@@ -22,7 +22,7 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Each delayed request keeps its connection.
+/// Delays are capped because each delayed request holds its connection open.
 const MAX_DELAY: Duration = Duration::from_secs(600);
 
 /// Injects delays and errors to test client resilience.

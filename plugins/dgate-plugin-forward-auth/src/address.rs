@@ -1,4 +1,4 @@
-//! Parses the field `address`, which says where the authentication service is.
+//! Parses the authentication service's `address` setting.
 
 use dgate_core::plugin::HttpUrl;
 use dgate_core::{FieldError, Setup};
@@ -6,13 +6,13 @@ use http::Uri;
 
 const EXAMPLE: &str = "http://authelia:9091/api/authz/forward-auth";
 
-/// The endpoint of the service, and the path and query of its requests.
+/// Splits the address into the service endpoint and the request path and query.
 pub(crate) fn split(address: &str, setup: &Setup) -> Result<(String, Uri), FieldError> {
     let Some(socket_and_path) = address.strip_prefix("unix://") else {
         let url = parse(address)?;
         return Ok((url.origin().to_owned(), url.path_and_query().clone()));
     };
-    // Files and stored data may have this form, which names a socket in the root folder.
+    // Existing configurations may use this deprecated form, which refers to a socket in the root directory.
     let detail = format!("`address` names a Unix socket: write a URL such as `{EXAMPLE}`");
     setup.warn_outdated("/address", &detail);
     let url = parse(&format!("http://{socket_and_path}"))?;

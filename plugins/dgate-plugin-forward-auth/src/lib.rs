@@ -4,7 +4,7 @@
 
 mod address;
 mod names;
-mod refusal;
+mod rejection;
 mod set_headers;
 mod subrequest;
 
@@ -20,8 +20,8 @@ use dgate_core::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
-use names::Names;
-use refusal::SignIn;
+use names::HeaderPatterns;
+use rejection::SignIn;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use set_headers::SetHeaders;
@@ -107,7 +107,7 @@ fn sign_in_cookies() -> bool {
     true
 }
 
-/// A service may refresh a session at its provider first. If its response is lost, so is that session.
+/// The default is generous because the service may refresh a session with its identity provider, and losing that response loses the session.
 fn timeout() -> Duration {
     Duration::from_secs(15)
 }
@@ -156,25 +156,25 @@ pub struct ForwardAuth {
     origin: String,
     method: Method,
     target: Uri,
-    request_headers: Option<Names>,
+    request_headers: Option<HeaderPatterns>,
     set_headers: SetHeaders,
-    upstream_headers: Names,
-    client_headers: Names,
+    upstream_headers: HeaderPatterns,
+    client_headers: HeaderPatterns,
     timeout: Duration,
     fail_open: bool,
     style: Style,
     sign_in: Option<SignIn>,
     sign_in_cookies: bool,
-    /// Whether the last request passed without a check. The log gets one line for each outage.
+    /// Whether the last request was allowed by `fail_open`. Used to log each outage only once.
     is_failing_open: AtomicBool,
     outage: ConditionFlag,
-    /// For the log.
+    /// The namespace to include in log records.
     namespace: Option<String>,
 }
 
-/// A call variable with the headers that one instance has for the client.
+/// A call variable holding the headers that one plugin instance will add to the client's response.
 struct ClientHeaders {
-    /// The address of the instance.
+    /// The memory address that identifies the plugin instance.
     instance: usize,
     headers: Vec<(HeaderName, HeaderValue)>,
     is_taken: AtomicBool,
@@ -205,7 +205,7 @@ impl Plugin for ForwardAuth {
             .hide_dgate_headers(true);
         let request_headers = config
             .request_headers
-            .map(|list| Names::parse("request_headers", &list));
+            .map(|list| HeaderPatterns::parse("request_headers", &list));
         if !config.sign_in_cookies && config.sign_in.is_none() {
             let detail = "`sign_in_cookies` has no effect without `sign_in`: remove it";
             setup.warn("/sign_in_cookies", detail);
@@ -220,8 +220,8 @@ impl Plugin for ForwardAuth {
             target,
             request_headers: request_headers.transpose()?,
             set_headers,
-            upstream_headers: Names::parse("upstream_headers", &config.upstream_headers)?,
-            client_headers: Names::parse("client_headers", &config.client_headers)?,
+            upstream_headers: HeaderPatterns::parse("upstream_headers", &config.upstream_headers)?,
+            client_headers: HeaderPatterns::parse("client_headers", &config.client_headers)?,
             timeout: config.timeout,
             fail_open: config.fail_open,
             style: config.style,
@@ -234,7 +234,7 @@ impl Plugin for ForwardAuth {
     }
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
-        // The service might renew the session for a copy, and the client would never get the new cookie.
+        // The service might renew the session for a shadow request, and the client would never receive the new cookie.
         if ctx.is_shadow() {
             ctx.discard_shadow();
             return Err(Error::new(ErrorKind::AuthUnavailable).into());
@@ -279,7 +279,7 @@ impl Plugin for ForwardAuth {
                 return Err(Interrupt::reply(Response::from_parts(head, body)));
             }
             discard(body, deadline).await;
-            return Err(refusal::of_auth_request(&head, &self.origin).into());
+            return Err(rejection::auth_request_error(&head, &self.origin).into());
         }
         ctx.set_verified();
         for (name, value) in self.upstream_headers.select(&head.headers) {
@@ -294,7 +294,7 @@ impl Plugin for ForwardAuth {
                 outer: ctx.call_var(),
             });
             dgate_core::reply::complete_handled(ctx, |ctx, res| {
-                add_for_client(take_for_client(ctx, None), res)
+                add_client_headers(take_client_headers(ctx, None), res)
             });
         }
         discard(body, deadline).await;
@@ -302,13 +302,13 @@ impl Plugin for ForwardAuth {
     }
 
     async fn response_modifier(&self, ctx: &Exchange, mut res: Response) -> Flow<Response> {
-        add_for_client(take_for_client(ctx, Some(self.instance())), &mut res);
+        add_client_headers(take_client_headers(ctx, Some(self.instance())), &mut res);
         Ok(res)
     }
 
     /// A renewed session must reach the client even if the upstream fails.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
-        let added = take_for_client(ctx, Some(self.instance())).into_iter();
+        let added = take_client_headers(ctx, Some(self.instance())).into_iter();
         Err(added.fold(err, |err, (name, value)| err.with_header(name, value)))
     }
 }
@@ -372,7 +372,7 @@ impl ForwardAuth {
         self.report_outage(&cause);
         if !self.fail_open {
             let cause = format!("the authentication service `{address}` failed: {cause}");
-            return Err(refusal::unavailable(self.style, cause).into());
+            return Err(rejection::unavailable(self.style, cause).into());
         }
         ctx.trace_note(
             || "the authentication service failed, and `fail_open` let the request pass",
@@ -389,12 +389,12 @@ impl ForwardAuth {
     }
 }
 
-/// The status has decided, so a broken body only costs the connection.
+/// Drains a body so that its connection can be reused. Errors are ignored because only the status matters.
 async fn discard(body: Body, deadline: Instant) {
     let _ = timeout_at(deadline, Limited::new(body, MAX_DISCARDED).collect()).await;
 }
 
-fn add_for_client(added: Vec<(HeaderName, HeaderValue)>, res: &mut Response) {
+fn add_client_headers(added: Vec<(HeaderName, HeaderValue)>, res: &mut Response) {
     for (name, _) in added.iter().filter(|(name, _)| name != header::SET_COOKIE) {
         res.headers_mut().remove(name);
     }
@@ -404,19 +404,19 @@ fn add_for_client(added: Vec<(HeaderName, HeaderValue)>, res: &mut Response) {
 }
 
 /// Takes the headers of one instance, or of all instances that the call has passed.
-fn take_for_client(ctx: &Exchange, instance: Option<usize>) -> Vec<(HeaderName, HeaderValue)> {
+fn take_client_headers(ctx: &Exchange, instance: Option<usize>) -> Vec<(HeaderName, HeaderValue)> {
     let innermost = ctx.call_var::<ClientHeaders>();
     let mut taken = Vec::new();
-    for one in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref()) {
-        let is_wanted = instance.is_none_or(|instance| instance == one.instance);
-        if is_wanted && !one.is_taken.swap(true, Relaxed) {
-            taken.extend_from_slice(&one.headers);
+    for entry in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref()) {
+        let is_wanted = instance.is_none_or(|instance| instance == entry.instance);
+        if is_wanted && !entry.is_taken.swap(true, Relaxed) {
+            taken.extend_from_slice(&entry.headers);
         }
     }
     taken
 }
 
-/// The name for the detection of loops. It differs from that of the gateway, because the service may be behind this gateway.
+/// The `Via` pseudonym for loop detection. It differs from the gateway's, because the service may be behind this gateway.
 static VIA: LazyLock<Via> = LazyLock::new(|| {
     let name = random_id()
         .to_str()

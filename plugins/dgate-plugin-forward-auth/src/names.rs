@@ -1,4 +1,4 @@
-//! Lists of header names, in which `Remote-*` stands for all names with that start.
+//! Matches header names against configured lists, which support prefix wildcards such as `Remote-*`.
 
 use dgate_core::authenticate::{drop_all, is_same_name};
 use dgate_core::transform::is_framing;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Names(Arc<[Entry]>);
+pub(crate) struct HeaderPatterns(Arc<[Entry]>);
 
 #[derive(Clone, Debug)]
 struct Entry {
@@ -18,12 +18,12 @@ struct Entry {
     is_prefix: bool,
 }
 
-/// Whether a header describes one message or its connection, so that it is wrong in another message.
+/// Whether a header is specific to one message or connection and so must not be copied.
 fn is_message_specific(name: &HeaderName) -> bool {
     is_framing(name) || matches!(*name, header::HOST | header::CONTENT_ENCODING)
 }
 
-impl Names {
+impl HeaderPatterns {
     pub(crate) fn parse(field: &str, list: &[String]) -> Result<Self, FieldError> {
         let entries = list.iter().enumerate().map(|(index, text)| {
             let error = |detail: String| FieldError::new(format!("/{field}/{index}"), detail);
@@ -53,7 +53,7 @@ impl Names {
             .map(|entry| &entry.name)
     }
 
-    /// Whether the list has a name, in any spelling.
+    /// Whether `name` matches the list, ignoring differences in case and separators.
     pub(crate) fn contains(&self, name: &HeaderName) -> bool {
         let is_listed = self.0.iter().any(|entry| {
             let name = name.as_str();
@@ -89,7 +89,7 @@ impl Names {
 /// A body without the listed trailers. `BodyExt::map_frame` would lose its length.
 struct WithoutTrailers {
     body: Body,
-    names: Names,
+    names: HeaderPatterns,
 }
 
 impl http_body::Body for WithoutTrailers {

@@ -1,4 +1,4 @@
-//! `set_headers`: the headers that the configuration gives the request to the service.
+//! Implements `set_headers`, which sets templated headers on the authentication request.
 
 use dgate_core::authenticate::{drop_all, is_same_name};
 use dgate_core::placeholder::{Escape, Template};
@@ -35,7 +35,7 @@ impl SetHeaders {
         self.0.iter().any(|(name, _)| name == header::HOST)
     }
 
-    /// Replaces the headers in all their spellings. An empty value only removes them.
+    /// Replaces each header, including variants with different separators. An empty value removes the header.
     pub(crate) fn apply(&self, ctx: &Exchange, req: &Request, headers: &mut HeaderMap) {
         for (name, template) in &self.0 {
             template.keep(ctx, req);
@@ -47,7 +47,7 @@ impl SetHeaders {
     }
 }
 
-/// Parses a text whose placeholders are always on. It need not have any.
+/// Parses a template with placeholders enabled. A constant string is also valid.
 pub(crate) fn template(
     setup: &Setup,
     pointer: &str,

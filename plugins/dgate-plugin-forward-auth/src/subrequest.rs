@@ -1,7 +1,7 @@
-//! The request to the authentication service.
+//! Builds the method and headers of the subrequest to the authentication service.
 
 use crate::Style;
-use crate::names::Names;
+use crate::names::HeaderPatterns;
 use dgate_core::authenticate::{drop_all, is_of_family, is_same_name, shown, shown_path};
 use dgate_core::transform::is_framing;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, FieldError, Request};
@@ -29,7 +29,7 @@ const METHODS: [Method; 7] = [
     Method::OPTIONS,
 ];
 
-/// Reads the field `method`.
+/// Parses the `method` setting.
 pub(crate) fn method(name: Option<&str>) -> Result<Method, FieldError> {
     let name = name.unwrap_or("GET");
     let found = METHODS.into_iter().find(|method| method.as_str() == name);
@@ -41,25 +41,25 @@ pub(crate) fn method(name: Option<&str>) -> Result<Method, FieldError> {
     })
 }
 
-/// The headers that describe a request. `allowed` limits those of the client, and `reserved` are those that the service sets.
+/// Builds the subrequest's headers. `allowed` is the allowlist of client headers, and `reserved` lists the headers that the service sets.
 pub(crate) fn headers(
     ctx: &Exchange,
     req: &Request,
-    allowed: Option<&Names>,
-    reserved: &Names,
+    allowed: Option<&HeaderPatterns>,
+    reserved: &HeaderPatterns,
     style: Style,
 ) -> Result<HeaderMap, BoxError> {
-    // The service and the upstream might disagree about where the path leads.
+    // The service and the upstream might resolve the path differently.
     if has_parent_segment(shown_path(ctx, req.uri().path())) {
         let detail = "the path is ambiguous: send it without `..` segments";
         return Err(Error::new(ErrorKind::BadRequest).with_detail(detail).into());
     }
     let mut headers = req.headers().clone();
     // An earlier plugin may have hidden credentials from the upstream.
-    let usual = [header::AUTHORIZATION, header::COOKIE];
-    for name in usual
+    let credential_headers = [header::AUTHORIZATION, header::COOKIE];
+    for name in credential_headers
         .iter()
-        .chain(allowed.into_iter().flat_map(Names::exact))
+        .chain(allowed.into_iter().flat_map(HeaderPatterns::exact))
     {
         if name == header::COOKIE || !headers.contains_key(name) {
             headers.remove(name);
@@ -70,11 +70,11 @@ pub(crate) fn headers(
     }
     drop_all(&mut headers, |name| {
         let is_wanted = match (name.as_str(), allowed) {
-            // For the detection of loops.
+            // Required for loop detection.
             ("via" | "cdn-loop", _) => true,
             (_, Some(allowed)) => allowed.contains(name),
             ("authorization" | "cookie" | "proxy-authorization", None) => true,
-            // The service might repeat them in its response.
+            // The service might echo reserved headers in its response.
             (_, None) => !reserved.contains(name),
         };
         !is_wanted || is_misleading(name)
@@ -95,7 +95,7 @@ pub(crate) fn headers(
         Some(host) => headers.insert(HOST, host.parse()?),
         None => headers.remove(HOST),
     };
-    // Services read the first address of a list, which the client may have written.
+    // Send a single IP address, because services trust the first list entry, which the client can spoof.
     match ctx.client_ip() {
         Some(ip) => headers.insert(FOR, ip.to_string().parse()?),
         None => headers.remove(FOR),
@@ -114,7 +114,7 @@ pub(crate) fn headers(
     Ok(headers)
 }
 
-/// The host with its port, in the spelling that routes compare: in lower case, and without a final dot.
+/// Returns the host and port, normalized as for routing: lowercase and without a trailing dot.
 fn host(req: &Request) -> Option<String> {
     let authority = match req.headers().get(header::HOST) {
         Some(host) => Authority::try_from(host.as_bytes()).ok()?,
@@ -127,7 +127,7 @@ fn host(req: &Request) -> Option<String> {
     })
 }
 
-/// Whether some server finds a `..` segment in a path: also in `..%2F`, `..\`, `..;a` and with double encoding.
+/// Whether any server might see a `..` segment in the path, including `..%2F`, `..\`, `..;a` and double-encoded forms.
 fn has_parent_segment(path: &str) -> bool {
     if !path.contains("..") && !path.contains('%') {
         return false;
@@ -138,7 +138,7 @@ fn has_parent_segment(path: &str) -> bool {
     segments.any(|segment| matches!(segment, b".." | [b'.', b'.', b';', ..]))
 }
 
-/// Whether a header would make the service wait for a body, open a WebSocket, respond with 304, or judge another URL.
+/// Whether a header would make the service wait for a body, open a WebSocket, respond with 304, or authorize a different URL.
 fn is_misleading(name: &HeaderName) -> bool {
     let text = name.as_str();
     is_framing(name)

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256, Sha512};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The size up to which the request waits for its whole body.
+/// Bodies up to this size are fully verified before the request is forwarded.
 const MAX_BUFFERED: usize = 1024 * 1024;
 
 /// The digest that a signature covers, and the state of its computation.
@@ -81,11 +81,11 @@ impl Digest {
         if matches {
             Ok(())
         } else {
-            Err(crate::refused("the body does not match its digest"))
+            Err(crate::unauthorized("the body does not match its digest"))
         }
     }
 
-    /// Reads the start of a body, and returns the whole body. A longer one fails at its end if it does not match.
+    /// Verifies a small body immediately. A larger body is streamed, and fails at the end if the digest does not match.
     pub(crate) async fn verify(mut self, mut rest: Body) -> Result<Body, Error> {
         let mut start = Vec::new();
         let mut trailers = None;
@@ -132,7 +132,7 @@ async fn next(body: &mut Body) -> Result<Option<Frame<Bytes>>, Error> {
         .map_err(|error| Error::classify(error.into()))
 }
 
-/// A body that is one chunk behind its source.
+/// A body that holds back its last chunk until the digest is verified.
 struct VerifyingBody {
     held: Bytes,
     /// `None` after the digest has matched.

@@ -1,4 +1,4 @@
-//! `Authorization: Signature`, of the draft
+//! Parses the `Authorization: Signature` format from the IETF draft
 //! [Signing HTTP Messages](https://datatracker.ietf.org/doc/html/draft-cavage-http-signatures-12).
 
 use crate::signed::{Message, UnverifiedSignature, check_parts, unix_seconds};
@@ -7,7 +7,7 @@ use dgate_core::base64;
 const MALFORMED: &str =
     "expected `Authorization: Signature keyId=\"…\",headers=\"…\",signature=\"…\"`";
 
-/// What follows the scheme in an `Authorization` header. `None` for other schemes.
+/// Strips the `Signature` scheme from an `Authorization` value. Returns `None` for other schemes.
 pub(crate) fn credentials(authorization: &[u8]) -> Option<&[u8]> {
     let (scheme, rest) = authorization.split_first_chunk::<10>()?;
     scheme.eq_ignore_ascii_case(b"signature ").then_some(rest)

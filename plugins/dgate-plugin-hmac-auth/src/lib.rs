@@ -105,7 +105,7 @@ impl Plugin for HmacAuth {
         let (mut head, body) = req.into_parts();
         let Some(valid) = self
             .verify(ctx, &Message::new(ctx, &head))
-            .map_err(refused)?
+            .map_err(unauthorized)?
         else {
             self.access.admit(ctx, &mut head.headers, Proof::Missing)?;
             return Ok(Request::from_parts(head, body));
@@ -122,7 +122,7 @@ impl Plugin for HmacAuth {
                     Body::empty()
                 } else {
                     let detail = "the request has a body, so the signature must also cover `content-digest` or `digest`";
-                    return Err(refused(detail).into());
+                    return Err(unauthorized(detail).into());
                 }
             }
         };
@@ -139,12 +139,13 @@ impl Plugin for HmacAuth {
 impl HmacAuth {
     /// Authenticates against the given consumers instead of the route's consumers. Use this in
     /// stacks outside a gateway.
+    #[doc(alias = "with_consumers")]
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.access = self.access.among(consumers);
         self
     }
 
-    /// Verifies the signature of a request, if it has one. The error is the reason for the client.
+    /// Verifies the request's signature, if present. The error message is sent to the client.
     fn verify(
         &self,
         ctx: &Exchange,
@@ -183,7 +184,7 @@ fn is_signed_with(signed: &UnverifiedSignature, credential: &Credential) -> bool
         return false;
     };
     let mac = Hmac::<Sha256>::new_from_slice(credential.secret.as_bytes());
-    // `verify_slice` takes the same time for all signatures.
+    // `verify_slice` compares in constant time.
     mac.is_ok_and(|mac| {
         mac.chain_update(&signed.base)
             .verify_slice(&signed.signature)
@@ -191,6 +192,6 @@ fn is_signed_with(signed: &UnverifiedSignature, credential: &Credential) -> bool
     })
 }
 
-fn refused(detail: impl Into<String>) -> Error {
+fn unauthorized(detail: impl Into<String>) -> Error {
     authenticate::refusal(&CHALLENGE).with_detail(detail)
 }

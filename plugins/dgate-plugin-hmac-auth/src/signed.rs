@@ -1,4 +1,4 @@
-//! What both formats of signatures have in common: the parts of a request, and the rules for what must be signed.
+//! Code shared by both signature formats: access to the request's components, and checks of a signature's coverage and age.
 
 use dgate_core::Exchange;
 use dgate_core::authenticate::{shown, shown_path, shown_target};
@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::{HeaderName, Uri, header};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The largest number of parts in a signature. Each one is copied into the signed text.
+/// Maximum number of components in a signature. Each is copied into the signature base.
 pub(crate) const MAX_PARTS: usize = 64;
 
 /// A request as the client has sent it.
@@ -84,11 +84,11 @@ impl<'a> Message<'a> {
 pub(crate) struct UnverifiedSignature {
     pub(crate) key_id: String,
     pub(crate) signature: Vec<u8>,
-    /// The text that the client has signed.
+    /// The signature base, which is the data that the client signed.
     pub(crate) base: Vec<u8>,
-    /// The names of the signed parts.
+    /// The names of the covered components.
     pub(crate) parts: Vec<String>,
-    /// In seconds since 1970.
+    /// A Unix timestamp in seconds.
     pub(crate) created: i64,
     pub(crate) expires: Option<i64>,
 }
@@ -98,7 +98,7 @@ impl UnverifiedSignature {
         self.parts.iter().any(|part| part == name)
     }
 
-    /// Checks that the signature has one name of each list. The error has the first name of the others.
+    /// Checks that the signature covers at least one name from each list. The error reports the first name of each uncovered list.
     pub(crate) fn require(&self, lists: &[&[&str]]) -> Result<(), String> {
         let missing = lists
             .iter()

@@ -62,7 +62,7 @@ pub(crate) fn parse(
     Ok(signed)
 }
 
-/// The text that the client has signed (RFC 9421 §2.5).
+/// Builds the signature base (RFC 9421 §2.5).
 fn signature_base(
     message: &Message<'_>,
     parts: &[String],
@@ -126,7 +126,7 @@ fn names(list: &InnerList) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// The value of a part (RFC 9421 §2.1, §2.2).
+/// Returns a component's value (RFC 9421 §2.1, §2.2).
 fn value(message: &Message<'_>, name: &str) -> Result<Vec<u8>, String> {
     Ok(match name {
         "@method" => message.method().into(),

@@ -94,11 +94,11 @@ impl IpRestriction {
             .ok()
             .filter(|status| status.is_client_error() || status.is_server_error())
             .ok_or_else(|| FieldError::new("/status", "expected a status from 400 to 599"))?;
-        let allow = set_of(&config.allow);
+        let allow = network_set(&config.allow);
         Ok(Self {
             is_allowlist: !allow.is_empty() && !allow.covers_a_protocol(),
             allow,
-            deny: set_of(&config.deny),
+            deny: network_set(&config.deny),
             status,
         })
     }
@@ -118,7 +118,7 @@ impl Plugin for IpRestriction {
     type Config = IpRestrictionConfig;
 
     fn new(config: IpRestrictionConfig, setup: &Setup) -> Result<Self, BoxError> {
-        warn_of_no_effect(&config, setup);
+        warn_about_ineffective_settings(&config, setup);
         setup.checks_addresses(
             config.allow.iter().map(|network| network.0),
             config.deny.iter().map(|network| network.0),
@@ -145,16 +145,16 @@ impl Plugin for IpRestriction {
     }
 }
 
-fn set_of(networks: &[Network]) -> Networks {
+fn network_set(networks: &[Network]) -> Networks {
     Networks::new(networks.iter().map(|network| network.0))
 }
 
-/// Warns about the entries that decide about no client.
-fn warn_of_no_effect(config: &IpRestrictionConfig, setup: &Setup) {
-    let denied = set_of(&config.deny);
-    // To deny some of the allowed networks for a time is no mistake.
+/// Warns about list entries that have no effect.
+fn warn_about_ineffective_settings(config: &IpRestrictionConfig, setup: &Setup) {
+    let denied = network_set(&config.deny);
+    // A partial overlap is legitimate, for example to block an allowed network temporarily.
     if !config.allow.is_empty() && config.allow.iter().all(|network| denied.covers(network.0)) {
-        let detail = "`deny` wins and covers all of `allow`, so nobody passes: remove `deny`, because `allow` alone refuses all other addresses";
+        let detail = "`deny` wins and covers all of `allow`, so nobody passes: remove `deny`, because `allow` alone rejects all other addresses";
         setup.warn("/deny", detail);
     }
     for (field, networks) in [("allow", &config.allow), ("deny", &config.deny)] {

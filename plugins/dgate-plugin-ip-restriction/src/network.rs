@@ -1,4 +1,4 @@
-//! Networks in the configuration.
+//! Parses and serializes the IP addresses and CIDR ranges in `allow` and `deny`.
 
 use dgate_core::networks::parse_network;
 use ipnet::IpNet;

@@ -1,4 +1,4 @@
-//! The plugin without a gateway: a layer in a stack that axum serves.
+//! Uses `key-auth` as a tower layer in an axum application, without a gateway.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-key-auth --example key_auth

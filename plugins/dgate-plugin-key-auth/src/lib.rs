@@ -13,8 +13,8 @@
 //!     .layer(HookLayer::plugin(key_auth))
 //!     .service(Pipeline::handler(|_: Exchange| async { "hello" }));
 //! let request = http::Request::get("/?a=1").header("apikey", "s3cret");
-//! let answer = stack.oneshot(request.body(Body::empty())?).await?;
-//! assert_eq!(answer.status(), 200);
+//! let response = stack.oneshot(request.body(Body::empty())?).await?;
+//! assert_eq!(response.status(), 200);
 //! # Ok(()) }
 //! ```
 
@@ -53,6 +53,7 @@ pub struct KeyAuthConfig {
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[doc(alias = "KeyLocation")]
 pub enum Place {
     /// In a header.
     Header,
@@ -78,7 +79,7 @@ impl KeyAuthConfig {
         self
     }
 
-    /// The places of the key.
+    /// The headers and query parameters that can carry the key.
     fn credentials(&self) -> Vec<Fact> {
         let mut facts = Vec::new();
         for place in &self.r#in {
@@ -107,8 +108,8 @@ pub struct KeyAuth {
     /// The query parameters with keys, if any.
     params: Vec<String>,
     hide: bool,
-    /// Tells a client without a key where to put it.
-    advice: String,
+    /// The error message that tells a client where to send its key.
+    missing_key_message: String,
 }
 
 impl KeyAuth {
@@ -137,7 +138,7 @@ impl KeyAuth {
                 })?);
             }
         }
-        let advice = advice(&names[0], places);
+        let missing_key_message = missing_key_message(&names[0], places);
         let params = if places.contains(&Place::Query) {
             config.key_names
         } else {
@@ -150,12 +151,13 @@ impl KeyAuth {
             headers,
             params,
             hide: config.hide_credentials,
-            advice,
+            missing_key_message,
         })
     }
 
     /// Authenticates against the given consumers instead of the route's consumers. Use this in
     /// stacks outside a gateway.
+    #[doc(alias = "with_consumers")]
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.access = self.access.among(consumers);
         self
@@ -166,7 +168,7 @@ impl KeyAuth {
         let mut check_key = |key: &[u8]| {
             proof = match proof {
                 Proof::Missing => self.verify(ctx, key),
-                // The upstream might use another one of them than this plugin.
+                // The upstream might use a different key from the one verified here.
                 _ => Proof::Wrong("the request has more than one API key"),
             }
         };
@@ -191,7 +193,7 @@ impl KeyAuth {
         let has_key = !matches!(proof, Proof::Missing);
         if let Err(error) = self.access.admit(ctx, req.headers_mut(), proof) {
             if !has_key && error.kind() == ErrorKind::Unauthorized {
-                return Err(error.with_detail(self.advice.as_str()));
+                return Err(error.with_detail(self.missing_key_message.as_str()));
             }
             return Err(error);
         }
@@ -224,7 +226,7 @@ impl KeyAuth {
 }
 
 /// The message for a request without a key. It prefers the header, because URLs end up in logs.
-fn advice(name: &str, places: &[Place]) -> String {
+fn missing_key_message(name: &str, places: &[Place]) -> String {
     let place = if places.contains(&Place::Header) {
         "header"
     } else {
@@ -251,7 +253,7 @@ fn key_in_authorization(value: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Judges a constant that another plugin sets.
+/// Classifies a constant API key set by another plugin.
 fn recognize(place: &Fact, value: &str, consumers: &Consumers) -> Recognition {
     let mut key = value.as_bytes();
     if Fact::header(header::AUTHORIZATION).includes(place) {

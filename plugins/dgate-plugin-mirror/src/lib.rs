@@ -100,7 +100,7 @@ impl Plugin for Mirror {
         })
     }
 
-    /// A handler runs after all request modifiers, so the copy is authenticated, and is what the upstream gets.
+    /// Runs after all request modifiers, so the mirrored request is authenticated and matches the upstream request.
     async fn request_handler(
         &self,
         ctx: &Exchange,

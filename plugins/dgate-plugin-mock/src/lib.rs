@@ -9,8 +9,8 @@
 //! let stack = Pipeline::builder()
 //!     .layer(HookLayer::plugin(Mock::new(config, &Setup::default())?))
 //!     .service(Pipeline::handler(|_: Exchange| async { "never reached" }));
-//! let answer = stack.oneshot(http::Request::new(Body::empty())).await?;
-//! assert_eq!(answer.status(), 201);
+//! let response = stack.oneshot(http::Request::new(Body::empty())).await?;
+//! assert_eq!(response.status(), 201);
 //! # Ok(()) }
 //! ```
 
@@ -145,7 +145,7 @@ impl Plugin for Mock {
                 }
             }
         }
-        // The braces of JSON itself are never a placeholder, so all values end up in its strings.
+        // JSON's structural braces never form a placeholder, so every substituted value is inside a string.
         let escape = if is_json { Escape::Json } else { escape };
         let plugin = Self {
             status,
@@ -168,17 +168,17 @@ impl Plugin for Mock {
 
     /// Responds at its position in the list, before plugins that are listed later.
     async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
-        Err(Interrupt::reply(self.answer(ctx, req).await?))
+        Err(Interrupt::reply(self.respond(ctx, req).await?))
     }
 
     /// Returns the same response. With this hook, a route needs no service.
     async fn request_handler(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
-        self.answer(ctx, req).await
+        self.respond(ctx, req).await
     }
 }
 
 impl Mock {
-    async fn answer(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
+    async fn respond(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
         }

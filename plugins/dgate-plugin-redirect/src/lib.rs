@@ -9,8 +9,9 @@
 //! let stack = Pipeline::builder()
 //!     .layer(HookLayer::plugin(plugin))
 //!     .service(Pipeline::handler(|_: Exchange| async { "never reached" }));
-//! let answer = stack.oneshot(http::Request::new(Body::empty())).await?;
-//! assert_eq!((answer.status().as_u16(), &answer.headers()["location"]), (302, &"https://new.example.com/".parse()?));
+//! let response = stack.oneshot(http::Request::new(Body::empty())).await?;
+//! assert_eq!(response.status(), 302);
+//! assert_eq!(response.headers()["location"], "https://new.example.com/");
 //! # Ok(()) }
 //! ```
 
@@ -60,7 +61,7 @@ impl RedirectConfig {
 #[derive(Clone, Debug)]
 pub struct Redirect {
     location: HeaderValue,
-    /// Replaces `location` if that has placeholders.
+    /// Used instead of `location` if the target contains placeholders.
     template: Option<Template>,
     status: StatusCode,
 }
@@ -105,17 +106,17 @@ impl Plugin for Redirect {
 
     /// Responds at its position in the list, before plugins that are listed later.
     async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
-        Err(Interrupt::reply(self.answer(ctx, &req)?))
+        Err(Interrupt::reply(self.respond(ctx, &req)?))
     }
 
     /// Returns the same response. With this hook, a route needs no service.
     async fn request_handler(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
-        self.answer(ctx, &req)
+        self.respond(ctx, &req)
     }
 }
 
 impl Redirect {
-    fn answer(&self, ctx: &Exchange, req: &Request) -> Flow<Response> {
+    fn respond(&self, ctx: &Exchange, req: &Request) -> Flow<Response> {
         let location = match &self.template {
             Some(template) => {
                 template.keep(ctx, req);
@@ -130,7 +131,7 @@ impl Redirect {
     }
 }
 
-/// Whether a location is a URL without its scheme. Other endings may be those of files, as in `index.pl`.
+/// Whether a location looks like a URL without a scheme. Only common TLDs are recognized, because others may be file extensions, as in `index.pl`.
 fn starts_with_host(location: &str) -> bool {
     let start = location
         .split(['/', '?', '#', '{', ':'])

@@ -1,4 +1,4 @@
-//! The plugin without a gateway: a layer in a stack that axum serves.
+//! Uses `request-id` as a tower layer in an axum application, without a gateway.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-request-id --example request_id

@@ -47,7 +47,7 @@ pub struct RequestId {
     echo: bool,
 }
 
-/// The ids for the response that differ from the id of the exchange, with their headers.
+/// Client-supplied IDs that differ from the exchange ID, by header name, to echo in the response.
 #[derive(Clone, Default)]
 struct Ids(Vec<(HeaderName, HeaderValue)>);
 

@@ -1,4 +1,4 @@
-//! `keep`: the lists of the headers and query parameters that pass.
+//! Implements `keep`, the allowlists of headers and query parameters to forward.
 
 use dgate_core::FieldError;
 use dgate_core::authenticate::{claims_identity, drop_all};
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schemars(inline)]
+#[doc(alias = "Allowlists")]
 pub struct Kept {
     /// The headers to keep, in addition to headers that the connection requires or the gateway sets. By default, all
     /// are kept.
@@ -23,7 +24,7 @@ pub struct Kept {
     pub query: Option<Vec<String>>,
 }
 
-/// The headers that the connection, the body and the detection of loops need, and those that the gateway sets.
+/// Headers required for the connection, the body or loop detection, and headers set by the gateway.
 pub(crate) const ALWAYS_ALLOWED: [&str; 13] = [
     "host",
     "expect",
@@ -44,7 +45,7 @@ pub(crate) const ALWAYS_ALLOWED: [&str; 13] = [
 pub(crate) struct Filter(Vec<HeaderName>);
 
 impl Filter {
-    /// `None` without a list. Headers that are `renamed` afterwards pass too.
+    /// Returns `None` if there is no allowlist. Headers that will be `renamed` are allowed too.
     pub(crate) fn new<'c>(
         listed: Option<&'c [String]>,
         renamed: impl Iterator<Item = &'c String>,

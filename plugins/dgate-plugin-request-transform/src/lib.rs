@@ -21,13 +21,13 @@
 //! # Ok(()) }
 //! ```
 
+mod effects;
+mod header_aliases;
 mod keep;
 mod method;
 mod query;
-mod query_spellings;
+mod query_aliases;
 mod query_string;
-mod role;
-mod spellings;
 mod warnings;
 
 pub use keep::Kept;
@@ -42,6 +42,7 @@ use dgate_core::transform_operations;
 use dgate_core::units::Size;
 use dgate_core::upstream::{PassProxyAuthorization, UnaskedUpgrade};
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Flow, Plugin, Request, Setup, plugin};
+use header_aliases::HeaderAliases;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Uri, header};
 use keep::Filter;
@@ -50,7 +51,6 @@ use query_string::QueryString;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use spellings::OtherSpellings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -156,12 +156,12 @@ pub struct Values {
 pub struct RequestTransform {
     method: Option<NewMethod>,
     filter: Option<Filter>,
-    other_spellings: Option<OtherSpellings>,
+    aliases: Option<HeaderAliases>,
     headers: HeaderOperations,
     query: QueryOperations,
     query_string: Option<QueryString>,
     offers_websocket: bool,
-    /// Whether the value is the operator's. The upstream does not get that of a client.
+    /// Whether `set` supplies `Proxy-Authorization`. A client's value is never forwarded.
     sets_proxy_authorization: bool,
     credential_source: Option<CredentialSource>,
     body: BodyTransform,
@@ -175,11 +175,11 @@ impl Plugin for RequestTransform {
 
     fn new(config: RequestTransformConfig, setup: &Setup) -> Result<Self, BoxError> {
         warnings::warn(&config, setup);
-        role::declare(&config, setup);
+        effects::declare(&config, setup);
         let headers = transform_operations!(config.headers);
         let headers = HeaderOperations::with_placeholders(headers, config.placeholders, setup)?;
         let headers = headers.with_set(&config.set.headers, config.placeholders, setup)?;
-        let other_spellings = OtherSpellings::new(&config)?;
+        let aliases = HeaderAliases::new(&config)?;
         let filter = Filter::new(config.keep.headers.as_deref(), config.rename.headers.keys())?;
         let query = QueryOperations::new(&config, setup)?;
         let query_string = config.query_string.as_ref();
@@ -205,10 +205,10 @@ impl Plugin for RequestTransform {
         Ok(Self {
             sets_proxy_authorization: set_names
                 .any(|name| name.eq_ignore_ascii_case("proxy-authorization")),
-            credential_source: role::credential_source(&config),
+            credential_source: effects::credential_source(&config),
             method: config.method,
             filter,
-            other_spellings,
+            aliases,
             headers,
             query,
             query_string: query_string.transpose()?,
@@ -233,13 +233,13 @@ impl Plugin for RequestTransform {
                 .map_or(Some(BODY_TIMEOUT), |route| route.body_timeout);
             body = patient(body_limit::buffered(ctx, body)?, limit);
         }
-        // The body first, because its headers may be changed later.
+        // Transform the body first, because header operations may change the headers that describe it.
         let body = self.body.apply(&mut head.headers, body).await?.into_body();
         if let Some(filter) = &self.filter {
             filter.apply(&mut head.headers);
         }
-        if let Some(other_spellings) = &self.other_spellings {
-            other_spellings.apply(ctx, &mut head.headers);
+        if let Some(aliases) = &self.aliases {
+            aliases.apply(ctx, &mut head.headers);
         }
         self.headers.apply_for(ctx, &mut head.headers, false);
         if self.sets_proxy_authorization {

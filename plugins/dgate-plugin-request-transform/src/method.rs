@@ -6,7 +6,7 @@ use http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The headers that are wrong without the body.
+/// Headers that must be removed along with the body.
 const BODY_HEADERS: [&str; 9] = [
     "content-digest",
     "content-encoding",
@@ -19,7 +19,7 @@ const BODY_HEADERS: [&str; 9] = [
     "transfer-encoding",
 ];
 
-// `HEAD` and `CONNECT` are missing because their responses have another framing than the client expects.
+// `HEAD` and `CONNECT` are excluded because their responses are framed differently than the client expects.
 /// The HTTP method to send to the upstream.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,7 +50,7 @@ impl NewMethod {
     }
 
     pub(crate) fn apply(self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
-        // A rollout copies a GET because that changes nothing. With another method, the upstream would act twice.
+        // Rollouts shadow GET requests because they are safe. Changing the method would duplicate side effects.
         if self != Self::Get && ctx.is_shadow() {
             ctx.discard_shadow();
             return Err(Error::new(ErrorKind::MethodNotAllowed));
@@ -66,7 +66,7 @@ impl NewMethod {
     }
 }
 
-/// Caches ignore the body of a `GET`, and some servers read it as the next request.
+/// Removes the body, because caches ignore a `GET` body and some servers parse it as the next request.
 fn remove_body(req: &mut Request) {
     *req.body_mut() = Body::empty();
     for name in BODY_HEADERS {

@@ -1,7 +1,7 @@
-//! Operations on the query of a request target. Other parameters stay unchanged.
+//! Applies the configured operations to a request's query string, leaving other parameters unchanged.
 
 use crate::RequestTransformConfig;
-use crate::query_spellings::QuerySpellings;
+use crate::query_aliases::QueryAliases;
 use dgate_core::placeholder::Escape;
 use dgate_core::query::{Parameter, parameters};
 use dgate_core::transform::{ParsedOperations, Text};
@@ -13,12 +13,12 @@ use std::borrow::Cow;
 #[derive(Clone, Debug)]
 pub(crate) struct QueryOperations {
     operations: ParsedOperations<String, Text<String>>,
-    /// The only parameters that pass.
+    /// The allowlist from `keep`, if any.
     allowed: Option<Vec<String>>,
-    other_spellings: Option<QuerySpellings>,
+    aliases: Option<QueryAliases>,
 }
 
-/// The encoded value for a request.
+/// Renders and URL-encodes a value for the current request.
 fn render<'a>(text: &'a Text<String>, ctx: &Exchange) -> Cow<'a, str> {
     match text {
         Text::Literal(encoded) => Cow::Borrowed(encoded),
@@ -52,7 +52,7 @@ impl QueryOperations {
         Ok(Self {
             operations,
             allowed,
-            other_spellings: QuerySpellings::new(config),
+            aliases: QueryAliases::new(config),
         })
     }
 
@@ -60,7 +60,7 @@ impl QueryOperations {
         self.operations.is_empty() && self.allowed.is_none()
     }
 
-    /// Keeps what the placeholders read from a request.
+    /// Captures the request values that the placeholders need.
     pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
         self.operations.keep(ctx, req);
     }
@@ -73,7 +73,7 @@ impl QueryOperations {
         !is_allowed || self.operations.remove.contains(&pair.name)
     }
 
-    /// Whether `set` takes the place of a parameter's value, which `rename` has not saved before.
+    /// Whether `set` overwrites a parameter that is not renamed first.
     fn overwrites(&self, pair: &Pair) -> bool {
         let operations = &self.operations;
         operations.set.iter().any(|(name, _)| *name == pair.name)
@@ -114,8 +114,8 @@ impl QueryOperations {
             }
         }
         pairs.retain(|pair| !self.drops(pair));
-        if let Some(other_spellings) = &self.other_spellings {
-            pairs.retain(|pair| !other_spellings.contains(&pair.name));
+        if let Some(aliases) = &self.aliases {
+            pairs.retain(|pair| !aliases.contains(&pair.name));
         }
         self.rename(&mut pairs);
         for (name, value) in &self.operations.replace {

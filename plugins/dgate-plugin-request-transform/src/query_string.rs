@@ -1,4 +1,4 @@
-//! `query_string`: a text that replaces the whole query, in its own order and encoding.
+//! Implements `query_string`, which replaces the entire query while preserving the configured order and encoding.
 
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::transform::Text;
@@ -6,7 +6,7 @@ use dgate_core::{Error, Exchange, FieldError, Request, Setup};
 
 const POINTER: &str = "/query_string";
 
-/// A template begins with `?`, so that its values are encoded for a query.
+/// The replacement query. Templates are prefixed with `?` so that placeholder values are query-encoded.
 pub(crate) struct QueryString(Text<String>);
 
 impl QueryString {
@@ -23,7 +23,7 @@ impl QueryString {
         )))
     }
 
-    /// Keeps what the placeholders read from a request.
+    /// Captures the request values that the placeholders need.
     pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
         if let Text::Template(template) = &self.0 {
             template.keep(ctx, req);
@@ -33,12 +33,12 @@ impl QueryString {
     pub(crate) fn render(&self, ctx: &Exchange) -> Result<String, Error> {
         match &self.0 {
             Text::Literal(text) => Ok(text.clone()),
-            Text::Template(template) => without_mark(template, ctx),
+            Text::Template(template) => render_without_question_mark(template, ctx),
         }
     }
 }
 
-fn without_mark(template: &Template, ctx: &Exchange) -> Result<String, Error> {
+fn render_without_question_mark(template: &Template, ctx: &Exchange) -> Result<String, Error> {
     let url = template.render(ctx)?;
     let query = url.strip_prefix(b"?").unwrap_or_default();
     Ok(String::from_utf8_lossy(query).into_owned())

@@ -1,4 +1,4 @@
-//! Warnings about operations that never change a request, and about those with which the client's value wins.
+//! Warns about operations that have no effect, or that let a client-supplied value override a trusted one.
 
 use crate::keep::ALWAYS_ALLOWED;
 use crate::{RequestTransformConfig, Values};
@@ -10,23 +10,23 @@ use dgate_core::{Setup, transform_operations};
 use http::HeaderName;
 
 /// The headers that every request has when it reaches a plugin.
-const PRESENT: [&str; 4] = [
+const ALWAYS_PRESENT: [&str; 4] = [
     "host",
     "x-forwarded-for",
     "x-forwarded-host",
     "x-forwarded-proto",
 ];
 
-/// How the names of headers with a credential end.
-const CREDENTIAL_ENDINGS: [&str; 4] = ["api-key", "apikey", "token", "secret"];
+/// Name suffixes that indicate a credential header.
+const CREDENTIAL_SUFFIXES: [&str; 4] = ["api-key", "apikey", "token", "secret"];
 
 pub(crate) fn warn(config: &RequestTransformConfig, setup: &Setup) {
-    warn_of_no_effect(config, setup);
-    warn_of_client_values("add", &config.add, config, setup);
-    warn_of_client_values("append", &config.append, config, setup);
+    warn_about_ineffective_settings(config, setup);
+    warn_about_client_values("add", &config.add, config, setup);
+    warn_about_client_values("append", &config.append, config, setup);
 }
 
-fn warn_of_no_effect(config: &RequestTransformConfig, setup: &Setup) {
+fn warn_about_ineffective_settings(config: &RequestTransformConfig, setup: &Setup) {
     transform_operations!(config.headers).warn("headers", setup);
     transform_operations!(config.query).warn("query", setup);
     transform_operations!(config.json).warn("json", setup);
@@ -48,7 +48,7 @@ fn warn_of_no_effect(config: &RequestTransformConfig, setup: &Setup) {
 }
 
 /// Warns about secrets, credentials and identities in an operation that leaves the client's value in the request.
-fn warn_of_client_values(
+fn warn_about_client_values(
     operation: &str,
     values: &Values,
     config: &RequestTransformConfig,
@@ -58,7 +58,7 @@ fn warn_of_client_values(
         let pointer = entry_pointer(operation, part, name);
         let value = if setup.is_secret(&pointer) {
             "your secret"
-        } else if config.placeholders && names_client(text) {
+        } else if config.placeholders && uses_identity(text) {
             "an authenticated value"
         } else if part == "headers" && is_credential(name) && is_constant(config, text) {
             "your credential"
@@ -66,14 +66,14 @@ fn warn_of_client_values(
             return;
         };
         let detail = format!(
-            "`{operation}` keeps a `{name}` that the client sends, and the upstream takes it for {value}: use `set`"
+            "`{operation}` keeps a `{name}` that the client sends, and the upstream treats it as {value}: use `set`"
         );
         setup.warn_unless_removed(pointer, fact, detail);
     };
     for (name, text) in &values.headers {
-        // A further cookie is meant to stand beside those of the client.
-        let is_further_cookie = operation == "append" && name.eq_ignore_ascii_case("cookie");
-        if !is_further_cookie && client_can_send_header(config, name) {
+        // An appended cookie is meant to coexist with the client's cookies.
+        let is_appended_cookie = operation == "append" && name.eq_ignore_ascii_case("cookie");
+        if !is_appended_cookie && client_can_send_header(config, name) {
             check("headers", name, Fact::header(name), text);
         }
     }
@@ -89,14 +89,14 @@ fn warn_of_client_values(
     }
 }
 
-fn names_client(text: &str) -> bool {
+fn uses_identity(text: &str) -> bool {
     Template::parse(text, Escape::None).is_ok_and(|template| template.reads_identity())
 }
 
-/// Whether the name of a header says that it has a credential.
+/// Whether a header's name suggests that it carries a credential.
 fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase().replace('_', "-");
-    name == "authorization" || CREDENTIAL_ENDINGS.iter().any(|end| name.ends_with(end))
+    name == "authorization" || CREDENTIAL_SUFFIXES.iter().any(|end| name.ends_with(end))
 }
 
 /// Whether a value is the same for all requests. Other values, such as a token from a cookie, are the client's anyway.
@@ -107,10 +107,10 @@ fn is_constant(config: &RequestTransformConfig, text: &str) -> bool {
 }
 
 fn is_always_present(name: &str) -> bool {
-    PRESENT.contains(&name.to_ascii_lowercase().as_str())
+    ALWAYS_PRESENT.contains(&name.to_ascii_lowercase().as_str())
 }
 
-/// Whether an operation before `add` takes the value of a header away.
+/// Whether an operation that runs before `add` removes or overwrites the header.
 fn changes_header(config: &RequestTransformConfig, name: &str) -> bool {
     let is_same = |other: &String| other.eq_ignore_ascii_case(name);
     config.remove.headers.iter().any(is_same)
@@ -131,15 +131,18 @@ fn client_can_send_header(config: &RequestTransformConfig, name: &str) -> bool {
 fn client_can_send_parameter(config: &RequestTransformConfig, name: &String) -> bool {
     let kept = config.keep.query.as_ref();
     kept.is_none_or(|kept| kept.contains(name))
-        && !config.query_string.as_deref().is_some_and(is_own_query)
+        && !config
+            .query_string
+            .as_deref()
+            .is_some_and(discards_client_query)
         && !config.remove.query.contains(name)
         && !config.rename.query.contains_key(name)
         && !config.replace.query.contains_key(name)
         && !config.set.query.contains_key(name)
 }
 
-/// Whether a `query_string` has only the parameters that it names.
-fn is_own_query(text: &str) -> bool {
+/// Whether a `query_string` discards the client's query instead of embedding it.
+fn discards_client_query(text: &str) -> bool {
     !text.contains("request.query}")
 }
 

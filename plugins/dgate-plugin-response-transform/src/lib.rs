@@ -11,16 +11,16 @@
 //! let stack = Pipeline::builder()
 //!     .layer(HookLayer::plugin(plugin))
 //!     .service(Pipeline::handler(|_: Exchange| async { ([("x-powered-by", "php")], "ok") }));
-//! let answer = stack.oneshot(http::Request::new(Body::empty())).await?;
-//! assert!(!answer.headers().contains_key("x-powered-by"));
+//! let response = stack.oneshot(http::Request::new(Body::empty())).await?;
+//! assert!(!response.headers().contains_key("x-powered-by"));
 //! # Ok(()) }
 //! ```
 
+mod rule_text;
 mod selection;
 mod text;
 mod urls;
 mod validators;
-mod wording;
 
 pub use text::TextReplacement;
 pub use urls::UrlReplacement;
@@ -49,7 +49,7 @@ use text::TextRule;
 use urls::UrlRule;
 use validators::ClientTags;
 
-/// The most entries of `replace_urls`, and of `replace_text`.
+/// Maximum number of entries in each of `replace_urls` and `replace_text`.
 const MAX_RULES: usize = 100;
 
 /// Changes the headers and the body of responses.
@@ -155,21 +155,21 @@ pub struct Values {
 }
 
 /// The `response-transform` plugin, which modifies response headers and bodies.
-pub struct ResponseTransform(Arc<Changes>);
+pub struct ResponseTransform(Arc<Transforms>);
 
-struct Changes {
+struct Transforms {
     headers: HeaderOperations,
     /// The headers whose values come only from this plugin, because it removes the original ones.
     own_headers: Vec<HeaderName>,
     body: BodyTransform,
-    /// Identifies the operations of `body`.
+    /// A hash of the JSON operations, used in ETags.
     json_hash: u64,
     selection: Selection,
     adds_to_not_modified: bool,
     expires: Option<Duration>,
     charset: Option<String>,
     urls: Vec<UrlRule>,
-    texts: Vec<TextRule>,
+    text_rules: Vec<TextRule>,
 }
 
 #[plugin]
@@ -196,9 +196,10 @@ impl Plugin for ResponseTransform {
         validate(&config)?;
         let urls = config.replace_urls.iter().enumerate();
         let urls = urls.map(|(at, rule)| UrlRule::new(rule, at, config.placeholders, setup));
-        let texts = config.replace_text.iter().enumerate();
-        let texts = texts.map(|(at, rule)| TextRule::new(rule, at, config.placeholders, setup));
-        let plugin = Self(Arc::new(Changes {
+        let text_rules = config.replace_text.iter().enumerate();
+        let text_rules =
+            text_rules.map(|(at, rule)| TextRule::new(rule, at, config.placeholders, setup));
+        let plugin = Self(Arc::new(Transforms {
             headers,
             own_headers: own_headers(&config),
             body,
@@ -208,7 +209,7 @@ impl Plugin for ResponseTransform {
             expires: config.expires,
             charset: config.charset.clone(),
             urls: urls.collect::<Result<_, _>>()?,
-            texts: texts.collect::<Result<_, _>>()?,
+            text_rules: text_rules.collect::<Result<_, _>>()?,
         }));
         if config.errors {
             setup.outer_layer(plugin.error_layer());
@@ -219,7 +220,7 @@ impl Plugin for ResponseTransform {
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
         self.0.keep(ctx, &req);
         if self.0.changes_bodies() {
-            self.ask_for_changeable_body(ctx, &mut req);
+            self.request_transformable_body(ctx, &mut req);
         }
         Ok(req)
     }
@@ -238,14 +239,14 @@ impl ResponseTransform {
     /// when `errors: true` is set. In a custom stack, place it outside the layers whose errors it
     /// should handle.
     pub fn error_layer(&self) -> PipelineLayer {
-        let changes = self.0.clone();
+        let transforms = self.0.clone();
         PipelineLayer::new(OnResponseLayer::new(
             move |ctx: &Exchange, req: &Request| {
-                changes.keep(ctx, req);
-                let changes = changes.clone();
+                transforms.keep(ctx, req);
+                let transforms = transforms.clone();
                 move |ctx: Exchange, res: Response| async move {
                     if is_for_error(&res) {
-                        changes.apply(&ctx, res).await
+                        transforms.apply(&ctx, res).await
                     } else {
                         Ok(res)
                     }
@@ -254,13 +255,13 @@ impl ResponseTransform {
         ))
     }
 
-    /// Tells this instance from others on the same route.
+    /// Distinguishes this instance from others on the same route.
     fn instance(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
 
-    /// Makes sure that a body which is to be changed arrives whole and uncompressed.
-    fn ask_for_changeable_body(&self, ctx: &Exchange, req: &mut Request) {
+    /// Ensures that a body to be transformed arrives complete and uncompressed.
+    fn request_transformable_body(&self, ctx: &Exchange, req: &mut Request) {
         let headers = req.headers_mut();
         headers.insert(
             header::ACCEPT_ENCODING,
@@ -272,22 +273,25 @@ impl ResponseTransform {
             // A partial body could contain a field that is to be removed.
             headers.remove(header::RANGE);
         }
-        let asks_for_less = [
+        let is_conditional_or_range = [
             header::RANGE,
             header::IF_NONE_MATCH,
             header::IF_MODIFIED_SINCE,
         ]
         .iter()
         .any(|name| headers.contains_key(name));
-        if !asks_for_less {
+        if !is_conditional_or_range {
             return;
         }
         ClientTags::keep(ctx, req, self.instance());
-        let changes = self.0.clone();
+        let transforms = self.0.clone();
         let types = validators::likely_types(req);
-        let is_likely = types.is_empty() || types.iter().any(|one| changes.changes_type(one));
+        let is_likely = types.is_empty()
+            || types
+                .iter()
+                .any(|media_type| transforms.changes_type(media_type));
         require_whole_body(ctx, req, move |res| {
-            changes.changes_whole_body(res, is_likely)
+            transforms.changes_whole_body(res, is_likely)
         });
     }
 }
@@ -340,40 +344,40 @@ fn own_headers(config: &ResponseTransformConfig) -> Vec<HeaderName> {
     names.collect()
 }
 
-impl Changes {
-    /// Keeps what the placeholders read from a request.
+impl Transforms {
+    /// Captures the request values that the placeholders need.
     fn keep(&self, ctx: &Exchange, req: &Request) {
         self.headers.keep(ctx, req);
         for rule in &self.urls {
             rule.keep(ctx, req);
         }
-        for rule in &self.texts {
+        for rule in &self.text_rules {
             rule.keep(ctx, req);
         }
     }
 
     fn changes_bodies(&self) -> bool {
-        !self.body.is_empty() || !self.texts.is_empty()
+        !self.body.is_empty() || !self.text_rules.is_empty()
     }
 
-    /// Whether it changes bodies of this media type.
+    /// Whether bodies of this media type are transformed.
     fn changes_type(&self, media_type: &HeaderValue) -> bool {
         if !self.selection.contains_type(Some(media_type)) {
             return false;
         }
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, media_type.clone())]);
-        !self.texts.is_empty() || self.body.applies_to(&headers)
+        !self.text_rules.is_empty() || self.body.applies_to(&headers)
     }
 
-    /// Whether it changes the whole body that a response stands for. `is_likely` decides for a 304 without a type.
+    /// Whether the full representation behind a response would be transformed. `is_likely` is the fallback for a 304 without a media type.
     fn changes_whole_body(&self, res: &Response, is_likely: bool) -> bool {
         if !self.selection.contains_with_status(res, StatusCode::OK) || is_encoded(res.headers()) {
             return false;
         }
-        // `files` says which headers of the full response it has left out.
-        let left_out = res.extensions().get::<HeaderMap>();
+        // The `files` plugin attaches the headers that it omitted from the response.
+        let omitted = res.extensions().get::<HeaderMap>();
         let media_type = res.headers().get(header::CONTENT_TYPE);
-        match media_type.or_else(|| left_out?.get(header::CONTENT_TYPE)) {
+        match media_type.or_else(|| omitted?.get(header::CONTENT_TYPE)) {
             Some(media_type) => self.changes_type(media_type),
             None => is_likely && res.status() == StatusCode::NOT_MODIFIED,
         }
@@ -406,17 +410,17 @@ impl Changes {
         head: &mut http::response::Parts,
         body: Body,
     ) -> Result<Body, BoxError> {
-        if self.texts.is_empty() || is_encoded(&head.headers) {
+        if self.text_rules.is_empty() || is_encoded(&head.headers) {
             return Ok(body);
         }
         let range = head.headers.get(header::CONTENT_RANGE);
         if head.status == StatusCode::PARTIAL_CONTENT
             && range.is_some_and(|range| range.as_bytes().starts_with(b"bytes"))
         {
-            // The type was set further in. The client would join this part with a changed one to a corrupt file.
+            // An inner layer set the media type. The client would combine this range with transformed data and corrupt the file.
             return Err("`replace_text` cannot change a part of a body: remove `Range` with `request-transform`".into());
         }
-        let searches = text::searches(&self.texts, ctx, &head.headers);
+        let searches = text::searches(&self.text_rules, ctx, &head.headers);
         validators::renew(&mut head.headers, hash(&searches), body.is_end_stream());
         if body.is_end_stream() {
             return Ok(body);
@@ -451,12 +455,12 @@ impl Changes {
         }
     }
 
-    /// A header of a 304 replaces the stored one, so it is added only if its value in the full response is known.
+    /// Transforms a 304. Its headers replace the client's cached headers, so a header is only added if its value in the full response is known.
     fn change_not_modified(&self, ctx: &Exchange, head: &mut http::response::Parts) {
-        // `files` says which headers of the full response it has left out.
-        if let Some(left_out) = head.extensions.get::<HeaderMap>() {
+        // The `files` plugin attaches the headers that it omitted from the response.
+        if let Some(omitted) = head.extensions.get::<HeaderMap>() {
             self.headers.apply_for(ctx, &mut head.headers, false);
-            for name in left_out.keys() {
+            for name in omitted.keys() {
                 head.headers.remove(name);
             }
             return;

@@ -1,4 +1,4 @@
-//! `statuses`, `content_types` and `from_files`: which responses the plugin changes.
+//! Selects the responses to transform, based on `statuses`, `content_types` and `from_files`.
 
 use crate::ResponseTransformConfig;
 use dgate_core::content::{FromFiles, MediaTypes};
@@ -10,7 +10,7 @@ use http::{HeaderValue, StatusCode};
 pub(crate) struct Selection {
     /// Empty for all statuses.
     statuses: Vec<Statuses>,
-    /// `None` for all types, and for responses without one.
+    /// `None` matches every response, even without a `Content-Type`.
     types: Option<MediaTypes>,
     from_files: Option<bool>,
 }
@@ -45,7 +45,7 @@ impl Selection {
             })
     }
 
-    /// Whether it would contain the response with this status, whatever its type.
+    /// Whether the response would match if it had `status`, ignoring its media type.
     pub(crate) fn contains_with_status(&self, res: &Response, status: StatusCode) -> bool {
         if !self.statuses.is_empty() && !self.statuses.iter().any(|range| range.contains(status)) {
             return false;

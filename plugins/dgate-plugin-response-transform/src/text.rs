@@ -1,6 +1,6 @@
-//! `replace_text`: replaces texts in a body while it streams. Only the start of a possible match waits for the next frame.
+//! Implements `replace_text`, a streaming search and replace on response bodies. Only a partial match at the end of a frame is buffered.
 
-use crate::wording::Wording;
+use crate::rule_text::RuleText;
 use bytes::{Buf, Bytes};
 use dgate_core::content::about_another_body;
 use dgate_core::placeholder::Escape;
@@ -12,9 +12,9 @@ use serde::Deserialize;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The longest text that is searched for.
+/// Maximum length of a search string.
 const MAX_FROM_BYTES: usize = 1024;
-/// A frame ends at about this size, so that long replacements of short texts need little memory.
+/// Approximate maximum output frame size, which bounds memory when replacements are much longer than their matches.
 const MAX_FRAME_BYTES: usize = 64 * 1024;
 
 /// A string substitution in a response body.
@@ -33,9 +33,9 @@ pub struct TextReplacement {
 }
 
 pub(crate) struct TextRule {
-    from: Wording,
-    to: Wording,
-    to_in_script: Wording,
+    from: RuleText,
+    to: RuleText,
+    to_in_script: RuleText,
     once: bool,
 }
 
@@ -52,11 +52,11 @@ impl TextRule {
             let detail = format!("expected a string of 1 to {MAX_FROM_BYTES} bytes");
             return Err(FieldError::new(from_pointer, detail));
         }
-        let wording = |pointer: &str, text: &str, escape| {
-            Wording::new(text, has_placeholders, pointer, escape, setup)
+        let parse_text = |pointer: &str, text: &str, escape| {
+            RuleText::new(text, has_placeholders, pointer, escape, setup)
         };
-        let from = wording(&from_pointer, &config.from, Escape::None)?;
-        let to = wording(&to_pointer, &config.to, Escape::Html)?;
+        let from = parse_text(&from_pointer, &config.from, Escape::None)?;
+        let to = parse_text(&to_pointer, &config.to, Escape::Html)?;
         Ok(Self {
             from,
             to_in_script: to.with_escape(&config.to, Escape::Json),
@@ -65,7 +65,7 @@ impl TextRule {
         })
     }
 
-    /// Keeps what the placeholders read from a request.
+    /// Captures the request values that the placeholders need.
     pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
         self.from.keep(ctx, req);
         self.to.keep(ctx, req);
@@ -76,12 +76,16 @@ fn is_searchable(text: &[u8]) -> bool {
     (1..=MAX_FROM_BYTES).contains(&text.len())
 }
 
-/// The rules for a response with these headers.
-pub(crate) fn searches(rules: &[TextRule], ctx: &Exchange, headers: &HeaderMap) -> Vec<Search> {
+/// Renders the rules for the current request, escaping values for the response's media type.
+pub(crate) fn searches(
+    rules: &[TextRule],
+    ctx: &Exchange,
+    headers: &HeaderMap,
+) -> Vec<RenderedRule> {
     let media_type = headers.get(header::CONTENT_TYPE);
     let media_type = media_type.and_then(|value| value.to_str().ok());
     let is_script = media_type.map(Escape::of_content_type) == Some(Escape::Json);
-    let render = |rule: &TextRule| Search {
+    let render = |rule: &TextRule| RenderedRule {
         from: rule.from.render(ctx),
         to: if is_script {
             rule.to_in_script.render(ctx)
@@ -95,8 +99,8 @@ pub(crate) fn searches(rules: &[TextRule], ctx: &Exchange, headers: &HeaderMap) 
     searches
 }
 
-/// The body with the replacements. Of several rules that match at one position, the first one wins.
-pub(crate) fn replace(searches: Vec<Search>, body: Body) -> Body {
+/// Wraps `body` to apply the replacements. If several rules match at one position, the first wins.
+pub(crate) fn replace(searches: Vec<RenderedRule>, body: Body) -> Body {
     let mut starts_match = [false; 256];
     for first in searches.iter().filter_map(|search| search.from.first()) {
         starts_match[usize::from(first.to_ascii_lowercase())] = true;
@@ -112,9 +116,9 @@ pub(crate) fn replace(searches: Vec<Search>, body: Body) -> Body {
     })
 }
 
-/// A rule with the values of one request.
+/// A rule with its placeholders rendered.
 #[derive(Hash)]
-pub(crate) struct Search {
+pub(crate) struct RenderedRule {
     from: Vec<u8>,
     to: Vec<u8>,
     once: bool,
@@ -122,7 +126,7 @@ pub(crate) struct Search {
 
 struct ReplacedBody {
     inner: Body,
-    searches: Vec<Search>,
+    searches: Vec<RenderedRule>,
     /// For each byte, whether a match can start with it.
     starts_match: [bool; 256],
     unsent: Bytes,

@@ -1,8 +1,8 @@
-//! `replace_urls`: changes where an upstream's redirects lead.
+//! Implements `replace_urls`, which rewrites the URLs in an upstream's redirects.
 //!
 //! With `{ from: "http://app/", to: /shop/ }`, `Location: http://app/cart` becomes `Location: /shop/cart`.
 
-use crate::wording::Wording;
+use crate::rule_text::RuleText;
 use dgate_core::placeholder::Escape;
 use dgate_core::{Exchange, FieldError, Request, Setup};
 use http::{HeaderMap, HeaderValue, header};
@@ -28,16 +28,16 @@ pub(crate) struct UrlRule {
     pattern: Pattern,
     to: Vec<Part>,
     /// Whether `to` itself starts with `//`.
-    names_host: bool,
+    is_scheme_relative: bool,
 }
 
 enum Pattern {
-    Start(Wording),
+    Prefix(RuleText),
     Regex(Regex),
 }
 
 enum Part {
-    Text(Wording),
+    Text(RuleText),
     Group(usize),
 }
 
@@ -54,15 +54,15 @@ impl UrlRule {
             let detail = "invalid URL: remove the control characters";
             return Err(FieldError::new(to_pointer, detail));
         }
-        let wording = |pointer: &str, text: &str| {
-            Wording::new(text, has_placeholders, pointer, Escape::Header, setup)
+        let parse_text = |pointer: &str, text: &str| {
+            RuleText::new(text, has_placeholders, pointer, Escape::Header, setup)
         };
-        let names_host = config.to.starts_with("//");
+        let is_scheme_relative = config.to.starts_with("//");
         let Some(source) = config.from.strip_prefix('~') else {
             return Ok(Self {
-                pattern: Pattern::Start(wording(&from_pointer, &config.from)?),
-                to: vec![Part::Text(wording(&to_pointer, &config.to)?)],
-                names_host,
+                pattern: Pattern::Prefix(parse_text(&from_pointer, &config.from)?),
+                to: vec![Part::Text(parse_text(&to_pointer, &config.to)?)],
+                is_scheme_relative,
             });
         };
         let regex = compile(source).map_err(|detail| FieldError::new(from_pointer, detail))?;
@@ -73,21 +73,21 @@ impl UrlRule {
                 let detail = format!("`from` has no group {group}: add one, or remove `${group}`");
                 return Err(FieldError::new(to_pointer, detail));
             }
-            to.push(Part::Text(wording(&to_pointer, before)?));
+            to.push(Part::Text(parse_text(&to_pointer, before)?));
             to.push(Part::Group(group));
             rest = after;
         }
-        to.push(Part::Text(wording(&to_pointer, rest)?));
+        to.push(Part::Text(parse_text(&to_pointer, rest)?));
         Ok(Self {
             pattern: Pattern::Regex(regex),
             to,
-            names_host,
+            is_scheme_relative,
         })
     }
 
-    /// Keeps what the placeholders read from a request.
+    /// Captures the request values that the placeholders need.
     pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
-        if let Pattern::Start(start) = &self.pattern {
+        if let Pattern::Prefix(start) = &self.pattern {
             start.keep(ctx, req);
         }
         for part in &self.to {
@@ -100,7 +100,7 @@ impl UrlRule {
     /// The new URL. `None` if the rule does not match.
     fn apply(&self, ctx: &Exchange, url: &[u8]) -> Option<Vec<u8>> {
         let (groups, rest) = match &self.pattern {
-            Pattern::Start(start) => (None, url.strip_prefix(start.render(ctx).as_slice())?),
+            Pattern::Prefix(start) => (None, url.strip_prefix(start.render(ctx).as_slice())?),
             Pattern::Regex(regex) => (Some(regex.captures(url)?), &[][..]),
         };
         let mut changed = Vec::new();
@@ -114,9 +114,9 @@ impl UrlRule {
             }
         }
         changed.extend(rest);
-        // Browsers take the path `//a.example` for another site, and `/.//a.example` for that path on this one.
+        // Prevent an open redirect. Browsers treat `//a.example` as another host, but `/.//a.example` as a local path.
         let looks_like_host = matches!(changed[..], [b'/' | b'\\', b'/' | b'\\' | b'\t', ..]);
-        if looks_like_host && !self.names_host {
+        if looks_like_host && !self.is_scheme_relative {
             return Some([&b"/."[..], &changed[..]].concat());
         }
         Some(changed)

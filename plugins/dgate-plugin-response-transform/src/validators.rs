@@ -1,14 +1,13 @@
-//! The validators (RFC 9110 §8.8) of a changed body, and the conditional requests that refer to them.
+//! Updates the validators (RFC 9110 §8.8) of transformed bodies, and evaluates conditional requests against them.
 //!
-//! The `ETag` gets a [suffix](tag_suffix) with a hash of the rules and of the values of their placeholders. A date cannot express
-//! those, so `Last-Modified` is removed.
+//! The `ETag` gets a [suffix](tag_suffix) that hashes the rules and their placeholder values. `Last-Modified` cannot reflect these inputs, so it is removed.
 
 use dgate_core::content::{about_another_body, list_items, tag_suffix};
 use dgate_core::{Body, Exchange, Request, Response};
 use http::header::{ACCEPT, CONTENT_LENGTH, ETAG, IF_NONE_MATCH, LAST_MODIFIED, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-/// Replaces the validators of the original. `hash` identifies the change.
+/// Replaces the original body's validators. `hash` identifies the transformation.
 pub(crate) fn renew(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
     about_another_body(headers, is_empty);
     headers.remove(LAST_MODIFIED);
@@ -23,7 +22,7 @@ pub(crate) fn renew(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
 #[derive(Clone)]
 pub(crate) struct ClientTags {
     lines: Vec<HeaderValue>,
-    /// The instance of the plugin that compares them. It is the outermost one, which sees the suffixes of all.
+    /// The plugin instance that evaluates the header. Only the outermost instance sees every ETag suffix.
     instance: usize,
 }
 
@@ -43,7 +42,7 @@ impl ClientTags {
         }
     }
 
-    /// Turns a response into a 304 if the client has its changed body.
+    /// Converts a response to 304 if the client already has the transformed body.
     pub(crate) fn revalidate(ctx: &Exchange, res: &mut Response, instance: usize) {
         let Some(tag) = res.headers().get(ETAG) else {
             return;
@@ -64,8 +63,7 @@ impl ClientTags {
     }
 }
 
-/// The media types that the response to a request probably has, by `Accept` and by the extension in the path. Empty if neither
-/// tells. A 304 usually has no type, and may confirm a copy from before the plugin was added.
+/// Guesses the response's media types from `Accept` and the path's extension. Returns an empty list if neither gives a hint. This is needed because a 304 usually has no media type, and may revalidate a copy cached before the plugin was added.
 pub(crate) fn likely_types(req: &Request) -> Vec<HeaderValue> {
     let accepted = list_items(req.headers(), ACCEPT).filter(|item| !item.starts_with(b"*"));
     let mut types = Vec::from_iter(accepted.flat_map(HeaderValue::from_bytes));

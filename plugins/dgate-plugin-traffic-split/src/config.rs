@@ -1,4 +1,4 @@
-//! The configuration of the plugin `traffic-split`.
+//! Configuration for the `traffic-split` plugin.
 
 use schemars::JsonSchema;
 use serde::Deserialize;

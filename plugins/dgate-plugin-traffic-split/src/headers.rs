@@ -5,7 +5,7 @@ use dgate_core::transform::{HeaderOperations, Operations};
 use dgate_core::{FieldError, Setup};
 use std::collections::BTreeMap;
 
-/// `pointer` is the place of the changes in the configuration.
+/// Parses header changes. `pointer` is their JSON pointer in the configuration, used in errors.
 pub(crate) fn parse(
     changes: Option<&HeaderChanges>,
     pointer: &str,

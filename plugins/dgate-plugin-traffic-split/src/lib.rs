@@ -29,18 +29,18 @@ use dgate_core::{
 use http::StatusCode;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
-use sticky::ClientPoints;
+use sticky::ClientHasher;
 
 /// The `traffic-split` plugin, which distributes a route's requests between services by weight.
 pub struct TrafficSplit {
     rules: Vec<ParsedRule>,
-    sticky: Option<ClientPoints>,
+    sticky: Option<ClientHasher>,
 }
 
 /// A parsed rule.
 struct ParsedRule {
     conditions: Matchers,
-    /// Each with the sum of the weights up to it.
+    /// Each backend with its cumulative weight.
     backends: Vec<(u64, Arc<CountedBackend>)>,
     total: u64,
 }
@@ -82,7 +82,7 @@ impl Destination {
     }
 }
 
-/// The choice for a request. That of a more specific instance replaces it.
+/// The backend selected for a request. A more specific plugin instance overrides it.
 #[derive(Clone)]
 struct Choice(Arc<CountedBackend>);
 
@@ -154,9 +154,9 @@ impl ParsedRule {
                 .all(|condition| query.contains(condition))
     }
 
-    /// The backend at a point between 0 and `u64::MAX`. If weights change, only the points near the borders move.
-    fn backend_at(&self, point: u64) -> Option<&Arc<CountedBackend>> {
-        let weight = ((u128::from(point) * u128::from(self.total)) >> 64) as u64;
+    /// Maps a hash to a backend. When weights change, only hashes near the range boundaries are reassigned.
+    fn backend_at(&self, hash: u64) -> Option<&Arc<CountedBackend>> {
+        let weight = ((u128::from(hash) * u128::from(self.total)) >> 64) as u64;
         let (_, backend) = self.backends.iter().find(|(end, _)| weight < *end)?;
         Some(backend)
     }
@@ -179,9 +179,9 @@ impl Plugin for TrafficSplit {
     fn new(config: TrafficSplitConfig, setup: &Setup) -> Result<Self, BoxError> {
         let sticky = config
             .sticky
-            .map(|sticky| ClientPoints::parse(&sticky.by))
+            .map(|sticky| ClientHasher::parse(&sticky.by))
             .transpose()?;
-        if let Some(fact) = sticky.as_ref().and_then(ClientPoints::fact) {
+        if let Some(fact) = sticky.as_ref().and_then(ClientHasher::fact) {
             setup.reads_even_if_hidden("/sticky/by", fact);
         }
         setup.provides(Fact::Service);
@@ -203,24 +203,24 @@ impl Plugin for TrafficSplit {
             rule.conditions.headers.is_empty() && rule.conditions.query.is_empty()
         };
         if rules.iter().any(matches_all) {
-            // The service of the route gets no request.
+            // The route's own service never receives a request.
             setup.overwrites(Fact::Service);
         }
         Ok(Self { rules, sticky })
     }
 
-    /// Chooses before the handlers run, so that a cache knows the service wherever it is listed.
+    /// Selects the backend before any handler runs, so that a cache sees the service regardless of plugin order.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let rule = self
             .rules
             .iter()
             .find(|rule| rule.conditions.matches(req.headers(), req.uri().query()));
-        let point = || match &self.sticky {
-            Some(points) => points.for_client(ctx, req),
-            // A rollout's copy of a request shares this ID, so it reaches the same service.
+        let hash = || match &self.sticky {
+            Some(hasher) => hasher.for_client(ctx, req),
+            // A rollout's shadow request shares this ID, so it reaches the same service.
             None => BuildHasherDefault::<DefaultHasher>::default().hash_one(ctx.generated_id()),
         };
-        if let Some(counted) = rule.and_then(|rule| rule.backend_at(point())) {
+        if let Some(counted) = rule.and_then(|rule| rule.backend_at(hash())) {
             match &counted.destination {
                 Destination::Service(service) => service.choose(ctx),
                 Destination::Status(_) => ctx.choose_no_service(),

@@ -1,13 +1,13 @@
-//! Keeps a client on one service. Each client gets a fixed number, which selects the service by the weights.
+//! Sticky assignment. Each client is hashed to a stable value, which is mapped to a service by weight.
 
 use dgate_core::plugin::Fact;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Exchange, FieldError, Request};
 use http::header;
 
-pub(crate) struct ClientPoints(HashKey);
+pub(crate) struct ClientHasher(HashKey);
 
-impl ClientPoints {
+impl ClientHasher {
     pub(crate) fn parse(by: &str) -> Result<Self, FieldError> {
         // A cluster cannot tell whether all its nodes accept a string, so `path` and `query:NAME`,
         // which release 3.3 rejects here, would be unsafe during an upgrade.
@@ -20,7 +20,7 @@ impl ClientPoints {
         }
     }
 
-    /// What identifies a client, if a plugin can change it.
+    /// The request property that identifies a client, if other plugins can change it.
     pub(crate) fn fact(&self) -> Option<Fact> {
         match &self.0 {
             HashKey::Consumer => Some(Fact::Consumer),
@@ -30,7 +30,7 @@ impl ClientPoints {
         }
     }
 
-    /// The client's number, which is the same on all nodes.
+    /// Returns the client's hash, which is the same on all nodes.
     pub(crate) fn for_client(&self, ctx: &Exchange, req: &Request) -> u64 {
         self.0
             .client_hash("traffic-split", ctx, req.headers(), req.uri()) as u64

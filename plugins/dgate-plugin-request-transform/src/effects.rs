@@ -1,4 +1,4 @@
-//! Tells the gateway what the operations read and change, so that it can check their place among the logins of a route.
+//! Declares which request fields the operations read and modify, so that the gateway can check their order relative to a route's authentication plugins.
 
 use crate::RequestTransformConfig;
 use crate::keep::ALWAYS_ALLOWED;
@@ -100,7 +100,7 @@ fn declare_part(
         set(name, text, Effect::SetsDefault);
     }
     for (name, text) in operations.append {
-        // Logins reject a second credential, but not a further cookie.
+        // Authentication plugins reject duplicate credentials, but allow additional cookies.
         let is_cookie = name.eq_ignore_ascii_case("cookie");
         set(
             name,
@@ -114,7 +114,7 @@ fn declare_part(
     }
 }
 
-/// Where the headers with credentials get their values. `None` if the plugin writes none of them.
+/// Returns the source of the credential headers that the plugin writes, or `None` if it writes none.
 pub(crate) fn credential_source(config: &RequestTransformConfig) -> Option<CredentialSource> {
     if config
         .rename
@@ -178,11 +178,11 @@ fn copies_client_value(field: &str, template: &str) -> bool {
     is_from_client && !name.contains('{')
 }
 
-/// `None` if a text has no placeholders.
+/// Returns the effect of writing a templated value, or `None` if it has no placeholders.
 fn effect_of_placeholders(text: &str) -> Option<Effect> {
     let template = Template::parse(text, Escape::None).ok()?;
     template.placeholders().next()?;
-    // A value of the consumer cannot be meant for the login that finds the consumer.
+    // A value derived from the consumer cannot be an input to the plugin that authenticates the consumer.
     if template.reads_consumer() {
         return Some(Effect::Overwrites);
     }

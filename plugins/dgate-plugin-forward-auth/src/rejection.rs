@@ -1,4 +1,4 @@
-//! Replaces a refusal of the authentication service with the redirect to `sign_in`, or with an error of the gateway.
+//! Converts the authentication service's rejection into a redirect to `sign_in` or a gateway error.
 
 use crate::Style;
 use crate::set_headers::template;
@@ -10,7 +10,7 @@ use http::response::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-/// The start of the placeholder for a header of the service's response.
+/// The prefix of placeholders that refer to the service's response headers.
 const RESPONSE_HEADER: &str = "{response.header.";
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
@@ -21,12 +21,11 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// The URL of the login page.
 pub(crate) enum SignIn {
-    /// The service names it in this header.
-    Reported(HeaderName),
+    /// The service supplies the URL in this response header.
+    FromHeader(HeaderName),
     Configured {
         start: Template,
-        /// The headers of the service in the query, each with the text after it. That text gets a `?` at its start,
-        /// so that its values are encoded for a query.
+        /// Each response header placeholder in the query, with the template that follows it. The template is prefixed with `?` so that its values are query-encoded.
         rest: Vec<(HeaderName, Template)>,
     },
 }
@@ -47,7 +46,7 @@ impl SignIn {
         if let Some(text) = url.strip_prefix(RESPONSE_HEADER)
             && let (name, "") = split_header(text)?
         {
-            return Ok(Self::Reported(name));
+            return Ok(Self::FromHeader(name));
         }
         let starts = [
             "/",
@@ -80,21 +79,21 @@ impl SignIn {
         })
     }
 
-    /// `None` if the service should have named the URL, and has not.
+    /// Renders the login URL. Returns `None` if the service omitted the header that supplies it.
     fn location(
         &self,
         ctx: &Exchange,
         req: &Request,
-        refusal: &HeaderMap,
+        rejection: &HeaderMap,
     ) -> Result<Option<HeaderValue>, BoxError> {
         let (start, rest) = match self {
-            Self::Reported(name) => return Ok(refusal.get(name).cloned()),
+            Self::FromHeader(name) => return Ok(rejection.get(name).cloned()),
             Self::Configured { start, rest } => (start, rest),
         };
         start.keep(ctx, req);
         let mut url = start.render(ctx)?;
         for (name, after) in rest {
-            let value = refusal.get(name).map(HeaderValue::as_bytes);
+            let value = rejection.get(name).map(HeaderValue::as_bytes);
             url.extend(percent_encode(value.unwrap_or_default(), RESERVED).flat_map(str::bytes));
             after.keep(ctx, req);
             url.extend(after.render(ctx)?.strip_prefix(b"?").unwrap_or_default());
@@ -102,21 +101,21 @@ impl SignIn {
         Ok(Some(HeaderValue::try_from(url)?))
     }
 
-    /// `refusal` has the headers of the service's 401, whose cookies may begin the login. `None` if there is no URL.
+    /// Builds the redirect, including the 401 response's cookies, which may start the login flow. Returns `None` if there is no URL.
     pub(crate) fn redirect(
         &self,
         ctx: &Exchange,
         req: &Request,
-        refusal: &HeaderMap,
+        rejection: &HeaderMap,
     ) -> Result<Option<Response>, BoxError> {
-        let Some(location) = self.location(ctx, req, refusal)? else {
+        let Some(location) = self.location(ctx, req, rejection)? else {
             return Ok(None);
         };
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::FOUND;
         let headers = response.headers_mut();
         headers.insert(header::LOCATION, location);
-        for cookie in refusal.get_all(header::SET_COOKIE) {
+        for cookie in rejection.get_all(header::SET_COOKIE) {
             headers.append(header::SET_COOKIE, cookie.clone());
         }
         Ok(Some(response))
@@ -124,7 +123,7 @@ impl SignIn {
 }
 
 /// The error for a response other than 2xx, with [`Style::AuthRequest`].
-pub(crate) fn of_auth_request(head: &Parts, address: &str) -> Error {
+pub(crate) fn auth_request_error(head: &Parts, address: &str) -> Error {
     match head.status {
         StatusCode::UNAUTHORIZED => {
             let mut error = Error::new(ErrorKind::Unauthorized);
@@ -143,7 +142,7 @@ pub(crate) fn of_auth_request(head: &Parts, address: &str) -> Error {
     }
 }
 
-/// The error for a request about which the service has not decided.
+/// The error returned when the service neither allows nor denies a request.
 pub(crate) fn unavailable(style: Style, cause: String) -> Error {
     let error = Error::new(ErrorKind::AuthUnavailable).with_cause(cause);
     match style {

@@ -1,14 +1,14 @@
-//! A text of `replace_urls` or `replace_text`, which can have placeholders.
+//! A string in a `replace_urls` or `replace_text` rule, either a literal or a template with placeholders.
 
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::{Exchange, FieldError, Request, Setup};
 
-pub(crate) enum Wording {
+pub(crate) enum RuleText {
     Literal(String),
     Template(Template),
 }
 
-impl Wording {
+impl RuleText {
     pub(crate) fn new(
         text: &str,
         has_placeholders: bool,
@@ -20,7 +20,7 @@ impl Wording {
         Ok(template.map_or_else(|| Self::Literal(text.to_owned()), Self::Template))
     }
 
-    /// The same wording for another place. `text` is what it was made from. This repeats no warning.
+    /// Reparses the source `text` with different escaping, without repeating any warnings.
     pub(crate) fn with_escape(&self, text: &str, escape: Escape) -> Self {
         if matches!(self, Self::Template(_))
             && let Ok(template) = Template::parse(text, escape)
@@ -30,7 +30,7 @@ impl Wording {
         Self::Literal(text.to_owned())
     }
 
-    /// Keeps what the placeholders read from a request.
+    /// Captures the request values that the placeholders need.
     pub(crate) fn keep(&self, ctx: &Exchange, req: &Request) {
         if let Self::Template(template) = self {
             template.keep(ctx, req);

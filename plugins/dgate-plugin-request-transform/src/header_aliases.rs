@@ -1,0 +1,107 @@
+//! Applies header operations to aliases, which are names that differ only in their separators. CGI, WSGI, PHP and Rack treat `X_Email` as `X-Email`, so a client could otherwise spoof a header that the operator removed, replaced or set.
+
+use crate::RequestTransformConfig;
+use dgate_core::authenticate::{drop_all, is_same_name};
+use dgate_core::transform::{HeaderOperations, is_framing};
+use dgate_core::{Exchange, FieldError, Setup};
+use http::{HeaderMap, HeaderName};
+
+/// Removes or overwrites aliases of the configured headers. All names are lowercase.
+pub(crate) struct HeaderAliases {
+    /// The names in `set`, whose aliases are all removed.
+    set: Vec<String>,
+    /// The names in `remove`. The hyphenated alias is kept, because `remove: [Remote_User]` is meant to protect `Remote-User`.
+    removed: Vec<String>,
+    /// The names in `replace`. All aliases except the hyphenated one also get the new value.
+    replaced: Vec<String>,
+    /// Sets the values of `replace`.
+    replacements: HeaderOperations,
+    /// Names that appear explicitly in an operation, which are never treated as aliases.
+    explicit: Vec<String>,
+}
+
+impl HeaderAliases {
+    /// Returns `None` if no configured name can have an alias.
+    pub(crate) fn new(config: &RequestTransformConfig) -> Result<Option<Self>, FieldError> {
+        let set = with_separators(config.set.headers.keys());
+        let removed = with_separators(&config.remove.headers);
+        let replaced = with_separators(config.replace.headers.keys());
+        let mut explicit = [&set[..], &removed[..], &replaced[..]].concat();
+        if explicit.is_empty() {
+            return Ok(None);
+        }
+        explicit.extend(with_separators(config.keep.headers.iter().flatten()));
+        explicit.extend(with_separators(config.rename.headers.keys()));
+        explicit.extend(with_separators(config.rename.headers.values()));
+        explicit.extend(with_separators(config.add.headers.keys()));
+        explicit.extend(with_separators(config.append.headers.keys()));
+        // A default `Setup` suffices, because the plugin already validates these values and captures their placeholders.
+        let replacements = HeaderOperations::default().with_set(
+            &config.replace.headers,
+            config.placeholders,
+            &Setup::default(),
+        )?;
+        Ok(Some(Self {
+            set,
+            removed,
+            replaced,
+            replacements,
+            explicit,
+        }))
+    }
+
+    pub(crate) fn apply(&self, ctx: &Exchange, headers: &mut HeaderMap) {
+        drop_all(headers, |header| {
+            self.is_alias(header, &self.set)
+                || self.is_alias(header, &self.removed) && has_non_hyphen_separator(header)
+        });
+        if !self.replaced.is_empty() {
+            self.replace(ctx, headers);
+        }
+    }
+
+    fn replace(&self, ctx: &Exchange, headers: &mut HeaderMap) {
+        let is_replaced = |header: &&HeaderName| {
+            self.is_alias(header, &self.replaced) && has_non_hyphen_separator(header)
+        };
+        let header_aliases: Vec<_> = headers.keys().filter(is_replaced).cloned().collect();
+        if header_aliases.is_empty() {
+            return;
+        }
+        let mut values = HeaderMap::new();
+        self.replacements.apply_for(ctx, &mut values, false);
+        for alias in header_aliases {
+            let replacement = values
+                .iter()
+                .find(|(name, _)| is_same_name(name.as_str(), alias.as_str()));
+            match replacement {
+                Some((_, value)) => headers.insert(alias, value.clone()),
+                None => headers.remove(alias),
+            };
+        }
+    }
+
+    /// Whether `header` is an alias of one of `names` and is not explicitly configured.
+    #[inline]
+    fn is_alias(&self, header: &HeaderName, names: &[String]) -> bool {
+        let alias = header.as_str();
+        names.iter().any(|name| is_same_name(alias, name))
+            && !self.explicit.iter().any(|explicit| explicit == alias)
+            && !is_framing(header)
+    }
+}
+
+fn is_separator(c: char) -> bool {
+    !c.is_ascii_alphanumeric()
+}
+
+/// Whether a name contains a separator other than a hyphen.
+fn has_non_hyphen_separator(header: &HeaderName) -> bool {
+    header.as_str().contains(|c| is_separator(c) && c != '-')
+}
+
+/// Returns the names that contain a separator, in lowercase.
+fn with_separators<'c>(names: impl IntoIterator<Item = &'c String>) -> Vec<String> {
+    let names = names.into_iter().filter(|name| name.contains(is_separator));
+    names.map(|name| name.to_ascii_lowercase()).collect()
+}
