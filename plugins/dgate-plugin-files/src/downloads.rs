@@ -79,11 +79,7 @@ impl Files {
         let upstream = response.into_parts().0.headers;
         let name = sanitize_path(&path).filter(|_| !path.ends_with('/'));
         let name = name.ok_or_else(|| Error::new(ErrorKind::NoFile))?;
-        let found = self
-            .file(name)
-            .await
-            .map_err(|error| self.read_error(error))?;
-        let found = found.ok_or_else(|| Error::new(ErrorKind::NoFile))?;
+        let found = self.require_file(name).await?;
         let mut response = self.respond(found, head).await?;
         copy_upstream_headers(&upstream, &mut response);
         Ok(response)

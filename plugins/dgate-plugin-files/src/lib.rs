@@ -169,6 +169,23 @@ enum Lookup {
     Missing,
 }
 
+/// How to handle a request, based on its method and the lookup result.
+enum Action {
+    Serve(FoundFile),
+    /// Redirect to add the trailing slash.
+    RedirectToFolder,
+    ListFolder,
+    /// Respond with 403, because the folder has no index file.
+    RejectFolder,
+    /// Respond with 405.
+    RejectMethod,
+    /// Pass the request to the rest of the route.
+    Forward {
+        /// Whether the path was found, although this plugin does not support the method.
+        exists: bool,
+    },
+}
+
 #[plugin]
 impl Plugin for Files {
     const NAME: &'static str = "files";
@@ -250,49 +267,25 @@ impl Plugin for Files {
         let path = path_of_upstream(ctx, head.uri.path());
         let name = decode_name(path);
         let has_service = ctx.route().is_some_and(|route| route.service.is_some());
-        let is_read = matches!(head.method, Method::GET | Method::HEAD);
-        let is_for_files = is_read || !has_service || self.is_strict;
-        // nginx looks for a file before it refuses POST, and refuses other methods at once.
-        let is_looked_up = is_read || (self.is_strict && head.method == Method::POST);
-        let found = match &name {
-            Some(name) if is_for_files => self.look_up(name, path.ends_with('/')).await,
-            None if is_for_files => self.look_up_fixed().await,
-            _ => Ok(Lookup::Missing),
+        let lookup = if self.needs_lookup(&head.method, has_service) {
+            self.resolve(name.as_deref(), path.ends_with('/')).await?
+        } else {
+            Lookup::Missing
         };
-        let exists = match found.map_err(|error| self.read_error(error))? {
-            Lookup::Folder(_) | Lookup::FolderWithoutIndex
-                if is_looked_up && needs_slash(ctx, &head) =>
-            {
-                return Ok(self.redirect_to_folder(ctx, head)?);
-            }
-            Lookup::File(found) | Lookup::Folder(found) if is_read => {
-                return Ok(self.respond(found, head).await?);
-            }
-            Lookup::FolderWithoutIndex if is_read && self.lists_folders => {
+        let exists = match self.select_action(lookup, ctx, &head) {
+            Action::Serve(found) => return Ok(self.respond(found, head).await?),
+            Action::RedirectToFolder => return Ok(self.redirect_to_folder(ctx, head)?),
+            Action::ListFolder => {
                 let folder = name.as_deref().unwrap_or_default();
                 return Ok(Box::pin(self.list(folder, &head)).await?);
             }
-            Lookup::FolderWithoutIndex if is_looked_up => {
-                let error = Error::new(ErrorKind::Forbidden);
-                return Err(self
-                    .with_error_headers(error.with_detail("this folder has no index"))
-                    .into());
-            }
-            found => !matches!(found, Lookup::Missing),
+            Action::RejectFolder => return Err(self.no_index_error().into()),
+            Action::RejectMethod => return Err(self.method_not_allowed().into()),
+            Action::Forward { exists } => exists,
         };
-        if exists && self.is_strict {
-            return Err(self.with_error_headers(method_not_allowed()).into());
-        }
-        // A path that no file can have, such as one with `%2F`, may still be a page of the application.
-        let requested = name.as_deref().unwrap_or(path);
-        let is_page =
-            || self.is_strict || !(has_hidden_name(path) || is_asset(requested, &head.headers));
-        let fallback_request = match &self.fallback {
-            Some(fallback) if is_read && !has_service && is_page() => {
-                Some((fallback, head.clone()))
-            }
-            _ => None,
-        };
+        let rejects_method = exists || self.rejects_method_for_missing_file(&head.method);
+        let fallback = self.fallback_for(&head, path, name.as_deref(), has_service);
+        let fallback_request = fallback.map(|file| (file, head.clone()));
         match next
             .run(Request::from_parts(head, body))
             .await
@@ -300,26 +293,106 @@ impl Plugin for Files {
         {
             // Neither a service nor another handler follows.
             Err(error) if error.kind() == ErrorKind::NoRoute && !has_service => {}
-            answered => return Ok(answered?),
+            result => return Ok(result?),
         }
-        // For a missing file, nginx sends 405 if the location has a fallback, or if it has not searched for the file.
-        let refuses_missing = self.fallback.is_some() || !(is_looked_up || self.has_try_files);
-        if exists || (self.is_strict && !is_read && refuses_missing) {
-            return Err(self.with_error_headers(method_not_allowed()).into());
+        if rejects_method {
+            return Err(self.method_not_allowed().into());
         }
-        if let Some((name, head)) = fallback_request
-            && let Some(found) = self
-                .file(name.clone())
-                .await
-                .map_err(|error| self.read_error(error))?
-        {
-            return Ok(self.respond(found, head).await?);
-        }
-        Err(Error::new(ErrorKind::NoFile).into())
+        let Some((file, head)) = fallback_request else {
+            return Err(Error::new(ErrorKind::NoFile).into());
+        };
+        let found = self.require_file(file.to_owned()).await?;
+        Ok(self.respond(found, head).await?)
     }
 }
 
 impl Files {
+    /// Whether to search for a file. Without `strict`, methods other than GET and HEAD go straight to the route's service.
+    fn needs_lookup(&self, method: &Method, has_service: bool) -> bool {
+        is_read(method) || !has_service || self.is_strict
+    }
+
+    /// Whether the path is evaluated before the method is checked. nginx looks for a file before it rejects POST, but rejects other methods immediately.
+    fn checks_path_first(&self, method: &Method) -> bool {
+        is_read(method) || (self.is_strict && *method == Method::POST)
+    }
+
+    /// Resolves a request path. `name` is `None` if the path is not a servable file name.
+    async fn resolve(&self, name: Option<&str>, has_slash: bool) -> Result<Lookup, Error> {
+        let result = match name {
+            Some(name) => self.look_up(name, has_slash).await,
+            None => self.look_up_fixed().await,
+        };
+        result.map_err(|error| self.read_error(error))
+    }
+
+    fn select_action(&self, lookup: Lookup, ctx: &Exchange, head: &Parts) -> Action {
+        let is_read = is_read(&head.method);
+        let checks_path_first = self.checks_path_first(&head.method);
+        match lookup {
+            Lookup::Missing => Action::Forward { exists: false },
+            Lookup::Folder(_) | Lookup::FolderWithoutIndex
+                if checks_path_first && needs_slash(ctx, head) =>
+            {
+                Action::RedirectToFolder
+            }
+            Lookup::File(found) | Lookup::Folder(found) if is_read => Action::Serve(found),
+            Lookup::FolderWithoutIndex if is_read && self.lists_folders => Action::ListFolder,
+            Lookup::FolderWithoutIndex if checks_path_first => Action::RejectFolder,
+            _ if self.is_strict => Action::RejectMethod,
+            _ => Action::Forward { exists: true },
+        }
+    }
+
+    /// Whether a missing file results in 405 instead of 404. nginx sends 405 if the location has a fallback, or if it did not search for the file.
+    fn rejects_method_for_missing_file(&self, method: &Method) -> bool {
+        if !self.is_strict || is_read(method) {
+            return false;
+        }
+        let searches_first = self.checks_path_first(method) || self.has_try_files;
+        self.fallback.is_some() || !searches_first
+    }
+
+    /// Returns the `fallback` file if it applies to this request.
+    fn fallback_for(
+        &self,
+        head: &Parts,
+        path: &str,
+        name: Option<&str>,
+        has_service: bool,
+    ) -> Option<&str> {
+        let fallback = self.fallback.as_deref()?;
+        if has_service || !is_read(&head.method) {
+            return None;
+        }
+        if self.is_strict {
+            return Some(fallback);
+        }
+        // A path that is not a valid file name, such as one with `%2F`, may still be an application page.
+        let requested = name.unwrap_or(path);
+        let is_page = !has_hidden_name(path) && !is_asset(requested, &head.headers);
+        is_page.then_some(fallback)
+    }
+
+    /// Opens a file, or fails with 404 if it does not exist.
+    async fn require_file(&self, name: String) -> Result<FoundFile, Error> {
+        let result = self.file(name).await;
+        let found = result.map_err(|error| self.read_error(error))?;
+        found.ok_or_else(|| Error::new(ErrorKind::NoFile))
+    }
+
+    fn no_index_error(&self) -> Error {
+        let error = Error::new(ErrorKind::Forbidden).with_detail("this folder has no index");
+        self.with_error_headers(error)
+    }
+
+    fn method_not_allowed(&self) -> Error {
+        let error = Error::new(ErrorKind::MethodNotAllowed)
+            .with_detail("this path takes GET, HEAD")
+            .with_header(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+        self.with_error_headers(error)
+    }
+
     /// Warns about problems with `root` and `fallback`. Missing paths are not errors, because they may be created before the first request.
     fn warn(&self, setup: &Setup) {
         let root = self.root.path();
@@ -543,10 +616,8 @@ fn header_operations(
         .map_err(|error: FieldError| FieldError::new(pointer, error.to_string()))
 }
 
-fn method_not_allowed() -> Error {
-    Error::new(ErrorKind::MethodNotAllowed)
-        .with_detail("this path takes GET, HEAD")
-        .with_header(header::ALLOW, HeaderValue::from_static("GET, HEAD"))
+fn is_read(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
 }
 
 /// Whether to redirect to the directory path with a trailing slash, so that relative links in the index work. The route must also match the redirected request.
