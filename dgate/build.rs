@@ -1,12 +1,9 @@
-//! Passes arguments to the linker of the binary, if it knows them.
+//! Configures optional linker features for the binary, after probing that the linker supports them.
 //!
-//! Every build gets a faster matcher for regular expressions, which `js/src/engine/raw/regexp.rs` explains. A release
-//! build on Linux also needs less memory:
+//! All builds wrap QuickJS's regular expression matcher with a faster one; see `js/src/engine/raw/regexp.rs`. Release builds on Linux also reduce resident memory in two ways:
 //!
-//! - The functions of the start and of usual requests are linked next to each other. They are a small part of the code.
-//!   Linux maps 64 KiB around each page that runs, so scattered functions would make half of the binary resident.
-//!   `just order` writes their list; an outdated one only saves less.
-//! - The relocations, which each start reads, are packed.
+//! - The few functions used at startup and on the request fast path are placed together. Linux maps 64 KiB around each executed page, so scattering them would make half of the binary resident. `just order` regenerates the list; a stale list only reduces the savings.
+//! - Relocations, which are read at every startup, are packed.
 
 use std::env::var;
 use std::path::{Path, PathBuf};
@@ -14,12 +11,12 @@ use std::process::{Command, Stdio};
 
 const SCRIPT: &str = "order.ld";
 
-/// glibc reads this format since 2.36. With an older one, the binary may link, but it does not start.
+/// Requires glibc 2.36. With an older version, the binary may link but fails to start.
 const PACK_RELOCATIONS: &str = "-Wl,-z,pack-relative-relocs";
 
 const EMPTY_PROGRAM: &str = "fn main() {}";
 
-/// It links only if `--wrap=getpid` has an effect.
+/// A probe that links only if `--wrap=getpid` is supported.
 const WRAPPING_PROGRAM: &str = r#"
     extern "C" { fn __real_getpid() -> i32; }
     #[no_mangle] unsafe extern "C" fn __wrap_getpid() -> i32 { __real_getpid() }
@@ -42,12 +39,12 @@ fn save_memory() {
     if link_probe(EMPTY_PROGRAM, PACK_RELOCATIONS).is_some_and(|probe| runs(&probe)) {
         println!("cargo::rustc-link-arg-bins={PACK_RELOCATIONS}");
     }
-    // A profile-guided build gives its sections other names.
+    // Profile-guided builds use different section names.
     if variable("CARGO_ENCODED_RUSTFLAGS").contains("profile-use") {
         return;
     }
     println!("cargo::rerun-if-changed={SCRIPT}");
-    // GNU ld and lld know such scripts, but gold and mold do not.
+    // GNU ld and lld support this linker script, but gold and mold do not.
     let order = format!("-T{}/{SCRIPT}", variable("CARGO_MANIFEST_DIR"));
     if link_probe(EMPTY_PROGRAM, &order).is_some() {
         println!("cargo::rustc-link-arg-bins={order}");
@@ -58,7 +55,7 @@ fn variable(name: &str) -> String {
     var(name).unwrap_or_default()
 }
 
-/// Links a program with this argument. `None` if that fails.
+/// Builds a probe program with the given linker argument. Returns its path, or `None` on failure.
 fn link_probe(program: &str, argument: &str) -> Option<PathBuf> {
     let probe = Path::new(&variable("OUT_DIR")).join("probe");
     let source = probe.with_extension("rs");
@@ -70,7 +67,7 @@ fn link_probe(program: &str, argument: &str) -> Option<PathBuf> {
         .arg(&probe)
         .args(["--target", &variable("TARGET")])
         .args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
-        // The probe of an instrumented build would add to its profile.
+        // An instrumented probe would pollute the PGO profile.
         .args(
             flags
                 .split('\x1f')
@@ -82,7 +79,7 @@ fn link_probe(program: &str, argument: &str) -> Option<PathBuf> {
     status.ok()?.success().then_some(probe)
 }
 
-/// A binary for another target never runs here, because this machine says nothing about the C library there.
+/// Whether the probe runs successfully. Always `false` when cross-compiling, because the host's C library may differ from the target's.
 fn runs(probe: &Path) -> bool {
     if variable("TARGET") != variable("HOST") {
         return false;

@@ -1,16 +1,14 @@
-//! The binary `dgate`: the builder with a configuration file, and a command line.
+//! The `dgate` binary. It configures the allocator and runs the command-line interface.
 
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long};
 
-/// Links mimalloc, whose `malloc` and `free` replace those of the process, also for C libraries. As Rust's
-/// `#[global_allocator]`, it would be called through `mi_malloc_aligned`, which is slow for most sizes. The standard
-/// library's system allocator calls `malloc`. With the `malloc` of glibc, a request takes about 14 % more CPU.
+/// Forces mimalloc to be linked, so that it overrides `malloc` and `free` for the whole process, including C libraries and Rust's system allocator. It is not the `#[global_allocator]`, because that path uses `mi_malloc_aligned`, which is slow for most sizes. With glibc's `malloc`, a request takes about 14 % more CPU.
 #[used]
 static LINKED: unsafe fn(&MiMalloc, Layout) -> *mut u8 = <MiMalloc as GlobalAlloc>::alloc;
 
-// A faster matcher for the regular expressions of modules, if `build.rs` has found that the linker can insert it.
+// Use a faster matcher for JavaScript regular expressions if the linker supports `--wrap`; see `build.rs`.
 #[cfg(dgate_wraps_regexp)]
 dgate_js::wrap_regexp_matcher!();
 
@@ -21,13 +19,11 @@ unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
 }
 
-/// `mi_option_page_full_retain` of `mimalloc.h`, which the crate does not export, and its default.
+/// The value of `mi_option_page_full_retain` in `mimalloc.h`, which the crate does not export.
 const RETAINED_FULL_PAGES: c_int = 36;
 const DEFAULT_RETAINED_FULL_PAGES: c_long = 2;
 
-/// Makes new threads take full pages out of their queues. mimalloc keeps an empty page only if it is alone in its queue.
-/// Beside a page that lasting objects have filled, each request would free a page and fetch it again, which takes 2,500
-/// instructions.
+/// Makes new threads remove full pages from their page queues. mimalloc retains an empty page only if it is alone in its queue. If the queue also held a page full of long-lived objects, each request would free and reacquire a page, costing 2,500 instructions.
 #[allow(unsafe_code)]
 fn keep_empty_pages() {
     // SAFETY: the options are not thread safe, and `main` calls this before it starts a thread.

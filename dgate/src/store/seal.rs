@@ -13,7 +13,7 @@
 //! let text = sealer.seal("secret/default/token", b"s3cr3t");
 //! assert!(text.starts_with("v1.") && !text.contains("s3cr3t"));
 //! assert_eq!(sealer.open("secret/default/token", &text)?[..], b"s3cr3t"[..]);
-//! // At another place, it cannot be decrypted.
+//! // The ciphertext is bound to its storage key.
 //! assert!(sealer.open("secret/other/token", &text).is_err());
 //! # Ok::<(), dgate::store::SealError>(())
 //! ```

@@ -35,7 +35,7 @@ use dgate_plugin_response_transform::ResponseTransform;
 use dgate_plugin_token_usage::TokenUsage;
 use dgate_plugin_traffic_split::TrafficSplit;
 
-/// All native plugins. Routes share the stateless ones, so a plugin with a counter, a cache or a connection needs `add`.
+/// Returns a registry of all native plugins. Routes share instances of stateless plugins, so a plugin that holds a counter, a cache or a connection must be registered with `add`.
 pub fn built_in() -> Registry {
     let mut registry = Registry::default();
     registry
@@ -63,7 +63,7 @@ pub fn built_in() -> Registry {
         .add_stateless::<RequestTransform>()
         .add_stateless::<ResponseTransform>()
         .add::<ErrorPagesLayer>()
-        // The way to the upstream.
+        // Upstream traffic.
         .add::<TrafficSplit>()
         .add::<Mirror>()
         .add::<FaultInjection>()

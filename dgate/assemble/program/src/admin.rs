@@ -1,4 +1,4 @@
-//! The public type with which a Rust program configures and starts the Admin API of its gateway.
+//! The public builder for configuring and starting a gateway's Admin API.
 
 use crate::built_in_plugins;
 use crate::gateway::DGate;
@@ -78,7 +78,7 @@ impl Admin {
     /// # mod dgate { pub use dgate_program::Admin; pub use dgate_telemetry::ring as admin; }
     /// use dgate::{Admin, admin::LogRing};
     /// let lines = LogRing::default();
-    /// // Add `lines.layer()` to the subscriber of the program. Without it, `/api/v1/logs` is empty.
+    /// // Add `lines.layer()` to your subscriber. Otherwise, `/api/v1/logs` is empty.
     /// let admin = Admin::on("127.0.0.1:9080").logs(lines.clone());
     /// ```
     pub fn logs(mut self, lines: LogRing) -> Self {

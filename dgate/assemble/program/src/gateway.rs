@@ -1,5 +1,4 @@
-//! The gateway, which programs mount, call or serve. `dgate-gateway` does the work; this type adds what needs the crates
-//! above it.
+//! The public gateway type, which applications mount, call or serve. It wraps `dgate-gateway`'s implementation so that this crate can add methods that depend on higher-level crates.
 
 use bytes::Bytes;
 use dgate_control::Control;
@@ -40,7 +39,7 @@ impl DGate {
         self.0.set_settings(settings);
     }
 
-    /// Starts, changes or ends the export of traces, for new requests.
+    /// Enables, reconfigures or disables trace export for new requests. Public only for the integration tests.
     #[doc(hidden)]
     pub fn set_tracer(&self, tracer: Option<dgate_core::internal::timeline::Tracer>) {
         self.0.set_tracer(tracer);

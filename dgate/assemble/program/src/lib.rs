@@ -9,7 +9,7 @@
     missing_docs,
     reason = "the API check requires them for what `dgate` exports"
 )]
-// The code is divided for the binary, so smaller builds do not use all of it.
+// The modules are organized for the full binary, so builds with fewer features leave some code unused.
 #![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports, unused_mut))]
 
 #[cfg(feature = "admin")]

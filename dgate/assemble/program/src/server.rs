@@ -1,4 +1,4 @@
-//! The public type with which a Rust program starts the listeners and worker threads of its gateway.
+//! The public type that runs a gateway's listeners and worker threads.
 
 use crate::gateway::DGate;
 use crate::start::shutdown::drain_server;

@@ -1,4 +1,4 @@
-//! `dgate healthcheck` asks whether a gateway is ready, and answers with its exit code, for containers and load balancers.
+//! `dgate healthcheck`: checks whether a gateway is ready and reports the result as an exit code, for containers and load balancers.
 
 use crate::commands::{Connection, Failure};
 use crate::{ConfigFile, print_error};
@@ -24,28 +24,28 @@ pub struct Healthcheck {
 }
 
 impl Healthcheck {
-    /// `arguments` are those of this command. They tell where `--admin` comes from.
+    /// Runs the check. `arguments` is used to determine whether `--admin` was set explicitly.
     pub fn run(self, arguments: Option<&ArgMatches>) -> ExitCode {
         let limit = Duration::from_secs(self.timeout.max(1));
-        let is_given = match arguments.and_then(|all| all.value_source("admin")) {
+        let has_explicit_url = match arguments.and_then(|all| all.value_source("admin")) {
             Some(ValueSource::CommandLine) => true,
             Some(ValueSource::EnvVariable) => {
                 self.file.config.is_none() && !self.connection.admin.is_empty()
             }
             _ => false,
         };
-        let configured_urls = match (!is_given).then(|| self.configured()).transpose() {
+        let configured_urls = match (!has_explicit_url).then(|| self.configured()).transpose() {
             Ok(configured_urls) => configured_urls.unwrap_or_default(),
-            Err(what) => {
+            Err(message) => {
                 let hint = "the check needs a fixed port in admin.status_listen or admin.listen, or --admin URL";
-                print_error(&format!("healthcheck: {what}"), Some(hint));
+                print_error(&format!("healthcheck: {message}"), Some(hint));
                 return ExitCode::FAILURE;
             }
         };
         let probe = |url: Option<&String>, limit| {
             let api = self.connection.open_probe(url.map(String::as_str), limit)?;
-            let answer = api.call(&READYZ.line_with_path(&[]), None)?;
-            Ok::<_, Failure>((url.unwrap_or(&self.connection.admin).clone(), answer))
+            let response = api.call(&READYZ.line_with_path(&[]), None)?;
+            Ok::<_, Failure>((url.unwrap_or(&self.connection.admin).clone(), response))
         };
         let began = Instant::now();
         let result = probe(configured_urls.first(), limit).or_else(|failure| {
@@ -55,31 +55,30 @@ impl Healthcheck {
             }
         });
         match result {
-            Ok((url, answer)) => {
-                let text = answer.text();
+            Ok((url, response)) => {
+                let text = response.text();
                 let is_gateway = serde_json::from_str::<Ready>(&text).is_ok();
-                if is_gateway && answer.status == http::StatusCode::OK {
+                if is_gateway && response.status == http::StatusCode::OK {
                     return ExitCode::SUCCESS;
                 }
-                let (why, hint) = if is_gateway {
+                let (reason, hint) = if is_gateway {
                     (text, "the gateway's log shows why")
                 } else {
-                    // Another server may have any text here.
+                    // Do not print the body, because it comes from an unknown server.
                     (
-                        format!("the response is {}", answer.status),
+                        format!("the response is {}", response.status),
                         "is --admin the address of a gateway's Admin API?",
                     )
                 };
-                let what = format!("{url}: not ready: {}", why.trim());
-                print_error(&what, Some(hint));
+                let message = format!("{url}: not ready: {}", reason.trim());
+                print_error(&message, Some(hint));
                 ExitCode::FAILURE
             }
             Err(failure) => failure.report(),
         }
     }
 
-    /// The URLs at which `dgate serve` answers `/readyz` with the same file and variables. The Admin API comes second,
-    /// because a status listener that was added to the file opens only after a restart.
+    /// Returns the base URLs at which `dgate serve` would serve `/readyz` with this configuration. The Admin API is the fallback, because a newly configured status listener opens only after a restart.
     fn configured(&self) -> Result<Vec<String>, String> {
         let settings = Preview::new(self.file.config.as_deref(), Environment::of_process());
         let status = settings.admin_address("status_listen");
@@ -113,7 +112,7 @@ fn url(address: Option<ListenAddr>, scheme: &str) -> Option<String> {
     Some(format!("{scheme}://{address}"))
 }
 
-/// Many containers can listen on `[::]` but have no `::1`.
+/// Returns a usable loopback address. Many containers can listen on `[::]` but have no `::1`.
 fn loopback(is_ipv6: bool) -> IpAddr {
     if is_ipv6 && UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
         Ipv6Addr::LOCALHOST.into()

@@ -26,8 +26,8 @@
 pub mod bundler;
 pub mod commands;
 pub mod healthcheck;
-pub mod output_form;
 pub mod translate;
+pub mod usage_error;
 pub mod words;
 #[cfg(feature = "js")]
 pub mod wrangler;
@@ -39,7 +39,7 @@ use std::path::PathBuf;
 /// The exit code for an invalid configuration (`EX_CONFIG` in sysexits.h).
 pub const INVALID: u8 = 78;
 
-/// What commands need from the program that contains them.
+/// Callbacks that the binary provides to the client commands.
 pub struct Program {
     /// The plugins whose schemas are known without a request to the gateway.
     pub built_in_plugins: fn() -> Registry,
@@ -48,7 +48,7 @@ pub struct Program {
     pub recover: fn(&commands::Recover) -> Result<std::process::ExitCode, commands::Failure>,
 }
 
-/// A configuration file, as an option of commands.
+/// The `--config` option.
 #[derive(clap::Args)]
 pub struct ConfigFile {
     /// Configuration file (YAML, JSON or TOML by its extension)
@@ -57,8 +57,8 @@ pub struct ConfigFile {
 }
 
 /// Prints an error and a hint.
-pub fn print_error(what: &str, hint: Option<&str>) {
-    eprintln!("dgate: {what}");
+pub fn print_error(message: &str, hint: Option<&str>) {
+    eprintln!("dgate: {message}");
     if let Some(hint) = hint {
         eprintln!("hint: {hint}");
     }

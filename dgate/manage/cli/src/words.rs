@@ -1,10 +1,9 @@
-//! Free text as the value of an option. It may start with a hyphen, as a list item does.
+//! A clap value parser for free-text options, which may start with a hyphen, as in `-m "- fix"`.
 
 use clap::builder::TypedValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-/// Accepts any text except the name of an option. In that case, the text was probably forgotten, and the option would
-/// be lost.
+/// Accepts any string except the name of an option, because that usually means the value was forgotten and the option would be swallowed.
 #[derive(Clone)]
 pub struct Words;
 
@@ -31,7 +30,7 @@ impl TypedValueParser for Words {
     }
 }
 
-/// The error of clap for an invalid value of an argument.
+/// Builds clap's error for an invalid argument value.
 pub(crate) fn invalid_value(
     cmd: &clap::Command,
     arg: Option<&clap::Arg>,

@@ -60,12 +60,12 @@ const EXAMPLES: &str = "  # Serve the application on port 3000 at https://localh
   # Move to another port, for a few clients first
   dgate patch service app urls=127.0.0.1:3001 --rollout";
 
-/// Gives the program its grouped help.
+/// Sets a help template that groups the subcommands under headings.
 pub(super) fn with_groups(program: Command) -> Command {
     let style = *program.get_styles().get_header();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     let mut current_heading = "";
-    // clap has no groups of commands, so the headings go between the lines of its list.
+    // clap cannot group subcommands, so insert the headings into its rendered list.
     let list = ordered_list(&program).render_help();
     let styled = list.ansi().to_string();
     for (line, styled_line) in list.to_string().lines().zip(styled.lines()) {
@@ -84,7 +84,7 @@ pub(super) fn with_groups(program: Command) -> Command {
     program.help_template(template)
 }
 
-/// A command whose help is only the list of the program's commands, in the order of the groups.
+/// Builds a dummy command that renders only the subcommand list, in group order.
 fn ordered_list(program: &Command) -> Command {
     let names = GROUPS.iter().flat_map(|(_, names)| names.iter());
     let commands = names.filter_map(|name| {
@@ -97,7 +97,7 @@ fn ordered_list(program: &Command) -> Command {
         .subcommands(commands)
 }
 
-/// The group of the command that a line of the list begins. `None` for a line that continues a description.
+/// Returns the group heading for the command on a rendered help line, or `None` for a continuation line.
 fn heading_of(line: &str) -> Option<&'static str> {
     let name = line.strip_prefix("  ")?.split(' ').next()?;
     let (heading, _) = GROUPS.iter().find(|(_, names)| names.contains(&name))?;

@@ -1,4 +1,4 @@
-//! The command line. Data goes to stdout, everything else to stderr.
+//! Parses the `dgate` command line and dispatches its subcommands. Data goes to stdout, and everything else to stderr.
 
 mod check;
 #[cfg(feature = "js")]
@@ -17,7 +17,7 @@ mod tips;
 
 use crate::start::{Builder, in_thread};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
-use dgate_cli::{ConfigFile, Program, commands as client, healthcheck, output_form, print_error};
+use dgate_cli::{ConfigFile, Program, commands as client, healthcheck, print_error, usage_error};
 use dgate_model::StartError;
 use dgate_model::config::{self, ConfigError, Environment, LogFormat, Preview};
 use dgate_server::acceptor::bind_error::is_privileged_port;
@@ -172,7 +172,7 @@ impl Builder {
     pub async fn cli(self) -> ExitCode {
         // Commands block, and some have a runtime of their own.
         let code = in_thread("dgate-cli", move || run_with(self)).await;
-        code.unwrap_or_else(|error| refused(&error))
+        code.unwrap_or_else(|error| report_start_error(&error))
     }
 }
 
@@ -182,20 +182,20 @@ pub fn run() -> ExitCode {
     run_with(Builder::default())
 }
 
-/// What the commands for a running gateway get from this crate.
+/// The callbacks that the client commands in `dgate-cli` need from this crate.
 const PROGRAM: Program = Program {
     built_in_plugins: crate::built_in_plugins,
     #[cfg(feature = "cluster")]
     recover: recover::run,
 };
 
-fn run_with(program: Builder) -> ExitCode {
-    if let Some(code) = client::old_command::run() {
+fn run_with(builder: Builder) -> ExitCode {
+    if let Some(code) = client::legacy_cli::run() {
         return code;
     }
     let arguments = help::with_groups(Cli::command()).try_get_matches();
     let arguments = arguments
-        .unwrap_or_else(|error| output_form::exit(&tips::with_tip(error, &Cli::command())));
+        .unwrap_or_else(|error| usage_error::exit(&tips::with_tip(error, &Cli::command())));
     let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.exit());
     match cli.command {
         Command::Serve(Serve {
@@ -206,9 +206,9 @@ fn run_with(program: Builder) -> ExitCode {
             await_restore,
         }) => {
             let has_routes = demo || upstream.is_some();
-            let program = match upstream {
-                Some(upstream) => program.site(domain, upstream).await_restore(await_restore),
-                None => program,
+            let builder = match upstream {
+                Some(upstream) => builder.site(domain, upstream).await_restore(await_restore),
+                None => builder,
             };
             let settings = Preview::new(file.config.as_deref(), Environment::of_process());
             let format = settings.log_format();
@@ -227,7 +227,7 @@ fn run_with(program: Builder) -> ExitCode {
                     .iter()
                     .any(|at| settings.get(at).is_some());
                 if !(has_routes || is_set || Path::new(".dgate").exists()) {
-                    return refused_in_one_line(format, &unread);
+                    return report_wrong_file_type(format, &unread);
                 }
                 warn(format, &unread);
             }
@@ -235,20 +235,23 @@ fn run_with(program: Builder) -> ExitCode {
             let served = tokio::runtime::Builder::new_current_thread()
                 .build()
                 .map_err(StartError::io("start the runtime"))
-                .and_then(|runtime| runtime.block_on(serve::serve(program, file.config, demo)));
-            served.map_or_else(|error| refused_in(format, &error), |()| ExitCode::SUCCESS)
+                .and_then(|runtime| runtime.block_on(serve::serve(builder, file.config, demo)));
+            served.map_or_else(
+                |error| report_start_error_as(format, &error),
+                |()| ExitCode::SUCCESS,
+            )
         }
         Command::Reload(reload) => reload.run(),
-        Command::Schema(schema) => schema.run(&program),
-        Command::Check(check) => check.run(&program),
+        Command::Schema(schema) => schema.run(&builder),
+        Command::Check(check) => check.run(&builder),
         Command::Access(access) => {
-            access.run(|files, overlays| check::examine_access(&program, files, overlays))
+            access.run(|files, overlays| check::audit_access(&builder, files, overlays))
         }
-        Command::Import(import) => import.run(|file, text| check::in_memory(&program, file, text)),
+        Command::Import(import) => import.run(|file, text| check::in_memory(&builder, file, text)),
         #[cfg(feature = "js")]
-        Command::Module { command } => command.run(&program),
+        Command::Module { command } => command.run(&builder),
         #[cfg(feature = "js")]
-        Command::Dev(dev) => dev.run(program.for_dev()),
+        Command::Dev(dev) => dev.run(builder.for_dev()),
         Command::Client(command) => command.run(&PROGRAM, &arguments),
         #[cfg(feature = "sled")]
         Command::Storage { command } => command.run(),
@@ -271,20 +274,20 @@ fn run_with(program: Builder) -> ExitCode {
     }
 }
 
-/// Reports why the gateway does not start. Returns exit code 78 for an invalid configuration, and 1 for other errors.
-fn refused(error: &StartError) -> ExitCode {
-    refused_in(LogFormat::Text, error)
+/// Reports a startup error. Returns exit code 78 for an invalid configuration, and 1 for other errors.
+fn report_start_error(error: &StartError) -> ExitCode {
+    report_start_error_as(LogFormat::Text, error)
 }
 
-/// Like [`refused`], for a gateway whose log has this format.
-fn refused_in(format: LogFormat, error: &StartError) -> ExitCode {
+/// Like [`report_start_error`], but uses the given log format.
+fn report_start_error_as(format: LogFormat, error: &StartError) -> ExitCode {
     match error {
         StartError::Config(ConfigError::Invalid { problems, .. })
             if problems.iter().any(|p| {
                 [config::OLD_FILE, config::BUNDLE_FILE].contains(&&*p.diagnostic.detail)
             }) =>
         {
-            refused_in_one_line(format, &error.to_string())
+            report_wrong_file_type(format, &error.to_string())
         }
         StartError::Config(config) => {
             let hint = match config {
@@ -335,8 +338,8 @@ fn refused_in(format: LogFormat, error: &StartError) -> ExitCode {
     }
 }
 
-/// Reports a file of another kind: a bundle, or one of DGate 1 or 2. Its error says what to do.
-fn refused_in_one_line(format: LogFormat, message: &str) -> ExitCode {
+/// Reports that the configuration file is actually a bundle or a DGate 1 or 2 file. No hint is added, because `message` already includes one.
+fn report_wrong_file_type(format: LogFormat, message: &str) -> ExitCode {
     if is_structured(format) {
         logging::fatal(format, message, None);
     } else {
@@ -349,7 +352,7 @@ fn is_structured(format: LogFormat) -> bool {
     matches!(format, LogFormat::Json | LogFormat::Ecs)
 }
 
-/// Writes a warning in the format of the log, before the log has started. It may explain why the start fails.
+/// Writes a warning in the log's format before logging is initialized, because the warning may explain a startup failure.
 fn warn(format: LogFormat, message: &str) {
     let now = OffsetDateTime::now_utc()
         .format(&Rfc3339)
@@ -369,7 +372,7 @@ fn warn(format: LogFormat, message: &str) {
     let _ = writeln!(std::io::stderr(), "{record}");
 }
 
-/// The hint for a `source_file` with an import that only a bundle can provide.
+/// Returns a hint if a `source_file` contains an import that requires bundling.
 fn bundling_hint(error: &StartError) -> Option<&'static str> {
     let StartError::Config(ConfigError::Invalid { problems, .. }) = error else {
         return None;
@@ -392,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_help_has_each_command_in_one_group() {
+    fn help_lists_each_command_once() {
         let text = help::with_groups(Cli::command()).render_help().to_string();
         for command in Cli::command().get_subcommands() {
             let name = command.get_name();

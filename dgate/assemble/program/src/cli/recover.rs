@@ -1,6 +1,6 @@
-//! `dgate cluster recover`: makes a stopped node a cluster of one, after it has said what may be lost.
+//! `dgate cluster recover`: turns a stopped node into a single-node cluster, after warning about possible data loss.
 
-use crate::cli::refused;
+use crate::cli::report_start_error;
 use crate::start::open_storage;
 use dgate_cli::commands::Recover;
 use dgate_cli::commands::{Failure, print};
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long to wait for the storage. Only long enough for a gateway that is already stopping.
+/// How long to wait for the storage lock. This only needs to cover a gateway that is already stopping.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 const UNCHANGED: &str = "nothing was changed";
@@ -28,7 +28,7 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
         Path::new(""),
     ) {
         Ok(loaded) => loaded,
-        Err(error) => return Ok(refused(&error.into())),
+        Err(error) => return Ok(report_start_error(&error.into())),
     };
     let select = "use -c FILE to select the configuration of the surviving node";
     let no_cluster = || failure("this configuration has no `cluster`", select);
@@ -74,7 +74,7 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
     Ok(printed)
 }
 
-/// Refuses a recovery that would create a second working cluster.
+/// Rejects a recovery that would create a second working cluster.
 fn check(recovery: &Recovery) -> Result<(), Failure> {
     if recovery.has_majority {
         return Err(failure(
@@ -118,7 +118,7 @@ fn consequences(recovery: &Recovery) -> String {
     }
     for other in others {
         let condition = match other.condition {
-            MemberCondition::Silent => "its storage cannot be asked, and may have newer changes",
+            MemberCondition::Silent => "is unreachable, and its storage may have newer changes",
             MemberCondition::Ahead => "runs, and HAS NEWER CHANGES: recover that node instead",
             _ => "runs, and has applied no newer changes",
         };

@@ -1,7 +1,7 @@
 //! `dgate reload`: reloads the configuration file of a running gateway, and fails if the gateway rejects it.
 
 use super::print_error;
-use crate::start::reload_socket::ask;
+use crate::start::reload_socket::request_reload;
 use dgate_admin::ReloadOutcome;
 use dgate_cli::INVALID;
 use dgate_cli::commands::{self, Connection};
@@ -71,5 +71,5 @@ fn reload_process(pid: u32, limit: Duration) -> io::Result<ReloadOutcome> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(async { tokio::time::timeout(limit, ask(pid)).await })?
+    runtime.block_on(async { tokio::time::timeout(limit, request_reload(pid)).await })?
 }

@@ -22,8 +22,8 @@ enum File {
 }
 
 impl Schema {
-    pub(super) fn run(self, program: &Builder) -> ExitCode {
-        let plugins = program.all_plugins();
+    pub(super) fn run(self, builder: &Builder) -> ExitCode {
+        let plugins = builder.all_plugins();
         let schema = match self.file {
             File::Bundle => schema::bundle(&plugins),
             File::Config => schema::config(&plugins),

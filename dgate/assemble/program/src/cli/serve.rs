@@ -3,15 +3,15 @@
 use super::{Builder, StartError};
 use std::path::PathBuf;
 
-/// Runs the gateway of a program, with the file of `--config` if there is one.
+/// Runs the gateway, using the `--config` file if one was given.
 pub(super) async fn serve(
-    program: Builder,
+    builder: Builder,
     file: Option<PathBuf>,
     demo: bool,
 ) -> Result<(), StartError> {
     let builder = match file {
-        Some(file) => program.config_file(file),
-        None => program.find_config(),
+        Some(file) => builder.config_file(file),
+        None => builder.find_config(),
     };
     builder.demo(demo).run().await
 }

@@ -1,6 +1,6 @@
-//! `dgate storage`: works directly on the storage of a gateway on disk.
+//! `dgate storage`: key rotation and compaction, performed directly on a gateway's on-disk storage.
 
-use super::{ConfigFile, print_error, refused};
+use super::{ConfigFile, print_error, report_start_error};
 use crate::start::open_storage;
 use dgate_cli::commands as client;
 use dgate_model::StartError;
@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long to wait for the storage. Only long enough for a gateway that is already stopping.
+/// How long to wait for the storage lock. This only needs to cover a gateway that is already stopping.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 const MIB: f64 = (1 << 20) as f64;
 
-const SELECT: &str = "use -c FILE to select the configuration of the gateway";
+const SELECT_CONFIG_HINT: &str = "use -c FILE to select the configuration of the gateway";
 
 /// The commands under `dgate storage`.
 #[derive(clap::Subcommand)]
@@ -56,25 +56,28 @@ impl Storage {
     }
 }
 
-/// The storage of a configuration, and the folder to which its paths are relative.
-fn configured(command: &str, file: &ConfigFile) -> Result<(StorageConfig, PathBuf), ExitCode> {
+/// Loads the storage settings and the base directory for their relative paths.
+fn load_storage_config(
+    command: &str,
+    file: &ConfigFile,
+) -> Result<(StorageConfig, PathBuf), ExitCode> {
     let environment = Environment::of_process();
     let loaded = config::load(file.config.as_deref(), &environment, Path::new(""));
-    let loaded = loaded.map_err(|error| refused(&error.into()))?;
-    let what = "this configuration has no `storage`: everything is in memory, and so is the key";
+    let loaded = loaded.map_err(|error| report_start_error(&error.into()))?;
+    let message = "this configuration has no `storage`: everything is in memory, and so is the key";
     let storage = loaded.config.storage;
-    let storage = storage.ok_or_else(|| failure(command, what, SELECT))?;
+    let storage = storage.ok_or_else(|| report_failure(command, message, SELECT_CONFIG_HINT))?;
     Ok((storage, loaded.base_dir))
 }
 
 fn compact(file: &ConfigFile) -> ExitCode {
-    let path = match configured("compact", file) {
+    let path = match load_storage_config("compact", file) {
         Ok((storage, base)) => base.join(storage.path),
         Err(code) => return code,
     };
     if !SledStore::is_in(&path) {
-        let what = format!("there is no storage in {}", path.display());
-        return failure("compact", &what, SELECT);
+        let message = format!("there is no storage in {}", path.display());
+        return report_failure("compact", &message, SELECT_CONFIG_HINT);
     }
     match SledStore::compact(&path, LOCK_TIMEOUT) {
         Ok(sizes) => {
@@ -87,10 +90,10 @@ fn compact(file: &ConfigFile) -> ExitCode {
         }
         Err(StoreError::Locked { holder, .. }) => {
             let holder = holder.as_deref().unwrap_or("another process");
-            let what = format!("storage {} is in use by {holder}", path.display());
-            failure(
+            let message = format!("storage {} is in use by {holder}", path.display());
+            report_failure(
                 "compact",
-                &what,
+                &message,
                 "stop the gateway first; nothing was changed",
             )
         }
@@ -104,20 +107,20 @@ fn compact(file: &ConfigFile) -> ExitCode {
                 }
                 _ => "the storage was not compacted",
             };
-            failure("compact", &error.to_string(), hint)
+            report_failure("compact", &error.to_string(), hint)
         }
     }
 }
 
 impl RotateKey {
     fn run(self) -> ExitCode {
-        let (storage, base) = match configured("rotate-key", &self.file) {
+        let (storage, base) = match load_storage_config("rotate-key", &self.file) {
             Ok(found) => found,
             Err(code) => return code,
         };
         let is_set = |name| std::env::var(name).is_ok_and(|text| !text.trim().is_empty());
         if is_set("DGATE_SECRET_KEY") || is_set("DGATE_SECRET_KEY_FILE") {
-            return failed(
+            return report_rotation_failure(
                 "the key is in DGATE_SECRET_KEY or DGATE_SECRET_KEY_FILE, which this command cannot change",
                 "put a new one (`openssl rand -base64 32`) and a space before it, start the gateway again, and take \
                  the old one out once its log says `sealed with the new key`",
@@ -138,15 +141,15 @@ impl RotateKey {
 fn rotate(path: &Path) -> ExitCode {
     match Sealer::rotate_file(path) {
         Ok(id) => {
-            let done = format!("key {id} is now the first in {}\n", path.display());
-            let printed = client::print(&done);
+            let message = format!("key {id} is now the first in {}\n", path.display());
+            let printed = client::print(&message);
             eprintln!(
                 "hint: start the gateway again, which re-encrypts all values; then stop it and run `dgate storage rotate-key \
                  --finish` to remove the old keys"
             );
             printed
         }
-        Err(error) => unusable(&error),
+        Err(error) => report_key_file_error(&error),
     }
 }
 
@@ -154,7 +157,7 @@ fn finish(mut storage: StorageConfig, base: &Path, path: &Path) -> ExitCode {
     // Opening the storage would create a missing key, which is not intended here.
     if let Err(error) = path.metadata() {
         let path = path.to_owned();
-        return unusable(&SealError::Io {
+        return report_key_file_error(&SealError::Io {
             path,
             source: error,
         });
@@ -173,21 +176,21 @@ fn finish(mut storage: StorageConfig, base: &Path, path: &Path) -> ExitCode {
     });
     if let Err(error) = closed {
         let hint = "no key was removed; the gateway must be stopped";
-        return failed(&error.to_string(), hint);
+        return report_rotation_failure(&error.to_string(), hint);
     }
-    let done = match Sealer::retire_file(path) {
+    let message = match Sealer::retire_file(path) {
         Ok(0) => format!(
             "{} has only one key, and all values are encrypted with it",
             path.display()
         ),
         Ok(1) => format!("removed one old key from {}", path.display()),
         Ok(n) => format!("removed {n} old keys from {}", path.display()),
-        Err(error) => return unusable(&error),
+        Err(error) => return report_key_file_error(&error),
     };
-    client::print(&(done + "\n"))
+    client::print(&(message + "\n"))
 }
 
-fn unusable(error: &SealError) -> ExitCode {
+fn report_key_file_error(error: &SealError) -> ExitCode {
     let hint = match error {
         SealError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {
             "the gateway creates it at its first start; use -c FILE to select its configuration"
@@ -196,14 +199,14 @@ fn unusable(error: &SealError) -> ExitCode {
             "nothing was changed; `storage.secret_key_file` or `storage.path` in the configuration sets its location"
         }
     };
-    failed(&error.to_string(), hint)
+    report_rotation_failure(&error.to_string(), hint)
 }
 
-fn failed(what: &str, hint: &str) -> ExitCode {
-    failure("rotate-key", what, hint)
+fn report_rotation_failure(message: &str, hint: &str) -> ExitCode {
+    report_failure("rotate-key", message, hint)
 }
 
-fn failure(command: &str, what: &str, hint: &str) -> ExitCode {
-    print_error(&format!("storage {command}: {what}"), Some(hint));
+fn report_failure(command: &str, message: &str, hint: &str) -> ExitCode {
+    print_error(&format!("storage {command}: {message}"), Some(hint));
     ExitCode::FAILURE
 }

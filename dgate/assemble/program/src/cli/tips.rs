@@ -1,12 +1,11 @@
-//! Tips for common mistakes in the arguments, such as options that other programs have. They replace the tips of clap, which
-//! only looks for a similar spelling.
+//! Tips for common command-line mistakes, such as using another tool's options. They replace clap's suggestions, which are based only on similar spelling.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 use dgate_model::config::nearest;
 use dgate_model::resource::Kind;
 
-/// Adds a tip to an error in the arguments of this process, if the mistake is a known one.
+/// Adds a tip to an argument parsing error if it matches a known mistake.
 pub(super) fn with_tip(mut error: Error, program: &Command) -> Error {
     let name = std::env::args_os().nth(1).unwrap_or_default();
     let found = match program.find_subcommand(&name) {

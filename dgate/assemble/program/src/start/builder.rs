@@ -1,9 +1,9 @@
-//! Builds a gateway in a program. The binary uses the same builder.
+//! The gateway builder, used both by applications that embed DGate and by the `dgate` binary.
 
 use super::in_thread;
 use super::route_match::RouteMatch;
 use super::signals::ShutdownFuture;
-use super::streams::{self, ProgramStream};
+use super::streams::{self, CustomStream};
 use crate::gateway::DGate;
 use crate::start::open_storage;
 use dgate_control::{Control, StreamPorts};
@@ -28,8 +28,8 @@ use tracing::subscriber::NoSubscriber;
 
 const LOG_TARGET: &str = "dgate::start::builder";
 
-/// The settings that only `run` takes from the configuration.
-const ONLY_FOR_RUN: [&str; 8] = [
+/// Configuration sections that take effect only with `run`.
+const RUN_ONLY_SECTIONS: [&str; 8] = [
     "admin",
     "backups",
     "log",
@@ -49,12 +49,12 @@ pub struct Builder {
     pub(super) listeners: Vec<Listener>,
     pub(super) shutdown: Option<ShutdownFuture>,
     routes: Vec<(RouteMatch, RouteTarget)>,
-    /// For the routes that do not say it themselves.
+    /// The default for routes that do not call `RouteMatch::global_plugins`.
     has_global_plugins: Option<bool>,
-    /// The streams that are not among the declared resources yet.
-    pub(super) streams: Vec<ProgramStream>,
+    /// Streams defined in code that have not yet been added to the declared resources.
+    pub(super) streams: Vec<CustomStream>,
     registry: Registry,
-    /// Whether a function of the program creates a plugin. It may wait for the program's runtime.
+    /// Whether any plugin is created by an application-supplied factory, which may need the application's runtime to make progress.
     has_factories: bool,
     pub(super) config: Option<Config>,
     resources: Option<Node>,
@@ -75,7 +75,7 @@ pub struct Builder {
     pub(super) admin: Option<dgate_admin::Admin>,
 }
 
-/// The file that has the configuration.
+/// Where to load the configuration from.
 #[derive(Clone)]
 pub(super) enum ConfigFile {
     Named(PathBuf),
@@ -84,13 +84,13 @@ pub(super) enum ConfigFile {
         yaml: String,
         variables: Vec<(String, String)>,
     },
-    /// The one that `dgate serve` finds.
+    /// The file is searched for in the default locations, as in `dgate serve`.
     Searched,
-    /// One of the others, with other defaults for the fields at some JSON pointers.
+    /// A named or searched file, with overridden defaults keyed by JSON pointer.
     WithDefaults(Option<PathBuf>, Vec<(&'static str, serde_json::Value)>),
-    /// One of the others, with the streams of the program among its resources.
+    /// Another source, with the streams defined in code added to its resources.
     #[cfg(feature = "cli")]
-    WithStreams(Box<ConfigFile>, Vec<ProgramStream>),
+    WithStreams(Box<ConfigFile>, Vec<CustomStream>),
 }
 
 impl ConfigFile {
@@ -124,21 +124,21 @@ impl ConfigFile {
         }
     }
 
-    /// The same file without a search, if the search has found it at `source`.
+    /// Pins a searched file to the path where it was found, so that later loads skip the search.
     #[cfg(feature = "cli")]
-    pub(super) fn at(self, source: Option<PathBuf>) -> Self {
+    pub(super) fn pinned_to(self, source: Option<PathBuf>) -> Self {
         match (self, source) {
             (Self::Searched, Some(source)) => Self::Named(source),
             (Self::WithDefaults(None, defaults), source) => Self::WithDefaults(source, defaults),
             (Self::WithStreams(file, streams), source) => {
-                Self::WithStreams(file.at(source).into(), streams)
+                Self::WithStreams(file.pinned_to(source).into(), streams)
             }
             (other, _) => other,
         }
     }
 }
 
-/// A listener that the program adds.
+/// A listener defined in code.
 #[derive(Clone)]
 pub(super) enum Listener {
     Plain(String),
@@ -147,7 +147,7 @@ pub(super) enum Listener {
     Tls(String, Arc<rustls::ServerConfig>),
 }
 
-/// What answers the requests of a route that the program adds.
+/// The handler for a route defined in code.
 #[derive(Clone)]
 enum RouteTarget {
     /// Forwards to a URL. Created when the configuration is known.
@@ -241,13 +241,12 @@ impl Builder {
     /// ```
     pub fn stream(mut self, address: impl AsRef<str>, url: impl Into<String>) -> Self {
         let address = address.as_ref().to_owned();
-        self.streams
-            .extend(ProgramStream::new(&address, url.into()));
+        self.streams.extend(CustomStream::new(&address, url.into()));
         self.listeners.push(Listener::Stream(address));
         self
     }
 
-    /// The ports that can lead to streams, if the listeners are known.
+    /// Returns the ports on which streams can be reached, if the listeners are known.
     fn stream_ports(&self, config: &Config) -> Result<Option<StreamPorts>, StartError> {
         let tls = config.proxy.tls.iter().flat_map(|tls| &tls.listen);
         let plain = config.proxy.streams.listen.iter();
@@ -263,12 +262,12 @@ impl Builder {
         Ok(self.has_listeners().then_some(ports))
     }
 
-    /// Whether the configuration names the listeners. A program that only builds a gateway may have its own.
+    /// Whether the configuration determines the listeners. An application that only calls `build` may open its own.
     fn has_listeners(&self) -> bool {
         self.is_started_by_run || self.source.is_some()
     }
 
-    pub(crate) fn own_listeners(&self) -> Result<Vec<Listen>, StartError> {
+    pub(crate) fn custom_listeners(&self) -> Result<Vec<Listen>, StartError> {
         let parse = |listener: &Listener| match listener {
             Listener::Plain(address) => Listen::parse(address),
             Listener::Stream(address) => Listen::parse(address).map(|plain| Listen {
@@ -286,7 +285,7 @@ impl Builder {
 
     /// The ports on which the gateway will serve HTTP and HTTPS. `None` if the system chooses one of them.
     fn http_ports(&self, config: &Config) -> Option<Vec<u16>> {
-        let mut own = self.own_listeners().ok()?;
+        let mut own = self.custom_listeners().ok()?;
         own.retain(|listen| !listen.is_for_streams);
         let numbered = own.iter().filter(|listen| listen.address.path().is_none());
         let mut ports: Vec<_> = numbered
@@ -442,7 +441,7 @@ impl Builder {
         }))
     }
 
-    /// A builder with only the plugins of this one.
+    /// Returns a new builder with only the registered plugins.
     #[cfg(feature = "cli")]
     pub(crate) fn only_plugins(&self) -> Self {
         Self {
@@ -451,7 +450,7 @@ impl Builder {
         }
     }
 
-    /// The plugins that a gateway of this builder has.
+    /// Returns the registered plugins together with the built-in plugins.
     #[cfg(feature = "cli")]
     pub(crate) fn all_plugins(&self) -> Registry {
         let mut all = self.registry.clone();
@@ -459,7 +458,7 @@ impl Builder {
         all
     }
 
-    /// A builder with what decides whether a configuration is valid: the plugins and routes of this one.
+    /// Returns a new builder with only the plugins and routes, which are the parts that affect validation.
     #[cfg(feature = "cli")]
     pub(crate) fn for_check(&self) -> Self {
         Self {
@@ -469,7 +468,7 @@ impl Builder {
         }
     }
 
-    /// A builder with the plugins, routes and layers of this one.
+    /// Returns a new builder with only the plugins, routes and layers.
     #[cfg(all(feature = "cli", feature = "js"))]
     pub(crate) fn for_dev(&self) -> Self {
         Self {
@@ -516,7 +515,7 @@ impl Builder {
         let has_listeners = has_listeners || self.admin.is_some();
         if has_listeners {
             let detail = "`build()` opens nothing for `listen`, `listen_tls`, `stream` or `admin`: use `start()` or `serve(…)`";
-            warn_author("listeners are ignored", detail);
+            warn_developer("listeners are ignored", detail);
         }
         self.build_service().await
     }
@@ -558,7 +557,7 @@ impl Builder {
                 "`telemetry` has no effect: only `start()`, `run()` and `cli()` export it, in a build with feature `telemetry`"
             );
         }
-        // Connection pools have one part per worker, so the number must be known first.
+        // Connection pools are sharded by worker, so the worker count must be set first.
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
         self.registry.add_defaults(crate::built_in_plugins());
         config.type_variables(self.resources.as_mut(), &self.registry);
@@ -593,7 +592,7 @@ impl Builder {
             source: self.source.as_deref(),
             json_pointer: "/resources",
         });
-        // In a cluster, the resources of the file go through its log, as soon as this node takes part.
+        // In a cluster, the file's resources are applied through the Raft log once this node has joined.
         if config.cluster.is_none() {
             #[cfg(feature = "cli")]
             if let (Some(flags), Some(bundle)) = (&self.site, &resources)
@@ -604,7 +603,7 @@ impl Builder {
             apply_declared(&control, declared.as_ref())?;
         }
         if let Err(rejection) = control.serve_stored() {
-            // The global plugins may need a secret that arrives through the log: from the file, or from other nodes.
+            // The global plugins may need a secret that has yet to arrive through the Raft log, from the file or from other nodes.
             let may_arrive = expects_resources(&config, &control, declared.as_ref());
             if !may_arrive || !globals.plugins.iter().any(uses_secret) {
                 let errors = rejection.into_diagnostics();
@@ -621,7 +620,7 @@ impl Builder {
         control.set_exports_traces(has_traces && cfg!(feature = "telemetry"));
         let mut server_settings = ServerSettings::new(&config, control.registry());
         if !self.is_started_by_run {
-            for section in ONLY_FOR_RUN {
+            for section in RUN_ONLY_SECTIONS {
                 server_settings.exclude(section);
             }
         }
@@ -633,7 +632,7 @@ impl Builder {
         Ok(gateway)
     }
 
-    /// Makes the compiler of the gateway, and moves the plugins and the engine into it.
+    /// Creates the snapshot compiler, moving the plugins and the engine into it.
     #[cfg_attr(
         not(feature = "js"),
         expect(unused_variables, reason = "only modules use the ledger")
@@ -677,8 +676,8 @@ impl Builder {
     }
 }
 
-/// Warns in the log, or on stderr, because a first application has no subscriber yet.
-fn warn_author(message: &str, detail: &str) {
+/// Logs a warning for the application's developer, or prints it to stderr if no `tracing` subscriber is installed.
+fn warn_developer(message: &str, detail: &str) {
     if tracing::dispatcher::get_default(|log| log.is::<NoSubscriber>()) {
         eprintln!("dgate: warning: {detail}");
     } else {
@@ -686,18 +685,18 @@ fn warn_author(message: &str, detail: &str) {
     }
 }
 
-/// Only a cluster can complete a snapshot whose installation was interrupted.
+/// Fails if a snapshot installation was interrupted, because only a cluster can complete it.
 fn require_complete_storage(ledger: &Ledger) -> Result<(), StartError> {
     let installing = ledger.storage().0.get(dgate_ledger::CLUSTER_INSTALLING);
     if matches!(installing, Ok(Some(_))) {
         return Err(StartError::Storage(
-                "this storage has only a part of a snapshot of its cluster: start it with `cluster` to complete it".to_owned(),
+                "this storage contains an incomplete cluster snapshot: start it with `cluster` to complete it".to_owned(),
             ));
     }
     Ok(())
 }
 
-/// Adds the routes of the program. The error lists all invalid ones.
+/// Adds the routes defined in code. The error lists every invalid route.
 fn add_routes(
     compiler: &mut Compiler,
     routes: Vec<(RouteMatch, RouteTarget)>,
@@ -709,12 +708,12 @@ fn add_routes(
     for (route, target) in routes {
         let added = route.parse().and_then(|matching| {
             if !names.insert(matching.name()) {
-                return Err("the program has a route with this path already".to_owned());
+                return Err("the application has a route with this path already".to_owned());
             }
             let pipeline = target.pipeline(compiler, upstream_layers)?;
             let has_global_plugins = route.has_global_plugins.or(has_global_plugins);
             for detail in matching.pattern_warnings() {
-                warn_author("possible error in a route", &detail);
+                warn_developer("possible error in a route", &detail);
             }
             compiler.own_route_matching(matching, pipeline, has_global_plugins);
             Ok(())
@@ -729,7 +728,7 @@ fn add_routes(
     Ok(())
 }
 
-/// Applies the resources of the configuration file at the start of a single gateway.
+/// Applies the configuration file's resources when a standalone gateway starts.
 fn apply_declared(
     control: &Control,
     declared: Option<&DeclaredBundle<'_>>,
@@ -746,14 +745,13 @@ fn apply_declared(
     {
         return Err(error);
     }
-    // The file alone is valid, so something conflicts with it that came over the Admin API. The gateway starts
-    // without the changes of the file, because otherwise nobody could correct that.
+    // The file is valid on its own, so it conflicts with a resource created through the Admin API. Start without the file's changes, because the conflict cannot be fixed while the gateway is down.
     tracing::error!(target: LOG_TARGET, %error, "the configuration file conflicts with the stored state, which stays in effect");
     control.set_file_conflict(error.to_string());
     Ok(())
 }
 
-/// Whether resources will arrive through the log of a cluster: from other nodes, or from a valid file.
+/// Whether resources will arrive through the cluster's Raft log, either from other nodes or from a valid file.
 fn expects_resources(
     config: &Config,
     control: &Control,

@@ -1,15 +1,15 @@
-//! Starts, replaces and stops the automatic certificates of a running gateway.
+//! Starts, reconfigures and stops ACME certificate management for a running gateway.
 
 use dgate_acme::{Acme, Running, Settings};
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
 
-/// The automatic certificates of a process. Dropping it ends all orders.
+/// The running ACME client, if enabled. Dropping it cancels all pending orders.
 #[derive(Default)]
 pub(super) struct AutoCertificates(Option<Running>);
 
 impl AutoCertificates {
-    /// Uses these settings from now on. With unchanged ones, orders continue.
+    /// Applies new settings. If they are unchanged, pending orders continue undisturbed.
     pub(super) async fn configure(
         &mut self,
         gateway: &Gateway,

@@ -1,4 +1,4 @@
-//! Makes a starting gateway a node of its cluster.
+//! Starts the gateway's cluster node, and applies the configuration file's resources through the cluster.
 
 use super::builder::ConfigFile;
 use dgate_admin::Status;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::start::cluster";
 
-/// Takes part in the cluster of the configuration.
+/// Starts the cluster node, if the configuration enables clustering.
 pub(super) async fn start_cluster(
     gateway: &Gateway,
     config: &Config,
@@ -42,12 +42,10 @@ pub(super) async fn start_cluster(
     Ok(Some(running))
 }
 
-/// The configuration file of the start, until a reload has replaced it. The lock is held while either
-/// file is applied, so that the older one cannot follow the newer one.
+/// The configuration loaded at startup, until a reload supersedes it. The lock is held while either version is applied, so that the older version cannot overwrite the newer one.
 pub(super) type PendingFile = Arc<Mutex<Option<Loaded>>>;
 
-/// Applies the resources of the configuration file as soon as this node has the state of the cluster and there is a
-/// leader. It does so again if the node leaves its cluster for an older one.
+/// Applies the configuration file's resources once this node has received the cluster state and a leader is elected. They are applied again if the node leaves its cluster to join an older one.
 pub(super) fn declare_in_cluster(
     node: &Node,
     gateway: Gateway,

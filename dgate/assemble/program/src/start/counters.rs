@@ -1,11 +1,11 @@
-//! Connects a starting gateway to the Redis server in the setting `counters`, through which gateways share rate limits.
+//! Connects to the Redis server configured in `counters`, which gateways use to share rate limits.
 
 use dgate_core::quota::Quota;
 use dgate_model::StartError;
 use dgate_model::config::CountersConfig;
 use std::path::Path;
 
-/// Checks the settings of the configuration file `source`. With a `quota`, it also connects that to the server.
+/// Validates the settings and, if `quota` is given, connects it to Redis. `source` is the configuration file's path, for error messages.
 #[cfg(feature = "redis")]
 pub(crate) fn set_up(
     config: &CountersConfig,

@@ -1,5 +1,4 @@
-//! Reports certificates that expire soon, once a day. Automatic ones are left out, because their renewal reports its
-//! own failures, and some never last 30 days.
+//! Logs a daily warning for each certificate that expires soon. ACME certificates are excluded, because renewal reports its own failures and some are valid for less than 30 days.
 
 use dgate_admin::{ConfiguredCertificate, Status, expiring_certificates};
 use dgate_gateway::Gateway;
@@ -14,7 +13,7 @@ const LOG_TARGET: &str = "dgate::start::expiry";
 
 const REPEAT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The most records at a time. The other certificates follow after the pause.
+/// Maximum number of log records per check. Remaining certificates are reported by later checks.
 const MAX_RECORDS: usize = 20;
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -23,7 +22,7 @@ struct ExpiringCertificate {
     has_expired: bool,
 }
 
-/// Watches until the result is dropped.
+/// Spawns the monitoring task, which runs until the returned set is dropped.
 pub(super) fn watch(gateway: Gateway, status: Arc<Status>) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn(async move {

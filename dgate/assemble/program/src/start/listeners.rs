@@ -1,4 +1,4 @@
-//! The listeners of a configuration, with their default certificate.
+//! Builds the listener definitions and the default TLS certificate from the configuration.
 
 use super::reset_secret;
 use dgate_core::BoxError;
@@ -66,7 +66,7 @@ pub(crate) fn listeners(
     Ok(all)
 }
 
-/// Reads the files of `proxy.tls` in the configuration from `source`.
+/// Reads the certificate and key files set in `proxy.tls`. `source` is the configuration file's path, for error messages.
 pub(crate) fn default_certificate(
     config: &Config,
     base_dir: &Path,

@@ -1,12 +1,8 @@
 //! Builds a gateway and runs it as a process: listeners, Admin API, reloads and signals.
 //!
-//! `shutdown.rs` has the order of a shutdown, for `run` and `serve`. Programs also open their storage from the
-//! configuration (`storage.rs`): directory, key, history and lock belong together, and `dgate storage rotate-key` finds
-//! them in the same way.
+//! `shutdown.rs` defines the shutdown sequence for both `run` and `serve`. Storage is always opened from the configuration (`storage.rs`), even in embedding applications, because its directory, key, history and lock belong together and `dgate storage rotate-key` must locate them in the same way.
 
 mod builder;
-#[cfg(feature = "cli")]
-pub(crate) mod cautions;
 #[cfg(feature = "cli")]
 mod certificates;
 #[cfg(all(feature = "cli", feature = "cluster"))]
@@ -51,6 +47,8 @@ mod streams;
 #[cfg(feature = "telemetry")]
 mod telemetry;
 #[cfg(feature = "cli")]
+pub(crate) mod warnings;
+#[cfg(feature = "cli")]
 mod watch;
 
 pub use builder::Builder;
@@ -62,10 +60,10 @@ pub(crate) use storage::open as open_storage;
 use dgate_model::StartError;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-/// The usual size for a main thread. Compiling modules needs more than other threads get.
-const STACK: usize = 8 * 1024 * 1024;
+/// The typical main-thread stack size. Compiling modules needs more than the default for spawned threads.
+const STACK_SIZE: usize = 8 * 1024 * 1024;
 
-/// Runs blocking work in a new thread, which does not prevent the process from ending. A panic continues in the caller.
+/// Runs blocking work on a detached thread, so that it cannot delay process exit. Panics propagate to the caller.
 pub(crate) async fn in_thread<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -95,7 +93,7 @@ fn in_scoped_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> Res
 fn thread(name: &str) -> std::thread::Builder {
     std::thread::Builder::new()
         .name(name.to_owned())
-        .stack_size(STACK)
+        .stack_size(STACK_SIZE)
 }
 
 /// The runtime for the Admin API and signals. The workers have their own.

@@ -1,6 +1,6 @@
-//! Tells the service manager about the state of the process (`sd_notify(3)`), for units with `Type=notify`.
+//! Reports the process state to the service manager (`sd_notify(3)`), for units with `Type=notify`.
 //!
-//! The messages are sent here, because the crate `sd-notify` does not know abstract sockets.
+//! This module sends the datagrams itself, because the `sd-notify` crate does not support abstract sockets.
 
 use sd_notify::NotifyState;
 use std::io;
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::start::notify";
 
-/// How long a message may wait for a manager that does not read.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a send may block if the service manager is not reading.
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends one message. Has no effect without a service manager.
 pub(super) fn send_state(states: &[NotifyState<'_>]) {
@@ -20,7 +20,7 @@ pub(super) fn send_state(states: &[NotifyState<'_>]) {
     }
 }
 
-/// Reports a reload. The process is ready again afterwards, even if it has rejected the file.
+/// Reports `Reloading` while `reload` runs, and then `Ready`, even if the new configuration was rejected.
 pub(super) fn while_reloading<T>(reload: impl FnOnce() -> T) -> T {
     let mut states = vec![NotifyState::Reloading];
     states.extend(NotifyState::monotonic_usec_now().ok());
@@ -40,19 +40,19 @@ fn send(states: &[NotifyState<'_>]) -> io::Result<()> {
     };
     let lines: Vec<_> = states.iter().map(|state| format!("{state}\n")).collect();
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     socket.send_to_addr(lines.concat().as_bytes(), &address)?;
     Ok(())
 }
 
-/// The address of a socket without a file.
+/// Returns a socket address in Linux's abstract namespace.
 #[cfg(target_os = "linux")]
 pub(super) fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
     use std::os::linux::net::SocketAddrExt;
     SocketAddr::from_abstract_name(name)
 }
 
-/// The address of a socket without a file.
+/// Always fails, because abstract sockets are specific to Linux.
 #[cfg(not(target_os = "linux"))]
 pub(super) fn abstract_address(_: &[u8]) -> io::Result<SocketAddr> {
     let why = "only Linux has abstract sockets";

@@ -1,14 +1,13 @@
-//! Reaps orphans if the gateway is process 1 of a container. Probes and `exec` leave them behind, and as zombies they
-//! would use up the process ids.
+//! Reaps orphaned processes when the gateway runs as PID 1 in a container. Probes and `exec` leave orphans behind, and their zombies would eventually exhaust the process IDs.
 
 use dgate_acme::reap_child;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A program that embeds the gateway gets this time to collect the exit status of its own children.
-const PAUSE: Duration = Duration::from_millis(250);
+/// Gives an embedding application time to collect the exit status of its own children first.
+const REAP_DELAY: Duration = Duration::from_millis(250);
 
-/// Reaps orphans until the runtime ends. Has no effect in other processes than process 1.
+/// Spawns a task that reaps orphans until the runtime stops. Does nothing unless this process is PID 1.
 pub(super) fn reap() -> std::io::Result<()> {
     if std::process::id() != 1 {
         return Ok(());
@@ -16,8 +15,8 @@ pub(super) fn reap() -> std::io::Result<()> {
     let mut ended = signal(SignalKind::child())?;
     tokio::spawn(async move {
         loop {
-            tokio::time::sleep(PAUSE).await;
-            // One signal may stand for several children.
+            tokio::time::sleep(REAP_DELAY).await;
+            // Signals are coalesced, so several children may have exited.
             while reap_child() {}
             if ended.recv().await.is_none() {
                 return;

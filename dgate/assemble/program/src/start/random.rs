@@ -1,15 +1,13 @@
-//! Prepares the random generator of the cryptographic library during the start, and not in the first TLS handshake.
-//! Its first bytes may take 50 ms, because it collects entropy from CPU timing unless it is built without that.
+//! Initializes aws-lc's random number generator at startup, so that the first TLS handshake is not delayed. Initialization can take 50 ms unless aws-lc is built without CPU jitter entropy.
 
 use std::thread::{Builder, JoinHandle};
 
-/// The thread that asks for the first bytes. Dropping this waits for it, because aws-lc aborts the process if a thread
-/// asks for its first bytes while the process exits.
+/// The thread that initializes the generator. Dropping this joins the thread, because aws-lc aborts if initialization runs while the process is exiting.
 pub(super) struct WarmUp(Option<JoinHandle<()>>);
 
 impl WarmUp {
     pub(super) fn start() -> Self {
-        // If this fails, the first handshake does it, and reports the error.
+        // On failure, the first handshake retries the initialization and reports the error.
         Self::run_in_thread(|| _ = aws_lc_rs::rand::fill(&mut [0; 1]))
     }
 
@@ -33,7 +31,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     #[test]
-    fn the_thread_does_not_outlive_the_start() {
+    fn drop_joins_the_thread() {
         let (done, ended) = channel();
         drop(WarmUp::run_in_thread(move || {
             std::thread::sleep(std::time::Duration::from_millis(20));

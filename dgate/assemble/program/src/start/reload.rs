@@ -13,10 +13,10 @@ use dgate_telemetry::logging;
 
 const LOG_TARGET: &str = "dgate::start::reload";
 
-/// Applies the file completely or not at all. Returns the settings for automatic certificates.
+/// Applies the configuration file atomically and logs the result. Returns the new ACME settings.
 pub(super) fn reload(
     loaded: &Loaded,
-    started: &Config,
+    startup_config: &Config,
     gateway: &Gateway,
     server: &Server,
     status: &Status,
@@ -32,8 +32,8 @@ pub(super) fn reload(
         };
         let acme_settings =
             acme::Settings::read(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
-        // Certificates need the storage and the listener, which only a restart opens.
-        let can_order = started.storage.is_some() && started.proxy.tls.is_some();
+        // ACME needs storage and a TLS listener, which are opened only at startup.
+        let can_order = startup_config.storage.is_some() && startup_config.proxy.tls.is_some();
         let acme_settings = if can_order { acme_settings } else { None };
         apply_loaded(gateway, server, status, loaded)?;
         if let Some((admin, policy)) = policy {
@@ -44,8 +44,8 @@ pub(super) fn reload(
         }
         let new = &loaded.config;
         logging::apply(&new.log);
-        for caution in new.proxy.cautions() {
-            tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
+        for warning in new.proxy.cautions() {
+            tracing::warn!(target: LOG_TARGET, "{}", warning.detail);
         }
         for setting in &gateway.server_settings().pending_restart {
             // `apply_loaded` reports this one, because `dgate dev` needs the warning too.
@@ -72,7 +72,7 @@ pub(super) fn reload(
     result
 }
 
-/// Applies a loaded configuration completely or not at all.
+/// Applies a loaded configuration atomically.
 pub(crate) fn apply_loaded(
     gateway: &Gateway,
     server: &Server,
@@ -106,7 +106,7 @@ pub(crate) fn apply_loaded(
             .reload(config, &loaded.base_dir)
             .map_err(StartError::io("cluster"))?;
     }
-    // The export starts after the resources are applied, and their warnings must count on it.
+    // Trace export starts only after the resources are applied, but their warnings must already treat it as enabled.
     #[cfg(feature = "telemetry")]
     if let Some(telemetry) = &loaded.config.telemetry
         && telemetry.has_traces()
@@ -123,7 +123,7 @@ pub(crate) fn apply_loaded(
     let reloaded = ServerSettings::new(&loaded.config, plugins);
     gateway.set_server_settings(gateway.server_settings().after_reload(reloaded));
     server.reload(gateway);
-    // A self-signed certificate from the start is kept.
+    // Keep a self-signed certificate generated at startup.
     let tls = loaded.config.proxy.tls.as_ref();
     if keys.is_some() || tls.is_some_and(|tls| !tls.self_signed) {
         server.set_default_certificate(keys);

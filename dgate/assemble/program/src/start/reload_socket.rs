@@ -1,8 +1,7 @@
 //! The socket over which `dgate reload PID` starts a reload and gets its result, which SIGHUP cannot return.
 //!
 //! It is an abstract Unix socket that is named after the process, so it needs no setting, no file and no Admin API. A
-//! connection is the request, and the gateway reads nothing. Only root and the gateway's own user get a reload, as
-//! with a signal.
+//! connection is itself the request, so the gateway reads nothing. As with a signal, only root and the gateway's own user can trigger a reload.
 
 use super::notify::abstract_address;
 use dgate_admin::ReloadOutcome;
@@ -15,23 +14,24 @@ use tokio::net::{UnixListener, UnixStream};
 
 const LOG_TARGET: &str = "dgate::start::reload_socket";
 
-/// How long the gateway waits for a client that does not read, and after an error of `accept`.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The write timeout for a result, and the delay after a failed `accept`.
+const IO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum size of a result in bytes.
-const MAX_OUTCOME: u64 = 1 << 20;
+const MAX_OUTCOME_BYTES: u64 = 1 << 20;
 
 fn address(pid: u32) -> io::Result<net::SocketAddr> {
-    // Containers that share a network share these names too, and each has a process 1.
-    let processes = std::fs::metadata("/proc/self/ns/pid").map_or(0, |namespace| namespace.ino());
-    abstract_address(format!("dgate-reload-{processes}-{pid}").as_bytes())
+    // Include the PID namespace, because containers that share a network namespace also share abstract socket names, and each has its own PID 1.
+    let pid_namespace =
+        std::fs::metadata("/proc/self/ns/pid").map_or(0, |namespace| namespace.ino());
+    abstract_address(format!("dgate-reload-{pid_namespace}-{pid}").as_bytes())
 }
 
-/// The gateway's side: a listener with the id of its user, if the socket could be opened.
+/// The server side of the socket: the listener and the gateway's user ID, or `None` if binding failed.
 pub(super) struct ReloadSocket(Option<(UnixListener, u32)>);
 
 impl ReloadSocket {
-    /// Opens the socket. The gateway also runs without it: another one in this process may have the name.
+    /// Opens the socket. Failure is not fatal, because another gateway in this process may already have bound the name.
     pub(super) fn open() -> Self {
         let open = || -> io::Result<_> {
             let listener = net::UnixListener::bind_addr(&address(std::process::id())?)?;
@@ -45,14 +45,14 @@ impl ReloadSocket {
         Self(opened.ok())
     }
 
-    /// Waits for a client that may ask for a reload. Dropping the future loses none.
+    /// Waits for an authorized client. This method is cancel safe.
     pub(super) async fn next_request(&self) -> WaitingClient {
         let Some((listener, user)) = &self.0 else {
             return std::future::pending().await;
         };
         loop {
             let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(PATIENCE).await;
+                tokio::time::sleep(IO_TIMEOUT).await;
                 continue;
             };
             let peer = stream.peer_cred();
@@ -67,27 +67,30 @@ impl ReloadSocket {
 pub(super) struct WaitingClient(UnixStream);
 
 impl WaitingClient {
-    pub(super) async fn answer(mut self, outcome: &ReloadOutcome) {
+    pub(super) async fn respond(mut self, outcome: &ReloadOutcome) {
         let json = serde_json::to_vec(outcome).unwrap_or_default();
-        // The log has the result too, so a client that has left loses nothing.
-        let _ = tokio::time::timeout(PATIENCE, self.0.write_all(&json)).await;
+        // The result is also logged, so a disconnected client can be ignored.
+        let _ = tokio::time::timeout(IO_TIMEOUT, self.0.write_all(&json)).await;
     }
 }
 
-/// Makes the gateway in a process reload its file, and waits for the result.
+/// Requests a reload from the gateway in process `pid`, and waits for the result.
 ///
 /// # Errors
 /// The process is not a running gateway, or belongs to another user.
-pub(crate) async fn ask(pid: u32) -> io::Result<ReloadOutcome> {
+pub(crate) async fn request_reload(pid: u32) -> io::Result<ReloadOutcome> {
     let stream = net::UnixStream::connect_addr(&address(pid)?)?;
     stream.set_nonblocking(true)?;
     let stream = UnixStream::from_std(stream)?;
-    // Any process can take the name of an abstract socket.
+    // Verify the peer, because any process can bind an abstract socket name.
     if stream.peer_cred()?.pid() != pid.try_into().ok() {
-        return Err(io::Error::other("another process has its socket"));
+        return Err(io::Error::other("its socket is bound by another process"));
     }
     let mut json = Vec::new();
-    stream.take(MAX_OUTCOME).read_to_end(&mut json).await?;
+    stream
+        .take(MAX_OUTCOME_BYTES)
+        .read_to_end(&mut json)
+        .await?;
     serde_json::from_slice(&json)
         .map_err(|_| io::Error::other("it has ended, or belongs to another user"))
 }

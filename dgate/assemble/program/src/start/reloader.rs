@@ -20,35 +20,36 @@ use std::time::{Duration, SystemTime};
 
 const LOG_TARGET: &str = "dgate::start::reloader";
 
+/// Holds everything that a configuration reload reads or updates.
 pub(super) struct Reloader<'a> {
     pub(super) file: Option<ConfigFile>,
-    /// The file that the start has found, and its directory.
+    /// The configuration file found at startup.
     pub(super) source: Option<PathBuf>,
     pub(super) base_dir: PathBuf,
-    /// The configuration of the start.
-    pub(super) started: &'a Config,
+    /// The configuration as it was at startup.
+    pub(super) startup_config: &'a Config,
     pub(super) gateway: &'a Gateway,
     pub(super) server: &'a Server,
-    /// The Admin API, unless the program has set it. The file must not replace its authentication then.
+    /// The Admin API. `None` if it was configured in code, because the file must not override its authentication.
     pub(super) admin: Option<&'a Running>,
     pub(super) status: &'a Status,
     pub(super) auto_certificates: AutoCertificates,
-    /// `None` without a storage.
+    /// `None` if storage is disabled.
     pub(super) backups: Option<ScheduledBackups>,
     #[cfg(feature = "telemetry")]
     pub(super) telemetry: &'a mut Telemetry,
     #[cfg(feature = "cluster")]
     pub(super) pending_file: PendingFile,
-    /// With `reload: watch`.
+    /// The file watcher, if `reload: watch` is set.
     pub(super) watch: Option<Watch>,
     /// The current `proxy.drain_delay`.
     pub(super) drain_delay: Option<Duration>,
 }
 
-/// The times of files come from a coarse clock. A write during a quick reload may seem to be from before its start.
+/// Tolerance for the coarse clock behind file timestamps, which can make a write during a fast reload appear to predate it.
 const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
 
-/// Starts to watch the files of a configuration if it says so. Its load `began` at that time.
+/// Starts watching the configuration's files if `reload: watch` is set. `began` is when loading started.
 pub(super) fn start_watch(loaded: &Loaded, began: SystemTime) -> Option<Watch> {
     if loaded.config.reload != Reload::Watch {
         return None;
@@ -77,7 +78,7 @@ impl Reloader<'_> {
         if let Some(watch) = &mut self.watch {
             watch.renew(self.source.as_deref(), &self.base_dir);
             // While the file is missing, a search would find another one or none, and remove all resources.
-            file = file.at(self.source.clone());
+            file = file.pinned_to(self.source.clone());
         }
         let began = SystemTime::now();
         let result = match file.load() {
@@ -111,7 +112,7 @@ impl Reloader<'_> {
             loaded.config.resources = None;
         }
         let new = &loaded.config;
-        let old = self.started;
+        let old = self.startup_config;
         let admin_certificate = match self.admin {
             Some(admin) if new.admin.tls == old.admin.tls => {
                 Some(admin.read_certificate().map_err(report_invalid)?)
@@ -155,7 +156,7 @@ impl Reloader<'_> {
 }
 
 fn report_invalid(error: StartError) -> StartError {
-    // A service manager that has sent the signal waits for the end of a reload.
+    // A service manager that sent SIGHUP waits for the reload notifications, even on failure.
     notify::while_reloading(|| {
         tracing::error!(target: LOG_TARGET, %error, "the configuration file is invalid, so the old configuration stays active");
     });

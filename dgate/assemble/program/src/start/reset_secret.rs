@@ -1,6 +1,6 @@
-//! Finds the secret from which HTTP/3 derives the keys of its stateless resets. It must be the same after a restart.
+//! Derives the secret for HTTP/3 stateless reset keys, which must be stable across restarts.
 //!
-//! The key of the ledger (`State::derive_key`) is not: it is random without storage, and a node replaces it when it joins a cluster.
+//! The ledger's key (`State::derive_key`) is unsuitable, because it is random without storage and is replaced when a node joins a cluster.
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
 use dgate_model::config::{Config, Environment, StorageConfig};
@@ -10,7 +10,7 @@ use dgate_store::seal::KEY_FILE;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Derives the secret from the key of the storage, or else from the private key of a certificate.
+/// Derives the secret from the storage key, falling back to a certificate's private key.
 pub(super) fn find(config: &Config, base_dir: &Path, state: &State) -> Option<ResetSecret> {
     let tls = config.proxy.tls.as_ref().filter(|tls| tls.http3)?;
     if let Some(storage) = &config.storage
@@ -39,12 +39,12 @@ fn from_storage(storage: &StorageConfig, base_dir: &Path) -> Option<ResetSecret>
         (_, Some(file)) => read_again(&base_dir.join(file))?,
         (_, None) => read_again(&folder.join(KEY_FILE))?,
     };
-    // Only one process can have the folder open, and a copy of it has another inode.
+    // The inode makes the secret unique to this gateway: only one process can open the folder, and a copy has a different inode.
     let inode = folder.metadata().ok()?.ino();
     derive(&key, &format!("storage {inode}"))
 }
 
-/// Reads a file that the start has read and checked before. A pipe would wait for a second writer.
+/// Rereads a file that startup has already validated. Pipes are skipped, because a second read would block.
 fn read_again(path: &Path) -> Option<Vec<u8>> {
     if !path.is_file() {
         return None;

@@ -1,4 +1,4 @@
-//! The conditions, such as paths and hosts, by which a route that a Rust program adds is chosen for a request.
+//! Match conditions, such as paths and hosts, for routes defined in code.
 
 use dgate_model::resource::TrailingSlash;
 use dgate_snapshot::Matching;

@@ -10,7 +10,7 @@ use super::signals::{Signals, Trigger};
 use super::site::{self, Site};
 use super::status_endpoints::StatusEndpoints;
 use super::watch::Watch;
-use super::{Builder, cautions, control_runtime, demo, in_scoped_thread, in_thread, orphans};
+use super::{Builder, control_runtime, demo, in_scoped_thread, in_thread, orphans, warnings};
 use dgate_acme as acme;
 use dgate_gateway::{DeclaredBundle, Gateway, apply_bundle};
 use dgate_model::StartError;
@@ -115,15 +115,15 @@ impl Builder {
             future_dropped,
             started,
         };
-        // A reload blocks its thread, so it must not run on the program's runtime.
+        // A reload blocks its thread, so it must not run on the application's runtime.
         let run = move || {
             let site = self.check_site()?;
-            // The start, a cluster and each reload must declare the same resources.
+            // Startup, the cluster and every reload must declare the same resources.
             let streams = std::mem::take(&mut self.streams);
             let file = self.file.clone().filter(ConfigFile::is_on_disk);
             let file = file.map(|file| ConfigFile::WithStreams(file.into(), streams.clone()));
             let load_began = SystemTime::now();
-            // Another thread frees the tree of the file. An allocator would keep that memory for this one, which stays idle.
+            // Parse the file on a temporary thread. Otherwise, the allocator would retain the freed syntax tree's memory for this mostly idle thread.
             let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
             let mut loaded = loaded.unwrap_or_else(|| self.default_config());
             super::streams::declare(&streams, &mut loaded.resources);
@@ -171,7 +171,7 @@ impl Builder {
         self
     }
 
-    /// Keeps a new [site](Self::site) closed until a backup replaces it.
+    /// Makes a new [site](Self::site) reject requests until a backup is restored.
     pub(crate) fn await_restore(mut self, awaits_restore: bool) -> Self {
         if let Some(flags) = &mut self.site {
             flags.awaits_restore = awaits_restore;
@@ -179,7 +179,7 @@ impl Builder {
         self
     }
 
-    /// Checks the arguments of [`Self::site`], and gives the configuration its defaults.
+    /// Validates the arguments of [`Self::site`] and applies the site's configuration defaults.
     fn check_site(&mut self) -> Result<Option<Site>, StartError> {
         let Some(flags) = &self.site else {
             return Ok(None);
@@ -196,10 +196,10 @@ impl Builder {
         Ok(Some(site))
     }
 
-    /// The configuration of a program that has none.
+    /// Returns the configuration to use when the application provides none.
     fn default_config(&self) -> Loaded {
         let mut config = Config::default();
-        // Only the program can turn the Admin API on.
+        // The Admin API stays disabled unless it is enabled in code.
         config.admin.listen = Limit::None;
         if !self.listeners.is_empty() {
             config.proxy.listen.clear();
@@ -213,8 +213,7 @@ impl Builder {
         }
     }
 
-    /// Starts everything, serves until a signal comes or `future_dropped` closes, and shuts down. Returns the time by which
-    /// the process should have ended, if there is one.
+    /// Starts the gateway, serves until a signal arrives or `future_dropped` closes, and shuts down. Returns the process exit deadline, if any.
     async fn run_until_stopped(
         mut self,
         mut loaded: Loaded,
@@ -225,10 +224,10 @@ impl Builder {
         caller: Caller,
     ) -> Result<Option<Instant>, StartError> {
         let mut future_dropped = caller.future_dropped;
-        let program_listeners = self.own_listeners()?;
-        let program_admin = self.admin.take();
+        let custom_listeners = self.custom_listeners()?;
+        let custom_admin = self.admin.take();
         let is_demo = self.demo;
-        let is_program_admin = program_admin.is_some();
+        let has_custom_admin = custom_admin.is_some();
         let mut signals = match self.shutdown.take() {
             Some(future) => Signals::from_future(future),
             None => {
@@ -257,12 +256,12 @@ impl Builder {
         #[cfg(feature = "telemetry")]
         let telemetry_settings = super::telemetry::read(&loaded)?;
         warn_of_timeouts(config);
-        for caution in config.proxy.cautions() {
-            tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
+        for warning in config.proxy.cautions() {
+            tracing::warn!(target: LOG_TARGET, "{}", warning.detail);
         }
         let reports_unused_storage = !is_demo && start_config.path.is_some();
         if reports_unused_storage
-            && let Some(warning) = cautions::unused_storage(config, &start_config.base_dir)
+            && let Some(warning) = warnings::unused_storage(config, &start_config.base_dir)
         {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
@@ -281,7 +280,7 @@ impl Builder {
             settings.flags.insert("--demo".to_owned(), String::new());
             settings.exclude("storage");
         }
-        if is_program_admin {
+        if has_custom_admin {
             settings.exclude("admin");
         }
         gateway.set_server_settings(settings);
@@ -294,8 +293,8 @@ impl Builder {
             site.apply(gateway.control())?;
         }
         let plan = StartPlan {
-            program_listeners,
-            program_admin,
+            custom_listeners,
+            custom_admin,
             status_endpoints,
             acme_settings,
             reports_unused_storage,
@@ -311,7 +310,7 @@ impl Builder {
         let reload_settings = ReloadSettings {
             file,
             watch,
-            is_program_admin,
+            has_custom_admin,
             #[cfg(feature = "cluster")]
             pending_file,
         };
@@ -326,7 +325,7 @@ impl Builder {
     }
 }
 
-/// The settings for automatic certificates, if they are on and can be stored.
+/// Returns the ACME settings, if both ACME and storage are enabled.
 fn read_acme_settings(start_config: &StartConfig) -> Result<Option<acme::Settings>, StartError> {
     let StartConfig {
         config,
@@ -341,10 +340,10 @@ fn read_acme_settings(start_config: &StartConfig) -> Result<Option<acme::Setting
     Ok(settings)
 }
 
-/// How long the end waits for threads that block, for example in a name lookup.
+/// How long shutdown waits for blocked threads, for example in a DNS lookup.
 const BLOCKING_THREADS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Writes the rest of the log, unless its reader is too slow for that.
+/// Flushes the log, giving up at `deadline` if the log's reader is too slow.
 fn flush_until(log: logging::Guard, deadline: Instant) {
     // Nothing is sent. The channel closes when the log is written.
     let (held_while_flushing, flushed) = mpsc::channel::<()>();
@@ -358,11 +357,11 @@ fn flush_until(log: logging::Guard, deadline: Instant) {
 }
 
 fn stopped_during_start() -> Result<Option<Instant>, StartError> {
-    tracing::info!(target: LOG_TARGET, "stopped before the start was complete");
+    tracing::info!(target: LOG_TARGET, "stopped before startup was complete");
     Ok(None)
 }
 
-/// Warns if a new process would give up before this one has released the storage, because then no process would run.
+/// Warns if a replacement process could time out waiting for the storage lock, which would leave no gateway running.
 fn warn_of_timeouts(config: &Config) {
     let Some(storage) = &config.storage else {
         return;
@@ -391,7 +390,7 @@ fn remove_storage_for_demo(loaded: &mut Loaded) {
 }
 
 fn warn_of_demo_namespace(gateway: &Gateway) {
-    if demo::is_left_in(&gateway.control().state()) {
+    if demo::has_stale_resources(&gateway.control().state()) {
         tracing::warn!(
             target: LOG_TARGET,
             "namespace `demo` remains from an earlier start with --demo, and its domain matches all hosts without \

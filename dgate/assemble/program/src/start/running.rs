@@ -1,4 +1,4 @@
-//! The handle with which an application controls a gateway that runs in the background.
+//! The handle for controlling a gateway that runs in the background.
 
 use dgate_control::Control;
 use dgate_model::StartError;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// What a gateway reports when it has opened its listeners.
+/// Sent by the gateway once its listeners are open.
 pub(super) struct StartReport {
     pub(super) control: Arc<Control>,
     pub(super) addresses: Vec<SocketAddr>,

@@ -1,4 +1,4 @@
-//! Serves a gateway at the addresses that a Rust program passes to `serve`, instead of those in a configuration file.
+//! `Builder::serve`: serves a gateway on addresses given in code instead of in a configuration file.
 
 use super::Builder;
 use super::builder::ConfigFile;
@@ -23,7 +23,7 @@ impl Builder {
         let from_file = self.file.as_ref().is_some_and(ConfigFile::is_on_disk);
         let shutdown_future = self.shutdown.clone();
         let builder = self.listen(address).load()?;
-        let listen = builder.own_listeners()?;
+        let listen = builder.custom_listeners()?;
         let mut unopened = builder
             .config
             .as_ref()
@@ -81,7 +81,7 @@ impl Builder {
     }
 }
 
-/// The listeners of a configuration with their fields. Default addresses count only if it comes from a file.
+/// Returns the configured listen addresses with their setting names. Default addresses are included only if the configuration came from a file.
 fn configured_listeners(config: &Config, from_file: bool) -> Vec<(&'static str, ListenAddr)> {
     let mut all = Vec::new();
     let default = Config::default();

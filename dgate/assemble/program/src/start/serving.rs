@@ -15,7 +15,7 @@ use super::status_endpoints::StatusEndpoints;
 #[cfg(feature = "telemetry")]
 use super::telemetry::Telemetry;
 use super::watch::Watch;
-use super::{cautions, notify};
+use super::{notify, warnings};
 use dgate_acme as acme;
 use dgate_admin::{
     Admin, ListenerRole, ReloadRequest, Running, ScheduledBackups, Status, StatusListener,
@@ -35,19 +35,19 @@ use tokio::task::JoinSet;
 
 const LOG_TARGET: &str = "dgate::start::run";
 
-/// The configuration as it was at the start.
+/// The configuration as it was at startup.
 pub(super) struct StartConfig {
     pub(super) config: Config,
-    /// Relative paths in the configuration start here.
+    /// The base directory for relative paths in the configuration.
     pub(super) base_dir: PathBuf,
     /// The configuration file, if there is one.
     pub(super) path: Option<PathBuf>,
 }
 
-/// What the start needs besides the configuration and the gateway.
+/// The inputs to startup other than the configuration and the gateway.
 pub(super) struct StartPlan {
-    pub(super) program_listeners: Vec<Listen>,
-    pub(super) program_admin: Option<Admin>,
+    pub(super) custom_listeners: Vec<Listen>,
+    pub(super) custom_admin: Option<Admin>,
     pub(super) status_endpoints: Option<StatusEndpoints>,
     pub(super) acme_settings: Option<acme::Settings>,
     pub(super) reports_unused_storage: bool,
@@ -76,12 +76,12 @@ impl StartPlan {
             path.as_deref(),
             &gateway.control().state(),
         )?;
-        listen.extend(self.program_listeners);
+        listen.extend(self.custom_listeners);
         if let Some(endpoints) = &mut self.status_endpoints {
             endpoints.require_socket(inherited)?;
         }
         let admin = self
-            .program_admin
+            .custom_admin
             .or_else(|| configured_admin(config, base_dir, path.as_deref()));
         let admin = match admin {
             Some(admin) => Some(BoundAdmin::new(admin, self.log_ring.clone(), inherited)?),
@@ -90,11 +90,11 @@ impl StartPlan {
         if let Some(max) = config.metrics.max_routes {
             dgate_core::metrics::set_max_routes(max as usize);
         }
-        // A route registers its metrics at its first request. Without a recorder by then, they would count nothing.
+        // Install the recorder now, because a route registers its metrics on its first request and they would otherwise be no-ops.
         if admin.is_some() || self.status_endpoints.is_some() {
             dgate_telemetry::metrics::Metrics::install();
         }
-        // Before the first request, which may write documents.
+        // The cluster must be running before the first request, which may write documents.
         #[cfg(feature = "cluster")]
         let cluster = start_cluster(gateway, config, base_dir).await?;
         // Clients can connect from here on, and wait until `server.release()`.
@@ -103,7 +103,7 @@ impl StartPlan {
         let used_inherited_count = inherited_count - inherited.unused().count();
         let listener_count = server.bound().len() + server.stream_listeners().count();
         let is_socket_activated = used_inherited_count == listener_count;
-        // After the ports are open, because the certificate authority connects to them. Before the first handshake.
+        // Start ACME after the ports are open, because the certificate authority connects to them, but before the first handshake.
         let mut auto_certificates = AutoCertificates::default();
         auto_certificates
             .configure(gateway, self.acme_settings)
@@ -114,7 +114,7 @@ impl StartPlan {
             let config = config.clone();
             let base_dir = base_dir.clone();
             status.set_unused_storage_check(Box::new(move || {
-                cautions::unused_storage(&config, &base_dir)
+                warnings::unused_storage(&config, &base_dir)
             }));
         }
         #[cfg(feature = "cluster")]
@@ -159,7 +159,7 @@ impl StartPlan {
         let mut clock_task = JoinSet::new();
         clock_task.spawn(dgate_core::internal::clock::watch());
         let reload_socket = ReloadSocket::open();
-        cautions::warn_of_missing_certificate(config, &gateway.control().state());
+        warnings::warn_of_missing_certificate(config, &gateway.control().state());
         log_listeners(&server, admin.as_ref(), inherited);
         Ok(Serving {
             server,
@@ -180,17 +180,17 @@ impl StartPlan {
     }
 }
 
-/// What a reload reads, and what it must leave alone.
+/// The inputs for configuration reloads.
 pub(super) struct ReloadSettings {
     pub(super) file: Option<ConfigFile>,
     pub(super) watch: Option<Watch>,
-    /// Whether the program has set the Admin API, and not the file.
-    pub(super) is_program_admin: bool,
+    /// Whether the Admin API was configured in code, in which case reloads must not change it.
+    pub(super) has_custom_admin: bool,
     #[cfg(feature = "cluster")]
     pub(super) pending_file: PendingFile,
 }
 
-/// Everything that runs around a gateway after its start.
+/// The servers and background tasks of a running gateway.
 pub(super) struct Serving {
     server: Server,
     /// Whether all listeners of the proxy are inherited.
@@ -221,8 +221,7 @@ impl Serving {
         }
     }
 
-    /// Reports readiness, reloads until a signal comes or `future_dropped` closes, and shuts down. Returns the time by
-    /// which the process should have ended, if there is one.
+    /// Reports readiness, handles reloads until a signal arrives or `future_dropped` closes, and shuts down. Returns the process exit deadline, if any.
     pub(super) async fn until_stopped(
         self,
         gateway: Gateway,
@@ -256,10 +255,10 @@ impl Serving {
             file: reload.file,
             source: start_config.path.clone(),
             base_dir: start_config.base_dir.clone(),
-            started: config,
+            startup_config: config,
             gateway: &gateway,
             server: &self.server,
-            admin: if reload.is_program_admin {
+            admin: if reload.has_custom_admin {
                 None
             } else {
                 self.admin.as_ref()
@@ -307,7 +306,7 @@ impl Serving {
     }
 }
 
-/// An Admin API whose address is open, and which does not answer yet.
+/// An Admin API that is bound to its address but not yet serving.
 struct BoundAdmin {
     admin: Admin,
     listener: Listener,
@@ -322,7 +321,7 @@ impl BoundAdmin {
     }
 }
 
-/// The Admin API of the configuration, unless it is turned off.
+/// Returns the configured Admin API, unless it is disabled.
 fn configured_admin(config: &Config, base_dir: &Path, config_path: Option<&Path>) -> Option<Admin> {
     let address = config.admin.listen.get()?;
     Some(Admin::configured(
@@ -334,8 +333,7 @@ fn configured_admin(config: &Config, base_dir: &Path, config_path: Option<&Path>
     ))
 }
 
-/// Reloads the configuration on each request for that. Returns how long the shutdown still accepts connections, as
-/// [`Shutdown::delay`].
+/// Handles reload requests until shutdown begins. Returns the value for [`Shutdown::delay`].
 async fn reload_until_stopped(
     reloader: &mut Reloader<'_>,
     reload_socket: &ReloadSocket,
@@ -359,7 +357,7 @@ async fn reload_until_stopped(
         };
         let outcome = reloader.reload().await;
         if let Some(client) = waiting_client {
-            client.answer(&outcome).await;
+            client.respond(&outcome).await;
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The graceful shutdown of `run` and `serve`, in this order:
 //!
-//! 1. `/readyz` returns 503, and the proxy still accepts connections until load balancers know that.
-//! 2. A node of a cluster hands over its tasks.
+//! 1. `/readyz` returns 503, but the proxy accepts connections until load balancers notice.
+//! 2. A cluster node hands over its tasks.
 //! 3. The listeners close, and requests in flight, their `waitUntil` and scheduled runs finish.
 //! 4. The Admin API, the cluster and the storage close. They close earlier if the next process waits for the storage.
 //!
-//! SIGINT ends all waiting.
+//! SIGINT skips all remaining waits.
 
 use super::signals::Trigger;
 #[cfg(feature = "cli")]
@@ -29,25 +29,25 @@ const LOG_TARGET: &str = "dgate::start::shutdown";
 
 /// Maximum time to wait for clients that poll `/readyz`.
 const MAX_DELAY: Duration = Duration::from_secs(10);
-/// The time for requests that a load balancer has sent before it got the 503.
+/// Grace period for requests that a load balancer sent before it received the 503.
 const TRANSIT_TIME: Duration = Duration::from_millis(500);
 /// How long plugins may take to write their last records.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same while the storage is only slow. A write that meets the handover of leadership takes seconds.
+/// Replaces `SAVE_TIMEOUT` while the storage is slow but available. A write that coincides with a leadership transfer takes seconds.
 const SLOW_SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What remains of the default timeout after a long `proxy.drain_delay`.
+/// The minimum drain time left when a long `proxy.drain_delay` uses up the default timeout.
 const MIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long workers may take to end after their connections were closed.
+/// How long workers may take to exit after their connections are closed.
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time from the end of the default timeout to the end of the process, so that it ends before 30 s.
+/// Time allowed for process exit after the default timeout, chosen to keep the total under 30 s.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(3500);
 /// How long requests in flight may still use the storage while another process waits for it. That process cannot serve
 /// without the storage, and an event stream may stay open until `proxy.shutdown_timeout`.
 const HANDOVER_GRACE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The parts of a running gateway.
+/// The components of a running gateway that need to be shut down.
 pub(super) struct Shutdown {
     pub(super) gateway: Gateway,
     pub(super) server: Server,
@@ -83,12 +83,12 @@ impl Interrupt {
 }
 
 impl Shutdown {
-    /// Ends all parts. Returns the time by which the process should have ended, if there is one.
+    /// Runs the shutdown sequence. Returns the process exit deadline, if any.
     pub(super) async fn run(self, sigint: &mut Trigger) -> Option<Instant> {
         let (arrived, interrupt) = watch::channel(false);
         let listen = async {
             if sigint.recv().await.is_some() {
-                tracing::warn!(target: LOG_TARGET, "SIGINT ends the shutdown at once");
+                tracing::warn!(target: LOG_TARGET, "SIGINT forces an immediate shutdown");
                 arrived.send_replace(true);
             }
             pending().await
@@ -112,8 +112,8 @@ impl Shutdown {
         let delay = async {
             tokio::select! {
                 biased;
-                () = successor_waits(ledger) => {}
-                () = self.leave_load_balancers(began) => {}
+                () = wait_for_successor(ledger) => {}
+                () = self.wait_for_load_balancers(began) => {}
             }
         };
         interrupt.race(delay).await;
@@ -126,7 +126,7 @@ impl Shutdown {
             interrupt.race(cluster.hand_over()).await;
         }
         let (limit, deadline) = match self.gateway.settings().shutdown_timeout {
-            // Only the default includes the time so far. With another value, the operator has set the time of SIGKILL.
+            // Elapsed time counts only against the default timeout. An operator who sets another value also controls when SIGKILL is sent.
             default if default == ProxyConfig::SHUTDOWN_TIMEOUT.get() => {
                 let limit = default
                     .saturating_sub(began.elapsed())
@@ -160,7 +160,7 @@ impl Shutdown {
         });
         let has_successor = tokio::select! {
             () = &mut drained => false,
-            () = async { successor_waits(ledger).await; sleep(HANDOVER_GRACE).await } => true,
+            () = async { wait_for_successor(ledger).await; sleep(HANDOVER_GRACE).await } => true,
         };
         #[cfg(all(feature = "cli", feature = "cluster"))]
         let lacks_majority = || {
@@ -170,12 +170,11 @@ impl Shutdown {
         };
         #[cfg(not(all(feature = "cli", feature = "cluster")))]
         let lacks_majority = || false;
-        let saved = plugins_have_saved(self.gateway.control(), deadline, lacks_majority);
+        let saved = wait_for_plugin_flush(self.gateway.control(), deadline, lacks_majority);
         if interrupt.race(saved).await == Some(false) {
             tracing::warn!(target: LOG_TARGET, "the last changes of budgets may not be saved");
         }
-        // These end after the proxy, so that `/readyz` returns 503 during the shutdown, and before the storage, because
-        // the next process needs their ports.
+        // These listeners stop after the proxy, so that `/readyz` returns 503 during shutdown, and before the storage is released, because the next process needs their ports.
         #[cfg(feature = "admin")]
         if let Some(admin) = self.admin {
             admin.end().await;
@@ -184,7 +183,7 @@ impl Shutdown {
         if let Some(listener) = self.status_listener {
             listener.end().await;
         }
-        // After the last request, which may write documents.
+        // The cluster must outlive the last request, which may write documents.
         #[cfg(all(feature = "cli", feature = "cluster"))]
         if let Some(cluster) = self.cluster {
             cluster.end().await;
@@ -205,7 +204,7 @@ impl Shutdown {
     }
 
     /// Waits while load balancers may still send new connections.
-    async fn leave_load_balancers(&self, began: Instant) {
+    async fn wait_for_load_balancers(&self, began: Instant) {
         if let Some(delay) = self.delay {
             if !delay.is_zero() {
                 tracing::info!(target: LOG_TARGET, ?delay, "not ready, but still accepting connections");
@@ -257,7 +256,7 @@ pub(crate) async fn drain_server(server: Server, limit: Duration) {
 /// Closes the listeners, and waits for the connections for at most `limit`.
 async fn close(server: Server, limit: Duration, interrupt: &Interrupt) {
     let drain = server.drain();
-    // A worker that stands still must not keep the process alive.
+    // A stalled worker must not keep the process alive.
     let mut closed = pin!(timeout(
         limit.saturating_add(WORKER_EXIT_TIMEOUT),
         server.shutdown(limit)
@@ -291,7 +290,7 @@ fn wait_for_hooks<'a>(
                 || control.is_some_and(|control| control.has_background_work())
         };
         let finished = async {
-            // An open connection may start more of that work.
+            // An open connection may still start more background work.
             while drain.open() > 0 || has_background_work() {
                 sleep(POLL_INTERVAL).await;
             }
@@ -304,8 +303,8 @@ fn wait_for_hooks<'a>(
     }
 }
 
-/// Waits until no plugin has records to write, or counts to send. Returns false if it gives up.
-async fn plugins_have_saved(
+/// Waits until plugins have saved their records and sent their counters. Returns `false` on timeout.
+async fn wait_for_plugin_flush(
     control: &dgate_control::Control,
     exit_deadline: Option<Instant>,
     lacks_majority: impl Fn() -> bool,
@@ -338,7 +337,7 @@ async fn plugins_have_saved(
 }
 
 /// Returns when another process waits for the storage.
-async fn successor_waits(ledger: &Ledger) {
+async fn wait_for_successor(ledger: &Ledger) {
     while !ledger.is_wanted() {
         sleep(POLL_INTERVAL).await;
     }

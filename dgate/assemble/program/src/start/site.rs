@@ -1,10 +1,8 @@
 //! `dgate serve --domain NAME --upstream URL`: one application behind HTTPS, without a configuration file.
 //!
-//! The flags change the defaults of the configuration, and write resources as the Admin API does. So a plugin that was added
-//! later, such as a login, survives every start, with other flags and without them.
+//! The flags override configuration defaults and store resources just as the Admin API does. A plugin added later, for example for authentication, therefore survives restarts, even if the flags change or are omitted.
 //!
-//! A new site is in the namespace `default`, where commands put further routes. One that is stored in `app` stays there.
-//! [`dgate_model::site`] lets scripts use either name.
+//! A new site is created in the `default` namespace, where CLI commands also create routes. A site already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either name.
 
 use dgate_acme::is_loopback;
 use dgate_control::{Applied, ChangeSet, Control, Options};
@@ -20,7 +18,7 @@ use tokio::net::TcpSocket;
 
 const LOG_TARGET: &str = "dgate::start::site";
 
-/// The flags as they were given.
+/// The unvalidated command-line flags.
 #[derive(Clone)]
 pub(super) struct Flags {
     pub(super) domains: Vec<String>,
@@ -28,12 +26,12 @@ pub(super) struct Flags {
     pub(super) awaits_restore: bool,
 }
 
-/// The checked flags.
+/// A site described by validated flags.
 pub(super) struct Site {
     /// The value of `--domain`, with commas between several names.
     domain_flag: String,
     hosts: Vec<String>,
-    /// The port for HTTPS, if a domain names one.
+    /// The HTTPS port, if a domain specifies one.
     port: Option<u16>,
     upstream: String,
     awaits_restore: bool,
@@ -116,9 +114,9 @@ impl Site {
         self.defaults_with(can_bind)
     }
 
-    /// `can_bind` says whether an IPv6 address is usable.
+    /// Like `defaults`, with `can_bind` as the check for whether an IPv6 address is usable.
     fn defaults_with(&self, can_bind: fn(SocketAddr) -> bool) -> Vec<(&'static str, Json)> {
-        // An application for this machine stays on this machine. With a high port, it needs no privileges.
+        // A site with only local hostnames listens only on loopback. With an explicit port it skips port 80, so it can run unprivileged.
         let is_local = self.hosts.iter().all(|host| is_loopback(host));
         let mut plain = Vec::new();
         if !is_local || self.port.is_none() {
@@ -190,15 +188,15 @@ impl Site {
         if exists(Kind::Route, namespace) {
             return Ok(Some((namespace, bundle)));
         }
-        let openings = count_openings(control, &bundle)?;
+        let bypasses = count_bypasses(control, &bundle)?;
         let has_custom_guard = self.has_guarded_catch_all(&state);
-        if openings == 0 && !has_custom_guard {
+        if bypasses == 0 && !has_custom_guard {
             return Ok(Some((namespace, bundle)));
         }
         if self.is_served_by_other_namespace(control, namespace) {
             return Ok(None);
         }
-        // The alternative joins the routes that serve the hosts now, with the lowest priority.
+        // As an alternative, add the route with the lowest priority to the namespace that currently serves the hosts.
         let serving = if exists(Kind::Domain, namespace) {
             namespace
         } else {
@@ -210,7 +208,7 @@ impl Site {
                 json!(lowest_priority(&state, serving).saturating_sub(1));
         }
         if !has_custom_guard
-            && count_openings(control, &alternative).is_ok_and(|count| count >= openings)
+            && count_bypasses(control, &alternative).is_ok_and(|count| count >= bypasses)
         {
             return Ok(Some((namespace, bundle)));
         }
@@ -279,7 +277,7 @@ impl Site {
         };
         let mut domain = stored_or(Kind::Domain, json!({"redirect_https": true}));
         domain["patterns"] = json!(self.hosts);
-        // The setting is stored, so the site stays closed after a restart or a failed restore.
+        // `require_auth` is persisted, so the site keeps rejecting requests after a restart or a failed restore.
         let new_service = if self.awaits_restore {
             json!({"require_auth": true})
         } else {
@@ -288,7 +286,7 @@ impl Site {
         let mut service = stored_or(Kind::Service, new_service);
         service["urls"] = json!([self.upstream]);
         let mut new_route = json!({"paths": ["/**"], "service": NAME, "preserve_host": true});
-        // Hosts rank above paths, so a later route without hosts needs this to match. An earlier one must not take the site.
+        // Host matches outrank path matches, so lower the priority to let routes added later without hosts match. Skip this if such a route already exists, because it would capture the site's requests.
         if namespace == DEFAULT && !has_route_for_any_host(state) {
             new_route["priority"] = json!(-1);
         }
@@ -317,7 +315,7 @@ fn write(control: &Control, bundle: &Json, options: &Options) -> Result<Applied,
 }
 
 /// The number of access control bypasses that writing a bundle would create.
-fn count_openings(control: &Control, bundle: &Json) -> Result<usize, StartError> {
+fn count_bypasses(control: &Control, bundle: &Json) -> Result<usize, StartError> {
     let options = Options {
         dry_run: true,
         ..Options::default()
@@ -336,7 +334,7 @@ fn lowest_priority(state: &State, namespace: &str) -> i32 {
     priorities.min().unwrap_or(0)
 }
 
-/// The namespace in which the site is stored, or else the one for a new site.
+/// Returns the namespace of the stored site, or chooses one for a new site.
 fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
     let stored = |kind: Kind, namespace: &str| state.get(&Key::new(kind, namespace, NAME));
     let has_any = |namespace: &str| KINDS.iter().any(|&kind| stored(kind, namespace).is_some());
@@ -355,7 +353,7 @@ fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
         .into_iter()
         .any(|kind| is_tagged(kind) || names_host(kind));
     let is_name_taken = is_new && has_any(DEFAULT);
-    // A file has declared the namespace for the site, perhaps with a login. Without a domain, it has no other use.
+    // A file has declared the `app` namespace, perhaps with an authentication plugin. It has no domain, so it can only be intended for the site.
     let is_prepared = is_new
         && state.get(&Key::namespace(NAME)).is_some()
         && state.of_kind_in(Kind::Domain, NAME).next().is_none();
@@ -390,15 +388,14 @@ fn listen_addresses(
     };
     let mut addresses = vec![SocketAddr::from((v4, port))];
     let v6 = SocketAddr::from((v6, port));
-    // With port 0, each address would get another port.
+    // With port 0, each address would get a different port.
     if port != 0 && can_bind(v6) {
         addresses.push(v6);
     }
     addresses
 }
 
-/// False without IPv6, and without the right to the port, as when systemd passes a socket for IPv4. An address that is in
-/// use counts as usable, so that the start reports it.
+/// Whether an IPv6 address can be bound. Returns `false` if IPv6 is unavailable or the port needs privileges, as when systemd passes only an IPv4 socket. An address in use counts as usable, so that startup reports the conflict.
 fn can_bind(address: SocketAddr) -> bool {
     let bound = TcpSocket::new_v6().and_then(|socket| {
         socket.set_reuseaddr(true)?;
@@ -424,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn listens_on_the_usual_ports_and_keeps_localhost_on_loopback() {
+    fn uses_default_ports_and_keeps_localhost_on_loopback() {
         let public = json!(["0.0.0.0:80", "[::]:80"]);
         for (domain, plain, secure) in [
             (

@@ -1,7 +1,6 @@
-//! Opens `admin.status_listen` as early in the start as possible, so that a slow start does not look like a dead process.
+//! Opens `admin.status_listen` as early as possible, so that health probes do not mistake a slow startup for a dead process.
 //!
-//! The previous process may still use the address. This one must not answer in its place, so it takes the address after
-//! it has the storage, and answers when the start is complete.
+//! The previous process may still be using the address. In that case, this process binds it only after acquiring the storage lock and responds only once startup is complete, so that it never responds on behalf of its predecessor.
 
 use dgate_admin::{Status, StatusListener};
 use dgate_gateway::Gateway;
@@ -12,7 +11,7 @@ use dgate_server::acceptor::{Address, Listener};
 use dgate_telemetry::ring::LogRing;
 use std::sync::Arc;
 
-/// The status endpoints during the start.
+/// The status listener during startup.
 pub(super) struct StatusEndpoints {
     listener: StatusListener,
     address: Address,
@@ -22,13 +21,13 @@ pub(super) struct StatusEndpoints {
 enum SocketState {
     /// The address is inherited, or it could not be opened.
     Missing,
-    /// Clients can connect, and wait for the end of the start.
+    /// The socket is bound, but connections wait until startup is complete.
     Waiting(Listener),
-    Answering,
+    Serving,
 }
 
 impl StatusEndpoints {
-    /// Begins to answer at once if the address is free. `None` without `admin.status_listen`.
+    /// Starts serving immediately if the address is free. Returns `None` if `admin.status_listen` is not set.
     pub(super) fn open_if_free(config: &Config, inherited: &Inherited) -> Option<Self> {
         let mut endpoints = Self {
             address: Address::Tcp(config.admin.status_listen?.get()),
@@ -39,7 +38,7 @@ impl StatusEndpoints {
         if !is_inherited && let Ok(socket) = Listener::bind(&endpoints.address) {
             endpoints.address = socket.address().clone();
             endpoints.listener.listen(socket);
-            endpoints.socket = SocketState::Answering;
+            endpoints.socket = SocketState::Serving;
         }
         Some(endpoints)
     }
@@ -59,12 +58,12 @@ impl StatusEndpoints {
         Ok(())
     }
 
-    /// The address of the socket, which has the actual port if the configuration has 0.
+    /// Returns the socket's address, including the assigned port if port 0 was configured.
     pub(super) fn address(&self) -> &Address {
         &self.address
     }
 
-    /// Reports the state of the started gateway from now on.
+    /// Switches the endpoints to reporting the running gateway's state.
     pub(super) fn complete_start(
         mut self,
         gateway: &Gateway,
@@ -72,7 +71,7 @@ impl StatusEndpoints {
         log_ring: LogRing,
     ) -> Result<StatusListener, StartError> {
         self.listener.report(gateway, status, log_ring)?;
-        // Only now, so that probes that have waited for the next process get no 503.
+        // Accept only now, so that probes queued during a restart do not receive a 503.
         if let SocketState::Waiting(socket) = self.socket {
             self.listener.listen(socket);
         }

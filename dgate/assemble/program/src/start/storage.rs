@@ -1,4 +1,4 @@
-//! Opens the storage of a gateway according to its configuration.
+//! Opens a gateway's on-disk or in-memory storage from its configuration.
 
 use dgate_control::Ledger;
 use dgate_model::StartError;
@@ -49,7 +49,7 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
         .map(|file| base_dir.join(file));
     let env_key = env_key.filter(|text| !text.trim().is_empty());
     let file = key_file.clone().unwrap_or_else(|| path.join(KEY_FILE));
-    // A new key could not decrypt the stored values, and would take the place of the lost one.
+    // Do not generate a key to replace a lost one, because it could not decrypt the stored values.
     if env_key.is_none()
         && !file.exists()
         && Ledger::exists_in(&*store).map_err(|error: StoreError| failed(error.to_string()))?
@@ -69,7 +69,7 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
     let ledger = Ledger::open(store, Codec::sealed(sealer), config.history)
         .map_err(|e| failed(format!("storage {}: {e}", path.display())))?;
     tracing::info!(target: LOG_TARGET, path = %path.display(), revision = ledger.published().revision(), "storage opened");
-    // The check logs a disk that refuses writes.
+    // Called for its side effect of logging an unwritable disk.
     ledger.storage().0.disk();
     Ok(ledger)
 }

@@ -1,27 +1,26 @@
-//! The streams that a program adds. They are declared together with the resources of its configuration, so they are stored,
-//! reloaded and removed like those.
+//! TCP streams defined in code with `Builder::stream`. They are merged into the configuration's resources, so they are stored, reloaded and removed in the same way.
 
 use dgate_model::StartError;
 use dgate_model::config::{ListenAddr, Node};
 use dgate_model::input::Value;
 use serde_json::{Value as Json, json};
 
-/// A port whose connections go to a URL.
+/// Forwards connections on a port to an upstream URL.
 #[derive(Clone, PartialEq)]
-pub(super) struct ProgramStream {
+pub(super) struct CustomStream {
     port: u16,
     url: String,
 }
 
-impl ProgramStream {
-    /// `None` for an invalid address. The start reports it for the listener.
+impl CustomStream {
+    /// Returns `None` for an invalid address, which is reported later when the listeners are validated.
     pub(super) fn new(address: &str, url: String) -> Option<Self> {
         let port = port(address).ok()?;
         Some(Self { port, url })
     }
 }
 
-/// The port by which a stream finds the listener with this address.
+/// Parses a stream listener's port. It must be fixed, because streams are matched to listeners by port.
 pub(super) fn port(address: &str) -> Result<u16, StartError> {
     let invalid = |detail: String| StartError::Io {
         what: format!("stream on {address}"),
@@ -37,13 +36,13 @@ pub(super) fn port(address: &str) -> Result<u16, StartError> {
 }
 
 /// Adds a service and a stream to the declared resources for each port.
-pub(super) fn declare(streams: &[ProgramStream], resources: &mut Option<Node>) {
-    for (at, stream) in streams.iter().enumerate() {
+pub(super) fn declare(streams: &[CustomStream], resources: &mut Option<Node>) {
+    for (index, stream) in streams.iter().enumerate() {
         // One port can have several addresses.
-        if streams[..at].contains(stream) {
+        if streams[..index].contains(stream) {
             continue;
         }
-        let ProgramStream { port, url } = stream;
+        let CustomStream { port, url } = stream;
         let name = format!("port-{port}");
         let bundle = resources.get_or_insert_with(|| Node::from_json(&json!({})));
         append(bundle, "services", &json!({"name": name, "urls": [url]}));
@@ -56,11 +55,11 @@ pub(super) fn declare(streams: &[ProgramStream], resources: &mut Option<Node>) {
 }
 
 fn append(bundle: &mut Node, kind: &str, resource: &Json) {
-    let given = bundle.get(kind).filter(|list| list.value != Value::Null);
-    let mut list = given
+    let existing = bundle.get(kind).filter(|list| list.value != Value::Null);
+    let mut list = existing
         .cloned()
         .unwrap_or_else(|| Node::from_json(&json!([])));
-    // The reader of the bundle reports any other value.
+    // A value that is not a list is reported later by bundle validation.
     if let Value::List(items) = &mut list.value {
         items.push(Node::from_json(resource));
     }

@@ -1,4 +1,4 @@
-//! Starts, changes and ends the export of telemetry in a running gateway.
+//! Starts, reconfigures and stops a running gateway's OpenTelemetry export.
 
 use dgate_admin::Status;
 use dgate_core::internal::timeline::Tracer;
@@ -15,25 +15,25 @@ use tokio::task::JoinSet;
 
 const LOG_TARGET: &str = "dgate::start::telemetry";
 
-/// How long the last telemetry may delay the end of the process.
+/// How long the final flush may delay process exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The export of a process, which a reload can turn on and off.
+/// Owns the telemetry exporter, which a reload can enable or disable.
 pub(super) struct Telemetry {
-    source: Arc<Observed>,
+    source: Arc<TelemetrySource>,
     exporter: Option<Exporter>,
-    /// Exporters that a reload has turned off, and that still send what waits.
-    ending: JoinSet<()>,
+    /// Exporters that were disabled by a reload and are still flushing.
+    flushing: JoinSet<()>,
 }
 
-/// The parts of the process that the telemetry describes.
-struct Observed {
+/// The components that telemetry is collected from.
+struct TelemetrySource {
     gateway: Gateway,
     status: Arc<Status>,
     logs: LogRing,
 }
 
-impl Source for Observed {
+impl Source for TelemetrySource {
     fn state(&self) -> Arc<State> {
         self.gateway.control().state()
     }
@@ -51,7 +51,7 @@ impl Source for Observed {
     }
 }
 
-/// Reads the section `telemetry` with its files and variables.
+/// Reads the `telemetry` section, including the files and environment variables it depends on.
 pub(super) fn read(loaded: &Loaded) -> Result<Option<Settings>, StartError> {
     let source = loaded.source.as_deref();
     let env = Environment::of_process();
@@ -64,7 +64,7 @@ pub(super) fn read(loaded: &Loaded) -> Result<Option<Settings>, StartError> {
 }
 
 impl Telemetry {
-    /// Call it before the first request, because routes take the handles of their metrics then.
+    /// Starts the export. Must be called before the first request, which is when routes acquire their metric handles.
     pub(super) fn start(
         settings: Option<Settings>,
         gateway: &Gateway,
@@ -75,27 +75,27 @@ impl Telemetry {
             Metrics::install();
         }
         let mut telemetry = Self {
-            source: Arc::new(Observed {
+            source: Arc::new(TelemetrySource {
                 gateway: gateway.clone(),
                 status: status.clone(),
                 logs: logs.clone(),
             }),
             exporter: None,
-            ending: JoinSet::new(),
+            flushing: JoinSet::new(),
         };
         telemetry.configure(settings);
         telemetry
     }
 
-    /// Uses these settings from now on. Returns the setting that needs a restart, if there is one.
+    /// Applies new settings. Returns the name of the setting that requires a restart, if any.
     pub(super) fn configure(&mut self, settings: Option<Settings>) -> Option<&'static str> {
-        while self.ending.try_join_next().is_some() {}
+        while self.flushing.try_join_next().is_some() {}
         let has_traces = settings.as_ref().is_some_and(Settings::has_traces);
         self.source.gateway.control().set_exports_traces(has_traces);
         let Some(settings) = settings else {
             self.source.status.set_export_failures(None);
             if let Some(exporter) = self.exporter.take() {
-                self.ending.spawn(exporter.end(FLUSH_TIMEOUT));
+                self.flushing.spawn(exporter.end(FLUSH_TIMEOUT));
             }
             return None;
         };
@@ -119,15 +119,15 @@ impl Telemetry {
         lacks_metrics.then_some("telemetry")
     }
 
-    /// Sends what waits. `deadline` is the time by which the process should have ended.
+    /// Flushes pending telemetry and stops. `deadline` is the process exit deadline.
     pub(super) async fn end(mut self, deadline: Option<Instant>) {
         if let Some(exporter) = self.exporter.take() {
-            // The log needs some of the time too.
+            // Leave half of the remaining time for flushing the log.
             let remaining = deadline.map(|end| end.saturating_duration_since(Instant::now()) / 2);
             exporter
                 .end(remaining.unwrap_or(FLUSH_TIMEOUT).min(FLUSH_TIMEOUT))
                 .await;
         }
-        self.ending.join_all().await;
+        self.flushing.join_all().await;
     }
 }

@@ -1,7 +1,6 @@
-//! `reload: watch`: detects changes of the configuration file and of the files that it names.
+//! Implements `reload: watch`, which detects changes to the configuration file and the files it references.
 //!
-//! It polls the metadata behind each path. Unlike the events that `dgate dev` uses for its speed, that also works for
-//! swapped links (`..data` in Kubernetes), single mounted files and network file systems.
+//! File metadata is polled. That is slower than the file system events used by `dgate dev`, but it also works for swapped symlinks (`..data` in Kubernetes), individually mounted files and network file systems.
 
 use dgate_model::config::{self, Environment, Loaded};
 use serde_json::Value;
@@ -10,15 +9,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long all files must stay the same after a change. A file that is half written may be valid, and a certificate
 /// and its key are written one after the other.
-const QUIET: Duration = Duration::from_secs(1);
-/// The time until the next attempt if the files were not the reason of a failure.
-const RETRY: Duration = Duration::from_secs(10);
+const DEBOUNCE: Duration = Duration::from_secs(1);
+/// The retry delay after a reload fails for a reason unrelated to the files.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Fields that name no input: the gateway writes the key itself, and documents are data.
-const SKIPPED: [&str; 2] = ["secret_key_file", "documents"];
+/// Fields that do not reference input files: the gateway writes the key file itself, and documents are user data.
+const IGNORED_FIELDS: [&str; 2] = ["secret_key_file", "documents"];
 
 /// One version of a file.
 #[derive(Clone, PartialEq)]
@@ -26,7 +25,7 @@ struct FileVersion {
     inode: u64,
     size: u64,
     modified: (i64, i64),
-    /// Also changes with the permissions, and if a copy keeps the time of modification.
+    /// The `ctime`, which also detects permission changes and copies that preserve `mtime`.
     changed: (i64, i64),
 }
 
@@ -43,22 +42,21 @@ fn version(path: &Path) -> Option<FileVersion> {
     })
 }
 
-/// The files of one attempt to load the configuration.
+/// Tracks the files used by the most recent attempt to load the configuration.
 pub(super) struct Watch {
-    /// The versions that the attempt has read.
+    /// The file versions at the time of that attempt.
     read: FileVersions,
     /// The versions at the last poll.
     latest: FileVersions,
     /// When a poll last found a change.
     quiet_since: Instant,
-    /// Files that only an earlier attempt has named. They are watched until a load succeeds.
+    /// Files referenced only by an earlier attempt. They are watched until a load succeeds.
     earlier: Vec<PathBuf>,
     retry: Option<Instant>,
 }
 
 impl Watch {
-    /// Notes the versions of the files. Call it before they are loaded, so that no change is missed. It also finds the
-    /// files of an invalid configuration, which may be invalid because one of them is missing.
+    /// Records the current file versions. Call this before loading, so that no change is missed. It also works for an invalid configuration, because the cause may be a missing file.
     pub(super) fn new(source: Option<&Path>, base_dir: &Path) -> Self {
         let mut watch = Self {
             read: FileVersions::new(),
@@ -76,7 +74,7 @@ impl Watch {
             let Ok(value) = value.into_string() else {
                 continue;
             };
-            // `DGATE_LOG_FILE` is no setting, and a log would never be quiet.
+            // `DGATE_LOG_FILE` is not a setting, and a log file would never stop changing.
             if name.starts_with("DGATE_") && name.ends_with("_FILE") && name != "DGATE_LOG_FILE" {
                 watch.add([PathBuf::from(&value)]);
                 if !Path::new(&value).is_file() {
@@ -89,12 +87,12 @@ impl Watch {
         let source = source.filter(|source| source.is_file());
         if let Some(mut tree) = source.and_then(|source| config::read(source).ok()) {
             Environment::from_iter(variables).substitute(&mut tree);
-            watch.add_named(&tree.to_json(), base_dir);
+            watch.add_referenced_files(&tree.to_json(), base_dir);
         }
         watch
     }
 
-    /// Begins another attempt. If its load fails, it cannot tell which files the variables name, so the known ones stay.
+    /// Prepares for another load attempt. Known files stay watched, because a failed load cannot determine which files the environment variables reference.
     pub(super) fn renew(&mut self, source: Option<&Path>, base_dir: &Path) {
         let mut earlier = std::mem::replace(self, Self::new(source, base_dir)).read;
         earlier.retain(|path, _| !self.read.contains_key(path));
@@ -102,28 +100,28 @@ impl Watch {
         self.add(self.earlier.clone());
     }
 
-    /// Adds the files that variables have set. A file that has changed since the load `began` counts as changed.
+    /// Adds the files known only after a successful load, such as paths set by environment variables. A file modified since `began` is marked as changed.
     pub(super) fn complete(&mut self, loaded: &Loaded, began: SystemTime) {
         for path in std::mem::take(&mut self.earlier) {
             self.read.remove(&path);
         }
         let config = serde_json::to_value(&loaded.config).unwrap_or_default();
-        self.add_named(&config, &loaded.base_dir);
+        self.add_referenced_files(&config, &loaded.base_dir);
         self.add(loaded.files.values().cloned());
         let seconds = |time: SystemTime| {
             let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
             (time.as_secs() as i64, i64::from(time.subsec_nanos()))
         };
-        // With an end, because the clock of a file server may be ahead.
+        // The range has an upper bound because a file server's clock may be ahead.
         let during = seconds(began)..=seconds(SystemTime::now());
         for version in self.read.values_mut() {
             version.take_if(|version| during.contains(&version.changed));
         }
     }
 
-    /// Makes [`Self::changed`] return after a while, also without a change.
+    /// Makes [`Self::changed`] return after the retry delay, even if nothing changes.
     pub(super) fn retry(&mut self) {
-        self.retry = Some(Instant::now() + RETRY);
+        self.retry = Some(Instant::now() + RETRY_DELAY);
     }
 
     fn add(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
@@ -134,13 +132,15 @@ impl Watch {
         }
     }
 
-    /// Adds the values of all fields whose names end in `_file`, also those of plugins.
-    fn add_named(&mut self, value: &Value, base_dir: &Path) {
+    /// Watches the paths in all `*_file` fields, including plugin configuration fields.
+    fn add_referenced_files(&mut self, value: &Value, base_dir: &Path) {
         match value {
-            Value::Array(items) => items.iter().for_each(|item| self.add_named(item, base_dir)),
+            Value::Array(items) => items
+                .iter()
+                .for_each(|item| self.add_referenced_files(item, base_dir)),
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    if SKIPPED.contains(&name.as_str()) {
+                    if IGNORED_FIELDS.contains(&name.as_str()) {
                         continue;
                     }
                     if name.ends_with("_file") {
@@ -148,18 +148,17 @@ impl Watch {
                         let paths = list.chain([value]).filter_map(Value::as_str);
                         self.add(paths.map(|path| base_dir.join(path)));
                     }
-                    self.add_named(value, base_dir);
+                    self.add_referenced_files(value, base_dir);
                 }
             }
             _ => {}
         }
     }
 
-    /// Waits until a file has changed and all are quiet, and returns its path. `None` is a retry. Dropping the future
-    /// loses no change.
+    /// Waits until a file has changed and the debounce period has passed, then returns its path. Returns `None` when a retry is due. This method is cancel safe.
     pub(super) async fn changed(&mut self) -> Option<PathBuf> {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let mut now = self.read.clone();
             // A network file system may block, and signals must still work.
             let poll = dgate_model::blocking::spawn_blocking(move || {
@@ -170,7 +169,7 @@ impl Watch {
             if now != self.latest {
                 self.latest = now;
                 self.quiet_since = Instant::now();
-            } else if self.quiet_since.elapsed() >= QUIET {
+            } else if self.quiet_since.elapsed() >= DEBOUNCE {
                 let changed = now
                     .into_iter()
                     .find(|(path, new)| self.read.get(path) != Some(new))

@@ -1,5 +1,4 @@
-//! Puts files into a bundle as texts or bytes, whatever their extension is. esbuild chooses a loader by the extension alone, so
-//! it leaves their imports as they are, and each then becomes a variable.
+//! Embeds files in a bundle as strings or bytes, regardless of their extension. esbuild selects loaders only by extension, so these files are marked as external and their imports are then rewritten to variable declarations.
 
 use data_encoding::BASE64;
 use serde_json::Value;
@@ -15,12 +14,12 @@ pub(crate) enum Content {
     Data,
 }
 
-/// The files, by their paths without links.
+/// The files to embed, keyed by canonical path.
 #[derive(Default)]
 pub(crate) struct Embedded(pub(crate) BTreeMap<PathBuf, Content>);
 
 impl Embedded {
-    /// The options that keep esbuild from reading the files.
+    /// Returns the esbuild options that mark the files as external.
     pub(super) fn arguments(&self) -> Vec<String> {
         self.0
             .keys()
@@ -28,9 +27,8 @@ impl Embedded {
             .collect()
     }
 
-    /// Replaces the imports in a bundle whose paths start at `root`. Each stays one line, so the source map stays valid.
-    /// Also returns the files that the bundle has.
-    pub(super) fn put_into(&self, code: &str, root: &Path) -> io::Result<(String, Vec<PathBuf>)> {
+    /// Replaces the imports of embedded files with their contents, resolving paths against `root`. Each replacement is a single line, so the source map stays valid. Returns the new code and the files used.
+    pub(super) fn embed_in(&self, code: &str, root: &Path) -> io::Result<(String, Vec<PathBuf>)> {
         let mut changed = String::with_capacity(code.len());
         let mut used = Vec::new();
         for line in code.split_inclusive('\n') {
@@ -44,7 +42,7 @@ impl Embedded {
         Ok((changed, used))
     }
 
-    /// The variable and the file of a line `import NAME from "PATH";`.
+    /// Parses `import NAME from "PATH";` if the path refers to an embedded file.
     fn import_in<'a>(&self, line: &'a str, root: &Path) -> Option<(&'a str, PathBuf, Content)> {
         let statement = line.strip_prefix("import ")?.strip_suffix(";\n")?;
         let (name, quoted) = statement.split_once(" from ")?;

@@ -1,4 +1,4 @@
-//! Finds and runs the program esbuild with DGate's options, and reads its errors.
+//! Locates and runs the esbuild executable, and parses its errors.
 //!
 //! A bundle takes two runs. esbuild writes a metafile only beside an output file, and paths in an output file are
 //! relative to its folder. So the first run writes the metafile to a temporary folder, and the second one prints the code.
@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// Time limit of one run. Large bundles take about a second.
+/// Timeout for one esbuild run. Large bundles take about a second.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const OPTIONS: &[&str] = &[
@@ -46,71 +46,71 @@ const OPTIONS: &[&str] = &[
     "--color=false",
 ];
 
-/// Without a tsconfig.json, TypeScript has the same meaning as in a module that is not bundled.
+/// The default `tsconfig.json`, which gives TypeScript the same semantics as in an unbundled module.
 const TSCONFIG: &str =
     r#"{"compilerOptions":{"experimentalDecorators":true,"useDefineForClassFields":true}}"#;
 
-/// The folder in the temporary one with the replacements of missing modules.
+/// The subfolder of the temporary folder that holds stubs for missing modules.
 const REPLACEMENTS_FOLDER: &str = "missing";
 
-/// Where a project has esbuild. wrangler depends on it, and some package managers keep that copy out of the first folder.
+/// Project folders that may contain esbuild. Some package managers do not hoist wrangler's copy to `node_modules/.bin`.
 const PROGRAM_FOLDERS: [&str; 3] = [
     "node_modules/.bin",
     "node_modules/wrangler/node_modules/.bin",
     "node_modules/.pnpm/node_modules/.bin",
 ];
 
-/// The esbuild of the nearest project, or else that of the `PATH`.
+/// Finds esbuild in the nearest project, falling back to `PATH`.
 pub(super) fn find(root: &Path) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let project_folders = root
         .ancestors()
         .flat_map(|dir| PROGRAM_FOLDERS.map(|folder| dir.join(folder)));
     let folders = project_folders.chain(std::env::split_paths(&path));
-    // The scripts of pnpm find their program by a relative path, which is wrong behind a link.
+    // pnpm's shims locate the executable by a relative path, which breaks behind a symlink.
     folders
         .filter_map(|folder| folder.canonicalize().ok())
         .map(|folder| folder.join("esbuild"))
         .find(|file| file.is_file())
 }
 
-/// An error of esbuild.
+/// An error reported by esbuild.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Message {
+pub(super) struct EsbuildError {
     pub(super) text: String,
     /// Relative to the entry's folder. Empty without a position.
     pub(super) file: String,
     pub(super) position: Option<(u32, u32)>,
 }
 
-impl Message {
-    /// The import that esbuild has not found.
+impl EsbuildError {
+    /// Returns the import specifier if this is a resolution error.
     pub(super) fn unresolved(&self) -> Option<&str> {
         let quoted = self.text.strip_prefix("Could not resolve \"")?;
         quoted.strip_suffix('"')
     }
 
-    /// The same, if it is a module of Node.
+    /// Returns the unresolved import specifier if it refers to a Node built-in module.
     pub(super) fn node_module(&self) -> Option<&str> {
         self.unresolved().filter(|name| is_node(name))
     }
 }
 
-/// The runs for one bundle.
+/// Runs esbuild for one entry point.
 pub(super) struct Esbuild {
     pub(super) platform: Platform,
     program: PathBuf,
-    /// The entry's folder, without links.
+    /// The canonical path of the entry's folder.
     root: PathBuf,
-    /// A temporary folder, which is removed with this value.
-    scratch: PathBuf,
+    /// A temporary folder, removed on drop.
+    temp_dir: PathBuf,
     arguments: Vec<String>,
     /// The source of the entry, unless esbuild can read its file.
     stdin: Option<String>,
 }
 
 impl Esbuild {
-    /// `modules` are the names for which `./NAME` in the entry's folder stays an import.
+    /// Prepares the command line. For each name in `modules`, `./NAME` in the entry's folder is marked as external.
     pub(super) fn new(
         program: PathBuf,
         root: PathBuf,
@@ -149,58 +149,58 @@ impl Esbuild {
         } else {
             arguments.push(format!("./{name}"));
         }
-        let scratch = std::env::temp_dir().join(format!("dgate-{:016x}", fastrand::u64(..)));
-        let created = std::path::absolute(&scratch).and_then(|path| {
+        let temp_dir = std::env::temp_dir().join(format!("dgate-{:016x}", fastrand::u64(..)));
+        let created = std::path::absolute(&temp_dir).and_then(|path| {
             std::fs::DirBuilder::new().mode(0o700).create(&path)?;
             Ok(path)
         });
-        let scratch = created
-            .map_err(|error| format!("cannot create {}: {error}: set TMPDIR", scratch.display()))?;
+        let temp_dir = created.map_err(|error| {
+            format!("cannot create {}: {error}: set TMPDIR", temp_dir.display())
+        })?;
         Ok(Self {
             platform,
             program,
             root,
-            scratch,
+            temp_dir,
             arguments,
             stdin,
         })
     }
 
-    /// Adds the options of a Worker, which win over the usual ones.
+    /// Adds a Worker's options, which override the defaults.
     pub(super) fn configure_worker(&mut self, arguments: &[String]) {
-        // wrangler sets no defaults for TypeScript, and the esbuild of its version 3 lacks this option.
+        // wrangler sets no TypeScript defaults, and the esbuild shipped with wrangler 3 lacks this option.
         self.arguments
             .retain(|argument| !argument.starts_with("--tsconfig-raw="));
         self.arguments.extend_from_slice(arguments);
     }
 
-    /// Adds the code for an import that is missing. esbuild looks for it last, in `NODE_PATH`. An alias or an external would
-    /// also override the field `browser` and the dependencies of other packages.
-    pub(super) fn add_module(&self, import: &str, code: &str) -> Result<(), Vec<Message>> {
+    /// Provides a stub for a missing import through `NODE_PATH`, which esbuild searches last. An alias or external would also override the `browser` field and other packages' dependencies.
+    pub(super) fn add_module(&self, import: &str, code: &str) -> Result<(), Vec<EsbuildError>> {
         if import.split('/').any(|part| part == "..") {
             return Ok(());
         }
-        // The map hides the frames and the temporary path.
+        // This source map hides the stub's stack frames and temporary path.
         let map = comment("data:,", code.lines().map(|_| vec![[0; 3]]));
         let code = format!("{code}{map}");
-        let folder = self.scratch.join(REPLACEMENTS_FOLDER).join(import);
+        let folder = self.temp_dir.join(REPLACEMENTS_FOLDER).join(import);
         let written = std::fs::create_dir_all(&folder)
             .and_then(|()| std::fs::write(folder.join("package.json"), "{}"))
             .and_then(|()| std::fs::write(folder.join("index.js"), code));
         written.map_err(|error| self.failed(error))
     }
 
-    /// The path of the temporary folder, as esbuild writes it, if this input is in it.
-    pub(super) fn temporary<'a>(&self, input: &'a str) -> Option<&'a str> {
-        let name = self.scratch.file_name()?.to_str()?;
+    /// If `input` is inside the temporary folder, returns that folder's path as esbuild spells it.
+    pub(super) fn temp_dir_prefix<'a>(&self, input: &'a str) -> Option<&'a str> {
+        let name = self.temp_dir.file_name()?.to_str()?;
         let input = input.trim_start_matches("(disabled):");
         input.get(..input.find(name)? + name.len())
     }
 
-    /// The inputs of the bundle.
-    pub(super) fn graph(&self) -> Result<Graph, Vec<Message>> {
-        let out = self.scratch.join("out.js");
-        let meta = self.scratch.join("meta.json");
+    /// Runs esbuild to obtain the import graph.
+    pub(super) fn graph(&self) -> Result<Graph, Vec<EsbuildError>> {
+        let out = self.temp_dir.join("out.js");
+        let meta = self.temp_dir.join("meta.json");
         self.run(&[
             &format!("--outfile={}", out.display()),
             &format!("--metafile={}", meta.display()),
@@ -209,22 +209,22 @@ impl Esbuild {
         serde_json::from_slice(&json).map_err(|error| self.failed(error))
     }
 
-    /// The bundle with its source map.
-    pub(super) fn code(&self, graph: &Graph) -> Result<String, Vec<Message>> {
+    /// Runs esbuild to obtain the bundle with an inline source map.
+    pub(super) fn code(&self, graph: &Graph) -> Result<String, Vec<EsbuildError>> {
         self.run(&["--sourcemap=inline", "--sources-content=false"])?;
-        let code = std::fs::read_to_string(self.scratch.join("stdout"));
+        let code = std::fs::read_to_string(self.temp_dir.join("stdout"));
         let code = code.map_err(|error| self.failed(error))?;
-        // Comments and names of functions have the paths of the inputs, and each run must give the same bundle.
+        // Input paths appear in comments and function names, so replace the random path to keep the output reproducible.
         Ok(
-            match graph.inputs().find_map(|input| self.temporary(input)) {
+            match graph.inputs().find_map(|input| self.temp_dir_prefix(input)) {
                 Some(path) => code.replace(path, "dgate"),
                 None => code,
             },
         )
     }
 
-    /// A finished bundle without its whitespace and its comments. Names stay.
-    pub(super) fn compact(&self, code: &str) -> Result<String, Vec<Message>> {
+    /// Strips whitespace and comments from a finished bundle, without renaming identifiers.
+    pub(super) fn compact(&self, code: &str) -> Result<String, Vec<EsbuildError>> {
         let banner = format!("--banner={}", dgate_typescript::BUNDLE);
         let arguments = [
             "--minify-whitespace",
@@ -233,24 +233,24 @@ impl Esbuild {
             &banner,
         ];
         self.run_with(&arguments, Some(code))?;
-        std::fs::read_to_string(self.scratch.join("stdout")).map_err(|error| self.failed(error))
+        std::fs::read_to_string(self.temp_dir.join("stdout")).map_err(|error| self.failed(error))
     }
 
     /// Bundles the entry.
-    fn run(&self, extra_arguments: &[&str]) -> Result<(), Vec<Message>> {
+    fn run(&self, extra_arguments: &[&str]) -> Result<(), Vec<EsbuildError>> {
         let mut arguments: Vec<_> = self.arguments.iter().map(String::as_str).collect();
         arguments.extend(extra_arguments);
         self.run_with(&arguments, self.stdin.as_deref())
     }
 
-    fn run_with(&self, arguments: &[&str], stdin: Option<&str>) -> Result<(), Vec<Message>> {
+    fn run_with(&self, arguments: &[&str], stdin: Option<&str>) -> Result<(), Vec<EsbuildError>> {
         let status = self
             .wait_for(arguments, stdin)
             .map_err(|error| self.failed(error))?;
         if status.success() {
             return Ok(());
         }
-        let stderr = std::fs::read(self.scratch.join("stderr")).unwrap_or_default();
+        let stderr = std::fs::read(self.temp_dir.join("stderr")).unwrap_or_default();
         let stderr = String::from_utf8_lossy(&stderr);
         let mut found = messages(&stderr);
         if found.is_empty() {
@@ -262,17 +262,19 @@ impl Esbuild {
             return Err(self.failed(format!("{status}: {}", start.join(" "))));
         }
         for message in &mut found {
-            message.position = message.position.map(|at| self.in_characters(message, at));
+            message.position = message
+                .position
+                .map(|at| self.to_char_position(message, at));
         }
         Err(found)
     }
 
-    /// Files take the output, because a full pipe would block the program.
+    /// Runs esbuild and waits for it to exit. Output is redirected to files, because a full pipe would block the process.
     fn wait_for(&self, arguments: &[&str], stdin: Option<&str>) -> io::Result<ExitStatus> {
         let stdin = match stdin {
             Some(source) => {
-                std::fs::write(self.scratch.join("stdin"), source)?;
-                File::open(self.scratch.join("stdin"))?.into()
+                std::fs::write(self.temp_dir.join("stdin"), source)?;
+                File::open(self.temp_dir.join("stdin"))?.into()
             }
             None => Stdio::null(),
         };
@@ -280,11 +282,11 @@ impl Esbuild {
             .args(arguments)
             .current_dir(&self.root)
             // The result must depend on the project only.
-            .env("NODE_PATH", self.scratch.join(REPLACEMENTS_FOLDER))
+            .env("NODE_PATH", self.temp_dir.join(REPLACEMENTS_FOLDER))
             .stdin(stdin)
-            .stdout(File::create(self.scratch.join("stdout"))?)
-            .stderr(File::create(self.scratch.join("stderr"))?)
-            // The program of npm may be a script that starts the real one.
+            .stdout(File::create(self.temp_dir.join("stdout"))?)
+            .stderr(File::create(self.temp_dir.join("stderr"))?)
+            // npm's executable may be a wrapper script, so a timeout must kill the whole group.
             .process_group(0)
             .spawn()?;
         let start = Instant::now();
@@ -299,8 +301,8 @@ impl Esbuild {
         Err(io::Error::other(format!("no result after {TIMEOUT:?}")))
     }
 
-    /// esbuild counts the bytes of a line, and DGate its characters.
-    fn in_characters(&self, message: &Message, (line, column): (u32, u32)) -> (u32, u32) {
+    /// Converts esbuild's byte-based column to a character-based column.
+    fn to_char_position(&self, message: &EsbuildError, (line, column): (u32, u32)) -> (u32, u32) {
         let text = std::fs::read_to_string(self.root.join(&message.file)).unwrap_or_default();
         let found = text.split('\n').nth((line as usize).saturating_sub(1));
         let before = found.and_then(|text| text.get(..column as usize - 1));
@@ -312,22 +314,21 @@ impl Esbuild {
         )
     }
 
-    fn failed(&self, cause: impl std::fmt::Display) -> Vec<Message> {
-        vec![Message {
+    fn failed(&self, cause: impl std::fmt::Display) -> Vec<EsbuildError> {
+        vec![EsbuildError {
             text: format!("{} failed: {cause}", self.program.display()),
-            ..Message::default()
+            ..EsbuildError::default()
         }]
     }
 }
 
 impl Drop for Esbuild {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.scratch);
+        let _ = std::fs::remove_dir_all(&self.temp_dir);
     }
 }
 
-/// Whether esbuild reads the entry's source from its file. It cannot for a pipe or UTF-16, and would look for the imports
-/// of a link in another folder.
+/// Whether esbuild can read the entry directly from its file. It cannot read pipes or UTF-16, and would resolve a symlink's imports in the wrong folder.
 fn is_plain_file(entry: &Entry<'_>) -> bool {
     let is_source = ModuleFile::ENTRIES.contains(&extension(entry.file));
     let is_file = entry.file.symlink_metadata().is_ok_and(|m| m.is_file());
@@ -339,7 +340,7 @@ fn is_plain_file(entry: &Entry<'_>) -> bool {
 
 /// Reads the errors in esbuild's output. Each has a line with `[ERROR]`, an empty line, and then its position if it has
 /// one.
-fn messages(stderr: &str) -> Vec<Message> {
+fn messages(stderr: &str) -> Vec<EsbuildError> {
     let lines: Vec<_> = stderr.lines().collect();
     let parse_position = |line: &&str| {
         let line = line.strip_prefix("    ")?.strip_suffix(':')?;
@@ -355,7 +356,7 @@ fn messages(stderr: &str) -> Vec<Message> {
             return None;
         }
         let (file, position) = lines.get(at + 2).and_then(parse_position).unzip();
-        Some(Message {
+        Some(EsbuildError {
             text: text.to_owned(),
             file: file.unwrap_or_default(),
             position,
@@ -369,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_script_of_pnpm_by_its_real_path() {
+    fn resolves_symlinks_to_pnpm_shim() {
         let project = tempfile::tempdir().unwrap();
         let root = project.path().canonicalize().unwrap();
         let wrangler = root.join("node_modules/.pnpm/wrangler@4/node_modules/wrangler");

@@ -1,4 +1,4 @@
-//! The inputs of a bundle and their imports, from the metafile of esbuild. Paths are relative to the entry's folder.
+//! A bundle's import graph, parsed from esbuild's metafile. Paths are relative to the entry's folder.
 
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,12 +20,12 @@ struct Input {
 struct Output {
     entry_point: Option<String>,
     imports: Vec<Import>,
-    inputs: BTreeMap<String, Share>,
+    inputs: BTreeMap<String, OutputInput>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Share {
+struct OutputInput {
     bytes_in_output: u64,
 }
 
@@ -59,20 +59,23 @@ impl Graph {
         imports.any(|import| import.path == module)
     }
 
-    /// The bytes of the largest input in the bundle.
-    pub(super) fn largest_share(&self) -> u64 {
-        self.shares().map(|(_, bytes)| bytes).max().unwrap_or(0)
+    /// Returns the largest number of bytes that any input contributes to the bundle.
+    pub(super) fn largest_input_size(&self) -> u64 {
+        self.input_sizes()
+            .map(|(_, bytes)| bytes)
+            .max()
+            .unwrap_or(0)
     }
 
-    /// The bytes of each input in the bundle. Unused inputs have none.
-    fn shares(&self) -> impl Iterator<Item = (&str, u64)> {
+    /// Returns the number of bytes each input contributes to the bundle, which is zero for unused inputs.
+    fn input_sizes(&self) -> impl Iterator<Item = (&str, u64)> {
         let all = self.outputs.values().flat_map(|output| &output.inputs);
-        all.map(|(file, share)| (file.as_str(), share.bytes_in_output))
+        all.map(|(file, input)| (file.as_str(), input.bytes_in_output))
     }
 
     /// File and specifier of each `import` statement that runs when the bundle is loaded.
     pub(super) fn static_imports(&self) -> BTreeSet<(&str, &str)> {
-        let used = self.shares().filter(|(_, bytes)| *bytes > 0);
+        let used = self.input_sizes().filter(|(_, bytes)| *bytes > 0);
         let used: BTreeSet<_> = used.map(|(file, _)| file).collect();
         let mut found = BTreeSet::new();
         let mut seen = BTreeSet::new();
@@ -105,17 +108,17 @@ impl Graph {
         })
     }
 
-    /// The arguments of the calls of `require` that are left in the bundle.
+    /// Returns the specifiers of the `require` calls that remain in the bundle.
     pub(super) fn required(&self) -> BTreeSet<&str> {
         let all = self.outputs.values().flat_map(|output| &output.imports);
         let calls = all.filter(|import| import.kind == "require-call");
         calls.map(|import| import.path.as_str()).collect()
     }
 
-    /// The packages and the other files with their bytes in the bundle, largest first.
+    /// Returns the bundled size of each package and standalone file, largest first.
     pub(super) fn by_size(&self) -> Vec<(&str, u64)> {
         let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
-        for (file, bytes) in self.shares() {
+        for (file, bytes) in self.input_sizes() {
             *sizes.entry(package(file).unwrap_or(file)).or_default() += bytes;
         }
         let mut sizes = Vec::from_iter(sizes);

@@ -1,5 +1,4 @@
-//! Decides whether a module must be bundled with esbuild, which is the case if it imports other files or npm packages. It is
-//! sent as it is if the gateway's JavaScript engine can load it, or explains its error better.
+//! Decides whether a module must be bundled with esbuild, which is the case if it imports other files or npm packages. A module is sent unchanged if the gateway's JavaScript engine can load it or would give a better error message.
 
 use super::{Entry, IsModule, problem};
 use dgate_js::{ModuleFile, file_name_problem, sibling_file};
@@ -10,15 +9,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The extensions that an import may omit, in addition to those of entries.
-const OTHER_FILES: [&str; 3] = ["cts", "cjs", "json"];
+const EXTRA_EXTENSIONS: [&str; 3] = ["cts", "cjs", "json"];
 
-/// The modules of Node that need no prefix `node:`.
+/// The Node built-in modules that can be imported without the `node:` prefix.
 const NODE_MODULES: &str = "assert async_hooks buffer child_process cluster console constants crypto dgram \
     diagnostics_channel dns domain events fs http http2 https inspector module net os path perf_hooks process \
     punycode querystring readline repl stream string_decoder sys timers tls trace_events tty url util v8 vm wasi \
     worker_threads zlib";
 
-/// Whether an import names a module of Node, available or not.
+/// Whether a specifier refers to a Node built-in module, whether or not DGate supports it.
 pub(super) fn is_node(specifier: &str) -> bool {
     let first = specifier.split('/').next().unwrap_or_default();
     first.starts_with("node:") || NODE_MODULES.split_whitespace().any(|name| name == first)
@@ -26,9 +25,9 @@ pub(super) fn is_node(specifier: &str) -> bool {
 
 /// Why a module needs a bundle.
 pub(super) struct BundleReason {
-    /// The first import that needs it. `None` for a file with JSX.
+    /// The first import that requires bundling. `None` if the reason is JSX.
     import: Option<(String, Position)>,
-    /// The names in `./NAME` that stay imports.
+    /// The names of `./NAME` imports that remain external.
     external: BTreeSet<String>,
 }
 
@@ -57,7 +56,7 @@ impl BundleReason {
             let name = specifier.strip_prefix("./");
             let bundled = match name.filter(|name| !name.contains('/')) {
                 Some(name) => {
-                    // Without a file, it is a stored module, or the engine suggests one with a similar name.
+                    // If no file exists, the import is either a stored module or a typo for which the engine suggests a correction.
                     let stays_import = !is_file(entry.folder(), name)
                         || is_module(stem(name))
                         || name != stem(name) && is_module(name);
@@ -75,7 +74,7 @@ impl BundleReason {
         reason.import.is_some().then_some(reason)
     }
 
-    /// The modules that the files of the bundle may import. Bundling one would give it a second state.
+    /// Returns the gateway modules to keep external, because bundling one would duplicate its state.
     pub(super) fn modules(
         &self,
         entry: &Entry<'_>,
@@ -114,7 +113,7 @@ impl BundleReason {
 /// Whether an import other than `./NAME` needs a bundle.
 fn is_bundled(folder: &Path, specifier: &str, is_static: bool) -> bool {
     if specifier.starts_with(['.', '/']) {
-        // `import()` of something unknown is an exception that the module may expect.
+        // Leave an unresolvable `import()` to throw at runtime, because the module may catch the error.
         return is_static || is_file(folder, specifier);
     }
     let first = specifier.split('/').next().unwrap_or_default();
@@ -131,23 +130,27 @@ fn is_installed(folder: &Path, package: &str) -> bool {
     root.is_ok_and(|root| root.ancestors().any(has))
 }
 
-/// Whether a relative import finds a file.
+/// Whether a relative import resolves to a file.
 fn is_file(folder: &Path, path: &str) -> bool {
     let found = |extension: &&str| {
         let file = format!("{}.{extension}", stem(path));
         let index = format!("{path}/index.{extension}");
         folder.join(file).is_file() || folder.join(index).is_file()
     };
-    folder.join(path).is_file() || ModuleFile::ENTRIES.iter().chain(&OTHER_FILES).any(found)
+    folder.join(path).is_file()
+        || ModuleFile::ENTRIES
+            .iter()
+            .chain(&EXTRA_EXTENSIONS)
+            .any(found)
 }
 
-/// The module for `NAME`, `NAME.ts` and `NAME.js`.
+/// Strips a `.ts` or `.js` suffix to get the module name.
 pub(super) fn stem(name: &str) -> &str {
     let stem = name.strip_suffix(".ts");
     stem.or_else(|| name.strip_suffix(".js")).unwrap_or(name)
 }
 
-/// Empty if the file has none.
+/// Returns the file's extension, or an empty string.
 pub fn extension(file: &Path) -> &str {
     let extension = file.extension().and_then(|extension| extension.to_str());
     extension.unwrap_or_default()

@@ -16,16 +16,16 @@
 
 use dgate_typescript::{Language, transpile};
 
-/// The usual size of a part, in bytes. The limit for a statement is several times as high, however dense the code is.
+/// The target size of a part, in bytes. The compiler's statement limit is several times higher, even for dense code.
 pub(super) const PART_BYTES: usize = 256 * 1024;
 
-/// What esbuild prints before the head of a wrapper's function, before each of its statements, and after them.
+/// The markers in esbuild's output for a wrapper's start, each of its statements, and its end.
 const START: &str = " = __esm({\n";
 const INDENT: &str = "\n    ";
 const END: &str = "\n  }\n});\n";
 
-/// The bundle with parts in place of its large wrappers.
-pub(super) fn divide(code: &str) -> String {
+/// Splits each large wrapper in the bundle into a chain of smaller wrappers.
+pub(super) fn split_large_wrappers(code: &str) -> String {
     let mut divided = String::with_capacity(code.len());
     let mut parts = 0;
     let mut rest = code;
@@ -44,15 +44,15 @@ pub(super) fn divide(code: &str) -> String {
     divided + rest
 }
 
-/// Where the first part of a wrapper's statements ends. `None` if they need no further part.
+/// Returns the offset at which to split a wrapper's body, or `None` if no split is needed.
 ///
-/// Text in a template may look like the end of a statement or of the wrapper, so the parser confirms each.
+/// A template literal may contain text that looks like the end of a statement or wrapper, so each candidate is verified by parsing.
 fn end_of_part(body: &str) -> Option<usize> {
     let are_statements = |end| transpile("part", &body[..end], Language::JavaScript).is_ok();
     let mut wrapper_ends = body.match_indices(END).map(|(at, _)| at).peekable();
-    let mut least_size = PART_BYTES;
+    let mut min_size = PART_BYTES;
     loop {
-        let boundary = statement_boundary(body, least_size)?;
+        let boundary = statement_boundary(body, min_size)?;
         while let Some(end) = wrapper_ends.next_if(|end| *end < boundary) {
             if are_statements(end) {
                 return None;
@@ -61,11 +61,11 @@ fn end_of_part(body: &str) -> Option<usize> {
         if are_statements(boundary) {
             return Some(boundary);
         }
-        least_size = boundary + boundary / 2;
+        min_size = boundary + boundary / 2;
     }
 }
 
-/// The first line break from an offset on that seems to be between two statements of a wrapper.
+/// Finds the first line break at or after `from` that appears to separate two of the wrapper's statements.
 fn statement_boundary(body: &str, from: usize) -> Option<usize> {
     let from = (from..body.len()).find(|at| body.is_char_boundary(*at))?;
     let mut line_breaks = body[from..].match_indices(INDENT).map(|(at, _)| from + at);

@@ -1,9 +1,13 @@
 //! Bundles a module that imports other files or npm packages into one source with an inline source map.
 //!
-//! All commands that read the files of modules come here, except `dgate serve`. `imports` decides whether a module needs
-//! a bundle, `esbuild` runs that program, and `graph` reads its report about the inputs. `missing` stands in for what DGate lacks,
-//! and `lazy_files` divides what is too large for the compiler. `resources` handles the modules of a configuration, and `worker`
-//! with `embedded` the project of a Cloudflare Worker. Imports of modules, of `dgate` and of the built-in Node modules stay imports.
+//! Every command that reads module files uses the bundler, except `dgate serve`. Imports of other gateway modules, `dgate` and the built-in Node modules remain external.
+//!
+//! - `imports` decides whether a module needs bundling.
+//! - `esbuild` runs the bundler, and `graph` parses its metafile.
+//! - `missing` stubs unsupported imports.
+//! - `lazy_files` splits code that is too large for the compiler.
+//! - `resources` bundles the modules in a configuration.
+//! - `worker` and `embedded` bundle Cloudflare Worker projects.
 
 mod embedded;
 mod esbuild;
@@ -24,14 +28,14 @@ use dgate_js::{LoadError, ModuleFile, file_name_problem, sibling_file};
 use dgate_model::config::{Diagnostic, Problem, Span};
 use dgate_model::input::source_map::{COMMENT, InlineMap};
 use dgate_model::resource::{Language, MAX_SOURCE, Module};
-use esbuild::{Esbuild, Message};
+use esbuild::{Esbuild, EsbuildError};
 use graph::Graph;
-use missing::{MissingImports, Tolerated, unavailable};
+use missing::{MissingImports, StubScope, unavailable};
 use platform::{NODE_HINT, Platform};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// The source of a module and its file. The file need not exist; imports are relative to its folder.
+/// A bundle's entry point. The file need not exist, but imports are resolved relative to its folder.
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
     pub(crate) file: &'a Path,
@@ -39,19 +43,19 @@ pub struct Entry<'a> {
     pub(crate) language: Language,
 }
 
-/// A bundle.
+/// The result of bundling a module.
 pub struct Bundled {
-    /// JavaScript, which modules of both languages accept.
+    /// The bundled JavaScript, which is also a valid source for a TypeScript module.
     pub source: String,
-    /// The files that it was made from, without the entry.
+    /// The input files, excluding the entry point.
     pub inputs: Vec<PathBuf>,
-    /// The lines that list what it imports and DGate lacks.
-    pub remarks: Vec<String>,
-    /// Replaces `remarks` if only `fs` is missing. Only `dgate check` of the module's file prints these lines.
-    minor_remarks: Vec<String>,
+    /// Warnings about unsupported imports.
+    pub warnings: Vec<String>,
+    /// Replaces `warnings` if only `fs` is missing. Only `dgate check` of the module's file prints these lines.
+    minor_warnings: Vec<String>,
 }
 
-/// Tells whether `./NAME` is a module, and so stays an import.
+/// Returns whether `./NAME` refers to a gateway module and therefore remains external.
 pub(crate) type IsModule<'a> = &'a dyn Fn(&str) -> bool;
 
 impl<'a> Entry<'a> {
@@ -63,20 +67,20 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The folder as the user has named it. Empty for the working directory.
+    /// Returns the entry's folder as the user wrote it. Empty for the working directory.
     fn folder(&self) -> &'a Path {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    /// Whether the engine cannot load the source as it is.
+    /// Whether the source must be bundled before the engine can load it.
     pub fn needs_bundle(&self, is_module: IsModule<'_>) -> bool {
         imports::BundleReason::detect(self, is_module).is_some()
     }
 
-    /// Bundles the module. Returns `None`, and starts no program, if it needs no bundle.
+    /// Bundles the module. Returns `None` without running esbuild if no bundling is needed.
     ///
     /// # Errors
-    /// The errors in the files, or that esbuild is missing or has failed.
+    /// Fails if a source file is invalid, or if esbuild is missing or fails.
     pub fn bundle(&self, is_module: IsModule<'_>) -> Result<Option<Bundled>, Vec<Problem>> {
         let Some(reason) = imports::BundleReason::detect(self, is_module) else {
             return Ok(None);
@@ -88,7 +92,7 @@ impl<'a> Entry<'a> {
         let modules = reason.modules(self, &root, is_module);
         let esbuild = Esbuild::new(program, root, self, &modules)
             .map_err(|detail: String| vec![problem(self.file, None, detail)])?;
-        let bundled = self.build(&esbuild, &modules, Tolerated::InPackages, Ok)?;
+        let bundled = self.build(&esbuild, &modules, StubScope::InPackages, Ok)?;
         Ok(Some(bundled))
     }
 
@@ -97,40 +101,40 @@ impl<'a> Entry<'a> {
         &self,
         esbuild: &Esbuild,
         modules: &BTreeSet<String>,
-        tolerated: Tolerated,
+        stub_scope: StubScope,
         adapt: impl FnOnce(String) -> Result<String, String>,
     ) -> Result<Bundled, Vec<Problem>> {
         let failed = |detail: String| vec![problem(self.file, None, detail)];
         let to_problems = |messages| self.problems_for(messages, esbuild.platform);
-        let mut missing = MissingImports::new(tolerated);
+        let mut missing = MissingImports::new(stub_scope);
         let graph = missing.resolve_graph(esbuild).map_err(to_problems)?;
         let mut code = adapt(esbuild.code(&graph).map_err(to_problems)?).map_err(failed)?;
         code = missing.replace_exports(&code, &graph);
-        if graph.largest_share() > lazy_files::PART_BYTES as u64 {
-            code = lazy_files::divide(&code);
+        if graph.largest_input_size() > lazy_files::PART_BYTES as u64 {
+            code = lazy_files::split_large_wrappers(&code);
         }
         code = with_require(&code, &graph, modules);
         let source = shrink(code, esbuild).map_err(to_problems)?;
         if is_too_large(&source) {
             return Err(failed(too_large(source.len(), &graph)));
         }
-        let lines = missing.remarks(&graph).into_iter();
-        let mut remarks: Vec<_> = lines
-            .map(|remark| format!("{}: {remark}", self.file.display()))
+        let lines = missing.warnings(&graph).into_iter();
+        let mut warnings: Vec<_> = lines
+            .map(|warning| format!("{}: {warning}", self.file.display()))
             .collect();
-        let mut minor_remarks = Vec::new();
+        let mut minor_warnings = Vec::new();
         if missing.is_only_file_system(&graph) {
-            minor_remarks.append(&mut remarks);
+            minor_warnings.append(&mut warnings);
         }
         Ok(Bundled {
             source,
             inputs: self.inputs(esbuild, &graph),
-            remarks,
-            minor_remarks,
+            warnings,
+            minor_warnings,
         })
     }
 
-    /// The folder without links.
+    /// Returns the canonical path of the entry's folder.
     fn root(&self) -> Result<PathBuf, Vec<Problem>> {
         let root = std::fs::canonicalize(Path::new(".").join(self.folder()));
         root.map_err(|error| vec![problem(self.file, None, error.to_string())])
@@ -139,19 +143,19 @@ impl<'a> Entry<'a> {
     fn inputs(&self, esbuild: &Esbuild, graph: &Graph) -> Vec<PathBuf> {
         let inputs = graph
             .inputs()
-            .filter(|input| esbuild.temporary(input).is_none());
+            .filter(|input| esbuild.temp_dir_prefix(input).is_none());
         let inputs = inputs.map(|input| self.folder().join(input));
         inputs.filter(|path| path.is_file()).collect()
     }
 
-    fn problems_for(&self, messages: Vec<Message>, platform: Platform) -> Vec<Problem> {
+    fn problems_for(&self, messages: Vec<EsbuildError>, platform: Platform) -> Vec<Problem> {
         messages
             .iter()
             .map(|message| self.problem_for(message, platform))
             .collect()
     }
 
-    fn problem_for(&self, message: &Message, platform: Platform) -> Problem {
+    fn problem_for(&self, message: &EsbuildError, platform: Platform) -> Problem {
         let mut detail = match (message.node_module(), message.unresolved()) {
             (Some(name), _) => unavailable(name, [message.file.as_str()]),
             (None, Some("__STATIC_CONTENT_MANIFEST")) => {
@@ -182,8 +186,8 @@ fn is_too_large(source: &str) -> bool {
     source.len() as u64 > MAX_SOURCE.bytes()
 }
 
-/// A bundle that is too large loses its source map, and then its whitespace.
-fn shrink(mut source: String, esbuild: &Esbuild) -> Result<String, Vec<Message>> {
+/// Shrinks an oversized bundle by removing its source map and then, if necessary, its whitespace.
+fn shrink(mut source: String, esbuild: &Esbuild) -> Result<String, Vec<EsbuildError>> {
     if is_too_large(&source) {
         source.truncate(source.rfind(COMMENT).unwrap_or(source.len()));
     }
@@ -206,8 +210,7 @@ fn too_large(size: usize, graph: &Graph) -> String {
     )
 }
 
-/// Adds the function `require` for the modules and the built-in Node modules that CommonJS code asks for. esbuild only
-/// leaves calls of it. Imports and functions are hoisted, so they can follow the code, and the source map stays valid.
+/// Defines `require` for the external modules that CommonJS code loads, because esbuild leaves those calls unresolved. The definition is appended and relies on hoisting, so the source map stays valid.
 fn with_require(code: &str, graph: &Graph, modules: &BTreeSet<String>) -> String {
     let mut imports = String::new();
     let mut cases = String::new();
@@ -229,13 +232,13 @@ fn with_require(code: &str, graph: &Graph, modules: &BTreeSet<String>) -> String
         return code.to_owned();
     };
     let (code, map) = code.split_at(end);
-    // Code that looks for an optional file expects the `code` of Node.
+    // Code that probes for an optional file expects Node's error `code`.
     let other = "  const error = new Error(`cannot find module '${name}': it is not in the bundle`);\n  \
         throw Object.assign(error, { code: \"MODULE_NOT_FOUND\" });";
     format!("{code}{imports}function require(name) {{\n{cases}{other}\n}}\n{map}")
 }
 
-/// The import for a required path, if it is a module. esbuild also leaves a `require` of a missing file inside `try`.
+/// Returns the import specifier for a required path if it refers to a module. It may not, because esbuild also leaves a `require` of a missing file inside `try` unresolved.
 fn module_path(path: &str, modules: &BTreeSet<String>) -> Option<String> {
     if path.split('/').next() == Some("dgate") || path.starts_with("cloudflare:") {
         return Some(path.to_owned());
@@ -263,7 +266,7 @@ fn span(at: Option<(u32, u32)>) -> Span {
     })
 }
 
-/// The original file and position for a position in the source of a module that was read from `file`.
+/// Maps a position in a possibly bundled source, read from `file`, back to its original file and position.
 pub fn original_position(
     file: &Path,
     source: &str,
@@ -282,7 +285,7 @@ pub fn original_position(
         return (file.to_owned(), None);
     };
     let sibling = file.with_file_name(name);
-    // The file of `dgate module build` may be in another folder.
+    // The output of `dgate module build` may be in a different folder from its sources.
     let original = if sibling.is_file() {
         sibling
     } else {
@@ -291,7 +294,7 @@ pub fn original_position(
     (original, Some(at))
 }
 
-/// Why the files of a module cannot be used.
+/// An error from loading or bundling a module's files.
 #[derive(Debug, thiserror::Error)]
 pub enum ModuleFilesError {
     #[error(transparent)]
@@ -320,12 +323,12 @@ pub fn is_test(source: &str) -> bool {
         .contains("dgate/test")
 }
 
-/// Whether `./NAME` is a module for commands that take a file: a file in its folder that has a valid name.
+/// Whether `./NAME` resolves to a file in `folder` with a valid module name.
 pub fn is_sibling_module(folder: &Path, name: &str) -> bool {
     sibling_file(folder, name).is_some_and(|file| file_name_problem(&file).is_none())
 }
 
-/// Bundles a module if it needs that, for commands that take a file. Returns the remarks of the bundle.
+/// Bundles a standalone module file in place if necessary. Returns the bundler's warnings.
 pub fn bundle_module(file: &Path, module: &mut Module) -> Result<Vec<String>, ModuleFilesError> {
     let entry = Entry::for_module(file, module);
     let bundled = entry.bundle(&|name| is_sibling_module(entry.folder(), name));
@@ -333,10 +336,10 @@ pub fn bundle_module(file: &Path, module: &mut Module) -> Result<Vec<String>, Mo
         return Ok(Vec::new());
     };
     module.source = bundled.source;
-    Ok([bundled.remarks, bundled.minor_remarks].concat())
+    Ok([bundled.warnings, bundled.minor_warnings].concat())
 }
 
-/// A module, followed by the modules beside it that it imports. Each one is bundled if it needs that.
+/// Loads a module, followed by the sibling modules it imports. Each is bundled if necessary.
 pub fn module_with_imports(file: &Path) -> Result<Vec<ModuleFile>, ModuleFilesError> {
     dgate_js::module_with_imports(file, |file, module| bundle_module(file, module).map(drop))
 }

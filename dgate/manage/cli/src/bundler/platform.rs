@@ -1,10 +1,9 @@
-//! Chooses which build of each npm package a bundle gets. A project declares that in its `package.json`, because the builds
-//! differ in behavior: `postgres` always verifies certificates in its build for Workers, and follows `sslmode` in Node's.
+//! Selects whether npm packages are bundled in their Workers build or their Node build. A project declares this in `package.json`, because the builds behave differently. For example, `postgres` always verifies certificates on Workers, but follows `sslmode` on Node.
 
 use serde_json::Value;
 use std::path::Path;
 
-/// The remedy for a package that needs its Node build.
+/// The hint for a package that needs its Node build.
 pub(super) const NODE_HINT: &str =
     r#"to use the Node builds of packages, add `"dgate": { "platform": "node" }` to package.json"#;
 
@@ -12,12 +11,12 @@ const WORKERS_OPTIONS: &[&str] = &[
     // This selects the main fields `browser`, `module` and `main`, and the replacements in the field `browser`.
     "--platform=browser",
     "--conditions=workerd,worker,browser,module",
-    // Packages that work on Workers find out by this where `env` is.
+    // Packages that support Workers check this to decide where to read `env` from.
     "--define:navigator.userAgent=\"Cloudflare-Workers\"",
 ];
 
 const NODE_OPTIONS: &[&str] = &[
-    // With `--platform=node`, the Node modules that DGate lacks would stay imports, and get no stand-ins.
+    // With `--platform=node`, unsupported Node modules would remain external and could not be stubbed.
     "--platform=neutral",
     "--conditions=node",
     "--main-fields=main,module",

@@ -1,15 +1,15 @@
-//! Bundles a Cloudflare Worker as wrangler does. Unlike a module, it imports no other module of the gateway.
+//! Bundles a Cloudflare Worker as wrangler does. Unlike an ordinary module, a Worker cannot import other gateway modules.
 
 use super::esbuild::{self, Esbuild};
-use super::missing::Tolerated;
+use super::missing::StubScope;
 use super::{Bundled, Embedded, Entry, problem};
 use dgate_model::config::Problem;
 use std::collections::BTreeSet;
 
-/// What a wrangler file says about the build.
+/// The build settings from a wrangler file.
 #[derive(Default)]
 pub(crate) struct WorkerBuild {
-    /// Options of esbuild.
+    /// Additional esbuild arguments.
     pub(crate) arguments: Vec<String>,
     /// Whether the options change even a source without imports.
     pub(crate) changes_source: bool,
@@ -17,7 +17,7 @@ pub(crate) struct WorkerBuild {
 }
 
 impl Entry<'_> {
-    /// Without esbuild, a Worker of one file stays as it is.
+    /// Bundles the Worker. If esbuild is not installed, a single-file Worker is returned unchanged.
     pub(crate) fn bundle_worker(&self, build: &WorkerBuild) -> Result<Bundled, Vec<Problem>> {
         let failed = |detail: String| vec![problem(self.file, None, detail)];
         let root = self.root()?;
@@ -31,8 +31,8 @@ impl Entry<'_> {
             return Ok(Bundled {
                 source: self.source.to_owned(),
                 inputs: Vec::new(),
-                remarks: Vec::new(),
-                minor_remarks: Vec::new(),
+                warnings: Vec::new(),
+                minor_warnings: Vec::new(),
             });
         };
         let no_modules = BTreeSet::new();
@@ -40,14 +40,14 @@ impl Entry<'_> {
         esbuild.configure_worker(&[build.arguments.clone(), build.embedded.arguments()].concat());
         let mut embedded_files = Vec::new();
         let as_in_wrangler = |code: String| {
-            let embedding = build.embedded.put_into(&with_array_buffers(&code), &root);
+            let embedding = build.embedded.embed_in(&with_array_buffers(&code), &root);
             let (code, files) =
                 embedding.map_err(|error| format!("cannot read a file of `rules`: {error}"))?;
             embedded_files = files;
             Ok(code)
         };
         let mut bundled =
-            self.build(&esbuild, &no_modules, Tolerated::Everywhere, as_in_wrangler)?;
+            self.build(&esbuild, &no_modules, StubScope::Everywhere, as_in_wrangler)?;
         bundled.inputs.extend(embedded_files);
         Ok(bundled)
     }

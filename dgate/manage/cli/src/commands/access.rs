@@ -1,5 +1,4 @@
-//! `dgate access` shows who can use each route and stream, in a gateway or in files. The same findings appear in the output
-//! of `dgate list` and `dgate diff`.
+//! `dgate access`: audits who can reach each route and stream, in a running gateway or in files. `dgate list` and `dgate diff` show the same findings.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -12,9 +11,9 @@ use serde_json::Value;
 use super::Client;
 use super::failure::{Failure, ignore_closed_output};
 use super::http::Api;
-use super::output::{Form, note};
+use super::output::{OutputFormat, note};
 use super::pages::pages;
-use super::received::{Received, json_list};
+use super::received::{WithRawJson, json_list};
 use super::table::listing;
 use dgate_api::endpoints::LIST_ACCESS;
 use dgate_api::line::RequestLine;
@@ -22,13 +21,13 @@ use dgate_api::messages::{AccessCheck, AccessItem, AccessQuery};
 use dgate_model::config::Diagnostic;
 use dgate_model::resource::Kind;
 
-const WHAT: &str = "access";
+const OPERATION: &str = "access";
 
-/// The exit code of `--exit-code` if there is a side door, because 1 and 2 mean errors.
-const HAS_SIDE_DOOR: u8 = 3;
+/// The exit code for `--exit-code` when an authentication bypass is found. Codes 1 and 2 indicate errors.
+const EXIT_BYPASS_FOUND: u8 = 3;
 
 /// Maximum number of groups, networks or names in a list within a cell.
-const LISTED: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// Arguments of `dgate access`.
 #[derive(clap::Args)]
@@ -50,35 +49,36 @@ pub struct Access {
 }
 
 impl Access {
-    /// `examine` compiles the files with the overlays. It returns the items as JSON, or the errors.
+    /// Runs the audit. If files were given, `audit` compiles them with the overlays and returns the audit items as JSON.
     pub fn run(
         &self,
-        examine: impl FnOnce(&[PathBuf], &[PathBuf]) -> Result<Vec<Value>, Vec<String>>,
+        audit: impl FnOnce(&[PathBuf], &[PathBuf]) -> Result<Vec<Value>, Vec<String>>,
     ) -> ExitCode {
         let items = if self.files.is_empty() {
-            self.ask_gateway()
+            self.fetch_items()
         } else {
-            self.read_items(examine(&self.files, &self.overlays))
+            self.read_items(audit(&self.files, &self.overlays))
         };
         let result = items.and_then(|items| self.show(&items));
         result.unwrap_or_else(|failure| failure.report_in(self.client.output.form))
     }
 
-    fn ask_gateway(&self) -> Result<Vec<Received<AccessItem>>, Failure> {
+    fn fetch_items(&self) -> Result<Vec<WithRawJson<AccessItem>>, Failure> {
         let api = self.client.connection.open()?;
-        require_support(&api, WHAT)?;
-        pages(&api, &line(self.namespace.as_deref()), None, WHAT)
+        require_support(&api, OPERATION)?;
+        pages(&api, &line(self.namespace.as_deref()), None, OPERATION)
     }
 
     fn read_items(
         &self,
-        examined: Result<Vec<Value>, Vec<String>>,
-    ) -> Result<Vec<Received<AccessItem>>, Failure> {
+        audit_result: Result<Vec<Value>, Vec<String>>,
+    ) -> Result<Vec<WithRawJson<AccessItem>>, Failure> {
         let hint = "correct the files; `dgate check` also shows their warnings";
-        let all = examined.map_err(|errors| Failure::invalid(WHAT, errors).with_hint(hint))?;
+        let all =
+            audit_result.map_err(|errors| Failure::invalid(OPERATION, errors).with_hint(hint))?;
         let mut items = Vec::new();
         for json in all {
-            let item = Received::<AccessItem>::new(json)?;
+            let item = WithRawJson::<AccessItem>::new(json)?;
             let namespace = item.key.split('/').next();
             if self.namespace.is_none() || self.namespace.as_deref() == namespace {
                 items.push(item);
@@ -87,47 +87,47 @@ impl Access {
         Ok(items)
     }
 
-    fn show(&self, items: &[Received<AccessItem>]) -> Result<ExitCode, Failure> {
+    fn show(&self, items: &[WithRawJson<AccessItem>]) -> Result<ExitCode, Failure> {
         let output = &self.client.output;
         if items.is_empty()
             && self.exit_code
             && let Some(name) = &self.namespace
         {
-            // A misspelt name must not pass a pipeline for ever.
+            // Fail, so that a misspelled namespace cannot silently pass in CI.
             let cause = format!("there are no routes or streams in the namespace `{name}`");
             return Err(Failure::new(
-                WHAT,
+                OPERATION,
                 cause,
                 "check the name after `--namespace`",
             ));
         }
-        if items.is_empty() && output.is_for_people() {
+        if items.is_empty() && output.is_human_readable() {
             note(&match &self.namespace {
                 Some(name) => format!("there are no routes or streams in the namespace `{name}`"),
                 None => "there are no routes or streams".to_owned(),
             });
         }
         ignore_closed_output(output.show(&json_list(items), |_| table(items)))?;
-        let doors: Vec<_> = items.iter().flat_map(|item| &item.warnings).collect();
-        // The other forms have the details in their items.
-        if output.form == Form::Table {
-            for door in &doors {
+        let bypasses: Vec<_> = items.iter().flat_map(|item| &item.warnings).collect();
+        // JSON and YAML output already include these details.
+        if output.form == OutputFormat::Table {
+            for bypass in &bypasses {
                 note(&format!(
                     "warning: {} {}: {}",
-                    door.kind, door.key, door.detail
+                    bypass.kind, bypass.key, bypass.detail
                 ));
             }
             show_not_analyzed(items);
         }
-        if self.exit_code && !doors.is_empty() {
-            Ok(ExitCode::from(HAS_SIDE_DOOR))
+        if self.exit_code && !bypasses.is_empty() {
+            Ok(ExitCode::from(EXIT_BYPASS_FOUND))
         } else {
             Ok(ExitCode::SUCCESS)
         }
     }
 }
 
-fn show_not_analyzed(items: &[Received<AccessItem>]) {
+fn show_not_analyzed(items: &[WithRawJson<AccessItem>]) {
     for item in items {
         for part in &item.not_analyzed {
             note(&format!("not analyzed: {} {}: {part}", item.kind, item.key));
@@ -145,10 +145,10 @@ fn line(namespace: Option<&str>) -> RequestLine {
     })
 }
 
-/// Fails for a gateway of a release that does not examine who gets in. Its silence would look like an all-clear.
-pub(super) fn require_support(api: &Api, what: &str) -> Result<(), Failure> {
-    let answer = api.call(&line(None).with_parameter("limit", "1"), None)?;
-    let Err(problem) = answer.json() else {
+/// Fails if the gateway is too old to support access audits, because an empty result would look like a clean audit.
+pub(super) fn require_support(api: &Api, operation: &str) -> Result<(), Failure> {
+    let response = api.call(&line(None).with_parameter("limit", "1"), None)?;
+    let Err(problem) = response.json() else {
         return Ok(());
     };
     if problem.status == StatusCode::NOT_FOUND && problem.is_from_gateway {
@@ -157,26 +157,26 @@ pub(super) fn require_support(api: &Api, what: &str) -> Result<(), Failure> {
             api.base_url()
         );
         let hint = "upgrade the gateway; `dgate access FILE --exit-code` finds authentication bypasses in files, without a gateway";
-        return Err(Failure::new(what, cause, hint).with_code("unsupported"));
+        return Err(Failure::new(operation, cause, hint).with_code("unsupported"));
     }
     let hint = "`dgate healthcheck` checks the gateway";
-    Err(problem.into_failure(what, hint, Diagnostic::to_string))
+    Err(problem.into_failure(operation, hint, Diagnostic::to_string))
 }
 
-/// The cells of the column `access` of `dgate list`, by key. Empty for other kinds than routes and streams.
+/// Returns the `access` column for `dgate list`, keyed by resource. Empty unless `kind` is a route or stream.
 pub(super) fn column(api: &Api, kind: Kind, namespace: Option<&str>) -> HashMap<String, String> {
     if !matches!(kind, Kind::Route | Kind::Stream) {
         return HashMap::new();
     }
     // The list is useful without the column, which an older gateway cannot fill.
-    let all: Vec<AccessItem> = pages(api, &line(namespace), None, WHAT).unwrap_or_default();
+    let all: Vec<AccessItem> = pages(api, &line(namespace), None, OPERATION).unwrap_or_default();
     let of_kind = all.iter().filter(|item| item.kind == kind.singular());
     of_kind
-        .map(|item| (item.key.clone(), item.access.clone() + &around(item)))
+        .map(|item| (item.key.clone(), item.access.clone() + &bypass_suffix(item)))
         .collect()
 }
 
-fn table(items: &[Received<AccessItem>]) -> String {
+fn table(items: &[WithRawJson<AccessItem>]) -> String {
     let head = ["name", "hosts", "ports", "paths", "methods", "to", "access"];
     listing(&head, items, |item| {
         let ports: Vec<_> = item.ports.iter().map(u16::to_string).collect();
@@ -193,7 +193,7 @@ fn table(items: &[Received<AccessItem>]) -> String {
             paths,
             methods,
             item.to.join(", "),
-            with_checks(item) + &except(item) + &around(item),
+            with_checks(item) + &protected_paths_suffix(item) + &bypass_suffix(item),
         ]
     })
 }
@@ -205,8 +205,7 @@ fn or_all(names: &[String]) -> String {
     names.join(", ")
 }
 
-/// Such as `login: key-auth, acl (staff)`. Checks that let everyone in are left out, because they would look like a
-/// protection.
+/// Formats the access level and its checks, such as `login: key-auth, acl (staff)`. Checks on a public route are omitted, because they would suggest that it is protected.
 fn with_checks(item: &AccessItem) -> String {
     if item.checks.is_empty() || item.access == "everyone" {
         return item.access.clone();
@@ -215,20 +214,20 @@ fn with_checks(item: &AccessItem) -> String {
     format!("{}: {}", item.access, checks.join(", "))
 }
 
-/// The request paths that `require_auth` closes on a route that is otherwise open.
-fn except(item: &AccessItem) -> String {
+/// Formats the paths that `require_auth` protects on an otherwise public route.
+fn protected_paths_suffix(item: &AccessItem) -> String {
     // Gateways before 3.4 report only the upstream's paths.
     let paths = item.protected_paths.as_ref().unwrap_or(&item.require_auth);
     if paths.is_empty() || !matches!(item.access.as_str(), "everyone" | "code") {
         return String::new();
     }
-    format!(", except {}", first_of(paths))
+    format!(", except {}", abbreviate(paths))
 }
 
 fn check(check: &AccessCheck) -> String {
     let name = &check.name;
-    let allow = first_of(&check.allow);
-    let deny = first_of(&check.deny);
+    let allow = abbreviate(&check.allow);
+    let deny = abbreviate(&check.deny);
     match (allow.is_empty(), deny.is_empty()) {
         (true, true) => name.clone(),
         (false, true) => format!("{name} ({allow})"),
@@ -237,20 +236,22 @@ fn check(check: &AccessCheck) -> String {
     }
 }
 
-/// What the side doors of an item lead around, as the end of its cell.
-fn around(item: &AccessItem) -> String {
-    let doors = item.warnings.iter();
-    let names: Vec<_> = doors.filter_map(|door| door.around.clone()).collect();
+/// Formats a cell suffix listing the resources whose authentication this item bypasses.
+fn bypass_suffix(item: &AccessItem) -> String {
+    let bypasses = item.warnings.iter();
+    let names: Vec<_> = bypasses
+        .filter_map(|bypass| bypass.around.clone())
+        .collect();
     if names.is_empty() {
         return String::new();
     }
-    format!(", around {}", first_of(&names))
+    format!(", around {}", abbreviate(&names))
 }
 
-fn first_of(names: &[String]) -> String {
-    if names.len() <= LISTED {
+fn abbreviate(names: &[String]) -> String {
+    if names.len() <= MAX_LISTED {
         return names.join(", ");
     }
-    let more = names.len() - LISTED;
-    format!("{} and {more} more", names[..LISTED].join(", "))
+    let more = names.len() - MAX_LISTED;
+    format!("{} and {more} more", names[..MAX_LISTED].join(", "))
 }

@@ -14,10 +14,10 @@ use super::bundle::{FileArgs, MergedBundle, Purpose};
 use super::changes;
 use super::failure::{Failure, ignore_closed_output};
 use super::http::{Api, ApiResponse};
-use super::output::{Output, Paint, note};
+use super::output::{Colors, Output, note};
 use super::parts;
 use super::progress;
-use super::received::Received;
+use super::received::WithRawJson;
 use super::restore;
 use super::rollout;
 use super::wait::Wait;
@@ -27,9 +27,9 @@ use dgate_api::endpoints::APPLY;
 use dgate_api::messages::{Applied, ApplyQuery};
 use dgate_model::config::Duration;
 
-const WHAT: &str = "apply";
+const OPERATION: &str = "apply";
 
-/// Time limit for one request of a restore, which may have all resources of a gateway.
+/// Timeout for one restore request, which may contain all of a gateway's resources.
 const RESTORE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
 
 /// The files to apply, with the ownership and pruning options.
@@ -59,17 +59,21 @@ impl BundleFiles {
         &self,
         program: &Program,
         client: &Client,
-        what: &str,
+        operation: &str,
         purpose: Purpose,
     ) -> Result<MergedBundle, Failure> {
-        let merged =
-            self.sources
-                .read(&self.passphrase, program, &client.connection, what, purpose)?;
+        let merged = self.sources.read(
+            &self.passphrase,
+            program,
+            &client.connection,
+            operation,
+            purpose,
+        )?;
         let deletes = match (self.prune, &self.owner) {
             (true, _) => "--prune deletes all resources",
             (_, Some(_)) => "--owner deletes all resources of the owner",
             _ => {
-                // It may be a backup whose copy has failed.
+                // The file may be a failed copy of a backup.
                 if let Some(name) = merged.empty_file() {
                     note(&format!("warning: {name} is empty"));
                 }
@@ -81,7 +85,7 @@ impl BundleFiles {
                 "the file has one resource from `dgate get`, and {deletes} that are not in the files"
             );
             let hint = "leave out that option, or edit the output of `dgate export`";
-            return Err(Failure::invalid(what, vec![line]).with_hint(hint));
+            return Err(Failure::invalid(operation, vec![line]).with_hint(hint));
         }
         let Some(name) = merged.empty_file() else {
             return Ok(merged);
@@ -89,10 +93,10 @@ impl BundleFiles {
         let cause = format!("{name} is empty, and {deletes} that are not in the files");
         let hint =
             "did the program that should have written it fail? `{}` is a file without resources";
-        Err(Failure::new(what, cause, hint))
+        Err(Failure::new(operation, cause, hint))
     }
 
-    /// The parameters that these options set.
+    /// Returns the query parameters for these options.
     pub(super) fn query(&self, merged: &MergedBundle) -> ApplyQuery {
         ApplyQuery {
             prune: self.prune,
@@ -104,7 +108,7 @@ impl BundleFiles {
     }
 }
 
-/// The result of a bundle that the gateway has accepted. The caller can drop the files before it parses a large response.
+/// The response to a successfully applied bundle. Parsing is deferred so that the caller can free the input first.
 pub(super) enum AcceptedBundle {
     Whole(ApiResponse),
     InParts(Value),
@@ -113,48 +117,50 @@ pub(super) enum AcceptedBundle {
 impl AcceptedBundle {
     pub(super) fn json(self) -> Value {
         match self {
-            Self::Whole(answer) => answer.json().unwrap_or_default(),
+            Self::Whole(response) => response.json().unwrap_or_default(),
             Self::InParts(result) => result,
         }
     }
 }
 
-/// Sends a bundle to `apply`: as one change, or in parts if its documents are too large for that.
+/// Applies a bundle as one change, or in batches if its documents are too large.
 pub(super) fn send(
     api: &Api,
-    what: &str,
+    operation: &str,
     merged: &MergedBundle,
     query: &ApplyQuery,
 ) -> Result<AcceptedBundle, Failure> {
-    progress::during(what, &merged.progress_text(api.base_url()), || {
+    progress::during(operation, &merged.progress_text(api.base_url()), || {
         let query = &ApplyQuery {
             restore: restore::sends_identity(api, merged, query)?,
             ..query.clone()
         };
         if !parts::must_split(merged, query) {
-            let answer = api.call_text(
+            let response = api.call_text(
                 &APPLY.line_with_query(query),
                 Some(parts::whole(merged, query)),
                 None,
             )?;
-            if answer.is_success() {
-                return Ok(AcceptedBundle::Whole(answer));
+            if response.is_success() {
+                return Ok(AcceptedBundle::Whole(response));
             }
-            let problem = answer.problem();
-            let has_other_way = merged.is_restore() || parts::can_split(merged, query);
-            if !(problem.is_too_large() && has_other_way) {
+            let problem = response.problem();
+            let can_send_in_parts = merged.is_restore() || parts::can_split(merged, query);
+            if !(problem.is_too_large() && can_send_in_parts) {
                 let hint = parts::hint(&problem, merged, query);
-                return Err(problem.into_failure(what, hint, |error| merged.format_error(error)));
+                return Err(
+                    problem.into_failure(operation, hint, |error| merged.format_error(error))
+                );
             }
         }
-        parts::send(api, what, merged, query).map(AcceptedBundle::InParts)
+        parts::send(api, operation, merged, query).map(AcceptedBundle::InParts)
     })
 }
 
 /// Applies a bundle, and prints the changes.
 pub(super) fn send_and_report(
     client: &Client,
-    what: &str,
+    operation: &str,
     merged: MergedBundle,
     query: &ApplyQuery,
     wait: Option<Wait>,
@@ -164,12 +170,19 @@ pub(super) fn send_and_report(
     } else {
         client.connection.open()?
     };
-    let accepted = send(&api, what, &merged, query)?;
+    let accepted = send(&api, operation, &merged, query)?;
     drop(merged);
-    let applied = Received::<Applied>::new(accepted.json())?;
+    let applied = WithRawJson::<Applied>::new(accepted.json())?;
     warn(&applied.json);
-    let done = format!("revision {}", applied.revision);
-    let show = || ignore_closed_output(print(&client.output, &applied, query.dry_run, &done));
+    let success_message = format!("revision {}", applied.revision);
+    let show = || {
+        ignore_closed_output(print(
+            &client.output,
+            &applied,
+            query.dry_run,
+            &success_message,
+        ))
+    };
     match wait {
         Some(wait) if !query.dry_run => wait.for_nodes(applied.revision, &client.output, show)?,
         _ => show()?,
@@ -177,37 +190,37 @@ pub(super) fn send_and_report(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the changes in a response. `done` is the last line if they were made.
+/// Prints the changes in a response, followed by `success_message` if they were applied.
 pub(super) fn report(
     output: &Output,
-    applied: &Received<Applied>,
+    applied: &WithRawJson<Applied>,
     dry_run: bool,
-    done: &str,
+    success_message: &str,
 ) -> Result<(), Failure> {
-    Ok(print(output, applied, dry_run, done)?)
+    Ok(print(output, applied, dry_run, success_message)?)
 }
 
 fn print(
     output: &Output,
-    applied: &Received<Applied>,
+    applied: &WithRawJson<Applied>,
     dry_run: bool,
-    done: &str,
+    success_message: &str,
 ) -> std::io::Result<()> {
-    let text_for_people = |json: &Value| {
+    let render_text = |json: &Value| {
         let revision = applied.revision;
-        let list = changes::list(&applied.changes, Paint::for_stdout()) + &parts::unlisted(json);
+        let list = changes::list(&applied.changes, Colors::for_stdout()) + &parts::unlisted(json);
         if list.is_empty() {
             format!("nothing to change, revision {revision}\n")
         } else if dry_run {
             format!("{list}nothing was changed: this is a dry run, at revision {revision}\n")
         } else {
-            format!("{list}{done}\n")
+            format!("{list}{success_message}\n")
         }
     };
     if dry_run {
-        output.show(&applied.json, text_for_people)
+        output.show(&applied.json, render_text)
     } else {
-        output.show_change(&applied.json, text_for_people)
+        output.show_change(&applied.json, render_text)
     }
 }
 
@@ -238,10 +251,12 @@ impl Apply {
         self.check_options()?;
         let client = &self.client;
         let WriteOptions { dry_run, message } = &self.options;
-        // Before the files are read, because the imports of modules depend on what the gateway has.
+        // Wait before reading the files, because resolving imports may query the gateway's stored modules.
         let wait = |limit| Wait::for_gateway(&client.connection, limit);
         let wait = self.wait.map(wait).transpose()?;
-        let merged = self.input.read(program, client, WHAT, Purpose::Apply)?;
+        let merged = self
+            .input
+            .read(program, client, OPERATION, Purpose::Apply)?;
         if merged.is_restore() {
             let fail_on_open = false;
             backup_settings::check(&client.connection.open()?, &merged, *dry_run, fail_on_open)?;
@@ -257,17 +272,17 @@ impl Apply {
             unchanged_since: self.expect,
             ..self.input.query(&merged)
         };
-        send_and_report(client, WHAT, merged, &query, wait)
+        send_and_report(client, OPERATION, merged, &query, wait)
     }
 
     fn check_options(&self) -> Result<(), Failure> {
         if self.rollout && self.input.owner.is_some() {
             let cause = "--owner cannot be combined with --rollout";
             let hint = "roll out without --owner, and run `dgate apply --owner` after the rollout has completed";
-            return Err(Failure::usage(WHAT, cause, hint));
+            return Err(Failure::usage(OPERATION, cause, hint));
         }
         if !self.rollout {
-            self.settings.require_none(WHAT)?;
+            self.settings.require_none(OPERATION)?;
         }
         Ok(())
     }
@@ -298,7 +313,7 @@ pub struct Restore {
 
 impl Restore {
     pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
-        let what = "restore";
+        let operation = "restore";
         let connection = &self.client.connection;
         let wait = self.wait.map(|limit| Wait::for_gateway(connection, limit));
         let wait = wait.transpose()?;
@@ -307,7 +322,7 @@ impl Restore {
             &self.passphrase,
             program,
             connection,
-            what,
+            operation,
             Purpose::Restore,
         )?;
         backup_settings::check(
@@ -323,6 +338,6 @@ impl Restore {
             bypass_document_validation: true,
             ..ApplyQuery::default()
         };
-        send_and_report(&self.client, what, merged, &query, wait)
+        send_and_report(&self.client, operation, merged, &query, wait)
     }
 }

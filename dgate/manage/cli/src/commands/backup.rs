@@ -1,6 +1,6 @@
 //! Backups with sensitive fields: `dgate backup` creates them, and `restore`, `apply` and `diff` read them. The
 //! gateway encrypts them, so sensitive data is never sent or stored in clear text. `apply` decrypts them here.
-//! A large backup is a [`stream`], which is never in memory as a whole.
+//! A large backup uses the [`stream`] format, so it is never held in memory in full.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Seek, Write};
@@ -15,7 +15,7 @@ use super::Client;
 use super::failure::Failure;
 use super::http::{Api, option_or_variable};
 use super::output::print;
-use super::progress::{self, Receiving};
+use super::progress::{self, ProgressReader};
 use dgate_api::endpoints::BACKUP;
 use dgate_api::messages::{self, BackupQuery};
 use dgate_model::config::{Diagnostic, text};
@@ -46,7 +46,7 @@ impl Backup {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let api = self.client.connection.open()?;
         let output = &self.client.output;
-        let quiet = output.quiet || !output.is_for_people();
+        let quiet = output.quiet || !output.is_human_readable();
         save(&api, "backup", &self.file, &self.passphrase, quiet)
     }
 }
@@ -69,10 +69,10 @@ impl Passphrase {
         }
     }
 
-    /// Opens a backup with the `entered` passphrase. Older releases did not decode its file, so that form is tried next.
+    /// Opens a backup with the `entered` passphrase. On failure, retries with the passphrase file's raw first line, because older releases did not normalize its encoding.
     fn open<T, E>(&self, entered: &str, open: impl Fn(&str) -> Result<T, E>) -> Result<T, E> {
         open(entered).or_else(|error| {
-            // A pipe has been read already, and opening it again could wait for ever.
+            // Skip pipes, because reopening one that was already read could block forever.
             let file = self.passphrase_file.as_ref().filter(|path| path.is_file());
             let raw = file.and_then(|path| std::fs::read_to_string(path).map(Zeroizing::new).ok());
             match raw.as_ref().and_then(|text| text.lines().next()) {
@@ -130,7 +130,7 @@ impl Passphrase {
     }
 }
 
-/// Asks on the terminal, even if stdin and stdout are redirected. The input is not shown.
+/// Prompts on the terminal without echo, even if stdin and stdout are redirected.
 fn prompt_for_passphrase(action: &str, prompt: &str) -> Result<Zeroizing<String>, Failure> {
     let text = rpassword::prompt_password(prompt).map(Zeroizing::new);
     let text = text.map_err(|_| {
@@ -148,7 +148,7 @@ fn prompt_for_passphrase(action: &str, prompt: &str) -> Result<Zeroizing<String>
     }
 }
 
-/// Lets the gateway create an encrypted backup, and writes it to a file. `-` is stdout.
+/// Downloads an encrypted backup from the gateway to a file, or to stdout for `-`.
 pub(super) fn save(
     api: &Api,
     action: &str,
@@ -165,7 +165,7 @@ pub(super) fn save(
     let body = json!(messages::Backup {
         passphrase: passphrase.to_string()
     });
-    // A gateway that does not know `stream` ignores it.
+    // Older gateways ignore `stream`.
     let line = BACKUP.line_with_query(&BackupQuery { stream: true });
     let waiting = format!("waiting for {}", api.base_url());
     let response = progress::during(action, &waiting, || api.download(&line, &body))?;
@@ -173,7 +173,7 @@ pub(super) fn save(
         .map_err(|e| e.into_failure(action, "no backup was made", Diagnostic::to_string))?;
     let mut size = 0;
     let copy = |output: &mut dyn Write| {
-        size = receive(Receiving::new(response), output, &passphrase)?;
+        size = receive(ProgressReader::new(response), output, &passphrase)?;
         output.flush()
     };
     let written = progress::during(action, &waiting, || {
@@ -186,7 +186,7 @@ pub(super) fn save(
     written.map_err(|error| match error.kind() {
         io::ErrorKind::BrokenPipe if to_stdout => error.into(),
         _ => {
-            let hint = "the backup was not written: check the free space, the permissions and the log of the gateway";
+            let hint = "the backup was not written: check the free space, the permissions and the gateway log";
             Failure::new(action, format_args!("{}: {error}", path.display()), hint)
         }
     })?;
@@ -199,7 +199,7 @@ pub(super) fn save(
     Ok(())
 }
 
-/// Copies a backup, and returns its size. A stream is verified on the way, because a proxy may hide that it ended early.
+/// Copies a backup and returns its size. A streamed backup is verified while copying, because a proxy may hide truncation.
 fn receive(input: impl Read, output: &mut dyn Write, passphrase: &str) -> io::Result<u64> {
     let mut tee = TeeReader {
         input,
@@ -217,7 +217,7 @@ fn receive(input: impl Read, output: &mut dyn Write, passphrase: &str) -> io::Re
     Ok(tee.size)
 }
 
-/// Writes everything that is read from it.
+/// A reader that copies everything it reads to `output`.
 struct TeeReader<'a, R> {
     input: R,
     output: &'a mut dyn Write,
@@ -308,15 +308,15 @@ impl InputFile {
     }
 }
 
-/// The documents of a large backup, which are kept apart from its bundle.
+/// A large backup's documents, stored separately from its bundle.
 pub(super) enum Documents {
-    /// Each as JSON.
+    /// One JSON string per document.
     Read(Vec<String>),
     Stream(File, Box<BackupKey>),
 }
 
 impl Documents {
-    /// Their number, unless only reading all of them would tell.
+    /// Returns the number of documents, or `None` if they are streamed.
     pub(super) fn count(&self) -> Option<usize> {
         match self {
             Self::Read(all) => Some(all.len()),
@@ -341,12 +341,12 @@ fn decrypt_stream<'a>(mut file: &'a File, key: &'a BackupKey) -> io::Result<impl
     Ok(key.open(input))
 }
 
-/// What a backup contains.
+/// A decrypted backup.
 pub(super) struct OpenedBackup {
     pub(super) bundle: Value,
-    /// Backups of earlier releases have none.
+    /// `None` for backups made by older releases.
     pub(super) identity: Option<Identity>,
-    /// The documents of a large backup, which its bundle lacks.
+    /// For a large backup, the documents that are not included in `bundle`.
     pub(super) documents: Option<Documents>,
 }
 

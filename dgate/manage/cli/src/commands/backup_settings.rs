@@ -32,7 +32,7 @@ const LOCATIONS: [&str; 5] = [
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protection {
     /// Nothing is missing, or the input is not a backup.
-    Kept,
+    Preserved,
     /// The target lacks a setting of the backed-up gateway, or has another value.
     Missing,
     /// The backup or the gateway does not provide its settings.
@@ -42,7 +42,7 @@ pub(super) enum Protection {
 /// Prints the differences and how to resolve them.
 pub(super) fn compare(api: &Api, merged: &MergedBundle) -> Protection {
     if !merged.is_restore() {
-        return Protection::Kept;
+        return Protection::Preserved;
     }
     let recorded = merged
         .backup_settings
@@ -75,7 +75,7 @@ pub(super) fn compare(api: &Api, merged: &MergedBundle) -> Protection {
     let mut differences = current.differences(&backup);
     differences.retain(is_relevant);
     report_settings(&current, &backup, &differences);
-    // Additional global plugins take no protection away.
+    // Additional global plugins do not weaken access control.
     let mut others = differences
         .iter()
         .filter(|difference| difference.name != "proxy.plugins");
@@ -84,7 +84,7 @@ pub(super) fn compare(api: &Api, merged: &MergedBundle) -> Protection {
     {
         return Protection::Missing;
     }
-    Protection::Kept
+    Protection::Preserved
 }
 
 /// Whether the target restricts its Admin API in a way that the backed-up gateway did not.
@@ -92,8 +92,7 @@ fn is_only_stricter(difference: &Difference<'_>) -> bool {
     is_within(difference.name, "admin") && !is_explicit(difference.after)
 }
 
-/// Compares the settings, and asks on a terminal whether to continue without a protection. A script gets only the
-/// warnings, unless it sets `fail_on_open`.
+/// Compares the settings and, on a terminal, prompts for confirmation if access control would be weaker. Non-interactive runs only print warnings unless `fail_on_open` is set.
 pub(super) fn check(
     api: &Api,
     merged: &MergedBundle,

@@ -1,19 +1,18 @@
-//! `dgate budgets` shows how many tokens, how much cost or how many requests are left under the limits of the plugin
-//! `rate-limit`, and resets a consumer's allowance.
+//! `dgate budgets`: shows the remaining request, token and cost quotas of the `rate-limit` plugin, and resets a consumer's quota.
 
 use super::Client;
 use super::failure::Failure;
 use super::http::Api;
 use super::output::{note, sanitize};
 use super::pages::pages;
-use super::received::{Received, json_list};
+use super::received::{WithRawJson, json_list};
 use super::table::listing;
 use dgate_api::endpoints::{LIST_BUDGETS, LIST_USAGE, RESET_BUDGETS};
 use dgate_api::line::RequestLine;
 use dgate_api::messages::{BudgetItem, BudgetQuery, BudgetsReset, ResetQuery};
 use http::StatusCode;
 
-const WHAT: &str = "budgets";
+const OPERATION: &str = "budgets";
 
 /// Arguments of `dgate budgets`.
 #[derive(clap::Args)]
@@ -57,16 +56,17 @@ struct Reset {
 
 impl Reset {
     fn run(&self) -> Result<(), Failure> {
-        let what = "budgets reset";
+        let operation = "budgets reset";
         let api = self.client.connection.open()?;
-        require_support(&api, &LIST_USAGE.line_with_path(&[]), "3.3.0", what)?;
+        require_support(&api, &LIST_USAGE.line_with_path(&[]), "3.3.0", operation)?;
         let query = ResetQuery {
             source: self.source.clone(),
             message: self.message.clone(),
         };
         let line = RESET_BUDGETS.line(&[self.namespace.as_str(), self.consumer.as_str()], &query);
         let response = api.call(&line, None)?;
-        let reset = response.read::<BudgetsReset>(what, "`dgate budgets` lists the accounts")?;
+        let reset =
+            response.read::<BudgetsReset>(operation, "`dgate budgets` lists the accounts")?;
         let text = format!(
             "reset the allowance of {}/{} in {}",
             self.namespace,
@@ -91,12 +91,12 @@ impl Budgets {
             consumer: self.consumer.clone(),
             ..BudgetQuery::default()
         });
-        require_support(&api, &line, "3.2.0", WHAT)?;
-        let items: Vec<Received<BudgetItem>> = pages(&api, &line, None, WHAT)?;
+        require_support(&api, &line, "3.2.0", OPERATION)?;
+        let items: Vec<WithRawJson<BudgetItem>> = pages(&api, &line, None, OPERATION)?;
         let output = &self.client.output;
-        if items.is_empty() && output.is_for_people() {
+        if items.is_empty() && output.is_human_readable() {
             note(&match (&self.consumer, &self.namespace) {
-                (Some(name), _) => format!("no budget has an account of the consumer `{name}`"),
+                (Some(name), _) => format!("no budget applies to the consumer `{name}`"),
                 (None, Some(name)) => format!("there are no budgets in the namespace `{name}`"),
                 (None, None) => "there are no budgets: add `rate-limit` with `period`, `count: tokens`, `count: cost` or `limit_from`".to_owned(),
             });
@@ -105,12 +105,12 @@ impl Budgets {
     }
 }
 
-/// An earlier release would call the list an unknown kind of resource.
+/// Fails with an upgrade hint if the gateway lacks the endpoint. Older releases would otherwise report a misleading unknown resource kind.
 pub(super) fn require_support(
     api: &Api,
     line: &RequestLine,
     release: &str,
-    what: &str,
+    operation: &str,
 ) -> Result<(), Failure> {
     match api
         .call(&line.clone().with_parameter("limit", "1"), None)?
@@ -121,13 +121,13 @@ pub(super) fn require_support(
                 "{} has a release before {release}, which does not support this command",
                 api.base_url()
             );
-            Err(Failure::new(what, cause, "upgrade the gateway").with_code("unsupported"))
+            Err(Failure::new(operation, cause, "upgrade the gateway").with_code("unsupported"))
         }
         _ => Ok(()),
     }
 }
 
-fn table(items: &[Received<BudgetItem>]) -> String {
+fn table(items: &[WithRawJson<BudgetItem>]) -> String {
     let head = [
         "namespace",
         "budget",
@@ -150,7 +150,7 @@ fn table(items: &[Received<BudgetItem>]) -> String {
             },
             amount(item.spent),
             amount(item.remaining),
-            refusal(item),
+            rejection_period(item),
         ]
     })
 }
@@ -169,14 +169,14 @@ fn account(item: &BudgetItem) -> String {
     }
 }
 
-/// A single call often costs less than a cent.
+/// Formats an amount. Values below 1 get extra decimals, because a single call often costs less than a cent.
 fn amount(value: f64) -> String {
     let decimals = if value < 1.0 { 6 } else { 2 };
     let text = format!("{value:.decimals$}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-fn refusal(item: &BudgetItem) -> String {
+fn rejection_period(item: &BudgetItem) -> String {
     if item.enforce == Some(false) {
         return "never".to_owned();
     }

@@ -31,7 +31,7 @@ use dgate_store::seal::is_backup;
 /// The name of stdin in messages. Relative file names in its text refer to the working directory.
 const STDIN: &str = "stdin";
 
-/// The arguments that name the files.
+/// The `--file` and `--overlay` options.
 #[derive(clap::Args)]
 pub(super) struct FileArgs {
     /// Bundles, folders of YAML files, configuration files with `resources`, or backups; `-` for stdin. Together they
@@ -43,14 +43,14 @@ pub(super) struct FileArgs {
     overlays: Vec<PathBuf>,
 }
 
-/// What the files are read for.
+/// The operation that the files are read for.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
     /// A change, or its dry run.
     Apply,
-    /// The same for files that must be backups.
+    /// Like `Apply`, but the files must be backups.
     Restore,
-    /// A comparison, which leaves out sensitive fields whose variables are not set.
+    /// A comparison, which omits sensitive fields that reference unset variables.
     Diff { hide_variables: bool },
 }
 
@@ -69,7 +69,7 @@ pub(super) struct MergedBundle {
     mask: Option<Mask>,
 }
 
-/// The file for a path. `-` is stdin.
+/// Returns the path to report for an input, mapping `-` to `stdin`.
 pub(super) fn source(path: &Path) -> PathBuf {
     if path == Path::new("-") {
         PathBuf::from(STDIN)
@@ -86,12 +86,11 @@ pub(super) fn name(path: &Path) -> String {
 /// Reads a file, or stdin for `-`.
 pub(super) fn read(path: &Path) -> Result<Node, ConfigError> {
     let bytes = bytes_of(path)?;
-    refuse_module(path)?;
+    reject_module_file(path)?;
     config::tree_of(&source(path), &bytes)
 }
 
-/// The content of a file, or of stdin for `-`. It is read only once, because a pipe provides its text only to the first
-/// reader.
+/// Reads a file, or stdin for `-`. Call this only once per input, because it may be a pipe.
 fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
     if path != Path::new("-") {
         return config::bytes_of(path);
@@ -105,7 +104,7 @@ fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
     Ok(config::text::clean(bytes))
 }
 
-fn refuse_module(path: &Path) -> Result<(), ConfigError> {
+fn reject_module_file(path: &Path) -> Result<(), ConfigError> {
     if let Some("ts" | "js" | "mts" | "mjs") = path.extension().and_then(|e| e.to_str()) {
         let detail = "a module is not YAML: `dgate put module NAME source=@FILE` takes its source, and a bundle names it \
              in `source_file`";
@@ -115,19 +114,19 @@ fn refuse_module(path: &Path) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Converts errors of files into a failure of `what`. The exit code is 1 for unreadable files and 78 for invalid ones.
-pub(super) fn read_failure(what: &str, errors: &[ConfigError]) -> Failure {
+/// Converts file errors to a command failure. The exit code is 1 for unreadable files and 78 for invalid ones.
+pub(super) fn read_failure(operation: &str, errors: &[ConfigError]) -> Failure {
     if let [ConfigError::Read { .. }] = errors {
-        let hint = match what {
-            "restore" => "name the file of a backup, or `-` for stdin",
+        let hint = match operation {
+            "restore" => "specify a backup file, or `-` for stdin",
             _ => "-f names a file or a folder, or `-` for stdin",
         };
-        return Failure::new(what, &errors[0], hint);
+        return Failure::new(operation, &errors[0], hint);
     }
     let lines = errors
         .iter()
         .flat_map(|e| e.to_string().lines().map(str::to_owned).collect::<Vec<_>>());
-    Failure::invalid(what, lines.collect())
+    Failure::invalid(operation, lines.collect())
 }
 
 impl FileArgs {
@@ -145,16 +144,20 @@ impl FileArgs {
         passphrase: &Passphrase,
         program: &Program,
         connection: &Connection,
-        what: &str,
+        operation: &str,
         purpose: Purpose,
     ) -> Result<MergedBundle, Failure> {
-        let failed = |error| read_failure(what, &[error]);
+        let failed = |error| read_failure(operation, &[error]);
         let overlays = with_folders(&self.overlays, &[]).map_err(failed)?;
         let paths = with_folders(&self.files, &overlays).map_err(failed)?;
         let is_stdin = |path: &&PathBuf| *path == Path::new("-");
         if overlays.iter().chain(&paths).filter(is_stdin).count() > 1 {
             let hint = "separate the bundles of one stream with `---`";
-            return Err(Failure::usage(what, "stdin can be read only once", hint));
+            return Err(Failure::usage(
+                operation,
+                "stdin can be read only once",
+                hint,
+            ));
         }
         let environment = Environment::of_process();
         let mut reader = BundleReader::new(&environment);
@@ -174,14 +177,15 @@ impl FileArgs {
                 {
                     let cause = format!("{} is not a backup", name(path));
                     let hint = "name a file from `dgate backup`; `dgate apply -f FILE` takes bundles and exports";
-                    return Err(Failure::new(what, cause, hint));
+                    return Err(Failure::new(operation, cause, hint));
                 }
-                Ok(InputFile::Bytes(bytes)) if !is_backup(&bytes) => match refuse_module(path) {
+                Ok(InputFile::Bytes(bytes)) if !is_backup(&bytes) => match reject_module_file(path)
+                {
                     Ok(()) => reader.file(&source(path), &bytes),
                     Err(error) => reader.fail(error),
                 },
                 Ok(input) => {
-                    let opened = backup::open(&name(path), input, passphrase, what)?;
+                    let opened = backup::open(&name(path), input, passphrase, operation)?;
                     reader.backup(&source(path), opened.bundle);
                     streamed_documents.extend(opened.documents);
                     identities.extend(opened.identity);
@@ -197,11 +201,11 @@ impl FileArgs {
             Purpose::Apply | Purpose::Restore => (OnUnsetVariable::Refuse, false),
             Purpose::Diff { hide_variables } => (OnUnsetVariable::Omit, hide_variables),
         };
-        let gateway = GatewayLookup::new(program, connection, what);
+        let gateway = GatewayLookup::new(program, connection, operation);
         let mut joined = gateway.finish(reader.hiding(hides), unset)?;
         joined.stand_in_for_omitted(|key| gateway.stored(key))?;
         #[cfg(feature = "js")]
-        super::sources::StoredModules::new(connection, what)
+        super::sources::StoredModules::new(connection, operation)
             .bundle_all(&mut joined.bundle, &mut joined.files)?;
         warn_of_asset_links(&joined.files);
         warn_of_skipped_settings(&joined.skipped_settings);
@@ -243,21 +247,21 @@ fn site_hosts(bundle: &Json) -> Vec<String> {
         .collect()
 }
 
-/// Replaces the variables in a bundle that was made from the file `path`, and with `names_files` its file references.
+/// Substitutes environment variables in a bundle read from `path`. If `references_files` is set, also inlines referenced files.
 pub(super) fn with_variables(
     path: &Path,
     mut tree: Node,
-    names_files: bool,
+    references_files: bool,
     program: &Program,
     connection: &Connection,
-    what: &str,
+    operation: &str,
 ) -> Result<(Node, Files), Failure> {
     let path = source(path);
     let environment = Environment::of_process();
-    let (files, variables) = config::resolve(&path, &mut tree, &environment, names_files)
-        .map_err(|error| read_failure(what, &[error]))?;
+    let (files, variables) = config::resolve(&path, &mut tree, &environment, references_files)
+        .map_err(|error| read_failure(operation, &[error]))?;
     let schemas =
-        GatewayLookup::new(program, connection, what).schemas(variables.plugins(&tree))?;
+        GatewayLookup::new(program, connection, operation).schemas(variables.plugins(&tree))?;
     variables.convert_plugin_values(&mut tree, &|name| schemas.get(name));
     for warning in &variables.warnings {
         let detail = format!("warning: {}", warning.detail);
@@ -279,21 +283,25 @@ fn warn_of_asset_links(files: &Files) {
     }
 }
 
-/// Asks the gateway about what the files do not tell. Usually that is nothing, and no connection is opened.
+/// Fetches plugin schemas and stored resources from the gateway. It connects lazily, because most inputs need neither.
 pub(super) struct GatewayLookup<'a> {
     program: &'a Program,
     connection: &'a Connection,
-    what: &'a str,
+    operation: &'a str,
     api: OnceCell<Api>,
 }
 
 impl<'a> GatewayLookup<'a> {
-    pub(super) fn new(program: &'a Program, connection: &'a Connection, what: &'a str) -> Self {
+    pub(super) fn new(
+        program: &'a Program,
+        connection: &'a Connection,
+        operation: &'a str,
+    ) -> Self {
         let api = OnceCell::new();
         Self {
             program,
             connection,
-            what,
+            operation,
             api,
         }
     }
@@ -306,7 +314,7 @@ impl<'a> GatewayLookup<'a> {
         Ok(self.api.get_or_init(|| api))
     }
 
-    /// Ends the reading, with the schemas of plugins, and prints the warnings.
+    /// Finishes reading, converts variable values to the types in the plugin schemas, and prints warnings.
     fn finish(
         &self,
         reader: BundleReader<'_>,
@@ -314,7 +322,7 @@ impl<'a> GatewayLookup<'a> {
     ) -> Result<JoinedBundle, Failure> {
         let mut joined = reader
             .finish(unset)
-            .map_err(|errors| read_failure(self.what, &errors))?;
+            .map_err(|errors| read_failure(self.operation, &errors))?;
         let schemas = self.schemas(joined.variables.plugins(&joined.bundle))?;
         joined
             .variables
@@ -323,7 +331,7 @@ impl<'a> GatewayLookup<'a> {
         Ok(joined)
     }
 
-    /// The schemas of these plugins. Only the gateway knows those that its program adds.
+    /// Returns the schemas of the named plugins, querying the gateway for any that are not built in.
     fn schemas(&self, names: BTreeSet<String>) -> Result<HashMap<String, Json>, Failure> {
         let mut schemas = HashMap::new();
         if !names.is_empty() {
@@ -332,8 +340,8 @@ impl<'a> GatewayLookup<'a> {
             schemas.extend(known.map(|plugin| (plugin.name().to_owned(), plugin.schema().clone())));
         }
         if schemas.len() < names.len() {
-            let answer = self.api()?.call(&LIST_PLUGINS.line_with_path(&[]), None)?;
-            let plugins = answer.read::<Plugins>(self.what, "nothing was changed")?;
+            let response = self.api()?.call(&LIST_PLUGINS.line_with_path(&[]), None)?;
+            let plugins = response.read::<Plugins>(self.operation, "nothing was changed")?;
             for plugin in plugins.message.items {
                 schemas.insert(plugin.name, plugin.schema);
             }
@@ -343,10 +351,12 @@ impl<'a> GatewayLookup<'a> {
 
     pub(super) fn stored(&self, key: &Key) -> Result<Option<Json>, Failure> {
         let line = GET_RESOURCE.line_with_path(&[key.kind.singular(), &key.namespace, &key.name]);
-        let answer = self.api()?.call(&line, None)?;
-        match answer.status {
+        let response = self.api()?.call(&line, None)?;
+        match response.status {
             StatusCode::NOT_FOUND => Ok(None),
-            _ => answer.or_fail(self.what, "nothing was changed").map(Some),
+            _ => response
+                .or_fail(self.operation, "nothing was changed")
+                .map(Some),
         }
     }
 }
@@ -357,7 +367,7 @@ impl MergedBundle {
         path: &Path,
         program: &Program,
         connection: &Connection,
-        what: &str,
+        operation: &str,
         hide_variables: bool,
     ) -> Result<Self, Failure> {
         let environment = Environment::of_process();
@@ -365,7 +375,7 @@ impl MergedBundle {
         let mut mask = Mask::default();
         let mut read = || {
             let bytes = bytes_of(path)?;
-            refuse_module(path)?;
+            reject_module_file(path)?;
             let tree = config::tree_of(&source(path), &bytes)?;
             mask.learn_from(hide_variables.then(|| tree.clone()), &environment);
             let global_plugins = tree.at("/proxy/plugins").cloned();
@@ -376,8 +386,8 @@ impl MergedBundle {
             Ok((loaded.config, global_plugins))
         };
         let (config, global_plugins) =
-            read().map_err(|error| read_failure(what, &[mask.error(error)]))?;
-        let gateway = GatewayLookup::new(program, connection, what);
+            read().map_err(|error| read_failure(operation, &[mask.error(error)]))?;
+        let gateway = GatewayLookup::new(program, connection, operation);
         let mut settings = config.origins.explicit();
         let schemas = gateway.schemas(config.variables.plugins(&settings))?;
         config
@@ -393,7 +403,7 @@ impl MergedBundle {
         Ok(merged)
     }
 
-    /// A bundle that the command has made for a Worker. `main` is the file of its module, which is bundled already.
+    /// Wraps the bundle generated for a Worker. `main` is its entry point, which is already bundled.
     #[cfg(feature = "js")]
     pub(super) fn for_worker(
         gateway: &GatewayLookup<'_>,
@@ -405,7 +415,7 @@ impl MergedBundle {
         let mut reader = BundleReader::new(&environment);
         reader.backup(folder, bundle);
         let mut joined = gateway.finish(reader, OnUnsetVariable::Refuse)?;
-        super::sources::StoredModules::new(gateway.connection, gateway.what)
+        super::sources::StoredModules::new(gateway.connection, gateway.operation)
             .bundle_all(&mut joined.bundle, &mut joined.files)?;
         joined
             .files
@@ -441,7 +451,7 @@ impl MergedBundle {
         json
     }
 
-    /// The progress while the gateway at `base` has not answered.
+    /// Returns the progress message to show while waiting for the gateway at `base`.
     pub(super) fn progress_text(&self, base: &str) -> String {
         match self.joined.count() {
             1 => format!("1 resource to {base}"),
@@ -454,7 +464,7 @@ impl MergedBundle {
         self.joined.empty_file().map(Path::display)
     }
 
-    /// Whether the files have nothing but the output of one `dgate get`.
+    /// Whether the input consists only of the output of one `dgate get`.
     pub(super) fn is_one_printed_resource(&self) -> bool {
         self.joined.has_printed_resource && self.joined.count() == 1
     }
@@ -469,28 +479,29 @@ impl MergedBundle {
         let error = Diagnostic::new(&error.pointer, Span::NONE, self.mask_text(&error.detail));
         let file = self.joined.files.get(&error.pointer).map(PathBuf::as_path);
         let sent = self.joined.bundle.at(&error.pointer).and_then(Node::as_str);
-        in_bundle(file.zip(sent), &error).unwrap_or_else(|| self.joined.format_error(&error))
+        format_bundled_error(file.zip(sent), &error)
+            .unwrap_or_else(|| self.joined.format_error(&error))
     }
 
-    /// A message without the values of variables, if they are hidden.
+    /// Redacts variable values in a message if `--hide-variables` is set.
     pub(super) fn mask_text(&self, text: &str) -> String {
         let hidden = self.mask.as_ref().map(|mask| mask.text(text));
         hidden.unwrap_or_else(|| text.to_owned())
     }
 
     /// Removes the values of variables from the response to a dry run, if they are hidden.
-    pub(super) fn mask_response(&self, answer: &mut Json) {
+    pub(super) fn mask_response(&self, response: &mut Json) {
         let Some(mask) = &self.mask else { return };
-        if let Some(Json::Array(changes)) = answer.get_mut("changes") {
+        if let Some(Json::Array(changes)) = response.get_mut("changes") {
             changes.iter_mut().for_each(|change| mask.change(change));
         }
-        if let Some(Json::Array(settings)) = answer.get_mut("settings") {
+        if let Some(Json::Array(settings)) = response.get_mut("settings") {
             for setting in settings.iter_mut().filter_map(Json::as_object_mut) {
                 setting.remove("before");
                 setting.remove("after");
             }
         }
-        let mut pending: Vec<_> = answer.get_mut("warnings").into_iter().collect();
+        let mut pending: Vec<_> = response.get_mut("warnings").into_iter().collect();
         while let Some(value) = pending.pop() {
             match value {
                 Json::String(text) => *text = mask.text(text),
@@ -502,24 +513,27 @@ impl MergedBundle {
     }
 }
 
-/// Formats an error in the source of a bundled module with its original file and position. `source` is the module's file
-/// and what was sent.
+/// Formats an error in a bundled module with its original file and position. `source` holds the module's path and the bundled code.
 #[cfg(feature = "js")]
-pub(super) fn in_bundle(source: Option<(&Path, &str)>, error: &Diagnostic) -> Option<String> {
-    let is_about = |text| error.pointer.ends_with("/source") && dgate_typescript::is_bundle(text);
-    let (file, text) = source.filter(|(_, text)| is_about(text))?;
-    let (at, what) = split_position(&error.detail)?;
+pub(super) fn format_bundled_error(
+    source: Option<(&Path, &str)>,
+    error: &Diagnostic,
+) -> Option<String> {
+    let has_field_error =
+        |text| error.pointer.ends_with("/source") && dgate_typescript::is_bundle(text);
+    let (file, text) = source.filter(|(_, text)| has_field_error(text))?;
+    let (at, detail) = split_position(&error.detail)?;
     let (file, at) =
         crate::bundler::original_position(file, text, Some((at.line as u32, at.col as u32)));
     let at = at.map(|(line, column)| format!(":{line}:{column}"));
     Some(format!(
-        "{}{}: {what}",
+        "{}{}: {detail}",
         file.display(),
         at.unwrap_or_default()
     ))
 }
 
 #[cfg(not(feature = "js"))]
-pub(super) fn in_bundle(_: Option<(&Path, &str)>, _: &Diagnostic) -> Option<String> {
+pub(super) fn format_bundled_error(_: Option<(&Path, &str)>, _: &Diagnostic) -> Option<String> {
     None
 }

@@ -11,12 +11,12 @@ const PLACEHOLDER: &str = "//# sourceMappingURL=(not shown)";
 const MAX_WIDTH: usize = 240;
 
 /// The characters that a shortened line keeps before its first difference.
-const LEAD: usize = 60;
+const LEADING_CONTEXT: usize = 60;
 
-/// A longer block of added or removed lines loses its middle. The end of a bundle has the application's own code.
+/// Blocks with more lines than this are elided in the middle. The end is kept, because it contains the application's own code.
 const MAX_BLOCK: usize = 200;
 
-/// The code before the source map in the last line.
+/// Returns the code preceding a trailing source map, or `None` if there is no such map.
 fn code(source: &str) -> Option<&str> {
     let (code, last_line) = source.trim_end().rsplit_once('\n')?;
     let url = last_line.strip_prefix(COMMENT)?;
@@ -34,13 +34,13 @@ pub(super) fn has_map(module: &Value) -> bool {
 pub(super) fn without_map(module: &Value) -> Value {
     let mut module = module.clone();
     if let Some(code) = module["source"].as_str().and_then(code) {
-        module["source"] = format!("{}\n{PLACEHOLDER}\n", visible(code)).into();
+        module["source"] = format!("{}\n{PLACEHOLDER}\n", escape_unprintable(code)).into();
     }
     module
 }
 
-/// Escapes the characters for which YAML would write the whole source in one line.
-fn visible(code: &str) -> String {
+/// Escapes characters that would force the YAML serializer to put the whole source on one line.
+fn escape_unprintable(code: &str) -> String {
     let mut text = String::with_capacity(code.len());
     for c in code.chars() {
         let is_control = c.is_control() && c != '\n' && c != '\t';
@@ -58,7 +58,7 @@ fn visible(code: &str) -> String {
     text
 }
 
-/// The lines of a block that a diff shows. `others` are the lines that they replace, or that replace them.
+/// Abbreviates a block of diff lines. `others` is the corresponding block on the other side of the diff.
 pub(super) fn shortened(lines: &[&str], others: &[&str]) -> Vec<String> {
     let shorten = |at: usize| excerpt(lines[at].trim_end(), others.get(at).unwrap_or(&""));
     if lines.len() <= MAX_BLOCK {
@@ -80,7 +80,7 @@ fn excerpt(line: &str, other: &str) -> String {
     }
     let pairs = line.chars().zip(other.chars());
     let common = pairs.take_while(|(a, b)| a == b).count();
-    let start = common.saturating_sub(LEAD);
+    let start = common.saturating_sub(LEADING_CONTEXT);
     let mut text = String::new();
     if start > 0 {
         text += &format!("  ({start} characters) …");

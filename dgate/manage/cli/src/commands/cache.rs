@@ -1,4 +1,4 @@
-//! `dgate cache`: removes responses that the plugin `cache` has stored.
+//! `dgate cache`: purges responses stored by the `cache` plugin.
 
 use super::failure::Failure;
 use super::{Client, WriteOptions};
@@ -52,19 +52,19 @@ impl Cache {
             }
             None => PURGE_NAMESPACE.line(&[place], &query),
         };
-        let answer = client.connection.open()?.call(&line, None)?;
-        let answer = answer.read::<Purged>(
+        let response = client.connection.open()?.call(&line, None)?;
+        let response = response.read::<Purged>(
             "cache purge",
             "`dgate cache purge --help` shows the arguments, and `dgate list routes` the names",
         )?;
-        let count = answer.purged;
+        let count = response.purged;
         if options.dry_run {
             let text = format!(
                 "responses to remove on this node: {count}\nnothing was changed: this is a dry run\n"
             );
-            return Ok(client.output.show(&answer.json, |_| text)?);
+            return Ok(client.output.show(&response.json, |_| text)?);
         }
         let text = format!("responses removed on this node: {count}\n");
-        Ok(client.output.show_change(&answer.json, |_| text)?)
+        Ok(client.output.show_change(&response.json, |_| text)?)
     }
 }

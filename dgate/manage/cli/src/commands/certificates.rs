@@ -1,4 +1,4 @@
-//! `dgate certificate`: the certificates of a gateway, with their renewals and errors.
+//! `dgate certificate`: lists, prints and renews a gateway's TLS certificates.
 
 use super::Client;
 use super::failure::Failure;
@@ -43,10 +43,10 @@ impl Certificate {
 
 fn list(client: &Client) -> Result<(), Failure> {
     let api = client.connection.open()?;
-    let answer = api.call(&LIST_CERTIFICATES.line_with_path(&[]), None)?;
+    let response = api.call(&LIST_CERTIFICATES.line_with_path(&[]), None)?;
     let hint = "`dgate healthcheck` checks the gateway";
-    let list = answer.read::<Certificates>("certificate list", hint)?;
-    if list.items.is_empty() && client.output.is_for_people() {
+    let list = response.read::<Certificates>("certificate list", hint)?;
+    if list.items.is_empty() && client.output.is_human_readable() {
         note("no certificates: `proxy.tls.acme` orders them for the names of domains and routes");
     }
     Ok(client.output.show(&list.json, |_| table(&list.items))?)
@@ -54,11 +54,11 @@ fn list(client: &Client) -> Result<(), Failure> {
 
 fn show(client: &Client, name: &str) -> Result<(), Failure> {
     let api = client.connection.open()?;
-    let answer = api.call(&GET_CERTIFICATE.line_with_path(&[name]), None)?;
-    let certificate = answer.read::<CertificateStatus>("certificate show", HINT)?;
-    if certificate.pem.is_none() && client.output.is_for_people() {
+    let response = api.call(&GET_CERTIFICATE.line_with_path(&[name]), None)?;
+    let certificate = response.read::<CertificateStatus>("certificate show", HINT)?;
+    if certificate.pem.is_none() && client.output.is_human_readable() {
         let cause = format!("`{name}` has no certificate yet");
-        let hint = "`dgate certificate list` says why";
+        let hint = "`dgate certificate list` shows the cause";
         return Err(Failure::new("certificate show", cause, hint));
     }
     let pem = sanitize_lines(certificate.pem.as_deref().unwrap_or_default());
@@ -67,23 +67,23 @@ fn show(client: &Client, name: &str) -> Result<(), Failure> {
 
 fn root(client: &Client) -> Result<(), Failure> {
     let api = client.connection.open()?;
-    let answer = api.call(&GET_LOCAL_ROOT.line_with_path(&[]), None)?;
-    let root = answer.read::<LocalRoot>("certificate root", HINT)?;
+    let response = api.call(&GET_LOCAL_ROOT.line_with_path(&[]), None)?;
+    let root = response.read::<LocalRoot>("certificate root", HINT)?;
     let pem = sanitize_lines(&root.pem);
     Ok(client.output.show(&root.json, |_| pem)?)
 }
 
 fn renew(client: &Client, name: &str) -> Result<(), Failure> {
     let api = client.connection.open()?;
-    let answer = api.call(&RENEW_CERTIFICATE.line_with_path(&[name]), None)?;
-    let certificate = answer.read::<CertificateStatus>("certificate renew", HINT)?;
+    let response = api.call(&RENEW_CERTIFICATE.line_with_path(&[name]), None)?;
+    let certificate = response.read::<CertificateStatus>("certificate renew", HINT)?;
     let name = sanitize(&certificate.name);
     let text =
         format!("ordering a certificate for {name}: `dgate certificate list` shows the result\n");
     Ok(client.output.show_change(&certificate.json, |_| text)?)
 }
 
-/// The errors follow the table, which would cut them.
+/// Formats the certificate list. Errors are printed below the table, where they are not truncated.
 fn table(certificates: &[CertificateStatus]) -> String {
     let head = ["name", "source", "expires", "renewal", "next try", "issuer"];
     let mut text = listing(&head, certificates, cells);

@@ -1,46 +1,46 @@
-//! Formats changes for people: `+` for created, `-` for deleted and `~` for changed resources.
+//! Formats human-readable diffs: `+` for created, `-` for deleted and `~` for changed resources.
 
 use serde_json::Value;
 use similar::algorithms::{Capture, Compact, Replace, myers};
 use similar::{DiffOp, DiffTag, DiffableStr, group_diff_ops};
 
 use super::bundled_source::{has_map, shortened, without_map};
-use super::output::{Paint, sanitize};
+use super::output::{Colors, sanitize};
 use dgate_api::messages::{Change, RevertedChange, SettingChange};
 use dgate_model::config::{openapi, to_yaml};
 
 /// Number of unchanged lines around a change.
 const CONTEXT: usize = 2;
 
-/// The groups of changed lines. `TextDiff` gives the same, but compiles five more algorithms into the binary.
+/// Computes the diff hunks. `TextDiff` is equivalent, but would link five more algorithms into the binary.
 fn hunks(before: &[&str], after: &[&str]) -> Vec<Vec<DiffOp>> {
     let mut found = Compact::new(Replace::new(Capture::new()), before, after);
     let Ok(()) = myers::diff(&mut found, before, 0..before.len(), after, 0..after.len());
     group_diff_ops(found.into_inner().into_inner().into_ops(), CONTEXT)
 }
 
-/// Formats each change as one line, followed by the changes by hand that it reverts.
-pub(super) fn list(changes: &[Change], paint: Paint) -> String {
+/// Formats each change as one line, followed by any manual changes that it reverts.
+pub(super) fn list(changes: &[Change], colors: Colors) -> String {
     changes
         .iter()
-        .map(|change| headline(change, paint))
+        .map(|change| headline(change, colors))
         .collect()
 }
 
 /// Like [`list`], with the changed lines of each resource.
-pub(super) fn detailed(changes: &[Change], paint: Paint) -> String {
+pub(super) fn detailed(changes: &[Change], colors: Colors) -> String {
     let mut text = String::new();
     for change in changes {
         let before = change.before.as_ref().unwrap_or(&Value::Null);
         let after = change.after.as_ref().unwrap_or(&Value::Null);
-        text += &headline(change, paint);
+        text += &headline(change, colors);
         // For a deleted resource, its name is sufficient.
         if change.op != "delete" {
             let is_bundled = change.kind == "module" && (has_map(before) || has_map(after));
             if is_bundled {
-                text += &bundled_lines(before, after, paint);
+                text += &bundled_lines(before, after, colors);
             } else {
-                text += &lines(before, after, paint, complete);
+                text += &lines(before, after, colors, all_lines);
             }
         }
         if after.is_object() && before == after {
@@ -51,7 +51,7 @@ pub(super) fn detailed(changes: &[Change], paint: Paint) -> String {
 }
 
 /// Formats a changed server setting.
-pub(super) fn setting(change: &SettingChange, paint: Paint) -> String {
+pub(super) fn setting(change: &SettingChange, colors: Colors) -> String {
     let mut headline = format!("~ setting {}", sanitize(&change.name));
     if change.affects_access {
         headline += " (access control)";
@@ -59,11 +59,11 @@ pub(super) fn setting(change: &SettingChange, paint: Paint) -> String {
     if change.needs_restart {
         headline += " (needs a restart)";
     }
-    let mut body = lines(&change.before, &change.after, paint, complete);
+    let mut body = lines(&change.before, &change.after, colors, all_lines);
     if body.is_empty() {
         body += "    (the changed value is hidden)\n";
     }
-    format!("{}\n{body}", paint.change('~', &headline))
+    format!("{}\n{body}", colors.change('~', &headline))
 }
 
 fn sign(change: &Change) -> char {
@@ -74,12 +74,12 @@ fn sign(change: &Change) -> char {
     }
 }
 
-fn headline(change: &Change, paint: Paint) -> String {
+fn headline(change: &Change, colors: Colors) -> String {
     let sign = sign(change);
     let line = sanitize(&format!("{sign} {} {}", change.kind, change.key));
-    let mut text = format!("{}\n", paint.change(sign, &line));
+    let mut text = format!("{}\n", colors.change(sign, &line));
     for reverted in &change.reverts {
-        text += &format!("    {}\n", paint.bold(&sanitize(&revert_line(reverted))));
+        text += &format!("    {}\n", colors.bold(&sanitize(&revert_line(reverted))));
     }
     text
 }
@@ -99,23 +99,23 @@ fn revert_line(reverted: &RevertedChange) -> String {
 }
 
 /// Like [`lines`], for a module with a source map.
-fn bundled_lines(before: &Value, after: &Value, paint: Paint) -> String {
-    let text = lines(&without_map(before), &without_map(after), paint, shortened);
+fn bundled_lines(before: &Value, after: &Value, colors: Colors) -> String {
+    let text = lines(&without_map(before), &without_map(after), colors, shortened);
     if text.is_empty() && before != after {
         return "    (only the source map changes)\n".to_owned();
     }
     text
 }
 
-/// Chooses what is shown of a block of lines. It also gets the block of the other side.
+/// Selects the lines of a block to display. The second argument is the block on the other side of the diff.
 type Selection = fn(&[&str], &[&str]) -> Vec<String>;
 
-fn complete(lines: &[&str], _: &[&str]) -> Vec<String> {
+fn all_lines(lines: &[&str], _: &[&str]) -> Vec<String> {
     lines.iter().map(|line| (*line).to_owned()).collect()
 }
 
 /// The lines that differ between two values in YAML.
-fn lines(before: &Value, after: &Value, paint: Paint, select: Selection) -> String {
+fn lines(before: &Value, after: &Value, colors: Colors, select: Selection) -> String {
     let yaml = |value: &Value| {
         if value.is_null() {
             String::new()
@@ -138,17 +138,17 @@ fn lines(before: &Value, after: &Value, paint: Paint, select: Selection) -> Stri
             let old = before.get(op.old_range()).unwrap_or_default();
             let new = after.get(op.new_range()).unwrap_or_default();
             if op.tag() == DiffTag::Equal {
-                text += &block(' ', &select(old, &[]), paint);
+                text += &block(' ', &select(old, &[]), colors);
             } else {
-                text += &block('-', &select(old, new), paint);
-                text += &block('+', &select(new, old), paint);
+                text += &block('-', &select(old, new), colors);
+                text += &block('+', &select(new, old), colors);
             }
         }
     }
     text
 }
 
-fn block(sign: char, lines: &[String], paint: Paint) -> String {
+fn block(sign: char, lines: &[String], colors: Colors) -> String {
     let mut text = String::new();
     for line in lines {
         let line = format!("    {sign} {}", sanitize(line));
@@ -156,7 +156,7 @@ fn block(sign: char, lines: &[String], paint: Paint) -> String {
         if sign == ' ' {
             text += line;
         } else {
-            text += &paint.change(sign, line);
+            text += &colors.change(sign, line);
         }
         text.push('\n');
     }
@@ -182,10 +182,10 @@ mod tests {
             {"op": "delete", "kind": "route", "key": "a/old", "before": {"name": "old"}},
         ]);
         assert_eq!(
-            list(&typed(&changes), Paint::NONE),
+            list(&typed(&changes), Colors::NONE),
             "+ service a/new\n~ module a/m\n- route a/old\n"
         );
-        let wanted = "\
+        let expected = "\
 + service a/new
     + name: new
 ~ module a/m
@@ -197,15 +197,15 @@ mod tests {
     + type: javascript
 - route a/old
 ";
-        assert_eq!(detailed(&typed(&changes), Paint::NONE), wanted);
+        assert_eq!(detailed(&typed(&changes), Colors::NONE), expected);
     }
 
     #[test]
-    fn a_change_of_a_hidden_value_says_so() {
+    fn reports_changes_to_hidden_values() {
         let changes =
             json!([{"op": "update", "kind": "consumer", "key": "a/b", "before": {}, "after": {}}]);
         assert!(
-            detailed(&typed(&changes), Paint::NONE)
+            detailed(&typed(&changes), Colors::NONE)
                 .starts_with("~ consumer a/b\n    (only a hidden value")
         );
     }
@@ -213,6 +213,6 @@ mod tests {
     #[test]
     fn changes_without_fields_have_one_line() {
         let changes = json!([{"op": "update", "kind": "gizmo", "key": "a/b"}]);
-        assert_eq!(detailed(&typed(&changes), Paint::NONE), "~ gizmo a/b\n");
+        assert_eq!(detailed(&typed(&changes), Colors::NONE), "~ gizmo a/b\n");
     }
 }

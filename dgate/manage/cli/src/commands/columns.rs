@@ -1,4 +1,4 @@
-//! The columns for tables of resources: the key, the most important fields of the kind, and the last change.
+//! Defines the columns of resource tables: the key, each kind's most important fields, and the last modification.
 
 use std::collections::HashMap;
 
@@ -37,18 +37,18 @@ fn key_fields(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// A table of resources. Empty if there are none. `access` has the cells of that column by key.
+/// Formats resources as a table, or as an empty string if there are none. `access` holds the `access` column, keyed by resource.
 pub(super) fn table(kind: Kind, items: &[Value], access: &HashMap<String, String>) -> String {
     let mut head = [key_fields(kind), main_fields(kind)].concat();
     // Documents are not part of revisions, and their version is already a column.
     head.extend((kind != Kind::Document).then_some("revision"));
-    // The column says little if only the configuration file owns resources.
-    let has_team = |item: &Value| {
+    // Omit the `owner` column if the configuration file is the only owner.
+    let has_custom_owner = |item: &Value| {
         item["owner"]
             .as_str()
             .is_some_and(|name| name != Ownership::FILE)
     };
-    head.extend(items.iter().any(has_team).then_some("owner"));
+    head.extend(items.iter().any(has_custom_owner).then_some("owner"));
     head.push("updated");
     listing(&head, items, |item| {
         let cell = |field: &&str| match *field {

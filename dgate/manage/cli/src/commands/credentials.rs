@@ -1,11 +1,11 @@
-//! `dgate credential list`, `add` and `remove`: the credentials of a consumer, one by one.
+//! `dgate credential list`, `add` and `remove`: manage a consumer's individual credentials.
 
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::output::note;
-use super::received::{Received, json_list, parse};
+use super::received::{WithRawJson, json_list, parse};
 use super::site::resolve_key;
 use super::table::{listing, optional_time, time};
 use super::target::Target;
@@ -101,26 +101,26 @@ impl Credential {
     }
 }
 
-const CONSUMERS: &str = "`dgate list consumers` shows the consumers";
-const KEY_HEADER: &str =
+const CONSUMERS_HINT: &str = "`dgate list consumers` shows the consumers";
+const KEY_HEADER_HINT: &str =
     "clients send it in the header `apikey: KEY`, unless `key-auth` has other `key_names` or `in`";
 
 impl List {
     fn run(&self) -> Result<(), Failure> {
         let target = self.owner.target(&self.client)?;
         let line = LIST_CREDENTIALS.line_with_path(&target.segments());
-        let answer = self.client.connection.open()?.call(&line, None)?;
-        let page = answer.read::<Page<_>>(&format!("credentials of {target}"), CONSUMERS)?;
+        let response = self.client.connection.open()?.call(&line, None)?;
+        let page = response.read::<Page<_>>(&format!("credentials of {target}"), CONSUMERS_HINT)?;
         let items = &page.items;
         let output = &self.client.output;
-        if items.is_empty() && output.is_for_people() {
+        if items.is_empty() && output.is_human_readable() {
             note(&format!("{target} has no credentials"));
         }
         Ok(output.show(&json_list(items), |_| table(items))?)
     }
 }
 
-fn table(credentials: &[Received<StoredCredential>]) -> String {
+fn table(credentials: &[WithRawJson<StoredCredential>]) -> String {
     let head = ["id", "type", "created", "expires", "last used"];
     listing(&head, credentials, |item| {
         vec![
@@ -136,7 +136,7 @@ fn table(credentials: &[Received<StoredCredential>]) -> String {
 impl Add {
     fn run(&self) -> Result<(), Failure> {
         let target = self.owner.target(&self.client)?;
-        let what = format!("add a credential to {target}");
+        let operation = format!("add a credential to {target}");
         let mut body = json!({});
         fields::set(&mut body, &self.fields, &Consumer::new_credential_schema())?;
         strip_line_breaks(&mut body, &self.fields);
@@ -147,15 +147,15 @@ impl Add {
         }
         let api = self.client.connection.open()?;
         let line = ADD_CREDENTIAL.line(&target.segments(), &query(&self.options));
-        let answer = api.call(&line, Some(&body))?;
-        let hint = match answer.status {
+        let response = api.call(&line, Some(&body))?;
+        let hint = match response.status {
             StatusCode::NOT_FOUND => format!(
                 "`dgate put consumer {}` creates the consumer",
                 self.owner.consumer
             ),
             _ => "nothing was changed".to_owned(),
         };
-        let added = answer.or_fail(&what, &hint)?;
+        let added = response.or_fail(&operation, &hint)?;
         if self.options.dry_run {
             return show_dry_run(&self.client.output, &added);
         }
@@ -164,23 +164,23 @@ impl Add {
         let StoredCredential { id, key, .. } = parse(&added)?;
         let Some(key) = key else {
             output.show_change(&added, |_| format!("added credential {id} to {target}\n"))?;
-            if output.is_for_people() && body.get("key").is_some() {
-                note(KEY_HEADER);
+            if output.is_human_readable() && body.get("key").is_some() {
+                note(KEY_HEADER_HINT);
             }
             return Ok(());
         };
-        if output.is_for_people() {
+        if output.is_human_readable() {
             note(&format!(
                 "added credential {id} to {target}; its key is shown only now"
             ));
-            note(KEY_HEADER);
+            note(KEY_HEADER_HINT);
         }
         // The key exists nowhere else, so it is printed with --quiet too.
         Ok(output.show(&added, |_| format!("{key}\n"))?)
     }
 }
 
-/// Warns of a key, a name or a password with which nobody can log in.
+/// Warns about a key, username or password that clients could not authenticate with.
 pub(super) fn warn_of_likely_mistakes(credential: &Value) {
     let fields = [
         ("key", &credential["key"]),
@@ -194,9 +194,7 @@ pub(super) fn warn_of_likely_mistakes(credential: &Value) {
     }
 }
 
-/// Removes the final line breaks from a key, name or password that comes from a file. Editors and `echo` add them. Blanks
-/// stay, because a client that sends `$(cat FILE)` has them too. A shared secret keeps both, because the other side may
-/// have read the same file.
+/// Strips the trailing newlines that editors and `echo` add to a key, username or password read from a file. Spaces are kept, because a client that sends `$(cat FILE)` includes them too. Shared secrets are left unchanged, because the peer may have read the same file.
 fn strip_line_breaks(body: &mut Value, fields: &[String]) {
     for (name, _) in fields.iter().filter_map(|field| field.split_once("=@")) {
         let pointer = format!("/{}", name.replace('.', "/"));
@@ -205,7 +203,7 @@ fn strip_line_breaks(body: &mut Value, fields: &[String]) {
         };
         if name == "key" || name.starts_with("basic.") {
             text.truncate(text.trim_end_matches(['\r', '\n']).len());
-        } else if ends_by_mistake(text) {
+        } else if has_stray_trailing_whitespace(text) {
             note(&format!(
                 "warning: `{name}` ends with a line break or a blank, which is part of it: write its file with `printf %s`"
             ));
@@ -213,8 +211,8 @@ fn strip_line_breaks(body: &mut Value, fields: &[String]) {
     }
 }
 
-/// Whether a text of one line has blanks or line breaks at its end. A text of several lines, such as PEM, usually has.
-fn ends_by_mistake(text: &str) -> bool {
+/// Whether a single-line value has trailing whitespace. Multi-line values such as PEM normally do, so they are exempt.
+fn has_stray_trailing_whitespace(text: &str) -> bool {
     let line = text.trim_end();
     line.len() < text.len() && !line.contains('\n')
 }
@@ -235,16 +233,16 @@ impl Remove {
             "`dgate credential list {}` shows the credentials",
             target.key()
         );
-        let what = format!("remove credential {id} from {target}");
-        let answer = api.call(&line, None)?;
-        answer.print_warnings();
-        let answer = answer.or_fail(&what, &hint)?;
+        let operation = format!("remove credential {id} from {target}");
+        let response = api.call(&line, None)?;
+        response.print_warnings();
+        let response = response.or_fail(&operation, &hint)?;
         if self.options.dry_run {
-            return show_dry_run(&self.client.output, &answer);
+            return show_dry_run(&self.client.output, &response);
         }
         let deleted = json!({"op": "delete", "kind": "credential", "key": target.key(), "id": id});
-        let text_for_people = |_: &Value| format!("removed credential {id} from {target}\n");
-        Ok(self.client.output.show_change(&deleted, text_for_people)?)
+        let render_text = |_: &Value| format!("removed credential {id} from {target}\n");
+        Ok(self.client.output.show_change(&deleted, render_text)?)
     }
 }
 

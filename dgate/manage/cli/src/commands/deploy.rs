@@ -1,4 +1,4 @@
-//! `dgate deploy` applies the project of a Cloudflare Worker as one change, or as a rollout.
+//! `dgate deploy`: applies a Cloudflare Worker project as one change or as a rollout.
 
 use super::bundle::{GatewayLookup, MergedBundle};
 use super::failure::Failure;
@@ -14,7 +14,7 @@ use dgate_model::resource::Key;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const WHAT: &str = "deploy";
+const OPERATION: &str = "deploy";
 
 /// Arguments of `dgate deploy`.
 #[derive(clap::Args)]
@@ -47,16 +47,16 @@ pub struct Deploy {
 }
 
 fn invalid(problems: Vec<Problem>) -> Failure {
-    Failure::invalid(WHAT, bundler::lines(&problems))
+    Failure::invalid(OPERATION, bundler::lines(&problems))
 }
 
 impl Deploy {
     pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
         if !self.rollout
-            && let Some(option) = self.settings.first_option_beside_namespace()
+            && let Some(option) = self.settings.first_option_except_namespace()
         {
             return Err(Failure::usage(
-                WHAT,
+                OPERATION,
                 format!("{option} needs --rollout"),
                 "nothing was changed",
             ));
@@ -67,7 +67,7 @@ impl Deploy {
             .wait
             .map(|limit| Wait::for_gateway(&client.connection, limit))
             .transpose()?;
-        let gateway = GatewayLookup::new(program, &client.connection, WHAT);
+        let gateway = GatewayLookup::new(program, &client.connection, OPERATION);
         let deployment = self.deployment(&worker, &gateway)?;
         self.show(&worker, &deployment);
         let merged = MergedBundle::for_worker(
@@ -93,7 +93,7 @@ impl Deploy {
             message: message.clone(),
             ..ApplyQuery::default()
         };
-        apply::send_and_report(client, WHAT, merged, &query, wait)
+        apply::send_and_report(client, OPERATION, merged, &query, wait)
     }
 
     fn deployment(
@@ -108,8 +108,8 @@ impl Deploy {
             .transpose()
             .map_err(invalid)?;
         let secrets = secrets.unwrap_or_default();
-        for remark in &secrets.remarks {
-            note(&format!("warning: {remark}"));
+        for warning in &secrets.warnings {
+            note(&format!("warning: {warning}"));
         }
         let patterns = if self.routes.is_empty() {
             worker.patterns().map_err(invalid)?
@@ -140,7 +140,7 @@ impl Deploy {
                 let cause =
                     format!("the secrets file is among the assets, and would be public at {path}");
                 Err(Failure::new(
-                    WHAT,
+                    OPERATION,
                     cause,
                     "move it, or list it in `.assetsignore`; nothing was changed",
                 ))
@@ -150,8 +150,8 @@ impl Deploy {
     }
 
     fn show(&self, worker: &Worker, deployment: &Deployment) {
-        for remark in &worker.remarks {
-            note(&format!("warning: {remark}"));
+        for warning in &worker.warnings {
+            note(&format!("warning: {warning}"));
         }
         let only_local = deployment.only_local_variables(&self.dir, self.env.as_deref());
         if !only_local.is_empty() {

@@ -13,7 +13,7 @@ use super::backup_settings::{self, Protection};
 use super::bundle::{MergedBundle, Purpose};
 use super::failure::{Failure, ignore_closed_output};
 use super::http::Api;
-use super::output::{Form, Paint, note, sanitize};
+use super::output::{Colors, OutputFormat, note, sanitize};
 use super::received::parse;
 use super::table::array_items;
 use super::target::Target;
@@ -25,13 +25,13 @@ use dgate_model::problem::Opening;
 use dgate_model::resource::is_sealed_record;
 use dgate_model::resource::{Key, Kind, Spec, is_read_only};
 
-const WHAT: &str = "diff";
+const OPERATION: &str = "diff";
 
 /// Exit code of `--exit-code` if there are changes, because 1 and 2 mean errors.
-const DIFFERENT: u8 = 3;
+const EXIT_DIFFERENT: u8 = 3;
 
-/// Exit code of `--fail-on-open`. It has precedence, because every change that opens something is also a difference.
-const OPENS: u8 = 4;
+/// Exit code for `--fail-on-open`. It takes precedence over `--exit-code`, because any change that exposes a route is also a difference.
+const EXIT_EXPOSED: u8 = 4;
 
 /// Arguments of `dgate diff`.
 #[derive(clap::Args)]
@@ -49,7 +49,7 @@ pub struct Diff {
     /// Exit with code 3 if there are differences
     #[arg(long)]
     exit_code: bool,
-    /// Exit with code 4 if the change exposes something protected to unauthenticated clients, unless an `opens:NAME`
+    /// Exit with code 4 if the change exposes something protected to unauthenticated clients, unless an `weakens_access:NAME`
     /// tag allows it
     #[arg(long)]
     fail_on_open: bool,
@@ -62,12 +62,17 @@ impl Diff {
         let client = &self.client;
         let hide_variables = self.hide_variables;
         let merged = match &self.config {
-            None => self
-                .input
-                .read(program, client, WHAT, Purpose::Diff { hide_variables })?,
-            Some(config) => {
-                MergedBundle::for_reload(config, program, &client.connection, WHAT, hide_variables)?
+            None => {
+                self.input
+                    .read(program, client, OPERATION, Purpose::Diff { hide_variables })?
             }
+            Some(config) => MergedBundle::for_reload(
+                config,
+                program,
+                &client.connection,
+                OPERATION,
+                hide_variables,
+            )?,
         };
         let query = ApplyQuery {
             dry_run: true,
@@ -79,7 +84,7 @@ impl Diff {
             access::require_support(&api, "--fail-on-open")?;
         }
         let lacks_protection = backup_settings::compare(&api, &merged) == Protection::Missing;
-        let sent = send(&api, WHAT, &merged, &query);
+        let sent = send(&api, OPERATION, &merged, &query);
         let sent = sent.map_err(|failure| {
             if hide_variables {
                 failure.hiding(|text| merged.mask_text(text))
@@ -87,63 +92,64 @@ impl Diff {
                 failure
             }
         })?;
-        // The response stays JSON, because `-o json` also prints the fields that this release does not know.
-        let mut answer = sent.json();
+        // Keep the raw JSON, so that `-o json` includes fields added by newer gateways.
+        let mut response = sent.json();
         let mut declared = None;
-        for change in answer["changes"].as_array_mut().into_iter().flatten() {
-            complete(change, &api, |key| {
+        for change in response["changes"].as_array_mut().into_iter().flatten() {
+            fill_missing_values(change, &api, |key| {
                 let all = declared.get_or_insert_with(|| declarations(&merged.whole()));
                 all.remove(key).unwrap_or_default()
             })?;
         }
-        // Before the mask, which may replace any text.
-        let loosened = loosened_settings(&answer)?;
-        let opens = lacks_protection || !loosened.is_empty() || opens_something(&answer);
-        merged.mask_response(&mut answer);
-        warn(&answer);
+        // Inspect the response before redaction, which may replace any string.
+        let loosened = loosened_settings(&response)?;
+        let weakens_access =
+            lacks_protection || !loosened.is_empty() || has_exposure_warning(&response);
+        merged.mask_response(&mut response);
+        warn(&response);
         for name in &loosened {
             note(&format!(
                 "warning: the change to `{name}` weakens access control"
             ));
         }
-        if self.config.is_some() && answer.get("settings").is_none() {
+        if self.config.is_some() && response.get("settings").is_none() {
             note(
                 "warning: this gateway is too old to compare settings such as `proxy.plugins`; `dgate access FILE` shows their effect",
             );
         }
-        let changed = array_items(&answer["changes"]);
-        let settings = array_items(&answer["settings"]);
+        let changed = array_items(&response["changes"]);
+        let settings = array_items(&response["settings"]);
         let has_changes = !changed.is_empty() || !settings.is_empty();
-        if !has_changes && client.output.is_for_people() {
+        if !has_changes && client.output.is_human_readable() {
             note("nothing would change");
         }
         let mut text = String::new();
-        if client.output.form == Form::Table {
-            let paint = Paint::for_stdout();
+        if client.output.form == OutputFormat::Table {
+            let colors = Colors::for_stdout();
             for setting in settings {
-                text += &changes::setting(&parse::<SettingChange>(setting)?, paint);
+                text += &changes::setting(&parse::<SettingChange>(setting)?, colors);
             }
             // One at a time, because a copy of a large diff would double its memory.
             for change in changed {
-                text += &changes::detailed(&[parse(change)?], paint);
+                text += &changes::detailed(&[parse(change)?], colors);
             }
-            text += &parts::unlisted(&answer);
+            text += &parts::unlisted(&response);
         }
-        ignore_closed_output(client.output.show(&answer, |_| text))?;
-        if self.fail_on_open && opens {
+        ignore_closed_output(client.output.show(&response, |_| text))?;
+        if self.fail_on_open && weakens_access {
             note("the change allows unauthenticated access (--fail-on-open): see the warnings");
-            Ok(ExitCode::from(OPENS))
+            Ok(ExitCode::from(EXIT_EXPOSED))
         } else if self.exit_code && has_changes {
-            Ok(ExitCode::from(DIFFERENT))
+            Ok(ExitCode::from(EXIT_DIFFERENT))
         } else {
             Ok(ExitCode::SUCCESS)
         }
     }
 }
 
-fn loosened_settings(answer: &Value) -> Result<Vec<String>, Failure> {
+fn loosened_settings(response: &Value) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
-    for setting in array_items(&answer["settings"]) {
+    for setting in array_items(&response["settings"]) {
         let change = parse::<SettingChange>(setting)?;
         if change.loosens_access {
             names.push(sanitize(&change.name));
@@ -152,14 +158,16 @@ fn loosened_settings(answer: &Value) -> Result<Vec<String>, Failure> {
     Ok(names)
 }
 
-fn opens_something(answer: &Value) -> bool {
-    let warnings = metadata(answer).warnings;
-    let mut codes = warnings.iter().filter_map(|one| one.code.as_deref());
+fn has_exposure_warning(response: &Value) -> bool {
+    let warnings = metadata(response).warnings;
+    let mut codes = warnings
+        .iter()
+        .filter_map(|warning| warning.code.as_deref());
     codes.any(|code| [Opening::SIDE_DOOR, Opening::OPENED].contains(&code))
 }
 
-/// Adds the resource before and after a change, which an older gateway leaves out.
-fn complete(
+/// Fills in a change's `before` and `after` values, which older gateways omit.
+fn fill_missing_values(
     change: &mut Value,
     api: &Api,
     declared: impl FnOnce(&(Kind, String)) -> Value,
@@ -189,7 +197,7 @@ fn complete(
     if after.is_none() && !is_deleted {
         change["after"] = declared(&(kind, key.clone()));
     }
-    // A backup has the private keys of automatic certificates in such records.
+    // Hide sealed records, because in a backup they contain the private keys of ACME certificates.
     let mut path = key.splitn(3, '/');
     let namespace = path.next().unwrap_or_default();
     let collection = path.next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `dgate drain`: sets an endpoint's weight to 0, and waits until no node has requests to it.
+//! `dgate drain`: sets an endpoint's weight to 0 and waits for its in-flight requests on all nodes.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ use dgate_core::Target as Address;
 use dgate_model::resource::Kind;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of attempts if other clients change the service in between.
+/// Maximum number of attempts when concurrent writes to the service conflict.
 const MAX_ATTEMPTS: u32 = 10;
 const UNCHANGED: &str = "nothing was changed";
 
@@ -59,20 +59,20 @@ struct WeightChange {
 impl Drain {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let target = resolve_key(Kind::Service, &self.service, &self.client.connection)?;
-        let what = format!("drain {} of {target}", self.url);
+        let operation = format!("drain {} of {target}", self.url);
         let api = self.client.connection.open()?;
         api.call(&target.get(), None)?
-            .or_fail(&what, &list_hint(Kind::Service))?;
+            .or_fail(&operation, &list_hint(Kind::Service))?;
         if api.call(&in_flight_line(&target), None)?.status == StatusCode::NOT_FOUND {
             let cause = "this gateway cannot count requests in flight";
             let hint = "upgrade the gateway, or set `weight: 0` in `urls` with `dgate patch`";
-            return Err(Failure::new(what, cause, hint).with_code("unsupported"));
+            return Err(Failure::new(operation, cause, hint).with_code("unsupported"));
         }
         let WeightChange {
             url,
             service,
             response,
-        } = self.set_weight(&api, &target, &what)?;
+        } = self.set_weight(&api, &target, &operation)?;
         warn_of_remaining_traffic(&api, &service, &url);
         let output = &self.client.output;
         let current = response.as_ref().unwrap_or(&service);
@@ -86,7 +86,7 @@ impl Drain {
             Some(undo) => format!("set the weight of {url} in {target} to 0; to revert: {undo}"),
             None => format!("{url} already has weight 0 in {target}"),
         })?;
-        self.wait(&api, &target, &url, revision, &what)
+        self.wait(&api, &target, &url, revision, &operation)
             .map_err(|failure| {
                 let failure = failure.with_field("revision", revision.into());
                 match &undo {
@@ -104,19 +104,26 @@ impl Drain {
     }
 
     fn show_progress(&self, line: &str) -> Result<(), Failure> {
-        if !self.client.output.is_for_people() {
+        if !self.client.output.is_human_readable() {
             return Ok(());
         }
         ignore_closed_output(print(&(sanitize(line) + "\n")))
     }
 
     /// The write is conditional, so two concurrent drains cannot undo each other or drain all endpoints.
-    fn set_weight(&self, api: &Api, target: &Target, what: &str) -> Result<WeightChange, Failure> {
+    fn set_weight(
+        &self,
+        api: &Api,
+        target: &Target,
+        operation: &str,
+    ) -> Result<WeightChange, Failure> {
         let mut attempts = 1;
         loop {
-            let service = api.call(&target.get(), None)?.or_fail(what, UNCHANGED)?;
+            let service = api
+                .call(&target.get(), None)?
+                .or_fail(operation, UNCHANGED)?;
             let mut endpoints = array_items(&service["urls"]).to_vec();
-            let url = find_url(&endpoints, &self.url, what)?;
+            let url = find_url(&endpoints, &self.url, operation)?;
             for endpoint in endpoints
                 .iter_mut()
                 .filter(|endpoint| is_same_url(url_of(endpoint), &url))
@@ -130,7 +137,7 @@ impl Drain {
                 let cause =
                     "all endpoints would have weight 0, which sends requests to all of them again";
                 let hint = "nothing was changed; add or restore another endpoint first, or add the `mock` plugin for a maintenance page";
-                return Err(Failure::new(what, cause, hint));
+                return Err(Failure::new(operation, cause, hint));
             }
             if endpoints == array_items(&service["urls"]) && !self.options.dry_run {
                 return Ok(WeightChange {
@@ -142,13 +149,13 @@ impl Drain {
             let mut query = query(&self.options);
             query.message.get_or_insert_with(|| format!("drain {url}"));
             let patch = json!({"urls": endpoints}).to_string();
-            let answer = api.call_text(
+            let response = api.call_text(
                 &target.line(&PATCH_RESOURCE, &query),
                 Some(patch),
                 metadata(&service).revision,
             )?;
-            if answer.status != StatusCode::PRECONDITION_FAILED || attempts == MAX_ATTEMPTS {
-                let response = Some(answer.or_fail(what, UNCHANGED)?);
+            if response.status != StatusCode::PRECONDITION_FAILED || attempts == MAX_ATTEMPTS {
+                let response = Some(response.or_fail(operation, UNCHANGED)?);
                 return Ok(WeightChange {
                     url,
                     service,
@@ -167,14 +174,17 @@ impl Drain {
         target: &Target,
         url: &str,
         revision: u64,
-        what: &str,
+        operation: &str,
     ) -> Result<(), Failure> {
         let hint = "the weight stays 0: run the command again to keep waiting";
         let started = Instant::now();
         let mut previous: Option<String> = None;
         loop {
-            let answer = api.call(&in_flight_line(target), None)?;
-            let nodes = answer.read::<ServiceInFlight>(what, hint)?.message.nodes;
+            let response = api.call(&in_flight_line(target), None)?;
+            let nodes = response
+                .read::<ServiceInFlight>(operation, hint)?
+                .message
+                .nodes;
             let pending: Vec<_> = nodes
                 .iter()
                 .filter_map(|node| describe_pending(node, url, revision))
@@ -184,11 +194,11 @@ impl Drain {
             // A request that began before the change may not have chosen its endpoint yet, so one
             // idle reading is not enough.
             if pending.is_empty() && is_repeated {
-                return require_zero_weight(api, target, url, what);
+                return require_zero_weight(api, target, url, operation);
             }
             if !pending.is_empty() && started.elapsed() >= self.timeout.get() {
                 let cause = format!("not drained after {}: {pending}", self.timeout);
-                return Err(Failure::new(what, cause, hint).with_code("timeout"));
+                return Err(Failure::new(operation, cause, hint).with_code("timeout"));
             }
             if !pending.is_empty() && !is_repeated {
                 self.show_progress(&pending)?;
@@ -206,7 +216,7 @@ fn in_flight_line(target: &Target) -> RequestLine {
     })
 }
 
-/// Says why a node has not finished draining, or returns `None` if it has.
+/// Describes why a node has not finished draining, or returns `None` if it has.
 fn describe_pending(node: &NodeInFlight, url: &str, revision: u64) -> Option<String> {
     let endpoints = node
         .endpoints
@@ -227,12 +237,17 @@ fn describe_pending(node: &NodeInFlight, url: &str, revision: u64) -> Option<Str
 }
 
 /// Fails if a controller or another person has put the endpoint back into rotation during the wait.
-fn require_zero_weight(api: &Api, target: &Target, url: &str, what: &str) -> Result<(), Failure> {
+fn require_zero_weight(
+    api: &Api,
+    target: &Target,
+    url: &str,
+    operation: &str,
+) -> Result<(), Failure> {
     let hint = format!("`dgate revisions {target}` shows who changed the service");
-    let service = api.call(&target.get(), None)?.or_fail(what, &hint)?;
+    let service = api.call(&target.get(), None)?.or_fail(operation, &hint)?;
     if sends_to(&service, url) {
         return Err(Failure::new(
-            what,
+            operation,
             "a later change has restored the endpoint",
             hint,
         ));
@@ -286,7 +301,7 @@ fn warn_of_remaining_traffic(api: &Api, service: &Value, url: &str) {
 }
 
 /// Finds the URL that the argument names, either in full or by its host and port.
-fn find_url(endpoints: &[Value], argument: &str, what: &str) -> Result<String, Failure> {
+fn find_url(endpoints: &[Value], argument: &str, operation: &str) -> Result<String, Failure> {
     let urls: Vec<_> = endpoints.iter().map(url_of).collect();
     if let Some(url) = urls.iter().find(|url| is_same_url(url, argument)) {
         return Ok((*url).to_owned());
@@ -301,7 +316,7 @@ fn find_url(endpoints: &[Value], argument: &str, what: &str) -> Result<String, F
         (None, _) => "the service has no such endpoint",
     };
     Err(Failure::new(
-        what,
+        operation,
         cause,
         format!("name one of its `urls`: {}", urls.join(", ")),
     ))

@@ -20,7 +20,7 @@ use dgate_api::endpoints::PATCH_RESOURCE;
 use dgate_model::config::Diagnostic;
 use dgate_model::resource::{Kind, masks};
 
-/// Maximum number of attempts if other clients change the resource in between.
+/// Maximum number of attempts when concurrent writes to the resource conflict.
 const MAX_ATTEMPTS: u32 = 10;
 
 /// The commands under `dgate plugin`; `dgate list plugins` shows what there is.
@@ -103,14 +103,14 @@ impl Add {
     fn run(&self) -> Result<ExitCode, Failure> {
         let name = &self.subject.plugin;
         let target = self.subject.target(&self.writer.client)?;
-        let what = format!("add plugin {name} to {target}");
+        let operation = format!("add plugin {name} to {target}");
         let api = self.writer.client.connection.open()?;
-        let schema = plugins::find(&api, &target.namespace(), name, &what)?
+        let schema = plugins::find(&api, &target.namespace(), name, &operation)?
             .message
             .schema;
         let mut config = json!({});
         fields::set(&mut config, &self.fields, &schema)?;
-        require_route(&api, &target, name, &what)?;
+        require_route(&api, &target, name, &operation)?;
         let with_config = json!({"name": name, "config": config});
         let mut as_shown = with_config.clone();
         masks::hide_in_config(&mut as_shown["config"], &schema);
@@ -131,7 +131,7 @@ impl Add {
             if find(list, name).is_some() {
                 let cause = "it already exists with another configuration";
                 return Err(Failure::new(
-                    &what,
+                    &operation,
                     cause,
                     "use `dgate plugin set` to change it",
                 ));
@@ -139,15 +139,17 @@ impl Add {
             let at = match &self.before {
                 None => list.len(),
                 Some(other) => {
-                    find(list, other).ok_or_else(|| not_listed(&what, other, &target))?
+                    find(list, other).ok_or_else(|| not_listed(&operation, other, &target))?
                 }
             };
             list.insert(at, new.clone());
             Ok(())
         };
-        let done = format!("added plugin {name} to {target}");
-        let code = self.writer.change(&api, &target, &what, &done, edit)?;
-        if self.writer.client.output.is_for_people() && !self.writer.options.dry_run {
+        let success_message = format!("added plugin {name} to {target}");
+        let code = self
+            .writer
+            .change(&api, &target, &operation, &success_message, edit)?;
+        if self.writer.client.output.is_human_readable() && !self.writer.options.dry_run {
             next_steps::after_plugin(&api, name, &target.namespace());
         }
         Ok(code)
@@ -158,24 +160,25 @@ impl Set {
     fn run(&self) -> Result<ExitCode, Failure> {
         let name = &self.subject.plugin;
         let target = self.subject.target(&self.writer.client)?;
-        let what = format!("set plugin {name} of {target}");
+        let operation = format!("set plugin {name} of {target}");
         let api = self.writer.client.connection.open()?;
-        let schema = plugins::find(&api, &target.namespace(), name, &what)?
+        let schema = plugins::find(&api, &target.namespace(), name, &operation)?
             .message
             .schema;
         let edit = |list: &mut Vec<Value>| {
-            let at = find(list, name).ok_or_else(|| not_listed(&what, name, &target))?;
+            let at = find(list, name).ok_or_else(|| not_listed(&operation, name, &target))?;
             if find(&list[at + 1..], name).is_some() {
                 let cause = "it is listed more than once";
                 let hint = "use `dgate patch` with 'plugins:=[…]' to write the whole list";
-                return Err(Failure::new(&what, cause, hint));
+                return Err(Failure::new(&operation, cause, hint));
             }
             fields::set(&mut list[at]["config"], &self.fields, &schema)?;
             without_null(&mut list[at]["config"]);
             Ok(())
         };
-        let done = format!("changed plugin {name} of {target}");
-        self.writer.change(&api, &target, &what, &done, edit)
+        let success_message = format!("changed plugin {name} of {target}");
+        self.writer
+            .change(&api, &target, &operation, &success_message, edit)
     }
 }
 
@@ -183,19 +186,20 @@ impl Remove {
     fn run(&self) -> Result<ExitCode, Failure> {
         let name = &self.subject.plugin;
         let target = self.subject.target(&self.writer.client)?;
-        let what = format!("remove plugin {name} from {target}");
+        let operation = format!("remove plugin {name} from {target}");
         let edit = |list: &mut Vec<Value>| {
             let before = list.len();
             list.retain(|plugin| plugin["name"] != **name);
             if list.len() < before {
                 Ok(())
             } else {
-                Err(not_listed(&what, name, &target))
+                Err(not_listed(&operation, name, &target))
             }
         };
-        let done = format!("removed plugin {name} from {target}");
+        let success_message = format!("removed plugin {name} from {target}");
         let api = self.writer.client.connection.open()?;
-        self.writer.change(&api, &target, &what, &done, edit)
+        self.writer
+            .change(&api, &target, &operation, &success_message, edit)
     }
 }
 
@@ -214,15 +218,15 @@ impl ListedPlugin {
     }
 }
 
-/// Fails with the command that creates a missing route, if the plugin can answer without a service.
-fn require_route(api: &Api, target: &Target, plugin: &str, what: &str) -> Result<(), Failure> {
+/// If the route is missing and the plugin needs no service, fails with a hint showing how to create the route.
+fn require_route(api: &Api, target: &Target, plugin: &str, operation: &str) -> Result<(), Failure> {
     if target.kind == Kind::Route
         && let Some(hint) = next_steps::route_without_service(plugin, &target.key())
         && let Err(problem) = api.call(&target.get(), None)?.json()
         && problem.status == StatusCode::NOT_FOUND
     {
         let hint = format!("{}\nhint: {hint}", list_hint(target.kind));
-        return Err(problem.into_failure(what, hint, Diagnostic::to_string));
+        return Err(problem.into_failure(operation, hint, Diagnostic::to_string));
     }
     Ok(())
 }
@@ -231,16 +235,20 @@ fn find(list: &[Value], name: &str) -> Option<usize> {
     list.iter().position(|plugin| plugin["name"] == name)
 }
 
-fn not_listed(what: &str, name: &str, target: &Target) -> Failure {
+fn not_listed(operation: &str, name: &str, target: &Target) -> Failure {
     let hint = format!(
         "`dgate get {} {}` shows its plugins",
         target.kind,
         target.key()
     );
-    Failure::new(what, format_args!("{target} has no plugin `{name}`"), hint)
+    Failure::new(
+        operation,
+        format_args!("{target} has no plugin `{name}`"),
+        hint,
+    )
 }
 
-/// `name:=null` removes a field, as in a JSON Merge Patch.
+/// Recursively drops null fields, so that `name:=null` removes a field as in a JSON Merge Patch.
 fn without_null(value: &mut Value) {
     if let Value::Object(fields) = value {
         fields.retain(|_, value| !value.is_null());
@@ -248,7 +256,7 @@ fn without_null(value: &mut Value) {
     }
 }
 
-/// The options that say where and how a changed list of plugins is written.
+/// The shared options for writing an updated plugin list.
 #[derive(clap::Args)]
 struct PluginWriter {
     #[command(flatten)]
@@ -265,20 +273,22 @@ impl PluginWriter {
         &self,
         api: &Api,
         target: &Target,
-        what: &str,
-        done: &str,
+        operation: &str,
+        success_message: &str,
         edit: impl Fn(&mut Vec<Value>) -> Result<(), Failure>,
     ) -> Result<ExitCode, Failure> {
         let options = &self.options;
         let output = &self.client.output;
-        let rollout = self.rollout.requested(target.kind, what, options, output)?;
-        let refused = |problem: Problem| {
+        let rollout = self
+            .rollout
+            .requested(target.kind, operation, options, output)?;
+        let to_failure = |problem: Problem| {
             let hint = match problem.status {
                 StatusCode::NOT_FOUND => list_hint(target.kind),
                 _ => "nothing was changed; `dgate get plugin NAME` shows the fields of a plugin"
                     .to_owned(),
             };
-            problem.into_failure(what, hint, |error: &Diagnostic| {
+            problem.into_failure(operation, hint, |error: &Diagnostic| {
                 format!("  {}", error.detail)
             })
         };
@@ -287,36 +297,36 @@ impl PluginWriter {
             let mut resource = api
                 .call(&target.get(), None)?
                 .json()
-                .map_err(|problem| refused(*problem))?;
+                .map_err(|problem| to_failure(*problem))?;
             let before = array_items(&resource["plugins"]).to_vec();
             let mut list = before.clone();
             edit(&mut list)?;
             if let Some(rollout) = &rollout {
-                return rollout.patch(api, target, resource, json!({"plugins": list}), &refused);
+                return rollout.patch(api, target, resource, json!({"plugins": list}), &to_failure);
             }
             if list == before && !options.dry_run {
                 resource["plugins"] = list.into();
-                let text_for_people = |_: &Value| format!("nothing to change: {target}\n");
-                output.show_change(&resource, text_for_people)?;
+                let render_text = |_: &Value| format!("nothing to change: {target}\n");
+                output.show_change(&resource, render_text)?;
                 return Ok(ExitCode::SUCCESS);
             }
             let patch = json!({"plugins": list}).to_string();
             let line = target.line(&PATCH_RESOURCE, &query(options));
-            let answer = api.call_text(&line, Some(patch), metadata(&resource).revision)?;
-            if answer.status == StatusCode::PRECONDITION_FAILED && attempts < MAX_ATTEMPTS {
+            let response = api.call_text(&line, Some(patch), metadata(&resource).revision)?;
+            if response.status == StatusCode::PRECONDITION_FAILED && attempts < MAX_ATTEMPTS {
                 // A committed change becomes visible only after it is on disk.
                 sleep(Duration::from_millis(10) * attempts);
                 attempts += 1;
                 continue;
             }
-            let value = answer.json().map_err(|problem| refused(*problem))?;
+            let value = response.json().map_err(|problem| to_failure(*problem))?;
             if options.dry_run {
                 return show_dry_run(output, &value).map(|()| ExitCode::SUCCESS);
             }
             warn(&value);
             let revision = optional(metadata(&value).revision);
-            let text_for_people = |_: &Value| format!("{done}, revision {revision}\n");
-            output.show_change(&value, text_for_people)?;
+            let render_text = |_: &Value| format!("{success_message}, revision {revision}\n");
+            output.show_change(&value, render_text)?;
             return Ok(ExitCode::SUCCESS);
         }
     }

@@ -7,16 +7,16 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// An event. One without data only tells the id from which to resume.
+/// A server-sent event. An event without data only updates the ID to resume from.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Event {
-    /// Empty for the usual events of a stream.
+    /// The event type, or an empty string for the default type.
     pub(super) name: String,
     pub(super) id: Option<String>,
     pub(super) data: Option<String>,
 }
 
-/// Reads server-sent events, as far as the Admin API uses them.
+/// A parser for the subset of server-sent events that the Admin API uses.
 pub(super) struct Events<R>(pub(super) R);
 
 impl<R: BufRead> Events<R> {
@@ -51,9 +51,8 @@ impl<R: BufRead> Events<R> {
     }
 }
 
-/// Ends the process successfully on Ctrl-C, or when the reader of stdout has gone. Without this, it would only notice
-/// at the next line, which may take long.
-pub(super) fn end_with_reader() {
+/// Exits successfully on Ctrl-C or when stdout is closed. Otherwise, a closed pipe would be detected only on the next write, which may be much later.
+pub(super) fn exit_on_interrupt_or_closed_stdout() {
     // The thread may start late, so the handler is installed first. Without a handler, Ctrl-C kills the process.
     if let Ok(runtime) = Builder::new_current_thread().enable_all().build()
         && let Ok(mut interrupts) = runtime.block_on(async { signal(SignalKind::interrupt()) })
@@ -73,7 +72,7 @@ pub(super) fn end_with_reader() {
     });
 }
 
-/// Takes the lock of stdout, so that no line is cut.
+/// Exits while holding the stdout lock, so that no line is truncated.
 fn exit_between_lines() {
     let _stdout = std::io::stdout().lock();
     std::process::exit(0);

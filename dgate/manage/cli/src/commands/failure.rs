@@ -1,5 +1,4 @@
-//! Errors of client commands. They print `dgate: <what>: <cause>`, one line per detail, and a hint to stderr.
-//! With `-o json`, stdout gets the same as [one line of JSON](super::verdict).
+//! Error reporting for client commands. A failure prints `dgate: <operation>: <cause>`, one line per detail, and a hint to stderr. With `-o json`, it is also written to stdout as [one line of JSON](super::json_report).
 
 use std::io;
 use std::process::ExitCode;
@@ -7,28 +6,28 @@ use std::process::ExitCode;
 use http::StatusCode;
 use serde_json::Value;
 
-use super::output::{Form, format_record, print, sanitize_lines};
-use super::verdict;
+use super::json_report;
+use super::output::{OutputFormat, format_record, print, sanitize_lines};
 use crate::INVALID;
 use dgate_api::messages::{self, Referrer};
 use dgate_model::config::{Diagnostic, Span, is_name, schema_at_with_items, steps, types};
 use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Kind, MissingResource};
 
-/// The exit code of clap for wrong usage.
+/// The exit code that clap uses for usage errors.
 pub(super) const USAGE: u8 = 2;
 
 /// The hint if the response to a change was lost, so that its result is unknown.
 pub(super) const UNCONFIRMED_HINT: &str =
     "the change may have been applied anyway: check with `dgate revisions` and `dgate get`";
 
-/// The name of that failure in JSON.
+/// The JSON error code for a change with an unknown result.
 pub(super) const UNCONFIRMED: &str = "unconfirmed";
 
-/// The hint if a gateway does not know a parameter.
+/// The hint for a parameter that the gateway does not support.
 pub(super) const UPGRADE_HINT: &str = "nothing was changed: the gateway is older than this command; upgrade it, or leave out the option";
 
-/// The output of a command that failed.
+/// A failed command's error message, details, hint and exit code.
 #[derive(Debug)]
 pub struct Failure {
     text: String,
@@ -36,20 +35,20 @@ pub struct Failure {
     hint: String,
     /// The exit code.
     code: u8,
-    /// The field `code` in JSON.
+    /// The `code` field in JSON output.
     name: Box<str>,
-    /// More fields in JSON.
+    /// Additional fields in JSON output.
     fields: Vec<(&'static str, Value)>,
 }
 
 impl Failure {
     pub fn new(
-        what: impl std::fmt::Display,
+        operation: impl std::fmt::Display,
         cause: impl std::fmt::Display,
         hint: impl Into<String>,
     ) -> Self {
         Self {
-            text: format!("{what}: {cause}"),
+            text: format!("{operation}: {cause}"),
             lines: Vec::new(),
             hint: hint.into(),
             code: 1,
@@ -58,16 +57,20 @@ impl Failure {
         }
     }
 
-    /// Wrong arguments.
-    pub fn usage(what: impl std::fmt::Display, cause: impl std::fmt::Display, hint: &str) -> Self {
+    /// Creates a failure for invalid arguments.
+    pub fn usage(
+        operation: impl std::fmt::Display,
+        cause: impl std::fmt::Display,
+        hint: &str,
+    ) -> Self {
         Self {
             code: USAGE,
-            ..Self::new(what, cause, hint).with_code("usage")
+            ..Self::new(operation, cause, hint).with_code("usage")
         }
     }
 
-    /// Invalid files.
-    pub(super) fn invalid(what: impl std::fmt::Display, lines: Vec<String>) -> Self {
+    /// Creates a failure for invalid input files, with one line per error.
+    pub(super) fn invalid(operation: impl std::fmt::Display, lines: Vec<String>) -> Self {
         let cause = match lines.len() {
             1 => "the input is invalid".to_owned(),
             n => format!("the input is invalid, {n} errors"),
@@ -75,11 +78,11 @@ impl Failure {
         Self {
             lines,
             code: INVALID,
-            ..Self::new(what, cause, "nothing was changed").with_code("invalid")
+            ..Self::new(operation, cause, "nothing was changed").with_code("invalid")
         }
     }
 
-    /// Sets the field `code` in JSON.
+    /// Sets the `code` field in JSON output.
     pub(super) fn with_code(self, name: &str) -> Self {
         Self {
             name: name.into(),
@@ -87,18 +90,18 @@ impl Failure {
         }
     }
 
-    /// Sets the lines with the details.
+    /// Sets the detail lines.
     pub(super) fn with_details(self, lines: Vec<String>) -> Self {
         Self { lines, ..self }
     }
 
-    /// Adds a field in JSON.
+    /// Adds a field to the JSON output.
     pub(super) fn with_field(mut self, name: &'static str, value: Value) -> Self {
         self.fields.push((name, value));
         self
     }
 
-    /// Hides values in the first line. Only the first hint stays, because further ones repeat names from the errors.
+    /// Redacts the summary with `hide`. Only the first hint is kept, because later hints repeat names from the errors.
     pub(super) fn hiding(self, hide: impl FnOnce(&str) -> String) -> Self {
         Self {
             text: hide(&self.text),
@@ -107,7 +110,7 @@ impl Failure {
         }
     }
 
-    /// The first line.
+    /// Returns the first line of the error message.
     pub(super) fn summary(&self) -> &str {
         &self.text
     }
@@ -126,28 +129,28 @@ impl Failure {
         self
     }
 
-    /// Whether the only problem is that the reader has closed the output.
+    /// Whether the failure is only a broken pipe on stdout.
     fn is_silent(&self) -> bool {
         self.code == 0
     }
 
     /// Like [`Self::report`], for a command with `--output`.
-    pub(super) fn report_in(&self, form: Form) -> ExitCode {
-        if form == Form::Json && !self.is_silent() {
+    pub(super) fn report_in(&self, form: OutputFormat) -> ExitCode {
+        if form == OutputFormat::Json && !self.is_silent() {
             self.print_json();
         }
         self.report()
     }
 
-    /// Prints the failure to stdout. It has one line, so that it also fits behind the lines of a stream.
+    /// Prints the failure to stdout as a single JSON line, so that it can follow newline-delimited records.
     pub(crate) fn print_json(&self) {
-        let mut json = verdict::document(&self.name, &self.text, &self.lines);
+        let mut json = json_report::document(&self.name, &self.text, &self.lines);
         json["hint"] = self.hint.replace("\nhint: ", "\n").into();
         for (name, value) in &self.fields {
             json[*name] = value.clone();
         }
-        // stderr has the failure too.
-        let _ = print(&format_record(&json, Form::Json));
+        // Write errors can be ignored, because the failure is also printed to stderr.
+        let _ = print(&format_record(&json, OutputFormat::Json));
     }
 
     /// Prints the failure and returns the exit code.
@@ -166,7 +169,7 @@ impl Failure {
     }
 }
 
-/// One line, for a log.
+/// Formats the failure on one line, for logging.
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.text)?;
@@ -189,7 +192,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Ignores that the reader has closed the output, for commands whose exit code is their result.
+/// Ignores a broken pipe on stdout, for commands that report their result through the exit code.
 pub(super) fn ignore_closed_output(printed: io::Result<()>) -> Result<(), Failure> {
     match printed.map_err(Failure::from) {
         Err(failure) if !failure.is_silent() => Err(failure),
@@ -257,8 +260,8 @@ impl Problem {
 
     /// A proxy in between timed out, or the gateway failed. The change may have been applied.
     fn is_uncertain(&self) -> bool {
-        let refused = matches!(self.status.as_u16(), 503 | 507) && !self.code.is_empty();
-        self.is_write && self.status.is_server_error() && !refused
+        let was_rejected = matches!(self.status.as_u16(), 503 | 507) && !self.code.is_empty();
+        self.is_write && self.status.is_server_error() && !was_rejected
     }
 
     /// Whether the same request may succeed soon, for example after an election.
@@ -281,14 +284,13 @@ impl Problem {
         self.errors.iter().any(|error| error.is(kind))
     }
 
-    /// Whether the gateway does not know the endpoint.
-    pub(super) fn is_unknown_call(&self) -> bool {
+    /// Whether the gateway does not support the endpoint.
+    pub(super) fn is_unsupported_endpoint(&self) -> bool {
         self.status == StatusCode::METHOD_NOT_ALLOWED
             || self.status == StatusCode::NOT_FOUND && self.code != "not_found"
     }
 
-    /// Whether the gateway does not know a parameter of the request. Only an older release sends this error, and
-    /// those releases have no code for it.
+    /// Whether the gateway rejected an unknown query parameter. This matches the message, because only older releases send the error and they have no code for it.
     fn is_unknown_parameter(&self) -> bool {
         self.is_from_gateway
             && self.status == StatusCode::BAD_REQUEST
@@ -301,7 +303,7 @@ impl Problem {
         self.code == code
     }
 
-    /// The field `code` of the failure in JSON.
+    /// Returns the `code` field for JSON output.
     fn name(&self) -> &str {
         match self.code.as_str() {
             _ if self.is_foreign => "not_a_gateway",
@@ -333,17 +335,17 @@ impl Problem {
     }
 
     /// Whether there is an error in the value of this field.
-    pub(super) fn is_about(&self, field: &str) -> bool {
+    pub(super) fn has_field_error(&self, field: &str) -> bool {
         let pointer = dgate_model::config::join("", field);
         self.errors.iter().any(|e| e.pointer == pointer)
     }
 
     /// Whether there are errors, and all of them are in the part of the request at this JSON pointer.
-    pub(super) fn is_only_about(&self, pointer: &str) -> bool {
+    pub(super) fn has_errors_only_under(&self, pointer: &str) -> bool {
         !self.errors.is_empty() && self.errors.iter().all(|e| e.pointer.starts_with(pointer))
     }
 
-    /// Lets the pointers of the errors start at this part of the request.
+    /// Makes the errors' JSON pointers relative to `pointer`.
     pub(super) fn relative_to(mut self, pointer: &str) -> Self {
         for error in &mut self.errors {
             if let Some(rest) = error.pointer.strip_prefix(pointer) {
@@ -353,12 +355,12 @@ impl Problem {
         self
     }
 
-    /// Whether resources exclude each other, such as two routes for the same requests.
-    pub(super) fn is_conflict_of_resources(&self) -> bool {
+    /// Whether resources conflict with each other, such as two routes that match the same requests.
+    pub(super) fn is_resource_conflict(&self) -> bool {
         self.status == StatusCode::CONFLICT && self.referrers.is_empty() && !self.errors.is_empty()
     }
 
-    /// The hint for a problem that any command can have.
+    /// Returns a hint for errors that are common to all commands.
     fn hint(&self) -> Option<String> {
         let retry_hint = match &self.retry_after {
             Some(seconds) => format!("try again in {seconds} s; `dgate healthcheck` shows more"),
@@ -402,7 +404,7 @@ impl Problem {
                 "the gateway is older than this command; upgrade it, or leave out the option"
             }
             _ if self.is_unknown_parameter() => UPGRADE_HINT,
-            _ if self.is_unknown_call() => {
+            _ if self.is_unsupported_endpoint() => {
                 "is --admin the address of a gateway's Admin API, and does its version support this request?"
             }
             _ => return None,
@@ -414,18 +416,17 @@ impl Problem {
         match self.status {
             StatusCode::UNPROCESSABLE_ENTITY | StatusCode::BAD_REQUEST => INVALID,
             // Conflicting resources make the configuration invalid. A state that has changed in the meantime does not.
-            _ if self.is_conflict_of_resources() => INVALID,
+            _ if self.is_resource_conflict() => INVALID,
             _ => 1,
         }
     }
 
-    /// Converts the problem into a failure of `what`. `hint` is used if there is no better one. `place` formats each
-    /// error.
+    /// Converts the problem to a command failure. `hint` is the fallback hint, and `format_error` formats each error.
     pub(crate) fn into_failure(
         self,
-        what: impl std::fmt::Display,
+        operation: impl std::fmt::Display,
         hint: impl Into<String>,
-        place: impl Fn(&Diagnostic) -> String,
+        format_error: impl Fn(&Diagnostic) -> String,
     ) -> Failure {
         let mut hint = self.hint().unwrap_or_else(|| hint.into());
         let code = self.exit_code();
@@ -436,7 +437,7 @@ impl Problem {
         {
             hint = format!("{hint}\nhint: {creation_hint}");
         }
-        let mut lines: Vec<_> = self.errors.iter().map(place).collect();
+        let mut lines: Vec<_> = self.errors.iter().map(format_error).collect();
         // Does not repeat names that the message already contains.
         for Referrer { kind, key } in &self.referrers {
             if !self.detail.contains(key.as_str()) {
@@ -446,7 +447,7 @@ impl Problem {
         Failure {
             lines,
             code,
-            ..Failure::new(what, &self.detail, hint).with_code(self.name())
+            ..Failure::new(operation, &self.detail, hint).with_code(self.name())
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Fields on the command line, as in httpie: `name=text`, `name:=json`, `name=@file` for the text of a file, and
+//! Parses HTTPie-style field arguments: `name=text`, `name:=json`, `name=@file` for a file's contents, and
 //! `name:=@file` for a JSON file. A dot in the name selects a nested field: `timeouts.request=5s`.
 //!
 //! `name=text` is converted to the type in the field's schema. If that is not a string, the text may be a number,
@@ -23,9 +23,9 @@ pub(super) fn set(body: &mut Value, fields: &[String], schema: &Value) -> Result
     for field in fields {
         let (path, value) = parse_field(field, schema)?;
         if !set_at_path(body, &path, value) {
-            let what = format!("field `{}`", field_name(field));
+            let operation = format!("field `{}`", field_name(field));
             let cause = "its parent field already has a value that is not a map";
-            return Err(Failure::usage(what, cause, HINT));
+            return Err(Failure::usage(operation, cause, HINT));
         }
     }
     warn_of_repeated(fields.iter());
@@ -47,19 +47,19 @@ fn repeated_names<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'a 
     names.filter(|name| !seen.insert(*name)).collect()
 }
 
-/// Converts the text of `name=text` to the type of that field. `@` has no meaning in it.
+/// Converts a string to the type of the field `name`. A leading `@` is not interpreted.
 pub fn typed_value(name: &str, text: &str, schema: &Value) -> Value {
     let path = split_name(name);
     let steps: Vec<&str> = path.iter().map(String::as_str).collect();
     to_typed_value(text, schema_at(schema, &steps), schema)
 }
 
-/// Sets a field whose name can have dots. Returns false if another value is in the way.
+/// Sets a field by its dotted name. Returns `false` if a parent field is not an object.
 pub fn set_value(body: &mut Value, name: &str, value: Value) -> bool {
     set_at_path(body, &split_name(name), value)
 }
 
-/// The path of a field in the body, and its value.
+/// Parses a field argument into its path and value.
 fn parse_field(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Failure> {
     let invalid =
         |cause: String| Failure::usage(format_args!("field `{}`", field_name(field)), cause, HINT);
@@ -116,7 +116,7 @@ fn parse_field(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Fail
     Ok((path, value))
 }
 
-/// Whether the text for a list or a map is itself a list or a map in JSON.
+/// Whether a list or map field was given JSON with `=` instead of `:=`.
 fn is_meant_as_json(text: &str, field_schema: Option<&Value>, root_schema: &Value) -> bool {
     let Some(field_schema) = field_schema else {
         return false;
@@ -132,8 +132,7 @@ fn is_meant_as_json(text: &str, field_schema: Option<&Value>, root_schema: &Valu
     )
 }
 
-/// Converts a text to the type of its field. If that is not possible, it stays a text, and the gateway's error explains
-/// the problem.
+/// Converts a string to its field's type. An unconvertible value remains a string, so that the gateway reports the error.
 fn to_typed_value(text: &str, field_schema: Option<&Value>, root_schema: &Value) -> Value {
     let Some(field_schema) = field_schema else {
         return text.into();
@@ -167,7 +166,7 @@ fn to_typed_list(text: &str, item_schema: Option<&Value>, root_schema: &Value) -
         .collect()
 }
 
-/// Splits a list at its commas, except at those in the braces and brackets of a path's regular expression.
+/// Splits a comma-separated list, ignoring commas inside the braces and brackets of a path regex.
 pub(super) fn split_list(list: &str) -> impl Iterator<Item = &str> {
     let has_regex_paths = list.starts_with(['/', '~']) && list.split(',').any(has_regex);
     let mut open_brackets = 0;
@@ -182,18 +181,18 @@ pub(super) fn split_list(list: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Only the name, so that messages do not contain secrets.
+/// Returns a field argument's name without its value, so that messages never contain secrets.
 fn field_name(field: &str) -> &str {
     let name = field.split_once('=').map_or(field, |(name, _)| name);
     name.strip_suffix(':').unwrap_or(name)
 }
 
-/// `cert` for a field `cert_file=…`. Only configuration files can have such fields.
+/// Returns `cert` for `cert_file=…`. Such `_file` fields are valid only in configuration files.
 pub(super) fn without_file_suffix(field: &str) -> Option<&str> {
     field_name(field).strip_suffix("_file")
 }
 
-/// The name and the text of a field, if the text is the name of an existing file and its content was probably meant.
+/// Returns the field's name and value if the value looks like a file name that is missing its `@` prefix.
 pub(super) fn forgotten_at_sign(field: &str) -> Option<(&str, &str)> {
     let (name, text) = field.split_once('=')?;
     let is_module = [".ts", ".js", ".mts", ".mjs"]
@@ -220,8 +219,7 @@ fn split_name(name: &str) -> Vec<String> {
     steps
 }
 
-/// Sets a value. Returns false if another value is in the way. Messages do not contain that value, because it may be a
-/// secret.
+/// Sets a nested value. Returns `false` if a parent is not an object. The conflicting value is not reported, because it may be a secret.
 fn set_at_path(target: &mut Value, path: &[String], value: Value) -> bool {
     let Some((step, rest)) = path.split_first() else {
         *target = value;
@@ -250,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn converts_texts_to_the_type_of_the_field() {
+    fn converts_strings_to_field_type() {
         let schema = Kind::Route.schema();
         let mut body = json!({});
         let fields = [

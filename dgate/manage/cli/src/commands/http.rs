@@ -14,8 +14,8 @@ use serde_json::Value;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::failure::{Failure, Problem};
-use super::progress::Receiving;
-use super::received::Received;
+use super::progress::ProgressReader;
+use super::received::WithRawJson;
 use super::support_probe::SupportProbe;
 use super::unreachable::unreachable;
 use crate::words::Words;
@@ -32,11 +32,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// large as the state.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Time limit until the response to a read starts. It comes from memory.
+/// Response timeout for reads, which are served from memory.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Larger bodies, in bytes, are sent only after the gateway has accepted them (`100 Continue`). The gateway reads so much of a
-/// rejected body. After more, it closes the connection without a notice, and the next request on it would fail.
+/// Bodies larger than this many bytes use `Expect: 100-continue`. The gateway drains only this much of a rejected body and then silently closes the connection, which would fail the next request.
 const LARGE_BODY: usize = 64 * 1024;
 
 /// The endpoints that change nothing, although their method is POST.
@@ -90,25 +89,25 @@ pub struct Connection {
     pub(super) ca_cert: Option<PathBuf>,
 }
 
-/// The Admin API of one gateway.
+/// A client for a gateway's Admin API.
 pub struct Api {
     agent: ureq::Agent,
-    /// Time limit until any response starts.
+    /// The timeout for receiving response headers.
     limit: Duration,
-    /// Without a trailing slash.
+    /// The base URL, without a trailing slash.
     base: String,
     headers: HeaderMap,
 }
 
-/// A response with any status.
+/// A buffered Admin API response, which may be an error.
 pub struct ApiResponse {
     pub status: StatusCode,
-    /// Whether the response came from a gateway. Each response of its Admin API has a revision.
+    /// Whether the response has the revision header that every Admin API response includes.
     from_gateway: bool,
     /// Whether the request could change something.
     is_write: bool,
     retry_after: Option<String>,
-    /// The warnings in its headers.
+    /// The warnings from the response headers.
     warnings: Vec<String>,
     body: Vec<u8>,
 }
@@ -124,12 +123,17 @@ impl Connection {
         self.client(&self.admin, limit, true, self.credentials()?)
     }
 
-    /// A client for `/readyz`, which needs no credentials. `own` replaces `--admin` with the address of a gateway on
-    /// this machine. Its certificate is for other names, so it is checked only with `--ca-cert`.
-    pub(crate) fn open_probe(&self, own: Option<&str>, limit: Duration) -> Result<Api, Failure> {
-        match own {
-            Some(own) => self.client(own, limit, self.ca_cert.is_some(), HeaderMap::new()),
-            // A proxy in front of the gateway may ask for them.
+    /// Creates a client for `/readyz`, which needs no credentials. `local_url` overrides `--admin` with a local gateway's address. That gateway's certificate is issued for other hostnames, so it is verified only with `--ca-cert`.
+    pub(crate) fn open_probe(
+        &self,
+        local_url: Option<&str>,
+        limit: Duration,
+    ) -> Result<Api, Failure> {
+        match local_url {
+            Some(local_url) => {
+                self.client(local_url, limit, self.ca_cert.is_some(), HeaderMap::new())
+            }
+            // A proxy in front of the gateway may still require credentials.
             None => self.client(
                 &self.admin,
                 limit,
@@ -150,7 +154,7 @@ impl Connection {
         let mut config = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
-            // No proxy for web traffic, because it would reject or log the requests.
+            // Ignore HTTP proxy settings, because a web proxy would reject or log admin requests.
             .proxy(None)
             .user_agent(concat!("dgate/", env!("CARGO_PKG_VERSION")))
             .timeout_connect(Some(CONNECT_TIMEOUT.min(limit)))
@@ -196,7 +200,7 @@ impl Connection {
     }
 }
 
-/// The value of an option, or else that of its variable or of the file in `<variable>_FILE`. Empty counts as not set.
+/// Returns the option's value, falling back to the environment variable or the file in `<variable>_FILE`. An empty value counts as unset.
 pub(in crate::commands) fn option_or_variable(
     option: Option<&str>,
     variable: &str,
@@ -234,7 +238,7 @@ fn parse_base_url(admin: &str) -> Result<String, Failure> {
         Ok(_) => return Ok(base.to_owned()),
         Err(error) => error.reason(),
     };
-    // Omits the text, which may contain a password.
+    // Do not echo the URL, which may contain a password.
     Err(Failure::usage(
         "--admin",
         format_args!("not the address of an Admin API: {reason}"),
@@ -242,7 +246,7 @@ fn parse_base_url(admin: &str) -> Result<String, Failure> {
     ))
 }
 
-/// The settings for HTTPS.
+/// Builds a TLS configuration that trusts `ca_cert`, or the system roots by default.
 pub fn tls(ca_cert: Option<&Path>, verifies: bool) -> Result<TlsConfig, Failure> {
     let roots = ca_cert.map_or_else(|| Ok(system_roots()), roots_in)?;
     Ok(tls_with(roots, verifies))
@@ -266,14 +270,14 @@ pub(super) fn system_roots() -> Vec<Certificate<'static>> {
     found.iter().map(|cert| owned(cert)).collect()
 }
 
-/// The certificates of `--ca-cert`.
+/// Reads the root certificates from the `--ca-cert` file.
 pub(super) fn roots_in(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
-    let what = format!("--ca-cert {}", path.display());
+    let operation = format!("--ca-cert {}", path.display());
     let hint = "use a PEM file with the certificate of the authority that signed the Admin API's certificate";
-    let text =
-        dgate_model::config::text::read_bytes(path).map_err(|e| Failure::new(&what, e, hint))?;
+    let text = dgate_model::config::text::read_bytes(path)
+        .map_err(|e| Failure::new(&operation, e, hint))?;
     let certs =
-        pem::certificates(&text).map_err(|e| Failure::new(&what, format!("it {e}"), hint))?;
+        pem::certificates(&text).map_err(|e| Failure::new(&operation, format!("it {e}"), hint))?;
     Ok(certs.iter().map(|cert| owned(cert)).collect())
 }
 
@@ -287,14 +291,14 @@ impl Api {
         self.call_text(line, body.map(Value::to_string), None)
     }
 
-    /// Sends a request whose body is JSON already. With a revision, it fails unless the resource has that one.
+    /// Sends a request with an already serialized JSON body. `revision` makes it conditional through `If-Match`.
     pub fn call_text(
         &self,
         line: &RequestLine,
         body: Option<String>,
         revision: Option<u64>,
     ) -> Result<ApiResponse, Failure> {
-        self.answer(line, self.send(line, body, revision)?)
+        self.read_response(line, self.send(line, body, revision)?)
     }
 
     /// Sends a request, and returns a successful response as a stream. Prints its warning.
@@ -311,7 +315,7 @@ impl Api {
             }
             return Ok(Ok(response.into_body().into_reader()));
         }
-        Ok(Err(Box::new(self.answer(line, response)?.problem())))
+        Ok(Err(Box::new(self.read_response(line, response)?.problem())))
     }
 
     fn send(
@@ -321,8 +325,8 @@ impl Api {
         revision: Option<u64>,
     ) -> Result<Response<ureq::Body>, Failure> {
         if let Some(probe) = SupportProbe::before(line) {
-            let answer = self.call(&probe.line, None)?.json();
-            answer.map_err(|problem| probe.failure(*problem, &self.base))?;
+            let response = self.call(&probe.line, None)?.json();
+            response.map_err(|problem| probe.failure(*problem, &self.base))?;
         }
         let mut request = self.request(line, "application/json");
         if let Some(revision) = revision {
@@ -357,7 +361,7 @@ impl Api {
         response.map_err(|error| unreachable(&self.base, line, &error))
     }
 
-    fn answer(
+    fn read_response(
         &self,
         line: &RequestLine,
         mut response: Response<ureq::Body>,
@@ -374,7 +378,7 @@ impl Api {
         let mut input = response.body_mut().with_config().limit(u64::MAX).reader();
         let mut body = Vec::new();
         let read = if line.path.starts_with(EXPORT.path) {
-            Receiving::new(&mut input).read_to_end(&mut body)
+            ProgressReader::new(&mut input).read_to_end(&mut body)
         } else {
             input.read_to_end(&mut body)
         };
@@ -446,7 +450,7 @@ impl Api {
         }))
     }
 
-    /// The address for messages.
+    /// Returns the base URL, for use in messages.
     pub(super) fn base_url(&self) -> &str {
         &self.base
     }
@@ -481,7 +485,7 @@ impl ApiResponse {
         }
     }
 
-    /// The body as JSON (null if it is empty) if a gateway responded with success. Otherwise the problem.
+    /// Returns a successful response's JSON body (null if empty), or the parsed error.
     pub(crate) fn json(self) -> Result<Value, Box<Problem>> {
         if self.is_success() {
             Ok(serde_json::from_slice(&self.body).unwrap_or_default())
@@ -495,19 +499,19 @@ impl ApiResponse {
         self.status.is_success() && self.from_gateway
     }
 
-    /// The body as JSON. An error response is a failure of `what`.
-    pub fn or_fail(self, what: &str, hint: &str) -> Result<Value, Failure> {
+    /// Returns the JSON body, converting an error response to a command failure.
+    pub fn or_fail(self, operation: &str, hint: &str) -> Result<Value, Failure> {
         self.json()
-            .map_err(|problem| problem.into_failure(what, hint, Diagnostic::to_string))
+            .map_err(|problem| problem.into_failure(operation, hint, Diagnostic::to_string))
     }
 
-    /// Like [`Self::or_fail`], for a body that is the message `T`.
+    /// Like [`Self::or_fail`], but deserializes the body as `T`.
     pub(super) fn read<T: DeserializeOwned>(
         self,
-        what: &str,
+        operation: &str,
         hint: &str,
-    ) -> Result<Received<T>, Failure> {
-        Received::new(self.or_fail(what, hint)?)
+    ) -> Result<WithRawJson<T>, Failure> {
+        WithRawJson::new(self.or_fail(operation, hint)?)
     }
 
     /// The body as text.
@@ -515,7 +519,7 @@ impl ApiResponse {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The error in a response without success.
+    /// Parses an error response.
     pub(super) fn problem(&self) -> Problem {
         let problem = Problem::read(self.status, self.retry_after.clone(), &self.body);
         problem.with_context(self.is_write, self.from_gateway)

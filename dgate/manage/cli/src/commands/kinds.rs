@@ -1,16 +1,16 @@
-//! `dgate list kinds` and `dgate get kind`: the kinds of resources and their fields. Plugins describe their fields in the same way.
+//! `dgate list kinds` and `dgate get kind`: describe the resource kinds and their fields. The field formatting is also used for plugins.
 
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::http::Api;
-use super::output::{Output, Paint, note, sanitize};
+use super::output::{Colors, Output, note, sanitize};
 use super::table::{array_items, cell_text, listing};
 use dgate_api::endpoints::GET_SCHEMA;
 use dgate_model::config::{nearest, schema_at, types};
 use dgate_model::resource::Kind;
 
-/// The output of `dgate list kinds`.
+/// Runs `dgate list kinds`.
 pub(super) fn list(output: &Output) -> Result<(), Failure> {
     let all = Kind::EVERY
         .map(|kind| json!({"name": kind.singular(), "description": kind.schema()["description"]}));
@@ -21,29 +21,29 @@ pub(super) fn list(output: &Output) -> Result<(), Failure> {
             |item: &Value| vec![cell_text(&item["name"]), description(item)],
         )
     })?;
-    if output.is_for_people() {
+    if output.is_human_readable() {
         note("`dgate get kind KIND` describes the fields");
     }
     Ok(())
 }
 
-/// The output of `dgate get kind KIND`. The gateway has the schema, because it may be of another release.
+/// Runs `dgate get kind KIND`. The schema is fetched from the gateway, which may run a different release.
 pub(super) fn get(api: &Api, name: &str, output: &Output) -> Result<(), Failure> {
-    let what = format!("get kind {name}");
+    let operation = format!("get kind {name}");
     let Some(kind) = Kind::parse(&name.to_lowercase()) else {
-        let meant = nearest(name, Kind::EVERY.map(Kind::singular))
-            .map(|meant| format!(", did you mean `{meant}`?"));
-        let cause = format!("unknown kind `{name}`{}", meant.unwrap_or_default());
+        let suggestion = nearest(name, Kind::EVERY.map(Kind::singular))
+            .map(|suggestion| format!(", did you mean `{suggestion}`?"));
+        let cause = format!("unknown kind `{name}`{}", suggestion.unwrap_or_default());
         return Err(Failure::usage(
-            what,
+            operation,
             cause,
             "`dgate list kinds` lists all of them",
         ));
     };
-    let answer = api.call(&GET_SCHEMA.line_with_path(&[kind.singular()]), None)?;
-    let schema = answer.or_fail(&what, "`dgate healthcheck` checks the gateway")?;
+    let response = api.call(&GET_SCHEMA.line_with_path(&[kind.singular()]), None)?;
+    let schema = response.or_fail(&operation, "`dgate healthcheck` checks the gateway")?;
     let describe = |schema: &Value| {
-        let name = Paint::for_stdout().bold(kind.singular());
+        let name = Colors::for_stdout().bold(kind.singular());
         let about = description(schema);
         format!(
             "{name}\n{about}\n\ndgate put {kind} KEY [FIELD=VALUE…]\n{}",
@@ -53,18 +53,18 @@ pub(super) fn get(api: &Api, name: &str, output: &Output) -> Result<(), Failure>
     Ok(output.show(&schema, describe)?)
 }
 
-/// The fields of a schema with their types and descriptions, the required ones first. Nested fields have dots in their names.
+/// Formats a schema's fields with their types and descriptions, required fields first. Nested fields use dotted names.
 pub(super) fn fields(schema: &Value) -> String {
     let mut text = String::new();
     describe_fields(schema, &[], &mut text);
     text
 }
 
-/// Nested fields deeper than this are left out, because the schema of a plugin may refer to itself.
+/// Limits the nesting depth, because a plugin's schema may be recursive.
 const MAX_DEPTH: usize = 3;
 
 fn describe_fields(schema: &Value, parents: &[&str], text: &mut String) {
-    let object = object_of(schema_at(schema, parents).unwrap_or(&Value::Null), schema);
+    let object = resolve_schema(schema_at(schema, parents).unwrap_or(&Value::Null), schema);
     let required = |field: &String| {
         array_items(&object["required"])
             .iter()
@@ -78,7 +78,7 @@ fn describe_fields(schema: &Value, parents: &[&str], text: &mut String) {
         // Omitting the field has the same effect.
         kinds.remove("null");
         let mut kind = kinds.into_iter().collect::<Vec<_>>().join(" or ");
-        let choices = array_items(&object_of(field, schema)["oneOf"])
+        let choices = array_items(&resolve_schema(field, schema)["oneOf"])
             .iter()
             .filter_map(|choice| choice["const"].as_str());
         match choices.collect::<Vec<_>>().join(", ") {
@@ -90,7 +90,7 @@ fn describe_fields(schema: &Value, parents: &[&str], text: &mut String) {
             kind += ", required";
         }
         let path = [parents, &[name]].concat();
-        let name = Paint::for_stdout().bold(&sanitize(&path.join(".")));
+        let name = Colors::for_stdout().bold(&sanitize(&path.join(".")));
         *text += &format!("\n{name} ({kind})\n    {}\n", description(field));
         if path.len() < MAX_DEPTH {
             describe_fields(schema, &path, text);
@@ -98,8 +98,8 @@ fn describe_fields(schema: &Value, parents: &[&str], text: &mut String) {
     }
 }
 
-/// The definition of a field, behind a reference or beside `null`.
-fn object_of<'s>(field: &'s Value, schema: &'s Value) -> &'s Value {
+/// Resolves a field's schema through a nullable `anyOf` and a `$ref`.
+fn resolve_schema<'s>(field: &'s Value, schema: &'s Value) -> &'s Value {
     let field = array_items(&field["anyOf"]).first().unwrap_or(field);
     let referenced = field["$ref"]
         .as_str()

@@ -31,7 +31,7 @@ struct Group<'a> {
     max_latency_ms: f64,
 }
 
-/// Prints the `limit` largest groups. `lines` has the newest line first.
+/// Prints the `limit` largest groups. `lines` must be ordered newest first.
 pub(super) fn show(
     lines: &[Value],
     grouping: Grouping,
@@ -53,7 +53,7 @@ pub(super) fn show(
     let since = requests.last().and_then(|oldest| oldest["time"].as_str());
     let result = json!({"field": field, "requests": total, "since": since, "items": groups});
     output.show(&result, |_| table(&groups, field, total))?;
-    if output.is_for_people() {
+    if output.is_human_readable() {
         note(&match since {
             Some(since) => format!(
                 "logs: counted this node's logged requests since {}: {total}",

@@ -1,15 +1,15 @@
-//! `dgate logs`: prints the latest log lines that the gateway keeps, or follows the log.
+//! `dgate logs`: prints recent lines from the gateway's log buffer, or follows the log.
 
 use std::io::BufReader;
 
 use serde_json::{Map, Value};
 
 use super::Client;
-use super::events::{Event, Events, end_with_reader};
+use super::events::{Event, Events, exit_on_interrupt_or_closed_stdout};
 use super::failure::Failure;
 use super::http::{Api, ApiResponse};
 use super::log_ranking::{self, Grouping};
-use super::output::{Form, Paint, format_record, note, print, sanitize};
+use super::output::{Colors, OutputFormat, format_record, note, print, sanitize};
 use super::pages::pages;
 use super::table::{optional, time};
 use dgate_api::endpoints::{LIST_RESOURCES, LOGS};
@@ -186,12 +186,12 @@ impl Logs {
         query.limit = Some(limit.min(MAX_LIMIT));
         let stream = match api.events(&LOGS.line_with_query(&query))? {
             Ok(stream) => stream,
-            Err(answer) => {
-                answer.or_fail("logs", "try again without --follow")?;
+            Err(response) => {
+                response.or_fail("logs", "try again without --follow")?;
                 return Ok(());
             }
         };
-        end_with_reader();
+        exit_on_interrupt_or_closed_stdout();
         let mut events = Events(BufReader::new(stream));
         loop {
             match events.next() {
@@ -215,18 +215,18 @@ impl Logs {
                 }
                 Ok(None) => {
                     // A stream also ends when its credentials are no longer valid.
-                    if let Ok(answer) = api.call(&LOGS.line_with_query(&query), None)
-                        && matches!(answer.status.as_u16(), 401 | 403)
+                    if let Ok(response) = api.call(&LOGS.line_with_query(&query), None)
+                        && matches!(response.status.as_u16(), 401 | 403)
                     {
-                        answer.or_fail("logs", "")?;
+                        response.or_fail("logs", "")?;
                     }
-                    note("logs: the gateway has stopped, or has changed your rights");
+                    note("logs: the gateway has stopped, or your permissions have changed");
                     return Ok(());
                 }
                 Err(error) => {
-                    let what = format!("logs from {}", api.base_url());
+                    let operation = format!("logs from {}", api.base_url());
                     return Err(Failure::new(
-                        what,
+                        operation,
                         error,
                         "`dgate healthcheck` checks whether it is still running",
                     ));
@@ -237,20 +237,20 @@ impl Logs {
 
     fn line(&self, line: &Value) -> String {
         match self.client.output.form {
-            Form::Table => readable(line, Paint::for_stdout()),
+            OutputFormat::Table => readable(line, Colors::for_stdout()),
             form => format_record(line, form),
         }
     }
 }
 
-/// Asks which period the buffer covers for this query. Gateways before 3.4 report no gaps.
+/// Fetches the period that the buffer covers for this query. Gateways before 3.4 report no gaps.
 fn coverage(api: &Api, query: &LogQuery) -> LogCoverage {
     let line = LOGS.line_with_query(query).with_parameter("limit", "1");
     // The request for the lines reports any failure.
-    let Ok(answer) = api.call(&line, None) else {
+    let Ok(response) = api.call(&line, None) else {
         return LogCoverage::default();
     };
-    serde_json::from_str(&answer.text()).unwrap_or_default()
+    serde_json::from_str(&response.text()).unwrap_or_default()
 }
 
 fn note_gaps(coverage: &LogCoverage) {
@@ -274,7 +274,7 @@ fn probe(api: &Api, parameter: &str, value: &str) -> Result<ApiResponse, Failure
 }
 
 fn require_parameter(api: &Api, parameter: &str, valid: &str, option: &str) -> Result<(), Failure> {
-    // A gateway that accepts an invalid value ignores the parameter. One that rejects a valid one does not know it.
+    // Older gateways either ignore the parameter and accept an invalid value, or reject even a valid one.
     if probe(api, parameter, "invalid")?.is_success()
         || probe(api, parameter, valid)?.status == http::StatusCode::BAD_REQUEST
     {
@@ -296,7 +296,7 @@ fn require_support(api: &Api, query: &LogQuery) -> Result<(), Failure> {
         } else {
             "--path"
         };
-        // One release added both.
+        // Both filters were added in the same release, so one probe covers them.
         require_parameter(api, "client", "127.0.0.1", option)?;
     }
     let option = match (&query.since, &query.service) {
@@ -304,16 +304,16 @@ fn require_support(api: &Api, query: &LogQuery) -> Result<(), Failure> {
         (None, Some(_)) => "--service",
         (None, None) => return Ok(()),
     };
-    // Both came with one release.
+    // Both filters were added in the same release, so one probe covers them.
     require_parameter(api, "since", "1s", option)?;
     let Some(since) = &query.since else {
         return Ok(());
     };
-    let answer = probe(api, "since", since)?;
-    if answer.status != http::StatusCode::BAD_REQUEST {
+    let response = probe(api, "since", since)?;
+    if response.status != http::StatusCode::BAD_REQUEST {
         return Ok(());
     }
-    let problem: Value = serde_json::from_str(&answer.text()).unwrap_or_default();
+    let problem: Value = serde_json::from_str(&response.text()).unwrap_or_default();
     let detail = problem["detail"].as_str().unwrap_or("it is invalid");
     let cause = detail.trim_start_matches("the query: since: ");
     Err(Failure::usage(
@@ -336,14 +336,14 @@ fn named_resources(query: &LogQuery) -> impl Iterator<Item = (&'static str, &str
         .filter_map(|(kind, name)| Some((kind, name.as_deref()?)))
 }
 
-/// Tells a wrong name from a resource without lines.
+/// Explains an empty result, distinguishing a misspelled name from a resource with no log lines.
 fn explain_missing_lines(api: &Api, query: &LogQuery) {
     if named_resources(query).next().is_some() && !note_unknown_name(api, query, "logs") {
         note("logs: no line matches: the gateway keeps only its newest lines");
     }
 }
 
-/// Returns whether a filter names a resource that does not exist. That is not an error, because it may have been deleted.
+/// Prints a note and returns `true` if a filter refers to an unknown resource. This is not an error, because the resource may have been deleted.
 pub(super) fn note_unknown_name(api: &Api, query: &LogQuery, command: &str) -> bool {
     for (kind, name) in named_resources(query) {
         let mut line = LIST_RESOURCES.line_with_path(&[kind]);
@@ -368,8 +368,8 @@ pub(super) fn note_unknown_name(api: &Api, query: &LogQuery, command: &str) -> b
     false
 }
 
-/// `2026-01-31T12:00:00.123Z info access GET api.test/x 200 4.5 ms route=r …`
-fn readable(line: &Value, paint: Paint) -> String {
+/// Formats a log record, such as `2026-01-31T12:00:00.123Z info access GET api.test/x 200 4.5 ms route=r …`.
+fn readable(line: &Value, colors: Colors) -> String {
     let none = Map::new();
     let fields = line.as_object().unwrap_or(&none);
     let text = |name: &str| match fields.get(name) {
@@ -387,7 +387,7 @@ fn readable(line: &Value, paint: Paint) -> String {
     };
     let mut words = vec![
         time,
-        paint.level(&level, &format!("{level:5}")),
+        colors.level(&level, &format!("{level:5}")),
         text("kind"),
     ];
     if is_access {
@@ -397,9 +397,9 @@ fn readable(line: &Value, paint: Paint) -> String {
     } else {
         words.push(text("message"));
     }
-    let is_printed =
+    let is_already_shown =
         |name: &str| LEADING_FIELDS.contains(&name) || is_access && ACCESS_FIELDS.contains(&name);
-    for name in fields.keys().filter(|name| !is_printed(name)) {
+    for name in fields.keys().filter(|name| !is_already_shown(name)) {
         let value = text(name);
         if !value.is_empty() {
             let quoted = if value.contains([' ', '"', '=']) {
@@ -428,7 +428,7 @@ mod tests {
             "time": "2026-01-31T12:00:00.123456789Z", "level": "info", "kind": "access", "message": "answered",
             "method": "GET", "host": "api.test", "path": "/x", "status": 200, "latency_ms": 4.5, "route": "r",
         });
-        let text = readable(&access, Paint::NONE);
+        let text = readable(&access, Colors::NONE);
         assert_eq!(
             text,
             "2026-01-31T12:00:00.123Z info  access GET api.test/x 200 4.5 ms route=r\n"
@@ -437,7 +437,7 @@ mod tests {
             "time": "2026-01-31T12:00:00Z", "level": "warn", "kind": "module", "message": "careful\n\u{1b}[0m",
             "route": "r", "detail": "a b", "status": 200, "none": null,
         });
-        let text = readable(&line, Paint::NONE);
+        let text = readable(&line, Colors::NONE);
         assert_eq!(
             text,
             "2026-01-31T12:00:00Z warn  module careful \\u{1b}[0m detail=\"a b\" route=r status=200\n"

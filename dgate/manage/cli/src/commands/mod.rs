@@ -25,11 +25,12 @@ mod failure;
 pub mod fields;
 mod history;
 mod http;
+mod json_report;
 mod kinds;
+pub mod legacy_cli;
 mod log_ranking;
 mod logs;
 mod next_steps;
-pub mod old_command;
 mod output;
 mod pages;
 mod parts;
@@ -53,7 +54,6 @@ mod target;
 mod trace;
 mod unreachable;
 mod usage;
-mod verdict;
 mod wait;
 mod write;
 mod write_options;
@@ -66,9 +66,9 @@ pub use cluster::Recover;
 pub use failure::Failure;
 pub use http::tls;
 pub use http::{Api, ApiResponse, Connection};
+pub use json_report::ReportFormat;
 pub use output::sanitize;
 pub use settings::reload;
-pub use verdict::Verdict;
 use write_options::WriteOptions;
 
 use std::process::ExitCode;
@@ -237,7 +237,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// `arguments` provides the output options that all commands share.
+    /// Runs the command. `arguments` provides the output options that all commands share.
     pub fn run(self, program: &Program, arguments: &clap::ArgMatches) -> ExitCode {
         let output::Output { form, quiet } = output::Output::from_arguments(arguments);
         let done = |()| ExitCode::SUCCESS;
@@ -284,7 +284,7 @@ impl Command {
     }
 }
 
-/// Prints data. If the reader has closed the output, ends quietly.
+/// Prints to stdout and returns an exit code. A broken pipe counts as success.
 pub fn print(text: &str) -> ExitCode {
     match output::print(text) {
         Ok(()) => ExitCode::SUCCESS,

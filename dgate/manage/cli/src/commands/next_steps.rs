@@ -1,4 +1,4 @@
-//! Hints that name the next command of a task: what a new resource still needs.
+//! Hints that suggest the next command when a new resource needs further setup.
 
 use serde_json::Value;
 
@@ -9,8 +9,8 @@ use dgate_api::endpoints::LIST_RESOURCES;
 use dgate_api::messages::{ListQuery, Page};
 use dgate_model::resource::Kind;
 
-/// The commands that create somebody who gets past a plugin. `None` for plugins that need no consumer.
-pub(super) fn first_consumer(plugin: &str, namespace: &str) -> Option<String> {
+/// Returns a hint for creating a consumer that the plugin accepts, or `None` if the plugin does not use consumers.
+pub(super) fn consumer_hint(plugin: &str, namespace: &str) -> Option<String> {
     let name = match namespace {
         "default" => "NAME".to_owned(),
         other => format!("{other}/NAME"),
@@ -23,11 +23,11 @@ pub(super) fn first_consumer(plugin: &str, namespace: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "`dgate put consumer {name}{consumer}` creates a user, and `dgate credential add {name}{credential}` lets it log in"
+        "`dgate put consumer {name}{consumer}` creates a user, and `dgate credential add {name}{credential}` lets it authenticate"
     ))
 }
 
-/// The command that creates a route on which a plugin answers. `None` for plugins that need a service.
+/// Returns a hint for creating a route that the plugin responds to directly, or `None` if the plugin needs a service.
 pub(super) fn route_without_service(plugin: &str, route: &str) -> Option<String> {
     let (field, result) = match plugin {
         "files" => (
@@ -43,20 +43,20 @@ pub(super) fn route_without_service(plugin: &str, route: &str) -> Option<String>
     ))
 }
 
-/// Says how to create a consumer, if a new plugin needs one and the namespace has none.
+/// Prints how to create a consumer if a newly added plugin needs one and the namespace has none.
 pub(super) fn after_plugin(api: &Api, plugin: &str, namespace: &str) {
-    if let Some(hint) = first_consumer(plugin, namespace)
-        && has_no(api, Kind::Consumer, namespace)
+    if let Some(hint) = consumer_hint(plugin, namespace)
+        && namespace_lacks(api, Kind::Consumer, namespace)
     {
         note(&format!(
-            "namespace {namespace} has no consumers, so nobody can log in\nhint: {hint}"
+            "namespace {namespace} has no consumers, so no client can authenticate\nhint: {hint}"
         ));
     }
 }
 
-/// Says how to create a domain, if no request can reach a new route.
+/// Prints how to create a domain if a new route is unreachable without one.
 pub(super) fn after_route(api: &Api, namespace: &str) {
-    if namespace != "default" && has_no(api, Kind::Domain, namespace) {
+    if namespace != "default" && namespace_lacks(api, Kind::Domain, namespace) {
         note(&format!(
             "namespace {namespace} has no domain, so no request reaches its routes\n\
              hint: `dgate put domain {namespace}/NAME patterns=HOST` creates one"
@@ -64,15 +64,15 @@ pub(super) fn after_route(api: &Api, namespace: &str) {
     }
 }
 
-/// Whether a namespace has no resource of a kind. A hint is not worth an error, so an error counts as `false`.
-fn has_no(api: &Api, kind: Kind, namespace: &str) -> bool {
+/// Whether a namespace contains no resources of `kind`. Errors count as `false`, because the result only triggers a hint.
+fn namespace_lacks(api: &Api, kind: Kind, namespace: &str) -> bool {
     let query = ListQuery {
         namespace: Some(namespace.to_owned()),
         limit: Some(1),
         ..ListQuery::default()
     };
-    let answer = api.call(&LIST_RESOURCES.line(&[kind.singular()], &query), None);
-    let Some(body) = answer.ok().and_then(|answer| answer.json().ok()) else {
+    let response = api.call(&LIST_RESOURCES.line(&[kind.singular()], &query), None);
+    let Some(body) = response.ok().and_then(|response| response.json().ok()) else {
         return false;
     };
     parse::<Page<Value>>(&body).is_ok_and(|page| page.items.is_empty())

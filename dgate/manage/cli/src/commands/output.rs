@@ -1,4 +1,4 @@
-//! The output of commands: tables and sentences for people, JSON and YAML for programs, and colours on terminals.
+//! Command output: human-readable text, JSON and YAML, terminal colours, and escaping of untrusted strings.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -21,7 +21,7 @@ pub(crate) struct Output {
         default_value_t,
         value_name = "FORM"
     )]
-    pub(crate) form: Form,
+    pub(crate) form: OutputFormat,
     /// Print nothing after a successful change
     #[arg(short, long)]
     pub(crate) quiet: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Output {
 
 /// An output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Form {
+pub(crate) enum OutputFormat {
     /// A table
     #[default]
     Table,
@@ -45,28 +45,28 @@ impl Output {
         if let Some((_, inner)) = arguments.subcommand() {
             return Self::from_arguments(inner);
         }
-        let form = arguments.try_get_one::<Form>("form").ok().flatten();
+        let form = arguments.try_get_one::<OutputFormat>("form").ok().flatten();
         Self {
             form: form.copied().unwrap_or_default(),
             quiet: matches!(arguments.try_get_one::<bool>("quiet"), Ok(Some(true))),
         }
     }
 
-    /// Whether hints are welcome.
-    pub(super) fn is_for_people(&self) -> bool {
-        self.form == Form::Table && !self.quiet
+    /// Whether the output is human-readable and not quiet, so that hints should be printed.
+    pub(super) fn is_human_readable(&self) -> bool {
+        self.form == OutputFormat::Table && !self.quiet
     }
 
-    /// Prints a response for programs, or the text from `text_for_people`.
+    /// Prints `value` as JSON or YAML, or renders it with `render_text` in table format.
     pub(crate) fn show(
         &self,
         value: &Value,
-        text_for_people: impl FnOnce(&Value) -> String,
+        render_text: impl FnOnce(&Value) -> String,
     ) -> io::Result<()> {
         match self.form {
-            Form::Table => print(&text_for_people(value)),
-            Form::Json => print(&format!("{value:#}\n")),
-            Form::Yaml => print(&to_yaml(value)),
+            OutputFormat::Table => print(&render_text(value)),
+            OutputFormat::Json => print(&format!("{value:#}\n")),
+            OutputFormat::Yaml => print(&to_yaml(value)),
         }
     }
 
@@ -74,29 +74,29 @@ impl Output {
     pub(crate) fn show_change(
         &self,
         value: &Value,
-        text_for_people: impl FnOnce(&Value) -> String,
+        render_text: impl FnOnce(&Value) -> String,
     ) -> io::Result<()> {
         if self.quiet {
             return Ok(());
         }
-        self.show(value, text_for_people)
+        self.show(value, render_text)
     }
 }
 
-/// One of several values in the output for programs.
-pub(super) fn format_record(value: &Value, form: Form) -> String {
+/// Formats one record of a stream as a JSON line or a YAML document.
+pub(super) fn format_record(value: &Value, form: OutputFormat) -> String {
     match form {
-        Form::Yaml => format!("---\n{}", to_yaml(value)),
-        Form::Json | Form::Table => format!("{value}\n"),
+        OutputFormat::Yaml => format!("---\n{}", to_yaml(value)),
+        OutputFormat::Json | OutputFormat::Table => format!("{value}\n"),
     }
 }
 
-/// Writes a text to stdout completely, or returns an error. `println!` would panic if the reader has gone.
+/// Writes to stdout and flushes. Unlike `println!`, this returns an error instead of panicking on a broken pipe.
 pub(crate) fn print(text: &str) -> io::Result<()> {
     if text.is_empty() {
         return Ok(());
     }
-    let _room = make_room();
+    let _guard = suspend_progress();
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes())?;
     stdout.flush()
@@ -104,11 +104,11 @@ pub(crate) fn print(text: &str) -> io::Result<()> {
 
 /// Prints an additional message to stderr.
 pub(super) fn note(text: &str) {
-    let _room = make_room();
+    let _guard = suspend_progress();
     eprintln!("dgate: {}", sanitize_lines(text));
 }
 
-/// The last line of the terminal, which the next output replaces.
+/// The progress line currently displayed, which the next output overwrites.
 static TRANSIENT: Mutex<String> = Mutex::new(String::new());
 
 /// Whether a terminal understands the control sequences that replace lines.
@@ -116,13 +116,13 @@ pub(super) fn can_redraw() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Shows a line on stderr until the next output. An empty one only removes the last.
+/// Shows a line on stderr until the next output. An empty string clears it.
 pub(super) fn show_transient(line: &str) {
     replace(&mut TRANSIENT.lock(), line);
 }
 
-/// Removes the transient line, and keeps it away until the result is dropped.
-fn make_room() -> MutexGuard<'static, String> {
+/// Clears the transient line and prevents redraws until the guard is dropped.
+fn suspend_progress() -> MutexGuard<'static, String> {
     let mut shown = TRANSIENT.lock();
     replace(&mut shown, "");
     shown
@@ -130,7 +130,7 @@ fn make_room() -> MutexGuard<'static, String> {
 
 fn replace(shown: &mut String, line: &str) {
     if shown != line {
-        // The command goes on if the terminal has gone.
+        // Continue even if the terminal was closed.
         let _ = io::stderr().write_all(format!("\r{line}\x1b[K").as_bytes());
         line.clone_into(shown);
     }
@@ -138,12 +138,12 @@ fn replace(shown: &mut String, line: &str) {
 
 /// Colours for terminals, unless `NO_COLOR` is set.
 #[derive(Clone, Copy)]
-pub(super) struct Paint(bool);
+pub(super) struct Colors(bool);
 
-impl Paint {
+impl Colors {
     pub(super) fn for_stdout() -> Self {
-        let refused = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
-        Self(!refused && io::stdout().is_terminal())
+        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
+        Self(!is_disabled && io::stdout().is_terminal())
     }
 
     #[cfg(test)]
@@ -153,7 +153,7 @@ impl Paint {
         self.with("1", text)
     }
 
-    /// Colours a text by the sign of a change: `+`, `-` or `~`.
+    /// Colours `text` according to a diff marker: `+`, `-` or `~`.
     pub(super) fn change(self, sign: char, text: &str) -> String {
         match sign {
             '+' => self.with("32", text),
@@ -162,7 +162,7 @@ impl Paint {
         }
     }
 
-    /// Colours a text by a log level.
+    /// Colours `text` according to a log level.
     pub(super) fn level(self, level: &str, text: &str) -> String {
         match level {
             "error" => self.with("31", text),
@@ -180,7 +180,7 @@ impl Paint {
     }
 }
 
-/// Converts foreign text to one line without terminal control characters.
+/// Converts an untrusted string to a single line with control characters escaped.
 pub fn sanitize(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
@@ -203,7 +203,7 @@ pub(super) fn sanitize_lines(text: &str) -> String {
     lines.join("\n")
 }
 
-/// Formats a response as the message `T`. One of another release that does not fit is shown as YAML.
+/// Returns a formatter that deserializes a response as `T` and renders it. It falls back to YAML if another release's response has a different shape.
 pub(super) fn as_message<T: DeserializeOwned>(text: fn(&T) -> String) -> impl Fn(&Value) -> String {
     move |value| T::deserialize(value).map_or_else(|_| to_yaml(value), |message| text(&message))
 }
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn keeps_text_unchanged_without_colours() {
-        assert_eq!(Paint::NONE.bold("x"), "x");
-        assert_eq!(Paint(true).change('+', "x"), "\x1b[32mx\x1b[0m");
+        assert_eq!(Colors::NONE.bold("x"), "x");
+        assert_eq!(Colors(true).change('+', "x"), "\x1b[32mx\x1b[0m");
     }
 }

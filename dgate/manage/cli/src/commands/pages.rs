@@ -1,4 +1,4 @@
-//! Reads the lists that the Admin API returns in pages.
+//! Fetches paginated lists from the Admin API.
 
 use serde::de::DeserializeOwned;
 
@@ -7,12 +7,12 @@ use super::http::Api;
 use dgate_api::line::RequestLine;
 use dgate_api::messages::{MAX_LIMIT, Page};
 
-/// Follows the pages of a list to its end, or until there are `limit` items.
+/// Fetches pages until the list ends or `limit` items have been collected.
 pub(super) fn pages<T: DeserializeOwned>(
     api: &Api,
     line: &RequestLine,
     limit: Option<usize>,
-    what: &str,
+    operation: &str,
 ) -> Result<Vec<T>, Failure> {
     let mut items = Vec::new();
     let mut cursor: Option<String> = None;
@@ -25,10 +25,10 @@ pub(super) fn pages<T: DeserializeOwned>(
         if let Some(cursor) = &cursor {
             line = line.with_parameter("cursor", cursor);
         }
-        let answer = api.call(&line, None)?;
-        answer.print_warnings();
+        let response = api.call(&line, None)?;
+        response.print_warnings();
         let hint = "`dgate healthcheck` checks the gateway";
-        let page = answer.read::<Page<T>>(what, hint)?.message;
+        let page = response.read::<Page<T>>(operation, hint)?.message;
         items.extend(page.items);
         let next = page.next;
         // A repeated cursor would cause an endless loop.

@@ -1,13 +1,10 @@
-//! Applies a bundle whose documents are too large for one change: first all resources as one change, then the documents
-//! in batches. A part that was applied already changes nothing, so each part and the whole command can be repeated.
+//! Applies a bundle in several requests ("parts") when its documents are too large for one change. The resources are sent first as one change, followed by the documents in batches. Every part is idempotent, so both a part and the whole command can be retried.
 //!
-//! A backup goes the other way round: its records, its namespaces and collections, its documents, and then all resources
-//! as one change. The gateway would otherwise order the certificates of its domains again, and routes would serve without
-//! their data, such as a list of blocked users.
+//! A backup is restored in the opposite order: plugin and ACME records, namespaces and collections, documents, and finally all resources. Otherwise, the gateway would order new certificates for its domains, and routes would start serving without their data, such as a list of blocked users.
 //!
-//! Dry runs check the documents of files before the first write. Those of a backup come from a gateway, and need none.
+//! Documents from files are validated by a dry run before the first write. Documents from a backup skip this, because a gateway has already accepted them.
 //!
-//! With an owner, each request says which part it is. Otherwise the gateway would take it for all that the owner declares.
+//! With `--owner`, each request is marked as partial. Otherwise, the gateway would treat it as the owner's complete set of resources.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -28,8 +25,7 @@ use dgate_model::config::joined::PackedDocument;
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::resource::{Identity, RestoreStage};
 
-/// Maximum size of a batch in bytes, unless one document is larger. Other writes and the heartbeats of a cluster wait
-/// for a batch.
+/// Maximum batch size in bytes, unless a single document is larger. Batches are kept small because they block other writes and cluster heartbeats.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// Maximum number of documents in a batch.
@@ -41,15 +37,15 @@ const MAX_UNSPLIT_DOCUMENTS: usize = 20_000;
 /// Maximum number of changed documents that the result lists.
 const MAX_LISTED: usize = 100;
 
-/// How long a part is repeated while the gateway is unavailable, and the pause between two attempts.
+/// How long to keep retrying a part while the gateway is unavailable.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The hint for a bundle that the gateway has rejected.
 pub(super) fn hint(problem: &Problem, merged: &MergedBundle, query: &ApplyQuery) -> &'static str {
     if problem.has_code("revision_mismatch") {
         "nothing was changed; review `dgate diff` again, and pass its revision to --expect"
-    } else if merged.is_restore() && !query.prune && problem.is_conflict_of_resources() {
+    } else if merged.is_restore() && !query.prune && problem.is_resource_conflict() {
         "nothing was changed; delete the resource that conflicts with the backup, or add --prune, which deletes all that the \
          backup lacks in its namespaces; --prune --dry-run lists them"
     } else {
@@ -57,7 +53,7 @@ pub(super) fn hint(problem: &Problem, merged: &MergedBundle, query: &ApplyQuery)
     }
 }
 
-/// The body of a request with the whole bundle.
+/// Serializes the complete bundle as a single request body.
 pub(super) fn whole(merged: &MergedBundle, query: &ApplyQuery) -> String {
     let lists = merged.json.as_object().into_iter().flatten();
     let identity = merged.identity.as_ref().filter(|_| query.restore);
@@ -65,7 +61,7 @@ pub(super) fn whole(merged: &MergedBundle, query: &ApplyQuery) -> String {
     body(identity, lists, documents)
 }
 
-/// Joins lists of resources, and documents that are JSON already.
+/// Builds a request body from resource lists and already serialized documents.
 fn body<'a>(
     identity: Option<&Identity>,
     lists: impl IntoIterator<Item = (&'a String, &'a Value)>,
@@ -73,13 +69,13 @@ fn body<'a>(
 ) -> String {
     let mut body = String::from("{");
     if let Some(identity) = identity {
-        let identity = serde_json::to_string(identity).expect("its maps have texts as keys");
+        let identity = serde_json::to_string(identity).expect("all map keys are strings");
         body += &format!("{}:{identity},", json!(Identity::FIELD));
     }
     for (kind, items) in lists {
         body += &format!("{}:{items},", json!(kind));
     }
-    // A string that grows would need up to twice the memory.
+    // Reserve up front, because growing the string could double its memory use.
     let size: usize = documents.clone().map(|json| json.len() + 1).sum();
     body.reserve_exact(size + 16);
     body += r#""documents":["#;
@@ -90,7 +86,7 @@ fn body<'a>(
     body + "]}"
 }
 
-/// Whether a bundle gets smaller without its documents, and keeps its meaning.
+/// Whether the bundle contains documents that can be sent separately without changing its meaning.
 pub(super) fn can_split(merged: &MergedBundle, query: &ApplyQuery) -> bool {
     !merged.documents().is_empty() && !query.reload
 }
@@ -101,15 +97,14 @@ pub(super) fn must_split(merged: &MergedBundle, query: &ApplyQuery) -> bool {
     !merged.streamed_documents.is_empty() || has_many && can_split(merged, query)
 }
 
-/// Sends a bundle in parts. The result is like the response to one change, with `unlisted` for the number of changed
-/// documents that `changes` leaves out.
+/// Sends a bundle in parts. The result has the shape of a single apply response, plus an `unlisted` count of the changed documents omitted from `changes`.
 pub(super) fn send(
     api: &Api,
-    what: &str,
+    operation: &str,
     merged: &MergedBundle,
     query: &ApplyQuery,
 ) -> Result<Value, Failure> {
-    let mut parts = PartSender::new(api, what, merged, query)?;
+    let mut parts = PartSender::new(api, operation, merged, query)?;
     if query.dry_run {
         return parts.run(true);
     }
@@ -135,9 +130,9 @@ pub(super) fn send(
     })
 }
 
-/// The line for the changes that a result leaves out.
-pub(super) fn unlisted(answer: &Value) -> String {
-    match answer["unlisted"].as_u64() {
+/// Formats the summary line for changes omitted from a result.
+pub(super) fn unlisted(response: &Value) -> String {
+    match response["unlisted"].as_u64() {
         None | Some(0) => String::new(),
         Some(count) => format!("… and {count} more documents\n"),
     }
@@ -146,27 +141,26 @@ pub(super) fn unlisted(answer: &Value) -> String {
 /// A document to send.
 struct UnsentDocument {
     json: String,
-    /// Its index in the merged bundle. A document of a streamed backup has none.
+    /// The index in the merged bundle, or `None` for a document from a streamed backup.
     index: Option<usize>,
 }
 
 struct PartSender<'a> {
     api: &'a Api,
-    what: &'a str,
+    operation: &'a str,
     merged: &'a MergedBundle,
     query: &'a ApplyQuery,
-    /// The documents that go with the resources: the first one of each collection that the bundle does not declare.
-    /// `prune` then sees the same namespaces and collections as in the whole bundle.
-    first: Vec<usize>,
+    /// Indices of the documents sent together with the resources: the first document of each collection that the bundle does not declare. This lets `prune` see the same namespaces and collections as in the complete bundle.
+    inline_documents: Vec<usize>,
     /// The size of a batch. It shrinks if `admin.max_body` is lower.
     batch_bytes: usize,
-    /// The number of applied documents, once something is applied.
+    /// The number of documents applied so far. `None` until writing begins.
     written: Option<usize>,
-    /// The condition for the resources.
+    /// The `--expect` precondition for the resources.
     unchanged_since: Option<u64>,
 }
 
-/// What a request has.
+/// The kind of content in one request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// The namespaces and collections of a backup.
@@ -178,10 +172,9 @@ enum Step {
 /// The progress of one pass over all parts.
 struct Pass {
     dry_run: bool,
-    /// In a dry run, what a batch needs of the resources that were not written: namespaces and collections.
+    /// In a dry run, the unwritten namespaces and collections that each batch depends on.
     pending: Map<String, Value>,
-    /// The response to the first part, with the changes of later ones. It stays JSON, because `-o json` also prints the
-    /// fields that this release does not know.
+    /// The first part's response, extended with the changes from later parts. It is kept as raw JSON, so that `-o json` includes fields added by newer gateways.
     result: Value,
     /// The number of changed documents.
     changed: usize,
@@ -192,19 +185,19 @@ struct Pass {
 impl<'a> PartSender<'a> {
     fn new(
         api: &'a Api,
-        what: &'a str,
+        operation: &'a str,
         merged: &'a MergedBundle,
         query: &'a ApplyQuery,
     ) -> Result<Self, Failure> {
         let collections = table::array_items(&merged.json["collections"]).iter();
         let mut known: HashSet<_> = collections.map(|item| key_path(item, &["name"])).collect();
-        let mut first = Vec::new();
+        let mut inline_documents = Vec::new();
         let mut seen = HashMap::new();
         for (at, document) in merged.documents().iter().enumerate() {
-            let goes_ahead = merged.is_restore() && restore::is_record(document.json());
+            let is_sent_first = merged.is_restore() && restore::is_record(document.json());
             let document = &serde_json::from_str(document.json()).unwrap_or(Value::Null);
-            if !goes_ahead && known.insert(key_path(document, &["collection"])) {
-                first.push(at);
+            if !is_sent_first && known.insert(key_path(document, &["collection"])) {
+                inline_documents.push(at);
             }
             // The gateway finds a duplicate only within one batch.
             let key = key_path(document, &["collection", "id"]);
@@ -215,15 +208,18 @@ impl<'a> PartSender<'a> {
                     "document `{key}` appears twice in the bundle, first at /documents/{before}"
                 );
                 let error = Diagnostic::new(format!("/documents/{at}"), Span::NONE, detail);
-                return Err(Failure::invalid(what, vec![merged.format_error(&error)]));
+                return Err(Failure::invalid(
+                    operation,
+                    vec![merged.format_error(&error)],
+                ));
             }
         }
         Ok(Self {
             api,
-            what,
+            operation,
             merged,
             query,
-            first,
+            inline_documents,
             batch_bytes: MAX_BATCH_BYTES,
             written: None,
             unchanged_since: query.unchanged_since,
@@ -232,7 +228,7 @@ impl<'a> PartSender<'a> {
 
     fn run(&mut self, dry_run: bool) -> Result<Value, Failure> {
         let mut pass = Pass::new(dry_run, self.send_resources(dry_run)?);
-        pass.sent = self.first.len();
+        pass.sent = self.inline_documents.len();
         if dry_run {
             pass.pending = containers_of_dry_run(self.merged, &parse(&pass.result)?);
         } else {
@@ -252,13 +248,13 @@ impl<'a> PartSender<'a> {
         let mut pass = Pass::new(false, json!({"changes": []}));
         if self.documents(|_| true)?.next().is_some() {
             // Nothing is written for a backup whose resources are rejected.
-            let tried: Applied = parse(&self.send_resources(true)?)?;
+            let dry_run_result: Applied = parse(&self.send_resources(true)?)?;
             self.written = Some(0);
-            // Before the containers, after which a new gateway would take its own local root for the newer one.
+            // Send the records before the containers. Afterwards, a new gateway would consider its own local root CA newer than the backup's.
             self.send_in_batches(&mut pass, self.documents(restore::is_record)?)?;
             let mut documents = self.documents(|json| !restore::is_record(json))?.peekable();
             if documents.peek().is_some() {
-                pass.add_resources(self.send_containers(&tried)?);
+                pass.add_resources(self.send_containers(&dry_run_result)?);
                 self.send_in_batches(&mut pass, documents)?;
             }
         }
@@ -267,52 +263,52 @@ impl<'a> PartSender<'a> {
         Ok(pass.finish())
     }
 
-    /// Creates what the documents of a backup need. `tried` is the dry run of its resources.
-    fn send_containers(&mut self, tried: &Applied) -> Result<Value, Failure> {
-        let mut containers = containers_of_dry_run(self.merged, tried);
-        // Also the unchanged ones, because a new gateway must take the key before documents make it one in use.
+    /// Creates the namespaces and collections for a backup's documents. `dry_run_result` is the dry-run result for its resources.
+    fn send_containers(&mut self, dry_run_result: &Applied) -> Result<Value, Failure> {
+        let mut containers = containers_of_dry_run(self.merged, dry_run_result);
+        // Include unchanged collections too, because a new gateway must adopt the backup's key before it stores documents and counts as in use.
         containers["collections"] = self.merged.json["collections"].clone();
-        let answer = self.post(&containers, &[], false, Step::Containers)?;
-        let answer = answer.map_err(|problem| self.failure(*problem, &[]))?;
-        // The dry run has checked the condition, and this change must not count against it.
-        let applied: Applied = parse(&answer)?;
-        if !applied.changes.is_empty() && applied.revision == tried.revision + 1 {
+        let response = self.post(&containers, &[], false, Step::Containers)?;
+        let response = response.map_err(|problem| self.failure(*problem, &[]))?;
+        // The dry run has already checked the precondition, so advance it past this command's own change.
+        let applied: Applied = parse(&response)?;
+        if !applied.changes.is_empty() && applied.revision == dry_run_result.revision + 1 {
             self.unchanged_since = self.unchanged_since.and(Some(applied.revision));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends the part with the resources, and returns the response.
     fn send_resources(&self, dry_run: bool) -> Result<Value, Failure> {
         let none = Map::new();
         let resources = self.merged.json.as_object().unwrap_or(&none);
-        let first: Vec<_> = self
-            .first
+        let inline_documents: Vec<_> = self
+            .inline_documents
             .iter()
             .map(|at| UnsentDocument::at(self.merged, *at))
             .collect();
-        let result = self.post(resources, &first, dry_run, Step::Resources)?;
-        result.map_err(|problem| self.failure(*problem, &first))
+        let result = self.post(resources, &inline_documents, dry_run, Step::Resources)?;
+        result.map_err(|problem| self.failure(*problem, &inline_documents))
     }
 
-    /// The documents that `is_wanted` accepts, without those that go with the resources.
+    /// Iterates over the documents accepted by `is_wanted`, excluding any that are sent with the resources.
     fn documents<F: Fn(&str) -> bool>(
         &self,
         is_wanted: F,
     ) -> Result<impl Iterator<Item = Result<UnsentDocument, Failure>> + use<'a, F>, Failure> {
         let merged = self.merged;
-        let what = self.what;
+        let operation = self.operation;
         let read_failure =
-            move |error: io::Error| Failure::new(what, error, "check the file of the backup");
+            move |error: io::Error| Failure::new(operation, error, "check the backup file");
         let backups = merged.streamed_documents.iter().map(|backup| backup.read());
         let backups: Vec<_> = backups.collect::<Result<_, _>>().map_err(read_failure)?;
         let streamed = backups.into_iter().flatten().map(move |line| {
             let json = line.map_err(read_failure)?;
             Ok(UnsentDocument { json, index: None })
         });
-        let first = self.first.clone();
+        let inline_documents = self.inline_documents.clone();
         let rest = (0..merged.documents().len())
-            .filter(move |at| first.binary_search(at).is_err())
+            .filter(move |at| inline_documents.binary_search(at).is_err())
             .map(move |at| Ok(UnsentDocument::at(merged, at)));
         Ok(streamed.chain(rest).filter(move |item| match item {
             Ok(item) => is_wanted(&item.json),
@@ -320,7 +316,6 @@ impl<'a> PartSender<'a> {
         }))
     }
 
-    /// Sends documents in batches.
     fn send_in_batches(
         &mut self,
         pass: &mut Pass,
@@ -344,8 +339,8 @@ impl<'a> PartSender<'a> {
         if items.is_empty() {
             return Ok(());
         }
-        let answer = match self.post(&pass.pending, items, pass.dry_run, Step::Documents)? {
-            Ok(answer) => answer,
+        let response = match self.post(&pass.pending, items, pass.dry_run, Step::Documents)? {
+            Ok(response) => response,
             Err(problem) if problem.is_too_large() && items.len() > 1 => {
                 self.batch_bytes = items.iter().map(|item| item.json.len()).sum::<usize>() / 2;
                 let (left, right) = items.split_at(items.len() / 2);
@@ -357,7 +352,7 @@ impl<'a> PartSender<'a> {
         if let Some(written) = &mut self.written {
             *written += items.len();
         }
-        pass.add_response(&answer, items)?;
+        pass.add_response(&response, items)?;
         self.report(pass);
         Ok(())
     }
@@ -407,14 +402,14 @@ impl<'a> PartSender<'a> {
         let identity =
             identity.map(|all| restore::identity_of_part(all, stage, resources, documents.clone()));
         let body = body(identity.as_ref(), resources, documents);
-        let has_answered = step != Step::Resources || self.written.is_some();
-        let result = self.call_until_available(&query, &body, has_answered)?;
+        let has_responded = step != Step::Resources || self.written.is_some();
+        let result = self.call_until_available(&query, &body, has_responded)?;
         let is_too_large = result.as_ref().is_err_and(|problem| problem.is_too_large());
         let can_split = step == Step::Documents && items.len() > 1;
         if !is_too_large || can_split || !self.merged.is_restore() {
             return Ok(result);
         }
-        // An earlier release refuses the size again, before it reads the parameters.
+        // This is safe with older gateways, which reject the size again before reading the parameters.
         query.oversized = true;
         self.call_until_available(&query, &body, true)
     }
@@ -424,7 +419,7 @@ impl<'a> PartSender<'a> {
         &self,
         query: &ApplyQuery,
         body: &str,
-        has_answered: bool,
+        has_responded: bool,
     ) -> Result<Result<Value, Box<Problem>>, Failure> {
         let line = APPLY.line_with_query(query);
         let mut first_failure = None;
@@ -432,12 +427,12 @@ impl<'a> PartSender<'a> {
             let result = self
                 .api
                 .call_text(&line, Some(body.to_owned()), None)
-                .map(|answer| answer.json());
+                .map(|response| response.json());
             let should_retry = match &result {
                 Ok(Ok(_)) => false,
                 Ok(Err(problem)) => problem.is_temporary(),
-                // A gateway that has answered before may be restarting. Otherwise the address may be wrong.
-                Err(_) => has_answered,
+                // If the gateway has responded before, it may be restarting. Otherwise, the address may be wrong.
+                Err(_) => has_responded,
             };
             if !should_retry
                 || first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_PERIOD
@@ -445,17 +440,17 @@ impl<'a> PartSender<'a> {
                 return result;
             }
             progress::report(&format!("{} is unavailable, retrying", self.api.base_url()));
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
-    /// Converts the problem of a part, with the positions of its documents in the files.
+    /// Converts a part's error response, mapping document errors back to their file positions.
     fn failure(&self, problem: Problem, items: &[UnsentDocument]) -> Failure {
         let hint = match self.written {
             None => hint(&problem, self.merged, self.query),
             Some(_) => "the gateway has rejected a part",
         };
-        problem.into_failure(self.what, hint, |error| {
+        problem.into_failure(self.operation, hint, |error| {
             let Some(rest) = error.pointer.strip_prefix("/documents/") else {
                 return self.merged.format_error(error);
             };
@@ -482,7 +477,7 @@ impl UnsentDocument {
         }
     }
 
-    /// The path of the document, and the document.
+    /// Returns the document's key and parsed JSON.
     fn parsed(&self) -> (String, Value) {
         let document = serde_json::from_str(&self.json).unwrap_or_default();
         (key_path(&document, &["collection", "id"]), document)
@@ -505,12 +500,12 @@ impl Pass {
         self.result
     }
 
-    /// Adds the response to a change of resources. A namespace that an earlier one has created is listed once.
-    fn add_resources(&mut self, mut answer: Value) {
-        self.result["revision"] = answer["revision"].take();
-        self.add_warnings(table::array_items(&answer["warnings"]).iter());
+    /// Merges the response to a resource change. A namespace created by an earlier part is listed only once.
+    fn add_resources(&mut self, mut response: Value) {
+        self.result["revision"] = response["revision"].take();
+        self.add_warnings(table::array_items(&response["warnings"]).iter());
         if let Some(changes) = self.result["changes"].as_array_mut()
-            && let Value::Array(mut added) = answer["changes"].take()
+            && let Value::Array(mut added) = response["changes"].take()
         {
             let namespaces = changes
                 .iter()
@@ -522,11 +517,11 @@ impl Pass {
         }
     }
 
-    /// Adds the warnings that earlier parts have not had.
+    /// Adds warnings, skipping any that earlier parts already reported.
     fn add_warnings<'a>(&mut self, warnings: impl Iterator<Item = &'a Value>) {
         let known = table::array_items(&self.result["warnings"]);
         let added: Vec<_> = warnings
-            .filter(|one| !known.contains(one))
+            .filter(|warning| !known.contains(warning))
             .cloned()
             .collect();
         if !added.is_empty() {
@@ -535,14 +530,14 @@ impl Pass {
     }
 
     /// Adds the response to a batch to the result.
-    fn add_response(&mut self, answer: &Value, items: &[UnsentDocument]) -> Result<(), Failure> {
-        self.result["revision"] = answer["revision"].clone();
+    fn add_response(&mut self, response: &Value, items: &[UnsentDocument]) -> Result<(), Failure> {
+        self.result["revision"] = response["revision"].clone();
         self.sent += items.len();
-        let warnings = table::array_items(&answer["warnings"]).iter();
-        self.add_warnings(warnings.filter(|one| one["kind"] == "backup"));
+        let warnings = table::array_items(&response["warnings"]).iter();
+        self.add_warnings(warnings.filter(|warning| warning["kind"] == "backup"));
         // An older gateway does not return the new documents, and a diff cannot find them in a large backup.
         let mut sent: Option<HashMap<_, _>> = None;
-        for json in table::array_items(&answer["changes"]) {
+        for json in table::array_items(&response["changes"]) {
             let change: Change = parse(json)?;
             if change.kind != "document" {
                 continue;
@@ -585,7 +580,7 @@ fn containers_of_dry_run(merged: &MergedBundle, applied: &Applied) -> Map<String
     ])
 }
 
-/// The namespace and these fields of an item, as in the key of a change.
+/// Joins an item's namespace and `fields` into a key, in the format that changes use.
 fn key_path(item: &Value, fields: &[&str]) -> String {
     let mut names = vec![item["namespace"].as_str().unwrap_or("default")];
     names.extend(

@@ -1,5 +1,4 @@
-//! The fields `plugins.NAME.FIELD=VALUE` of `dgate put`. They create a resource together with its plugins, which a route
-//! without a service needs.
+//! The `plugins.NAME.FIELD=VALUE` arguments of `dgate put`. They create a resource and its plugins in one step, which is required for a route without a service.
 
 use serde_json::{Value, json};
 
@@ -15,26 +14,26 @@ pub(super) struct PluginField<'a> {
 }
 
 impl<'a> PluginField<'a> {
-    /// `None` for any other field.
+    /// Returns `None` unless the argument has the form `plugins.NAME.FIELD=VALUE`.
     pub(super) fn parse(field: &'a str) -> Option<Self> {
         let (plugin, assignment) = field.strip_prefix("plugins.")?.split_once('.')?;
         (!plugin.contains('=')).then_some(Self { plugin, assignment })
     }
 
-    /// Sets it in a resource. Its plugin comes last, unless `plugins` lists it already.
+    /// Sets the field in `resource`, appending the plugin if it is not listed yet.
     pub(super) fn set(
         &self,
         resource: &mut Value,
         api: &Api,
         namespace: &str,
-        what: &str,
+        operation: &str,
     ) -> Result<(), Failure> {
-        let schema = plugins::find(api, namespace, self.plugin, what)?
+        let schema = plugins::find(api, namespace, self.plugin, operation)?
             .message
             .schema;
         let Some(list) = plugin_list(resource) else {
             let hint = "write it as `plugins=NAME,NAME`";
-            return Err(Failure::usage(what, "`plugins` is not a list", hint));
+            return Err(Failure::usage(operation, "`plugins` is not a list", hint));
         };
         let is_own = |item: &Value| item == self.plugin || item["name"] == self.plugin;
         let at = list.iter().position(is_own).unwrap_or(list.len());

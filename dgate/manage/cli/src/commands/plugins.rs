@@ -1,13 +1,12 @@
-//! `dgate list plugins` and `dgate get plugin`: the native plugins of a gateway, the modules that can run as plugins,
-//! and their configuration.
+//! `dgate list plugins` and `dgate get plugin`: describe a gateway's native plugins, the modules that can run as plugins, and their configuration fields.
 
 use serde_json::Value;
 
 use super::failure::Failure;
 use super::http::Api;
 use super::kinds::{description, fields};
-use super::output::{Output, Paint, note, sanitize};
-use super::received::{Received, json_list};
+use super::output::{Colors, Output, note, sanitize};
+use super::received::{WithRawJson, json_list};
 use super::table::listing;
 use dgate_api::endpoints::LIST_PLUGINS;
 use dgate_api::messages::{Page, Plugin, PluginsQuery};
@@ -15,41 +14,41 @@ use dgate_model::config::{PluginUse, nearest};
 
 const HINT: &str = "`dgate list plugins` lists all of them";
 
-/// The native plugins, and the modules of `namespace`.
+/// Fetches the native plugins, plus the plugin modules in `namespace`.
 fn fetch_plugins(
     api: &Api,
     namespace: Option<&str>,
-    what: &str,
-) -> Result<Vec<Received<Plugin>>, Failure> {
+    operation: &str,
+) -> Result<Vec<WithRawJson<Plugin>>, Failure> {
     let hint = "`dgate healthcheck` checks the gateway";
     let namespace = namespace.map(str::to_owned);
-    let answer = api.call(
+    let response = api.call(
         &LIST_PLUGINS.line_with_query(&PluginsQuery { namespace }),
         None,
     )?;
-    Ok(answer.read::<Page<_>>(what, hint)?.message.items)
+    Ok(response.read::<Page<_>>(operation, hint)?.message.items)
 }
 
-/// A plugin by name.
+/// Looks up a plugin by name, suggesting a correction if it is unknown.
 pub(super) fn find(
     api: &Api,
     namespace: &str,
     name: &str,
-    what: &str,
-) -> Result<Received<Plugin>, Failure> {
+    operation: &str,
+) -> Result<WithRawJson<Plugin>, Failure> {
     let is_module = name.starts_with(PluginUse::MODULE_PREFIX);
-    let mut plugins = fetch_plugins(api, is_module.then_some(namespace), what)?;
+    let mut plugins = fetch_plugins(api, is_module.then_some(namespace), operation)?;
     if let Some(index) = plugins.iter().position(|plugin| plugin.name == name) {
         return Ok(plugins.swap_remove(index));
     }
     let as_module = format!("{}{name}", PluginUse::MODULE_PREFIX);
     if !is_module
-        && let Ok(all) = fetch_plugins(api, Some(namespace), what)
+        && let Ok(all) = fetch_plugins(api, Some(namespace), operation)
         && all.iter().any(|plugin| plugin.name == as_module)
     {
         let cause = format!("`{name}` is a module, not a native plugin");
         return Err(Failure::new(
-            what,
+            operation,
             cause,
             format!("write `{as_module}` to use it as a plugin"),
         ));
@@ -62,12 +61,12 @@ pub(super) fn find(
         let hint = format!(
             "the module must exist, export a hook, and have a valid `configSchema` or none: `dgate list plugins --namespace {namespace}` lists those that do"
         );
-        return Err(Failure::new(what, cause, hint));
+        return Err(Failure::new(operation, cause, hint));
     }
-    Err(Failure::new(what, cause, HINT))
+    Err(Failure::new(operation, cause, HINT))
 }
 
-/// The output of `dgate list plugins`.
+/// Runs `dgate list plugins`.
 pub(super) fn list(
     api: &Api,
     namespace: Option<&str>,
@@ -76,16 +75,17 @@ pub(super) fn list(
 ) -> Result<(), Failure> {
     let mut plugins = fetch_plugins(api, namespace, "list plugins")?;
     plugins.truncate(limit.unwrap_or(usize::MAX));
-    let cells = |plugin: &Received<Plugin>| vec![plugin.name.clone(), description(&plugin.schema)];
-    let text_for_people = |_: &Value| listing(&["name", "does"], &plugins, cells);
-    output.show(&json_list(&plugins), text_for_people)?;
-    if output.is_for_people() {
+    let cells =
+        |plugin: &WithRawJson<Plugin>| vec![plugin.name.clone(), description(&plugin.schema)];
+    let render_text = |_: &Value| listing(&["name", "does"], &plugins, cells);
+    output.show(&json_list(&plugins), render_text)?;
+    if output.is_human_readable() {
         note("add them to a route, a service or a namespace: `dgate get plugin NAME` shows how");
     }
     Ok(())
 }
 
-/// The output of `dgate get plugin NAME`. A module outside `default` is written as `NAMESPACE/module/NAME`.
+/// Runs `dgate get plugin NAME`. A module outside `default` is written as `NAMESPACE/module/NAME`.
 pub(super) fn get(api: &Api, key: &str, output: &Output) -> Result<(), Failure> {
     let qualified = key
         .split_once('/')
@@ -98,13 +98,13 @@ pub(super) fn get(api: &Api, key: &str, output: &Output) -> Result<(), Failure> 
 /// The description of a plugin, the command that adds it, and its configuration fields.
 fn describe(plugin: &Plugin) -> String {
     let schema = &plugin.schema;
-    let paint = Paint::for_stdout();
+    let colors = Colors::for_stdout();
     let name = sanitize(&plugin.name);
-    let mut text = format!("{}\n{}\n\n", paint.bold(&name), description(schema));
+    let mut text = format!("{}\n{}\n\n", colors.bold(&name), description(schema));
     for place in ["route", "service", "namespace"] {
         text += &format!("dgate plugin add {place} KEY {name} [FIELD=VALUE…]\n");
     }
-    let hint = super::next_steps::first_consumer(&name, "default")
+    let hint = super::next_steps::consumer_hint(&name, "default")
         .or_else(|| super::next_steps::route_without_service(&name, "NAME"));
     if let Some(hint) = hint {
         text += &format!("\n{hint}\n");

@@ -1,7 +1,6 @@
-//! Shows that a long command is still running, in one line on stderr: `dgate: apply, 3 s: 12 resources to …`. Only a
-//! terminal gets it. It disappears at the end, and makes room for other output in the meantime.
+//! A one-line progress indicator on stderr, such as `dgate: apply, 3 s: 12 resources to …`. It is shown only on a terminal, and is cleared before other output and when the work finishes.
 //!
-//! A command has one line, so the work reports through functions instead of passing a handle down.
+//! A command has only one progress line, so its state is global instead of being passed around.
 
 use std::io::{self, IsTerminal, Read};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -12,7 +11,7 @@ use parking_lot::Mutex;
 use super::output::{can_redraw, sanitize, show_transient};
 use super::table::truncate;
 
-/// A quicker command shows nothing.
+/// Commands that finish within this time show no progress.
 const DELAY: Duration = Duration::from_millis(500);
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -21,19 +20,19 @@ const BAR_WIDTH: u8 = 20;
 
 static DETAIL: Mutex<String> = Mutex::new(String::new());
 
-/// Whether anybody would see the progress.
+/// Whether stderr is a terminal that can display progress.
 pub(super) fn is_shown() -> bool {
     io::stderr().is_terminal() && can_redraw()
 }
 
-/// Runs `work`, and shows its progress. It must not ask for input. `detail` is shown until the first [`report`].
+/// Runs `work` while showing progress. `work` must not prompt for input. `detail` is shown until the first [`report`].
 pub(super) fn during<T>(action: &str, detail: &str, work: impl FnOnce() -> T) -> T {
     if !is_shown() {
         return work();
     }
     report(detail);
     std::thread::scope(|scope| {
-        // Dropped before the scope waits for the thread, also after a panic.
+        // The sender is dropped before the scope joins the thread, even on panic.
         let (_running, ended) = channel::<()>();
         scope.spawn(move || {
             let started = Instant::now();
@@ -48,7 +47,7 @@ pub(super) fn during<T>(action: &str, detail: &str, work: impl FnOnce() -> T) ->
     })
 }
 
-/// Says how far the work has come.
+/// Updates the progress message.
 pub(super) fn report(detail: &str) {
     detail.clone_into(&mut DETAIL.lock());
 }
@@ -68,19 +67,19 @@ pub(super) fn bar(percent: f64) -> String {
     format!("[{}]", cells.collect::<String>())
 }
 
-/// Reports how much of a response has arrived.
-pub(super) struct Receiving<R> {
+/// A reader that reports download progress.
+pub(super) struct ProgressReader<R> {
     input: R,
     bytes: u64,
 }
 
-impl<R> Receiving<R> {
+impl<R> ProgressReader<R> {
     pub(super) fn new(input: R) -> Self {
         Self { input, bytes: 0 }
     }
 }
 
-impl<R: Read> Read for Receiving<R> {
+impl<R: Read> Read for ProgressReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
         self.bytes += count as u64;

@@ -1,7 +1,6 @@
-//! Reads responses into the types of the Admin API.
+//! Deserializes Admin API responses while retaining their raw JSON.
 //!
-//! The gateway may be of another release. The types accept missing and unknown fields, and `-o json` prints what the
-//! gateway has sent.
+//! The gateway may run a different release, so the message types tolerate missing and unknown fields, and `-o json` prints the original response.
 
 use std::ops::Deref;
 
@@ -11,20 +10,20 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 
-/// A message, with the JSON that it was read from. The JSON also has the fields that this release does not know.
-pub(super) struct Received<T> {
+/// A deserialized message together with its raw JSON, which preserves unknown fields.
+pub(super) struct WithRawJson<T> {
     pub(super) message: T,
     pub(super) json: Value,
 }
 
-impl<T: DeserializeOwned> Received<T> {
+impl<T: DeserializeOwned> WithRawJson<T> {
     pub(super) fn new(json: Value) -> Result<Self, Failure> {
         let message = parse(&json)?;
         Ok(Self { message, json })
     }
 }
 
-impl<T> Deref for Received<T> {
+impl<T> Deref for WithRawJson<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -32,7 +31,7 @@ impl<T> Deref for Received<T> {
     }
 }
 
-impl<'de, T: DeserializeOwned> Deserialize<'de> for Received<T> {
+impl<'de, T: DeserializeOwned> Deserialize<'de> for WithRawJson<T> {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         let json = Value::deserialize(input)?;
         let message = T::deserialize(&json).map_err(D::Error::custom)?;
@@ -40,12 +39,12 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Received<T> {
     }
 }
 
-/// The JSON of several messages as one list.
-pub(super) fn json_list<T>(items: &[Received<T>]) -> Value {
+/// Collects the messages' raw JSON into an array.
+pub(super) fn json_list<T>(items: &[WithRawJson<T>]) -> Value {
     items.iter().map(|item| item.json.clone()).collect()
 }
 
-/// Reads the body of a successful response. An empty body counts as one without fields.
+/// Deserializes a successful response's body. An empty body is treated as an empty object.
 pub(super) fn parse<T: DeserializeOwned>(body: &Value) -> Result<T, Failure> {
     let empty = json!({});
     let fields = if body.is_null() { &empty } else { body };
@@ -64,7 +63,7 @@ mod tests {
     #[test]
     fn keeps_the_fields_and_states_of_later_releases() {
         let sent = json!({"id": 7, "status": "later", "steps": ["later"], "later": 1});
-        let page: Page<Received<Rollout>> = parse(&json!({"items": [sent], "next": 6})).unwrap();
+        let page: Page<WithRawJson<Rollout>> = parse(&json!({"items": [sent], "next": 6})).unwrap();
         assert_eq!(page.items[0].json, sent);
         assert_eq!(page.items[0].settings.steps, ["later"]);
         assert_eq!(page.next.as_deref(), Some("6"));
@@ -75,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_a_missing_field_from_null() {
+    fn distinguishes_missing_field_from_null() {
         let accepts_changes = |sent| parse::<ClusterStatus>(&sent).unwrap().accepts_changes();
         assert!(accepts_changes(json!({"problem": null})));
         assert!(!accepts_changes(json!({})));

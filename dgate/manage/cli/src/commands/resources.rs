@@ -65,24 +65,24 @@ impl List {
             ..ListQuery::default()
         };
         let line = LIST_RESOURCES.line(&[kind.singular()], &query);
-        let what = format!("list {kind}");
-        let items: Vec<Value> = pages(&api, &line, self.limit, &what)?;
-        if items.is_empty() && self.client.output.is_for_people() {
-            let whose = match self.owner.as_deref() {
+        let operation = format!("list {kind}");
+        let items: Vec<Value> = pages(&api, &line, self.limit, &operation)?;
+        if items.is_empty() && self.client.output.is_human_readable() {
+            let owner_suffix = match self.owner.as_deref() {
                 None => String::new(),
                 Some("none") => " without an owner".to_owned(),
                 Some(owner) => format!(" with the owner `{owner}`"),
             };
-            super::output::note(&format!("there are no {}{whose}", kind.plural()));
+            super::output::note(&format!("there are no {}{owner_suffix}", kind.plural()));
         }
-        let text_for_people = |_: &Value| {
+        let render_text = |_: &Value| {
             let access = access::column(&api, kind, self.namespace.as_deref());
             columns::table(kind, &items, &access)
         };
         Ok(self
             .client
             .output
-            .show(&items.clone().into(), text_for_people)?)
+            .show(&items.clone().into(), render_text)?)
     }
 
     fn plugins(&self) -> Result<(), Failure> {
@@ -163,9 +163,9 @@ impl Get {
             }
         };
         let target = resolve_key(kind, key, &self.client.connection)?;
-        let answer = self.client.connection.open()?.call(&target.get(), None)?;
-        let what = format!("get {target}");
-        let value = answer.or_fail(&what, &list_hint(target.kind))?;
+        let response = self.client.connection.open()?.call(&target.get(), None)?;
+        let operation = format!("get {target}");
+        let value = response.or_fail(&operation, &list_hint(target.kind))?;
         Ok(self.client.output.show(&value, config::to_yaml)?)
     }
 }
@@ -189,11 +189,11 @@ pub struct Delete {
 impl Delete {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
         let target = self.resource.target(&self.client)?;
-        let what = format!("delete {target}");
+        let operation = format!("delete {target}");
         let output = &self.client.output;
         let rollout = self
             .rollout
-            .requested(target.kind, &what, &self.options, output)?;
+            .requested(target.kind, &operation, &self.options, output)?;
         let query = DeleteQuery {
             cascade: self.cascade,
             // Before a rollout, a dry run finds out whether the resource is missing or still in use.
@@ -201,14 +201,14 @@ impl Delete {
             message: self.options.message.clone(),
         };
         let api = self.client.connection.open()?;
-        let answer = api.call(&target.line(&DELETE_RESOURCE, &query), None)?;
-        answer.print_warnings();
-        let answer = answer.or_fail(&what, &list_hint(target.kind))?;
+        let response = api.call(&target.line(&DELETE_RESOURCE, &query), None)?;
+        response.print_warnings();
+        let response = response.or_fail(&operation, &list_hint(target.kind))?;
         if let Some(rollout) = rollout {
-            return rollout.delete(&api, &parse::<Applied>(&answer)?.changes);
+            return rollout.delete(&api, &parse::<Applied>(&response)?.changes);
         }
         if self.options.dry_run {
-            show_dry_run(output, &answer)?;
+            show_dry_run(output, &response)?;
         } else {
             let deleted =
                 json!({"op": "delete", "kind": target.kind.singular(), "key": target.key()});

@@ -26,7 +26,7 @@ struct DocumentHead {
     owner: Option<Ownership>,
 }
 
-/// Whether the requests can have the identity of a backup. With `--owner`, that owner gets everything instead.
+/// Whether the restore requests should include the backup's identity. With `--owner` they do not, because that owner takes over all resources.
 pub(super) fn sends_identity(
     api: &Api,
     merged: &MergedBundle,
@@ -55,7 +55,7 @@ pub(super) fn sends_identity(
     Ok(is_known)
 }
 
-/// The part of an identity that a request with these resources and documents needs. One with only documents has no `stage`.
+/// Extracts the subset of an identity needed by a request with these resources and documents. `stage` is `None` for a request that contains only documents.
 pub(super) fn identity_of_part<'a>(
     identity: &Identity,
     stage: Option<RestoreStage>,
@@ -73,10 +73,10 @@ pub(super) fn identity_of_part<'a>(
             .clone_from(&identity.past.deleted_declarations);
     }
     if stage == Some(RestoreStage::Containers) {
-        // A namespace still lacks its plugins. With its digest, the configuration file would not add them to its routes.
+        // Namespaces do not have their plugins yet. If their digests were restored now, the configuration file would treat them as up to date and not add the plugins.
         part.resources
             .retain(|name, _| !name.starts_with(Kind::Namespace.singular()));
-        // An earlier release ignores the stage, and would delete a route before its replacement is there.
+        // Older releases ignore the stage, and would delete a route before its replacement exists.
         part.deleted
             .retain(|key| key.starts_with(Kind::Document.singular()));
     }
@@ -116,7 +116,7 @@ pub(super) fn identity_of_part<'a>(
     part
 }
 
-/// Whether a document is a record of a plugin, or of the automatic certificates.
+/// Whether a document is an internal plugin or ACME record.
 pub(super) fn is_record(json: &str) -> bool {
     json.contains(PLUGIN_RECORDS)
         && read_head(json).is_some_and(|head| head.namespace == PLUGIN_RECORDS)

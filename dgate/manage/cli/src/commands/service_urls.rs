@@ -1,10 +1,10 @@
-//! Completes the argument `urls=HOST:PORT` of a service to `http://HOST:PORT`. Files and `urls:=JSON` need whole URLs.
+//! Expands a service's `urls=HOST:PORT` argument to `http://HOST:PORT`. Files and `urls:=JSON` require complete URLs.
 
 use serde_json::Value;
 
 use super::output::note;
 
-/// Whether the `urls` of a service come from the text of one of these arguments.
+/// Whether the last `urls` argument uses the plain `urls=` form rather than JSON.
 pub(super) fn has_text_urls(arguments: &[String]) -> bool {
     let last = arguments
         .iter()
@@ -12,8 +12,7 @@ pub(super) fn has_text_urls(arguments: &[String]) -> bool {
     last.is_some_and(|text| text.starts_with("urls="))
 }
 
-/// Completes the `urls` of a service. `patched` is the stored service that a patch changes: its scheme stays, so that a
-/// new address takes away neither TLS nor the protocol.
+/// Adds missing schemes to a service's `urls`. For a patch, the scheme of the stored service `patched` is reused, so that changing an address never drops TLS or changes the protocol.
 pub(super) fn add_schemes(service: &mut Value, patched: &Value) {
     let first = &patched["urls"][0];
     let stored = first
@@ -41,7 +40,7 @@ pub(super) fn add_schemes(service: &mut Value, patched: &Value) {
     }
 }
 
-/// The URL for `HOST:PORT`, or for a port on the machine of the gateway. `None` for any other text.
+/// Converts `HOST:PORT`, or a bare port on the gateway's loopback interface, to a URL. Returns `None` for any other input.
 pub fn with_scheme(address: &str) -> Option<String> {
     if let Ok(port) = address.trim_start_matches(':').parse::<u16>() {
         return Some(format!("http://127.0.0.1:{port}"));

@@ -1,4 +1,4 @@
-//! `dgate settings` shows the effective server settings, and `dgate reload` applies those in the configuration file.
+//! `dgate settings`, which shows the effective server settings, and the Admin API request behind `dgate reload`.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Lets keys such as `app/app` name the resources that `dgate serve --domain` has created in the namespace `default`. Only a
-//! gateway of release 3.1.0 needs this. Later ones resolve that [alias](dgate_model::site) themselves.
+//! Resolves keys such as `app/app` to the resources that `dgate serve --domain` created in the `default` namespace. Only 3.1.0 gateways need this, because later releases resolve the [alias](dgate_model::site) themselves.
 
 use dgate_model::resource::Kind;
 use dgate_model::site::{KINDS, NAME, TAG};
@@ -9,14 +8,14 @@ use super::failure::Failure;
 use super::http::Connection;
 use super::target::Target;
 
-/// Parses a key. Only one in the namespace `app` needs requests.
+/// Parses a key and resolves the alias. The gateway is queried only for keys in the `app` namespace.
 pub(super) fn resolve_key(
     kind: Kind,
     key: &str,
     connection: &Connection,
 ) -> Result<Target, Failure> {
     let target = Target::parse(kind, key)?;
-    // The namespace `default` has more than the site, so a command for the whole of `app` must not reach it.
+    // `default` contains more than the site, so commands on the `app` namespace itself must not be redirected to it.
     if kind == Kind::Namespace {
         return Ok(target);
     }
@@ -24,7 +23,7 @@ pub(super) fn resolve_key(
     Ok(target.with_namespace(namespace))
 }
 
-/// The namespace that the first segment of a key stands for.
+/// Maps `app` to `default` if the site is stored there. Other namespaces are returned unchanged.
 pub(super) fn resolve_namespace(
     namespace: &str,
     connection: &Connection,

@@ -1,5 +1,4 @@
-//! Bundles the modules that `apply`, `put` and `patch` read from files. An import `./NAME` of a file in the same folder
-//! stays an import if the gateway has a module with that name.
+//! Bundles the modules that `apply`, `put` and `patch` read from files. A `./NAME` import of a sibling file remains external if the gateway stores a module with that name.
 
 use super::failure::Failure;
 use super::http::{Api, Connection};
@@ -14,22 +13,22 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::path::Path;
 
-/// The modules of a gateway. It is asked only about names that matter, and only once for each.
+/// A lazy, cached lookup of which modules exist on the gateway.
 pub(super) struct StoredModules<'a> {
     connection: &'a Connection,
-    what: &'a str,
+    operation: &'a str,
     api: RefCell<Option<Api>>,
-    known: RefCell<HashMap<(String, String), bool>>,
+    cache: RefCell<HashMap<(String, String), bool>>,
     failure: RefCell<Option<Failure>>,
 }
 
 impl<'a> StoredModules<'a> {
-    pub(super) fn new(connection: &'a Connection, what: &'a str) -> Self {
+    pub(super) fn new(connection: &'a Connection, operation: &'a str) -> Self {
         Self {
             connection,
-            what,
+            operation,
             api: RefCell::default(),
-            known: RefCell::default(),
+            cache: RefCell::default(),
             failure: RefCell::default(),
         }
     }
@@ -40,8 +39,8 @@ impl<'a> StoredModules<'a> {
         resources: &mut Node,
         files: &mut Files,
     ) -> Result<(), Failure> {
-        let has = |namespace: &str, name: &str| self.has(namespace, name);
-        warn_of(&self.finish(bundle_resources(resources, files, &has))?);
+        let contains = |namespace: &str, name: &str| self.contains(namespace, name);
+        print_warnings(&self.finish(bundle_resources(resources, files, &contains))?);
         Ok(())
     }
 
@@ -64,30 +63,32 @@ impl<'a> StoredModules<'a> {
             source,
             language,
         };
-        if let Some(bundled) = self.finish(entry.bundle(&|name| self.has(namespace, name)))? {
-            warn_of(&bundled.remarks);
+        if let Some(bundled) = self.finish(entry.bundle(&|name| self.contains(namespace, name)))? {
+            print_warnings(&bundled.warnings);
             module["source"] = bundled.source.into();
         }
         Ok(())
     }
 
-    /// A bundle that was made without an answer of the gateway may be wrong, so that failure comes first.
+    /// Converts the bundler's result. A failed lookup takes precedence, because it may have made the bundle incorrect.
     fn finish<T>(
         &self,
         result: Result<T, Vec<dgate_model::config::Problem>>,
     ) -> Result<T, Failure> {
         match self.failure.take() {
             Some(failure) => Err(failure),
-            None => result.map_err(|found| Failure::invalid(self.what, bundler::lines(&found))),
+            None => {
+                result.map_err(|found| Failure::invalid(self.operation, bundler::lines(&found)))
+            }
         }
     }
 
-    fn has(&self, namespace: &str, name: &str) -> bool {
+    fn contains(&self, namespace: &str, name: &str) -> bool {
         if !is_name(namespace) || !is_name(name) || self.failure.borrow().is_some() {
             return false;
         }
-        let mut known = self.known.borrow_mut();
-        let entry = known.entry((namespace.to_owned(), name.to_owned()));
+        let mut cache = self.cache.borrow_mut();
+        let entry = cache.entry((namespace.to_owned(), name.to_owned()));
         *entry.or_insert_with(|| {
             self.exists(namespace, name).unwrap_or_else(|failure| {
                 self.failure.replace(Some(failure));
@@ -103,18 +104,18 @@ impl<'a> StoredModules<'a> {
             none => none.insert(self.connection.open()?),
         };
         let line = GET_RESOURCE.line_with_path(&[Kind::Module.singular(), namespace, name]);
-        let answer = api.call(&line, None)?;
-        if answer.status == StatusCode::NOT_FOUND {
+        let response = api.call(&line, None)?;
+        if response.status == StatusCode::NOT_FOUND {
             return Ok(false);
         }
-        let found = answer.or_fail(self.what, "nothing was changed");
+        let found = response.or_fail(self.operation, "nothing was changed");
         found.map(|_| true)
     }
 }
 
-/// Lists what a bundle imports and DGate lacks.
-fn warn_of(remarks: &[String]) {
-    for remark in remarks {
-        note(&format!("warning: {remark}"));
+/// Prints the bundler's warnings about unsupported imports.
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        note(&format!("warning: {warning}"));
     }
 }

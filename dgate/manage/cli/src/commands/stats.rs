@@ -1,4 +1,4 @@
-//! `dgate stats` prints the request counts, latencies and errors of a gateway since its start.
+//! `dgate stats`: prints a gateway's request counts, latencies and errors since startup.
 
 use super::Client;
 use super::failure::Failure;
@@ -16,12 +16,12 @@ pub struct Stats {
 
 impl Stats {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let answer = self
+        let response = self
             .client
             .connection
             .open()?
             .call(&STATS.line_with_path(&[]), None)?;
-        let stats = answer.or_fail("stats", "`dgate healthcheck` checks the gateway")?;
+        let stats = response.or_fail("stats", "`dgate healthcheck` checks the gateway")?;
         Ok(self.client.output.show(&stats, as_message(tables))?)
     }
 }
@@ -78,7 +78,7 @@ fn tables(stats: &messages::Stats) -> String {
     }
 }
 
-/// The subject of a row: `namespace/name`, followed by the endpoint, or by the rollout of a candidate.
+/// Formats a row's label: `namespace/name`, followed by the endpoint or the rollout ID.
 fn name(row: &StatsRow) -> String {
     let parts = [&row.namespace, &row.service, &row.name, &row.url];
     let mut words: Vec<&str> = parts.into_iter().filter_map(Option::as_deref).collect();

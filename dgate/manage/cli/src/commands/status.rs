@@ -1,4 +1,4 @@
-//! `dgate status`: whether all is well, and what needs attention.
+//! `dgate status`: summarizes a gateway's health, traffic and current problems.
 
 use std::process::ExitCode;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::Client;
 use super::failure::{Failure, ignore_closed_output};
-use super::output::{Paint, as_message, sanitize};
+use super::output::{Colors, as_message, sanitize};
 use super::received::parse;
 use super::table::{Table, mebibytes, milliseconds, optional_time, time};
 use dgate_api::endpoints::STATUS;
@@ -16,7 +16,7 @@ use dgate_api::messages::{
 };
 
 /// The exit code of `--exit-code` for a gateway with a problem, because 1 and 2 mean that the command has failed.
-const HAS_PROBLEM: u8 = 3;
+const EXIT_UNHEALTHY: u8 = 3;
 
 /// Arguments of `dgate status`.
 #[derive(clap::Args)]
@@ -30,16 +30,16 @@ pub struct Status {
 
 impl Status {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
-        let answer = self
+        let response = self
             .client
             .connection
             .open()?
             .call(&STATUS.line_with_path(&[]), None)?;
         let hint = "`dgate healthcheck` also checks a gateway of an older release";
-        let status = answer.or_fail("status", hint)?;
+        let status = response.or_fail("status", hint)?;
         ignore_closed_output(self.client.output.show(&status, as_message(text)))?;
         if self.exit_code && has_problem(&status) {
-            Ok(ExitCode::from(HAS_PROBLEM))
+            Ok(ExitCode::from(EXIT_UNHEALTHY))
         } else {
             Ok(ExitCode::SUCCESS)
         }
@@ -47,19 +47,19 @@ impl Status {
 }
 
 fn has_problem(status: &Value) -> bool {
-    // The exit code also holds for a response whose other fields do not fit `GatewayStatus`.
+    // Parse only these fields, so that the exit code is correct even if the rest does not match `GatewayStatus`.
     let StatusHealth { health } = parse(status).unwrap_or_default();
     let StatusProblems { problems } = parse(status).unwrap_or_default();
     let is_only_advisory = !problems.is_empty() && problems.iter().all(StatusProblem::is_advisory);
     health != "ok" && !is_only_advisory
 }
 
-/// Paragraphs without content are left out.
+/// Formats the full report, omitting empty sections.
 fn text(status: &GatewayStatus) -> String {
     let mut paragraphs = vec![
-        verdict(status),
+        health_summary(status),
         notices(status),
-        facts(status),
+        overview(status),
         listeners(status),
     ];
     paragraphs.extend(lists(status));
@@ -69,14 +69,14 @@ fn text(status: &GatewayStatus) -> String {
     paragraphs.join("\n")
 }
 
-/// The first line, and the causes below it.
-fn verdict(status: &GatewayStatus) -> String {
-    let paint = Paint::for_stdout();
+/// Formats the health summary, followed by the details of each problem.
+fn health_summary(status: &GatewayStatus) -> String {
+    let colors = Colors::for_stdout();
     let summary = sanitize(&status.summary);
     let mut text = match status.health.as_str() {
-        "ok" => paint.change('+', &summary),
-        "warning" => paint.level("warn", &summary),
-        _ => paint.level("error", &summary),
+        "ok" => colors.change('+', &summary),
+        "warning" => colors.level("warn", &summary),
+        _ => colors.level("error", &summary),
     } + "\n";
     for problem in &status.problems {
         let mut label = format!("{}: ", sanitize(&problem.subject));
@@ -89,7 +89,7 @@ fn verdict(status: &GatewayStatus) -> String {
 }
 
 fn notices(status: &GatewayStatus) -> String {
-    let label = Paint::for_stdout().bold("notice:");
+    let label = Colors::for_stdout().bold("notice:");
     let mut text = String::new();
     for notice in &status.notices {
         text += &format!("{label} {}\n", sanitize(&notice.summary));
@@ -100,17 +100,17 @@ fn notices(status: &GatewayStatus) -> String {
     text
 }
 
-fn facts(status: &GatewayStatus) -> String {
+fn overview(status: &GatewayStatus) -> String {
     let counts = status.resources;
     let traffic = &status.traffic;
     let resources = [
-        counted(counts.routes as u64, "route"),
-        counted(counts.services as u64, "service"),
-        counted(counts.modules as u64, "module"),
+        pluralize(counts.routes as u64, "route"),
+        pluralize(counts.services as u64, "service"),
+        pluralize(counts.modules as u64, "module"),
     ];
     let cluster = status.cluster.as_ref().map(cluster);
     let backup = status.backups.as_ref().map(newest_backup);
-    let facts = [
+    let overview = [
         ("version:", status.version.clone()),
         ("started:", time(&status.started_at)),
         (
@@ -126,7 +126,7 @@ fn facts(status: &GatewayStatus) -> String {
         ("errors:", errors(traffic).unwrap_or_default()),
         ("latency:", latency(traffic).unwrap_or_default()),
     ];
-    let known = facts.iter().filter(|(_, value)| !value.is_empty());
+    let known = overview.iter().filter(|(_, value)| !value.is_empty());
     known
         .map(|(label, value)| format!("{label:<10}{}\n", sanitize(value)))
         .collect()
@@ -139,7 +139,7 @@ fn newest_backup(backups: &BackupSummary) -> String {
         .map_or_else(|| "none yet".to_owned(), time)
 }
 
-fn counted(count: u64, noun: &str) -> String {
+fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -155,9 +155,9 @@ fn cluster(cluster: &ClusterSummary) -> String {
         "node {} ({}), {leader}{}, {} of {} available",
         cluster.node,
         cluster.role,
-        counted(nodes, "node"),
+        pluralize(nodes, "node"),
         cluster.reachable_voters,
-        counted(voters, "voter"),
+        pluralize(voters, "voter"),
     )
 }
 
@@ -169,10 +169,10 @@ fn requests(traffic: &WindowFigures, in_flight: u64) -> String {
     };
     let completed = match (traffic.requests, traffic.requests_per_second) {
         (0, _) => format!("no completed requests {time}"),
-        (count, rate) if rate < 0.1 => format!("{} {time}", counted(count, "request")),
+        (count, rate) if rate < 0.1 => format!("{} {time}", pluralize(count, "request")),
         (count, rate) => format!(
             "{} {time} ({rate:.1} per second)",
-            counted(count, "request")
+            pluralize(count, "request")
         ),
     };
     match in_flight {
@@ -189,11 +189,11 @@ fn errors(traffic: &WindowFigures) -> Option<String> {
     };
     let upstream = traffic
         .upstream_errors
-        .map(|n| format!(", {}", counted(n, "upstream error")));
+        .map(|n| format!(", {}", pluralize(n, "upstream error")));
     Some(format!(
         "{} ({rate}%), {}{}",
         traffic.errors,
-        counted(traffic.client_errors, "client error"),
+        pluralize(traffic.client_errors, "client error"),
         upstream.unwrap_or_default(),
     ))
 }
@@ -253,7 +253,7 @@ fn lists(status: &GatewayStatus) -> [String; 4] {
             optional_time(item.not_after.as_deref()),
         ]
     });
-    // A table would cut the cause.
+    // Print errors below the table, where they are not truncated.
     for item in &status.certificates.items {
         if let Some(error) = &item.error {
             certificates += &(sanitize(&format!("{}: {error}", item.name)) + "\n");
@@ -305,7 +305,7 @@ fn module_memory(status: &GatewayStatus) -> Option<String> {
     ))
 }
 
-/// A table, and how many rows it leaves out. Empty without items.
+/// Formats a table, followed by the number of omitted rows. Returns an empty string if there are no items.
 fn list<T, const N: usize>(
     head: [&'static str; N],
     list: &Shortened<T>,

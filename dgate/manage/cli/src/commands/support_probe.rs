@@ -1,7 +1,6 @@
 //! Checks that a gateway supports `--dry-run` and `--message` before a write relies on them.
 //!
-//! `apply` rejects unknown parameters in all releases. Other writes ignored them, so a dry run would make its change and
-//! a message would be lost. Before such a write, a read shows whether the gateway knows them.
+//! `apply` rejects unknown parameters in all releases, but other write endpoints in older releases ignore them. A dry run would then be applied for real, and a message would be lost. Such writes are therefore preceded by a read that detects support.
 
 use http::StatusCode;
 
@@ -10,14 +9,14 @@ use dgate_api::endpoints::{APPLY, LIST_RESOURCES, LIST_ROLLOUTS, ROLLBACK};
 use dgate_api::line::RequestLine;
 use dgate_model::config::Diagnostic;
 
-/// A read that succeeds only if the gateway knows an option.
+/// A read request that succeeds only if the gateway supports an option.
 pub(super) struct SupportProbe {
     option: &'static str,
     pub(super) line: RequestLine,
 }
 
 impl SupportProbe {
-    /// The probe for a request, if a gateway could ignore one of its parameters.
+    /// Returns the probe to send first, if an older gateway could ignore one of the request's parameters.
     pub(super) fn before(line: &RequestLine) -> Option<Self> {
         if line.method.is_safe() || line.is_for(APPLY.path) {
             return None;
@@ -27,7 +26,7 @@ impl SupportProbe {
                 .line_with_path(&["namespace"])
                 .with_parameter("owner", "none")
         };
-        // Each read came with the same release as the parameter.
+        // Each probe uses a feature introduced in the same release as the parameter.
         let (option, read) = match (line.has_parameter("dry_run"), line.has_parameter("message")) {
             (true, false) if line.is_for(ROLLBACK.path) => {
                 ("--dry-run", LIST_ROLLOUTS.line_with_path(&[]))
@@ -40,7 +39,7 @@ impl SupportProbe {
         Some(Self { option, line })
     }
 
-    /// The failure of the command, if the gateway at `base` has rejected the probe.
+    /// Converts a rejected probe to a command failure. `base` is the gateway's URL.
     pub(super) fn failure(&self, problem: Problem, base: &str) -> Failure {
         match problem.status {
             StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND if problem.is_from_gateway => {

@@ -1,11 +1,11 @@
-//! Tables whose columns fit their content and the terminal.
+//! Renders text tables sized to their content and the terminal, and formats cell values.
 
 use std::io::IsTerminal;
 
 use serde_json::Value;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use super::output::{Paint, sanitize};
+use super::output::{Colors, sanitize};
 
 /// Number of spaces between two columns.
 const GAP: usize = 2;
@@ -13,7 +13,7 @@ const GAP: usize = 2;
 /// Minimum width of a column on a narrow terminal.
 const MIN_WIDTH: usize = 8;
 
-/// A table in progress.
+/// A text table builder.
 pub(super) struct Table {
     head: Vec<&'static str>,
     rows: Vec<Vec<String>>,
@@ -32,12 +32,12 @@ impl Table {
         self.rows.push(cells.iter().map(|c| sanitize(c)).collect());
     }
 
-    /// The table, limited to the width of the terminal if stdout is one.
+    /// Renders the table, limited to the terminal's width if stdout is a terminal.
     pub(super) fn text(&self) -> String {
-        self.render(width(), Paint::for_stdout())
+        self.render(width(), Colors::for_stdout())
     }
 
-    fn render(&self, limit: usize, paint: Paint) -> String {
+    fn render(&self, limit: usize, colors: Colors) -> String {
         // Omits columns that are empty in all rows.
         let cell = |row: &[String], at: usize| row.get(at).cloned().unwrap_or_default();
         let is_used = |at: &usize| self.rows.iter().any(|row| !cell(row, *at).is_empty());
@@ -69,7 +69,7 @@ impl Table {
             .iter()
             .map(|at| self.head[*at].to_uppercase())
             .collect();
-        let mut text = paint.bold(&line(head)) + "\n";
+        let mut text = colors.bold(&line(head)) + "\n";
         for row in &self.rows {
             text += &line(shown.iter().map(|at| cell(row, *at)).collect());
             text.push('\n');
@@ -78,7 +78,7 @@ impl Table {
     }
 }
 
-/// A table with a row for each item. Empty if there are none.
+/// Renders a table with one row per item, or an empty string if there are no items.
 pub(super) fn listing<T>(
     head: &[&'static str],
     items: &[T],
@@ -92,7 +92,7 @@ pub(super) fn listing<T>(
     table.text()
 }
 
-/// The items of a list. Other values have none.
+/// Returns an array's items, or an empty slice for any other value.
 pub(super) fn array_items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
@@ -104,7 +104,7 @@ pub(super) fn labelled(values: &[(&str, String)]) -> String {
         .collect()
 }
 
-/// The width of the terminal. Unlimited without one.
+/// Returns the terminal's width, or `usize::MAX` if stdout is not a terminal.
 fn width() -> usize {
     let stdout = std::io::stdout();
     match terminal_size::terminal_size_of(&stdout) {
@@ -113,7 +113,7 @@ fn width() -> usize {
     }
 }
 
-/// Truncates a text to `width`, with `…` at the end.
+/// Truncates a string to `width` columns, ending it with `…`.
 pub(super) fn truncate(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn aligns_columns_and_omits_empty_ones() {
-        let text = table().render(usize::MAX, Paint::NONE);
+        let text = table().render(usize::MAX, Colors::NONE);
         assert_eq!(
             text,
             "NAME  PATHS\na     /x, /y\n日本  /a/very/long/path/indeed\n"
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn narrow_terminals_truncate_the_widest_column() {
-        let text = table().render(20, Paint::NONE);
+        let text = table().render(20, Colors::NONE);
         assert_eq!(text, "NAME  PATHS\na     /x, /y\n日本  /a/very/long/…\n");
     }
 

@@ -116,7 +116,7 @@ fn unknown_kind(
     error
 }
 
-/// A resource.
+/// Identifies the resource that a command operates on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) kind: Kind,
@@ -133,7 +133,7 @@ impl Target {
     pub(super) fn parse(kind: Kind, key: &str) -> Result<Self, Failure> {
         let (segments, hint) = match kind {
             Kind::Namespace => (split_key(key, 1, 1), "the key of a namespace is its name"),
-            // The id of a document may contain slashes, so it is the whole rest.
+            // A document ID may contain slashes, so it takes the rest of the key.
             Kind::Document => (
                 split_key(key, 3, 3),
                 "the key of a document is namespace/collection/id, or collection/id in namespace default",
@@ -153,7 +153,7 @@ impl Target {
         }
     }
 
-    /// The resource of the same name in another namespace.
+    /// Replaces the namespace.
     pub(super) fn with_namespace(mut self, namespace: String) -> Self {
         self.segments[0] = namespace;
         self
@@ -164,7 +164,7 @@ impl Target {
         self.segments.iter().map(String::as_str).collect()
     }
 
-    /// A request to an endpoint for single resources.
+    /// Builds a request for this resource.
     pub(super) fn line<Q: Serialize + Default>(
         &self,
         endpoint: &Endpoint<Q>,
@@ -176,12 +176,12 @@ impl Target {
         )
     }
 
-    /// The request that reads the resource.
+    /// Builds the request that fetches this resource.
     pub(super) fn get(&self) -> RequestLine {
         self.line(&GET_RESOURCE, &Default::default())
     }
 
-    /// The key in the same form as in changes.
+    /// Returns the full key, such as `shop/orders`.
     pub(super) fn key(&self) -> String {
         self.segments.join("/")
     }

@@ -1,11 +1,11 @@
-//! Explains a request that got no response: what to check, and whether a change may have been made.
+//! Converts transport errors to failures that suggest what to check and state whether a change may have been applied.
 
 use std::io;
 
 use super::failure::{Failure, UNCONFIRMED, UNCONFIRMED_HINT};
 use dgate_api::line::RequestLine;
 
-/// The failure of a request to the Admin API at `base`.
+/// Builds the failure for a request to the Admin API at `base` that received no response.
 pub(super) fn unreachable(base: &str, line: &RequestLine, error: &ureq::Error) -> Failure {
     let hint = match (tls_error(error), error) {
         (Some(tls), _) => tls_hint(tls),
@@ -71,7 +71,7 @@ fn tls_error(error: &ureq::Error) -> Option<&rustls::Error> {
 fn tls_hint(error: &rustls::Error) -> &'static str {
     use rustls::{CertificateError, Error};
     match error {
-        // An error of webpki for which rustls has no variant.
+        // rustls has no variant for this webpki error.
         Error::InvalidCertificate(CertificateError::Other(other))
             if format!("{other:?}").contains("CaUsedAsEndEntity") =>
         {

@@ -3,15 +3,15 @@
 use super::budgets::require_support;
 use super::failure::Failure;
 use super::http::Connection;
-use super::output::{Form, Output, note, print, sanitize};
+use super::output::{Output, OutputFormat, note, print, sanitize};
 use super::pages::pages;
-use super::received::{Received, json_list};
+use super::received::{WithRawJson, json_list};
 use super::table::listing;
 use dgate_api::endpoints::LIST_USAGE;
 use dgate_api::messages::{UsageItem, UsageQuery};
 use dgate_core::internal::quota::CalendarPeriod;
 
-const WHAT: &str = "usage";
+const OPERATION: &str = "usage";
 const COLUMNS: [&str; 8] = [
     "namespace",
     "budget",
@@ -49,11 +49,11 @@ pub struct Usage {
         value_name = "FORM",
         help_heading = "Output"
     )]
-    form: UsageForm,
+    form: UsageFormat,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum UsageForm {
+pub(crate) enum UsageFormat {
     /// A table
     #[default]
     Table,
@@ -65,12 +65,12 @@ pub(crate) enum UsageForm {
     Csv,
 }
 
-impl From<UsageForm> for Form {
-    fn from(form: UsageForm) -> Self {
+impl From<UsageFormat> for OutputFormat {
+    fn from(form: UsageFormat) -> Self {
         match form {
-            UsageForm::Table | UsageForm::Csv => Self::Table,
-            UsageForm::Json => Self::Json,
-            UsageForm::Yaml => Self::Yaml,
+            UsageFormat::Table | UsageFormat::Csv => Self::Table,
+            UsageFormat::Json => Self::Json,
+            UsageFormat::Yaml => Self::Yaml,
         }
     }
 }
@@ -91,22 +91,22 @@ impl Usage {
             period: self.period.clone(),
             ..UsageQuery::default()
         });
-        require_support(&api, &line, "3.3.0", WHAT)?;
+        require_support(&api, &line, "3.3.0", OPERATION)?;
         if !self.allow_stale {
             line = line.with_parameter("consistent", "true");
         }
-        let mut items: Vec<Received<UsageItem>> = pages(&api, &line, None, WHAT)?;
+        let mut items: Vec<WithRawJson<UsageItem>> = pages(&api, &line, None, OPERATION)?;
         items.sort_by_cached_key(|item| cells(item));
         let output = Output {
             form: self.form.into(),
             quiet: false,
         };
-        if items.is_empty() && output.is_for_people() {
+        if items.is_empty() && output.is_human_readable() {
             note(
                 "no usage found: `rate-limit` with `by: consumer` records months with `period: month`, and days with `period: day`",
             );
         }
-        if self.form == UsageForm::Csv {
+        if self.form == UsageFormat::Csv {
             return Ok(print(&csv(&items))?);
         }
         Ok(output.show(&json_list(&items), |_| {
@@ -128,7 +128,7 @@ fn cells(item: &UsageItem) -> Vec<String> {
     ]
 }
 
-fn csv(items: &[Received<UsageItem>]) -> String {
+fn csv(items: &[WithRawJson<UsageItem>]) -> String {
     let mut csv = COLUMNS.join(",") + "\n";
     for item in items {
         let fields: Vec<_> = cells(item).iter().map(|cell| csv_field(cell)).collect();

@@ -1,7 +1,6 @@
-//! `dgate apply --wait`: waits until the gateway accepts changes, and then until all nodes of its cluster have the change.
+//! `dgate apply --wait`: waits until the gateway accepts changes, and then until every cluster node has applied the change.
 //!
-//! Both steps read the status of the cluster, which a single gateway answers with 404. `/readyz` does not fit: a gateway
-//! may be unready until it gets this change.
+//! Both phases poll the cluster status endpoint, which returns 404 on a standalone gateway. `/readyz` is unsuitable, because a gateway may not become ready until it receives this change.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +9,7 @@ use http::{Method, StatusCode};
 
 use super::failure::Failure;
 use super::http::{Api, Connection};
-use super::output::{Form, Output};
+use super::output::{Output, OutputFormat};
 use super::progress;
 use super::received::parse;
 use dgate_api::API;
@@ -18,25 +17,24 @@ use dgate_api::line::RequestLine;
 use dgate_api::messages::{ClusterStatus, NodeStatus};
 use dgate_model::config::{self, Diagnostic};
 
-const WHAT: &str = "apply";
+const OPERATION: &str = "apply";
 
-/// The pause between two requests.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Minimum time for one answer. A gateway needs longer if one of its nodes hangs.
+/// The minimum timeout for each status request, because a hung node delays the response.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One time limit for both steps. The change between them does not count, because a large one takes minutes.
+/// Tracks a timeout shared by both phases. The time spent applying the change is excluded, because a large change can take minutes.
 pub(super) struct Wait {
     api: Api,
     limit: config::Duration,
-    /// The time that the first step has taken.
+    /// The time spent in the first phase.
     spent: Duration,
 }
 
-/// The result of one request.
+/// The result of one status request.
 enum Status {
-    Single,
+    Standalone,
     Cluster(ClusterStatus),
     /// Why the gateway has not responded yet.
     Unavailable(String),
@@ -59,27 +57,26 @@ impl Wait {
 
     fn until_available(&self, started: Instant) -> Result<(), Failure> {
         let base = self.api.base_url();
-        progress::during(WHAT, &format!("waiting for {base}"), || {
+        progress::during(OPERATION, &format!("waiting for {base}"), || {
             loop {
-                let why = match self.status()? {
-                    Status::Single => return Ok(()),
+                let reason = match self.status()? {
+                    Status::Standalone => return Ok(()),
                     Status::Cluster(status) => match status.problem() {
                         Some(problem) => problem.to_owned(),
                         None => return Ok(()),
                     },
-                    Status::Unavailable(why) => why,
+                    Status::Unavailable(reason) => reason,
                 };
-                if !self.pause(started) {
-                    let cause = format!("{base} is not available after {}: {why}", self.limit);
+                if !self.sleep_until_next_poll(started) {
+                    let cause = format!("{base} is not available after {}: {reason}", self.limit);
                     let hint = "nothing was changed; --admin or DGATE_ADMIN_API sets the address of the Admin API";
-                    return Err(Failure::new(WHAT, cause, hint).with_code("timeout"));
+                    return Err(Failure::new(OPERATION, cause, hint).with_code("timeout"));
                 }
             }
         })
     }
 
-    /// Waits until every node has a revision. `show` prints its change. People see it at once. JSON comes last,
-    /// so that stdout has either the response or the failure.
+    /// Waits until every node has applied `revision`, and prints the change with `show`. JSON is printed only after the wait, so that stdout contains either the response or the failure. Other formats are printed immediately.
     pub(super) fn for_nodes(
         &self,
         revision: u64,
@@ -87,30 +84,30 @@ impl Wait {
         show: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         match output.form {
-            Form::Json => self.for_revision(revision).and_then(|()| show()),
+            OutputFormat::Json => self.for_revision(revision).and_then(|()| show()),
             _ => show().and_then(|()| self.for_revision(revision)),
         }
     }
 
     fn for_revision(&self, revision: u64) -> Result<(), Failure> {
         let applied = format!("revision {revision} is applied and stays");
-        // Documents have no revisions, so the position in the log counts too.
+        // Document writes create no revision, so the Raft log index is compared too.
         let mut index = None;
         let mut behind = BTreeMap::new();
         let started = Instant::now();
-        progress::during(WHAT, "waiting for the nodes", || {
+        progress::during(OPERATION, "waiting for the nodes", || {
             loop {
-                let why = match self
+                let reason = match self
                     .status()
                     .map_err(|failure| failure.with_hint(&applied))?
                 {
-                    Status::Single => return Ok(()),
-                    Status::Unavailable(why) => format!("the nodes are unknown: {why}"),
+                    Status::Standalone => return Ok(()),
+                    Status::Unavailable(reason) => format!("the nodes are unknown: {reason}"),
                     Status::Cluster(status) => {
                         let nodes = &status.nodes;
                         let index = *index.get_or_insert_with(|| highest_index(nodes));
                         let lag =
-                            |node: &NodeStatus| Some((node.id, why_behind(node, revision, index)?));
+                            |node: &NodeStatus| Some((node.id, lag_reason(node, revision, index)?));
                         behind = nodes.iter().filter_map(lag).collect();
                         let ids: Vec<_> = behind.keys().map(u64::to_string).collect();
                         match ids.as_slice() {
@@ -120,12 +117,14 @@ impl Wait {
                         }
                     }
                 };
-                progress::report(&why);
-                if !self.pause(started) {
-                    let cause = format!("timeout after {}: {why}", self.limit);
+                progress::report(&reason);
+                if !self.sleep_until_next_poll(started) {
+                    let cause = format!("timeout after {}: {reason}", self.limit);
                     let hint = format!("{applied}; `dgate cluster status` shows the nodes");
-                    let lines = behind.iter().map(|(id, why)| format!("  node {id}: {why}"));
-                    return Err(Failure::new(WHAT, cause, hint)
+                    let lines = behind
+                        .iter()
+                        .map(|(id, reason)| format!("  node {id}: {reason}"));
+                    return Err(Failure::new(OPERATION, cause, hint)
                         .with_code("timeout")
                         .with_details(lines.collect())
                         .with_field("revision", revision.into())
@@ -135,36 +134,36 @@ impl Wait {
         })
     }
 
-    /// Fails only with what waiting does not cure, such as a wrong key.
+    /// Fetches the cluster status. Fails only on permanent errors, such as invalid credentials.
     fn status(&self) -> Result<Status, Failure> {
-        // Not from the table of endpoints: the gateway may have the feature `cluster`, and this program not.
+        // The endpoint constant requires the `cluster` feature, which this build may lack even if the gateway has it.
         let line = RequestLine {
             method: Method::GET,
             path: format!("{API}/cluster"),
         };
-        let problem = match self.api.call(&line, None).map(|answer| answer.json()) {
+        let problem = match self.api.call(&line, None).map(|response| response.json()) {
             Ok(Ok(status)) => return Ok(Status::Cluster(parse(&status)?)),
             Ok(Err(problem)) => problem,
             Err(failure) => return Ok(Status::Unavailable(failure.summary().to_owned())),
         };
-        let is_refused = matches!(
+        let is_denied = matches!(
             problem.status,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
         );
-        if is_refused || problem.is_foreign {
-            return Err(problem.into_failure(WHAT, "", Diagnostic::to_string));
+        if is_denied || problem.is_foreign {
+            return Err(problem.into_failure(OPERATION, "", Diagnostic::to_string));
         }
-        // A load balancer may respond with 404 too, until it has a gateway.
+        // A load balancer without a backend may also respond with 404.
         Ok(match problem.status {
-            StatusCode::NOT_FOUND if problem.is_from_gateway => Status::Single,
+            StatusCode::NOT_FOUND if problem.is_from_gateway => Status::Standalone,
             status => Status::Unavailable(format!("the response is {status}")),
         })
     }
 
-    /// Sleeps before the next request. Returns `false` if the time is over.
-    fn pause(&self, started: Instant) -> bool {
+    /// Sleeps until the next poll. Returns `false` if the timeout has expired.
+    fn sleep_until_next_poll(&self, started: Instant) -> bool {
         let left = self.limit.saturating_sub(self.spent + started.elapsed());
-        std::thread::sleep(POLL.min(left));
+        std::thread::sleep(POLL_INTERVAL.min(left));
         !left.is_zero()
     }
 }
@@ -174,8 +173,8 @@ fn highest_index(nodes: &[NodeStatus]) -> u64 {
     all.max().unwrap_or_default()
 }
 
-/// Why a node does not serve the change yet. Older gateways report neither `applied_index` nor `stale`.
-fn why_behind(node: &NodeStatus, revision: u64, index: u64) -> Option<String> {
+/// Returns the reason a node is not serving the change yet, if any. Older gateways report neither `applied_index` nor `stale`.
+fn lag_reason(node: &NodeStatus, revision: u64, index: u64) -> Option<String> {
     let applied = node.applied_revision;
     let has_change =
         applied >= Some(revision) && node.applied_index.is_none_or(|at| at >= index) && !node.stale;

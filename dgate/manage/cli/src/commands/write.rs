@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::failure::{Failure, Problem};
 use super::plugin_fields::PluginField;
-use super::received::Received;
+use super::received::WithRawJson;
 use super::resources::list_hint;
 use super::rollout::RolloutFlag;
 use super::site::resolve_key;
@@ -52,14 +52,14 @@ pub struct Write {
     client: Client,
 }
 
-/// A file with fields and its name.
+/// The name and parsed contents of the `--file` argument.
 type FieldsFile = Option<(String, Node)>;
 
 impl Write {
     /// Creates or replaces the resource.
     pub(super) fn put(&self, program: &Program) -> Result<ExitCode, Failure> {
         match (&self.key, &self.file) {
-            (None, Some(path)) => self.put_back(path),
+            (None, Some(path)) => self.put_exported(path),
             _ => self.send(program, &PUT_RESOURCE, "put"),
         }
     }
@@ -70,14 +70,15 @@ impl Write {
     }
 
     /// Writes the output of `dgate get` or `dgate list`, or a page of the Admin API, as one change.
-    fn put_back(&self, path: &Path) -> Result<ExitCode, Failure> {
-        let what = format!("put {}", self.kind.plural());
+    fn put_exported(&self, path: &Path) -> Result<ExitCode, Failure> {
+        let operation = format!("put {}", self.kind.plural());
         let output = &self.client.output;
         let rollout = self
             .rollout
-            .requested(self.kind, &what, &self.options, output)?;
+            .requested(self.kind, &operation, &self.options, output)?;
         let name = bundle::name(path);
-        let file = bundle::read(path).map_err(|error| bundle::read_failure(&what, &[error]))?;
+        let file =
+            bundle::read(path).map_err(|error| bundle::read_failure(&operation, &[error]))?;
         let list = file.get("items").unwrap_or(&file);
         let items = match &list.value {
             config::Value::List(items) => items.as_slice(),
@@ -88,7 +89,7 @@ impl Write {
                 "KEY is missing, and {name} is not the output of `dgate get` or `dgate list`"
             );
             let hint = "name the resource, or use `dgate apply -f` for a bundle";
-            return Err(Failure::usage(what, cause, hint));
+            return Err(Failure::usage(operation, cause, hint));
         }
         let body = json!({self.kind.plural(): items.iter().map(Node::to_json).collect::<Vec<_>>()});
         let line = APPLY.line_with_query(&ApplyQuery {
@@ -96,7 +97,7 @@ impl Write {
             message: self.options.message.clone(),
             ..ApplyQuery::default()
         });
-        let place = |error: &Diagnostic| {
+        let format_error = |error: &Diagnostic| {
             let mut steps = error.pointer.splitn(4, '/').skip(2);
             let item = items.get(steps.next()?.parse::<usize>().ok()?)?;
             let within = steps
@@ -105,21 +106,21 @@ impl Write {
             Some(item.diagnose(&within, &*error.detail).render(&name))
         };
         let explain = |problem: Problem| {
-            problem.into_failure(&what, "nothing was changed", |error| {
-                place(error).unwrap_or_else(|| format!("  {error}"))
+            problem.into_failure(&operation, "nothing was changed", |error| {
+                format_error(error).unwrap_or_else(|| format!("  {error}"))
             })
         };
         let api = self.client.connection.open()?;
         if let Some(rollout) = rollout {
             return rollout.put_all(&api, body, &explain);
         }
-        let answer = api.call(&line, Some(&body))?;
-        let answer = answer.json().map_err(|problem| explain(*problem))?;
+        let response = api.call(&line, Some(&body))?;
+        let response = response.json().map_err(|problem| explain(*problem))?;
         if self.options.dry_run {
-            return show_dry_run(output, &answer).map(|()| ExitCode::SUCCESS);
+            return show_dry_run(output, &response).map(|()| ExitCode::SUCCESS);
         }
-        warn(&answer);
-        let applied = Received::<Applied>::new(answer)?;
+        warn(&response);
+        let applied = WithRawJson::<Applied>::new(response)?;
         let done = format!("revision {}", applied.revision);
         apply::report(output, &applied, false, &done).map(|()| ExitCode::SUCCESS)
     }
@@ -144,26 +145,33 @@ impl Write {
             return Err(Failure::usage(command, "KEY is missing", &hint));
         }
         let target = resolve_key(self.kind, key, &self.client.connection)?;
-        let what = format!("{command} {target}");
+        let operation = format!("{command} {target}");
         let output = &self.client.output;
         let rollout = self
             .rollout
-            .requested(self.kind, &what, &self.options, output)?;
-        let read = self
-            .file
-            .as_ref()
-            .map(|path| read_one(path, target.kind, program, &self.client.connection, &what));
+            .requested(self.kind, &operation, &self.options, output)?;
+        let read = self.file.as_ref().map(|path| {
+            read_resource_file(
+                path,
+                target.kind,
+                program,
+                &self.client.connection,
+                &operation,
+            )
+        });
         let (node, files) = read.transpose()?.unzip();
         // A merge would keep the files that were deleted from the folder. A patch would also empty a missing source.
         if endpoint.method != PUT_RESOURCE.method && files.as_ref().is_some_and(config::has_assets)
         {
             let cause = "a patch cannot have `assets.directory`";
             let hint = "send the whole module with `dgate put` or `dgate apply`";
-            return Err(Failure::usage(&what, cause, hint));
+            return Err(Failure::usage(&operation, cause, hint));
         }
         let file = self.file.as_deref().map(bundle::name).zip(node);
-        let given = file.as_ref().map(|(_, node)| node.to_json());
-        let mut body = given.filter(|body| !body.is_null()).unwrap_or(json!({}));
+        let requested = file.as_ref().map(|(_, node)| node.to_json());
+        let mut body = requested
+            .filter(|body| !body.is_null())
+            .unwrap_or(json!({}));
         let replaces = endpoint.method == PUT_RESOURCE.method;
         let has_plugins = matches!(target.kind, Kind::Route | Kind::Service | Kind::Namespace);
         let (plugin_fields, own_fields) = self.split_fields(replaces && has_plugins);
@@ -181,12 +189,12 @@ impl Write {
         };
         #[cfg(feature = "js")]
         if let Some(path) = &source_file {
-            let stored = super::sources::StoredModules::new(&self.client.connection, &what);
+            let stored = super::sources::StoredModules::new(&self.client.connection, &operation);
             stored.bundle(&target.namespace(), path, &mut body)?;
         }
         let api = self.client.connection.open()?;
         for field in plugin_fields {
-            field.set(&mut body, &api, &target.namespace(), &what)?;
+            field.set(&mut body, &api, &target.namespace(), &operation)?;
         }
         let of_plugins = self.fields.iter().filter(|one| !own_fields.contains(one));
         fields::warn_of_repeated(of_plugins);
@@ -200,7 +208,7 @@ impl Write {
         }
         let source = source_file.as_deref().zip(body["source"].as_str());
         let explain =
-            |problem: Problem| self.refused(problem, &target, &what, &body, &file, source);
+            |problem: Problem| self.to_failure(problem, &target, &operation, &body, &file, source);
         if !replaces && let Some(rollout) = &rollout {
             let live = api.call(&target.get(), None)?.json();
             let live = live.map_err(|problem| explain(*problem))?;
@@ -211,9 +219,9 @@ impl Write {
         let before = match target.kind {
             Kind::Document => Value::Null,
             _ => match api.call(&target.get(), None)?.json() {
-                // Does not send data to another server.
+                // Never send the resource to a server that is not a gateway.
                 Err(problem) if problem.is_foreign => {
-                    return Err(problem.into_failure(&what, "", Diagnostic::to_string));
+                    return Err(problem.into_failure(&operation, "", Diagnostic::to_string));
                 }
                 before => before.unwrap_or_default(),
             },
@@ -226,9 +234,9 @@ impl Write {
             }
             return rollout.report(&api, started);
         }
-        let answer = api.call(&target.line(endpoint, &query(&self.options)), Some(&body))?;
-        let created = answer.status == StatusCode::CREATED;
-        let value = answer.json().map_err(|problem| explain(*problem))?;
+        let response = api.call(&target.line(endpoint, &query(&self.options)), Some(&body))?;
+        let created = response.status == StatusCode::CREATED;
+        let value = response.json().map_err(|problem| explain(*problem))?;
         if self.options.dry_run {
             return show_dry_run(output, &value).map(|()| ExitCode::SUCCESS);
         }
@@ -238,14 +246,14 @@ impl Write {
         }
         self.note_removed_items(&before, &value, &body);
         self.report_write(&target, &before, &value, created)?;
-        if created && target.kind == Kind::Route && output.is_for_people() {
+        if created && target.kind == Kind::Route && output.is_human_readable() {
             next_steps::after_route(&api, &target.namespace());
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    fn note_removed_fields(&self, before: &Value, after: &Value, given: &Value) {
-        let mut removed = removed_fields(before, after, given);
+    fn note_removed_fields(&self, before: &Value, after: &Value, requested: &Value) {
+        let mut removed = removed_fields(before, after, requested);
         // These fields are part of the key.
         removed.retain(|field| field != "namespace" && field != "name");
         if !removed.is_empty() && !self.client.output.quiet {
@@ -256,11 +264,11 @@ impl Write {
         }
     }
 
-    fn note_removed_items(&self, before: &Value, after: &Value, given: &Value) {
+    fn note_removed_items(&self, before: &Value, after: &Value, requested: &Value) {
         if self.client.output.quiet {
             return;
         }
-        for (field, items) in removed_items(before, after, given) {
+        for (field, items) in removed_items(before, after, requested) {
             let items = items.join(", ");
             super::output::note(&format!(
                 "this change removes from `{field}`: {items} (a list is replaced as a whole)"
@@ -290,11 +298,11 @@ impl Write {
             Kind::Document => ("version", written.version),
             _ => ("revision", written.revision),
         };
-        let text_for_people = |_: &Value| match number {
+        let render_text = |_: &Value| match number {
             Some(number) => format!("{done} {target}, {label} {number}\n"),
             None => format!("{done} {target}\n"),
         };
-        Ok(self.client.output.show_change(value, text_for_people)?)
+        Ok(self.client.output.show_change(value, render_text)?)
     }
 
     /// Separates plugin fields from other fields. A patch gets no plugin fields, because it would
@@ -311,7 +319,7 @@ impl Write {
         (of_plugins, others)
     }
 
-    /// The file that the field `source` was read from. `files` are those that `--file` names.
+    /// Returns the file that the `source` field was read from. `files` lists the files referenced by `--file`.
     fn source_file(&self, files: Option<Files>) -> Option<PathBuf> {
         let is_source =
             |field: &&String| field.starts_with("source=") || field.starts_with("source:=");
@@ -321,11 +329,11 @@ impl Write {
         }
     }
 
-    fn refused(
+    fn to_failure(
         &self,
         problem: Problem,
         target: &Target,
-        what: &str,
+        operation: &str,
         body: &Value,
         file: &FieldsFile,
         source: Option<(&Path, &str)>,
@@ -340,7 +348,7 @@ impl Write {
             .find_map(|field| fields::forgotten_at_sign(field));
         let hint = if problem.status == StatusCode::NOT_FOUND {
             format!("{}; `dgate put` creates a new one", list_hint(target.kind))
-        } else if problem.is_about("plugins") {
+        } else if problem.has_field_error("plugins") {
             "nothing was changed; `dgate plugin add` adds one plugin and keeps the others"
                 .to_owned()
         } else if problem.expects_map_or_list(body, &target.kind.schema()) {
@@ -348,23 +356,25 @@ impl Write {
                 .to_owned()
         } else if let Some(name) = file_field {
             format!("the text of a file is `{name}=@FILE` here")
-        } else if let Some((name, file)) = named_file.filter(|(name, _)| problem.is_about(name)) {
-            format!("`{name}=@{file}` takes the text of the file")
+        } else if let Some((name, file)) =
+            named_file.filter(|(name, _)| problem.has_field_error(name))
+        {
+            format!("`{name}=@{file}` reads the file's contents")
         } else if problem.has_error(DiagnosticKind::MissingHandler)
             && let Some(site) = next_steps::route_without_service("files", &target.key())
         {
             format!(
                 "nothing was changed; `service=NAME` sends the requests to a service\nhint: {site}"
             )
-        } else if problem.is_about("service") {
+        } else if problem.has_field_error("service") {
             "nothing was changed; `dgate put service NAME urls=URL` creates a service".to_owned()
-        } else if problem.is_about("namespace") && target.kind != Kind::Namespace {
+        } else if problem.has_field_error("namespace") && target.kind != Kind::Namespace {
             "nothing was changed; `dgate put namespace NAME` creates a namespace".to_owned()
         } else {
             "nothing was changed".to_owned()
         };
-        problem.into_failure(what, hint, |error| {
-            match (bundle::in_bundle(source, error), file) {
+        problem.into_failure(operation, hint, |error| {
+            match (bundle::format_bundled_error(source, error), file) {
                 (Some(line), _) => line,
                 (_, Some((name, node))) if node.at(&error.pointer).is_some() => {
                     node.diagnose(&error.pointer, &*error.detail).render(name)
@@ -375,14 +385,14 @@ impl Write {
     }
 }
 
-/// The removed fields, except those in `given`, such as an empty list.
-fn removed_fields(before: &Value, after: &Value, given: &Value) -> Vec<String> {
+/// Returns the fields that were removed implicitly. Fields present in `requested`, such as an empty list, are excluded.
+fn removed_fields(before: &Value, after: &Value, requested: &Value) -> Vec<String> {
     let mut removed_fields = Vec::new();
     for (name, old) in before.as_object().into_iter().flatten() {
-        match (after.get(name), given.get(name)) {
+        match (after.get(name), requested.get(name)) {
             (None, None) if !is_read_only(name) => removed_fields.push(name.clone()),
-            (Some(new), Some(given)) => {
-                let within = self::removed_fields(old, new, given);
+            (Some(new), Some(requested)) => {
+                let within = self::removed_fields(old, new, requested);
                 removed_fields.extend(within.iter().map(|field| format!("{name}.{field}")));
             }
             _ => {}
@@ -391,14 +401,14 @@ fn removed_fields(before: &Value, after: &Value, given: &Value) -> Vec<String> {
     removed_fields
 }
 
-/// The lists in `given` that lose items, each with the names of those items.
-fn removed_items(before: &Value, after: &Value, given: &Value) -> Vec<(String, Vec<String>)> {
+/// Returns each list in `requested` that lost items, with the names of the removed items.
+fn removed_items(before: &Value, after: &Value, requested: &Value) -> Vec<(String, Vec<String>)> {
     let mut lists = Vec::new();
-    for (field, given) in given.as_object().into_iter().flatten() {
+    for (field, requested) in requested.as_object().into_iter().flatten() {
         if is_read_only(field) {
             continue;
         }
-        let nested = removed_items(&before[field], &after[field], given);
+        let nested = removed_items(&before[field], &after[field], requested);
         lists.extend(
             nested
                 .into_iter()
@@ -431,20 +441,20 @@ fn item_name(item: &Value) -> String {
 
 /// Reads a file with the fields of one resource. Variables and `…_file` fields work as in a bundle. The output of
 /// `dgate get` is stored unchanged.
-fn read_one(
+fn read_resource_file(
     path: &Path,
     kind: Kind,
     program: &Program,
     connection: &super::http::Connection,
-    what: &str,
+    operation: &str,
 ) -> Result<(Node, Files), Failure> {
     let resource = bundle::read(path)
-        .map_err(|error: config::ConfigError| bundle::read_failure(what, &[error]))?;
+        .map_err(|error: config::ConfigError| bundle::read_failure(operation, &[error]))?;
     let has_file_field = match &resource.value {
         config::Value::Map(entries) => entries.iter().any(|(key, _)| key.text.ends_with("_file")),
         _ => false,
     };
-    let names_files = has_file_field || resource.at("/assets/directory").is_some();
+    let references_files = has_file_field || resource.at("/assets/directory").is_some();
     let mut tree = Node::new(config::Value::Null);
     tree.set(
         &[kind.plural()],
@@ -457,7 +467,7 @@ fn read_one(
         only.cloned().unwrap_or(Node::new(config::Value::Null))
     };
     let declared = only(&tree);
-    if !names_files && is_printed(&declared) {
+    if !references_files && is_printed(&declared) {
         if !environment.substitute(&mut tree).is_empty() || only(&tree) != declared {
             let line = format!(
                 "{} was printed by `dgate get`, so `${{NAME}}` in it stays as it is; without the field updated_at it \
@@ -468,7 +478,8 @@ fn read_one(
         }
         return Ok((declared, Files::new()));
     }
-    let (tree, files) = bundle::with_variables(path, tree, names_files, program, connection, what)?;
+    let (tree, files) =
+        bundle::with_variables(path, tree, references_files, program, connection, operation)?;
     Ok((only(&tree), files))
 }
 
@@ -483,8 +494,8 @@ mod tests {
             "timeouts": {"request": "1s", "connect": "1s"},
         });
         let after = json!({"name": "m", "revision": 2, "timeouts": {"request": "2s"}});
-        let given = json!({"tags": [], "timeouts": {"request": "2s"}});
-        let mut found = removed_fields(&before, &after, &given);
+        let requested = json!({"tags": [], "timeouts": {"request": "2s"}});
+        let mut found = removed_fields(&before, &after, &requested);
         found.sort();
         assert_eq!(found, ["permissions", "timeouts.connect"]);
     }

@@ -1,4 +1,4 @@
-//! The options `--dry-run` and `--message` of the commands that change a gateway.
+//! The `--dry-run` and `--message` options shared by commands that modify a gateway.
 
 use crate::words::Words;
 use dgate_api::line::RequestLine;

@@ -1,9 +1,9 @@
-//! Builds the query of a write to the Admin API, and prints the warnings or the result of a dry run from its response.
+//! Shared handling of Admin API writes: builds their query, and prints warnings and dry-run results.
 
 use serde_json::Value;
 
 use super::failure::Failure;
-use super::output::{Output, Paint, note};
+use super::output::{Colors, Output, note};
 use super::received::parse;
 use super::{WriteOptions, changes};
 use dgate_api::messages::{Applied, ChangeWarning, WriteMetadata, WriteQuery};
@@ -18,25 +18,25 @@ pub(super) fn query(options: &WriteOptions) -> WriteQuery {
 
 /// Prints the response of a dry run, with the changed lines of each resource. It is printed with `--quiet` too, because
 /// it is the only result.
-pub(super) fn show_dry_run(output: &Output, answer: &Value) -> Result<(), Failure> {
-    warn(answer);
-    let applied: Applied = parse(answer)?;
-    let text_for_people = |_: &Value| {
-        let lines = changes::detailed(&applied.changes, Paint::for_stdout());
+pub(super) fn show_dry_run(output: &Output, response: &Value) -> Result<(), Failure> {
+    warn(response);
+    let applied: Applied = parse(response)?;
+    let render_text = |_: &Value| {
+        let lines = changes::detailed(&applied.changes, Colors::for_stdout());
         let revision = applied.revision;
         format!("{lines}nothing was changed: this is a dry run, at revision {revision}\n")
     };
-    Ok(output.show(answer, text_for_people)?)
+    Ok(output.show(response, render_text)?)
 }
 
-/// The revision and the warnings of a resource, or of the response to a write.
-pub(super) fn metadata(answer: &Value) -> WriteMetadata {
-    parse(answer).unwrap_or_default()
+/// Extracts the revision and warnings from a resource or a write response.
+pub(super) fn metadata(response: &Value) -> WriteMetadata {
+    parse(response).unwrap_or_default()
 }
 
 /// Prints the warnings in a response.
-pub(super) fn warn(answer: &Value) {
-    for warning in metadata(answer).warnings {
+pub(super) fn warn(response: &Value) {
+    for warning in metadata(response).warnings {
         let ChangeWarning {
             kind, key, detail, ..
         } = warning;

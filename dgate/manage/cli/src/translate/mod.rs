@@ -1,5 +1,4 @@
-//! Translates the fields of other gateways to those of DGate, for `dgate import` and the older command `dgate-cli`. It reads
-//! no files and sends no requests.
+//! Translates configuration from other gateways and older DGate versions, for `dgate import` and the legacy `dgate-cli` command. This module reads no files and sends no requests.
 
 pub mod nginx;
 mod notes;
@@ -10,7 +9,7 @@ pub mod table;
 
 pub use notes::Notes;
 
-/// The version of DGate that something was written for.
+/// The legacy DGate version that the input was written for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OldVersion {
     One,

@@ -1,5 +1,4 @@
-//! The nginx directives that restrict no access, and the syntax of sizes and times. `dgate import` and the controller's
-//! ingress-nginx snippets share them.
+//! Lists of nginx directives that do not affect access control, and parsers for nginx sizes and durations. Shared by `dgate import` and the controller's ingress-nginx support.
 
 /// Directives that only tune nginx, or that have no effect without another directive.
 pub const WITHOUT_EFFECT: &str = "absolute_redirect access_log aio* brotli* charset charset_map charset_types \
@@ -34,7 +33,7 @@ pub fn is_listed(list: &str, name: &str) -> bool {
     })
 }
 
-/// Reads sizes such as `512` and `8m`.
+/// Parses a size such as `512` or `8m`.
 pub fn bytes(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(char::is_alphabetic);
     let factor = match text[digits.len()..].to_ascii_lowercase().as_str() {
@@ -47,7 +46,7 @@ pub fn bytes(text: &str) -> Option<u64> {
     digits.parse::<u64>().ok()?.checked_mul(factor)
 }
 
-/// Reads times such as `90`, `500ms` and `1h 30m`.
+/// Parses a duration such as `90`, `500ms` or `1h 30m`.
 pub fn milliseconds(text: &str) -> Option<u64> {
     let mut total = None;
     let mut rest = text.trim();

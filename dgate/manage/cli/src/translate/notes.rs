@@ -1,22 +1,21 @@
-//! Notes for the user on what the import of another gateway's configuration leaves out or changes. A note names a field and a
-//! reason, and never a value, which may be a secret.
+//! Collects warnings about settings that an import omits or changes. A note contains a field and a reason, but never a value, which may be a secret.
 
 /// An unknown field with one of these words in its name probably restricts access.
 const ACCESS_WORDS: [&str; 9] = [
     "allow", "auth", "block", "deny", "jwt", "limit", "list", "private", "tls",
 ];
 
-/// The notes of one translation.
+/// The warnings collected during one translation.
 #[derive(Default)]
 pub struct Notes {
     access: Vec<String>,
     others: Vec<String>,
-    /// The paths of the fields that the format does not have.
+    /// The paths of unrecognized fields.
     pub unknown: Vec<String>,
 }
 
 impl Notes {
-    /// Notes a setting that restricts access.
+    /// Adds a note that affects access control.
     pub fn access(&mut self, location: &str, reason: &str) {
         self.access.push(format!("{location}: {reason}"));
     }
@@ -25,7 +24,7 @@ impl Notes {
         self.others.push(format!("{location}: {reason}"));
     }
 
-    /// Writes them to stderr, those about access first.
+    /// Prints all notes to stderr, starting with the access control notes.
     pub fn print(&self) {
         let mut access = self.access.clone();
         let mut others = self.others.clone();

@@ -1,4 +1,4 @@
-//! Translates the resources of DGate 1 and 2 to the current ones, for `dgate import` and the older command `dgate-cli`.
+//! Translates DGate 1 and 2 resources to the current format, for `dgate import` and the legacy `dgate-cli` command.
 
 use super::notes::Notes;
 use super::table::Rule::{Ignored, To, ToEvenIfEmpty, With};
@@ -84,7 +84,7 @@ pub fn resource(
         }
         "route" => return Ok(routes::split(new, origin, &location, notes)),
         "collection" => {
-            // `public` meant the Admin API. Today it would open the collection to the modules of all namespaces.
+            // The legacy `public` meant visible in the Admin API. In the current format, it would expose the collection to modules in all namespaces.
             if take(&mut new, "_visibility").is_some_and(|old| old != "public") {
                 notes.access(&location, "the Admin API can read the documents of a private collection: limit its users with `namespaces`");
             }
@@ -100,7 +100,7 @@ pub fn resource(
     Ok(vec![new])
 }
 
-/// Translates lists of resources by their plural. `hosts` are those that the gateway accepted; none means all.
+/// Translates resource lists keyed by plural kind. `hosts` is the old gateway's host allowlist; an empty list allows all hosts.
 pub fn bundle(
     old: &Value,
     origin: OldVersion,
@@ -203,7 +203,7 @@ fn restrict_hosts(new: &mut Value, hosts: &[Value], notes: &mut Notes) {
     }
 }
 
-/// How notes name a resource.
+/// Formats a resource's kind and key for notes.
 pub fn label(kind: &str, resource: &Value) -> String {
     let parts = ["namespace", "collection", "name", "id"].map(|field| resource[field].as_str());
     format!(
@@ -226,7 +226,7 @@ fn finish_service(new: &mut Value, location: &str, notes: &mut Notes) {
         ),
         None => {}
     }
-    // The default of `max` would cut a longer pause.
+    // Raise `max`, because its default would cap a base delay above one second.
     let base = new["retry"]["backoff"]["base"].clone();
     if serde_json::from_value::<Duration>(base.clone())
         .is_ok_and(|base| base.get().as_millis() > 1000)
@@ -235,7 +235,7 @@ fn finish_service(new: &mut Value, location: &str, notes: &mut Notes) {
     }
 }
 
-/// A name in lower case. Variables keep their spelling.
+/// Converts a name to lower case, leaving `${VARIABLE}` references unchanged.
 pub fn name(old: &str) -> String {
     let part = |part: &str| match part.split_once("${") {
         Some((before, variable)) => format!("{}${{{variable}", before.to_lowercase()),
@@ -280,14 +280,14 @@ fn methods(old: &Value) -> Value {
     }
 }
 
-/// A payload is base64, except in the files of version 1, which have the source itself.
+/// Decodes a base64 module payload. Version 1 files contain plain source, which is returned unchanged.
 fn source(old: &Value) -> Value {
     let decoded = base64::decode(text(old).replace(['\r', '\n'], ""));
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
     decoded.map_or_else(|| old.clone(), Value::from)
 }
 
-/// A duration with a unit, or a number of nanoseconds. 0 meant the default.
+/// Converts a duration given with a unit or as nanoseconds. 0 selects the default.
 fn nanos(old: &Value) -> Value {
     let units = [(1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "us")];
     match text(old).parse::<u64>() {

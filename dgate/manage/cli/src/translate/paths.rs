@@ -2,10 +2,10 @@
 
 use dgate_pattern::route::Pattern;
 
-/// The group of a `~` path that has everything after the fixed segments.
+/// The name of the capture group that matches everything after a path's literal prefix.
 pub(super) const REST_GROUP: &str = "_rest";
 
-/// In version 1, a final `*` is any rest, also one that begins inside a segment.
+/// Translates a version 1 pattern, where a trailing `*` matches any suffix, even within a segment.
 pub(super) fn from_version_1(old: &str) -> Vec<String> {
     let segments = old
         .split('/')
@@ -16,14 +16,14 @@ pub(super) fn from_version_1(old: &str) -> Vec<String> {
     }
     let prefix = path.trim_end_matches('*');
     let mut new = vec![format!("{}/**", prefix.trim_end_matches('/'))];
-    // A `~` path would win over longer prefixes.
+    // Use a parameter, because a regex (`~`) path would take precedence over longer prefixes.
     if !prefix.is_empty() && !prefix.ends_with(['/', '}']) {
         new.push(format!("{prefix}{{{REST_GROUP}}}/**"));
     }
     new
 }
 
-/// In version 2, wildcards and parameters could be anywhere, `*` could be empty, and the rest was a regular expression.
+/// Translates a version 2 pattern, where wildcards and parameters can appear anywhere, `*` can match nothing, and all other text is a regular expression.
 pub(super) fn from_version_2(old: &str, strips_path: bool) -> Vec<String> {
     let mut path = String::new();
     let mut regex = String::new();
@@ -77,7 +77,7 @@ pub(super) fn from_version_2(old: &str, strips_path: bool) -> Vec<String> {
     [path].into_iter().chain(with_empty_wildcard).collect()
 }
 
-/// A text that is equal for paths which differ only in their spelling, such as the names of parameters.
+/// Returns a key that is equal for equivalent patterns, such as two that differ only in parameter names.
 pub(super) fn canonical_form(path: &str) -> String {
     match Pattern::parse(path) {
         Ok(new) if new.regex.is_none() && !path.contains("${") => {

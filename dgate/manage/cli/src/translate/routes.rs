@@ -8,15 +8,15 @@ use dgate_pattern::route::Pattern;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// The tag of the further parts of a route. It tells them from routes that only have such a name.
-pub(crate) const PART: &str = "split-route";
+/// Tags the additional routes created by a split, to distinguish them from user routes with similar names.
+pub(crate) const SPLIT_ROUTE_TAG: &str = "split-route";
 
-/// The name of a further part of a route, from number 2 on.
+/// Returns the name of an additional route created by a split. Numbering starts at 2.
 pub(crate) fn part_name(name: &str, number: usize) -> String {
     format!("{name}.part{number}")
 }
 
-/// Translates the paths of a route. It becomes several routes if `strip_path` cannot serve all of them.
+/// Translates a route's paths, splitting it into several routes if one `strip_path` cannot cover them all.
 pub(super) fn split(
     mut new: Value,
     origin: OldVersion,
@@ -34,7 +34,7 @@ pub(super) fn split(
             OldVersion::One => from_version_1(&text(old)),
             OldVersion::Two => from_version_2(&text(old), strips_path),
         });
-    // `strip_path` needs prefixes of the same length, and a `~` path has none.
+    // `strip_path` requires prefixes of equal length, and a regex (`~`) path has no prefix.
     let mut groups = BTreeMap::<(bool, usize), Vec<String>>::new();
     let mut seen = HashSet::new();
     for path in paths.filter(|path| seen.insert(canonical_form(path))) {
@@ -59,7 +59,7 @@ pub(super) fn split(
     }
     if groups.len() > 1 {
         let reason = format!(
-            "became {} routes, because `strip_path` needs prefixes of one length: the further ones have the tag `{PART}`, and names that end in `.part` and a number",
+            "became {} routes, because `strip_path` needs prefixes of one length: the additional routes have the tag `{SPLIT_ROUTE_TAG}`, and names that end in `.part` and a number",
             groups.len()
         );
         notes.add(location, &reason);
@@ -74,7 +74,7 @@ pub(super) fn split(
         if number > 1 {
             route["name"] = part_name(&text(&new["name"]), number).into();
             let tags = one_or_many(&new["tags"]).iter().cloned();
-            route["tags"] = tags.chain([PART.into()]).collect();
+            route["tags"] = tags.chain([SPLIT_ROUTE_TAG.into()]).collect();
         }
         route
     });
@@ -82,14 +82,16 @@ pub(super) fn split(
 }
 
 pub(crate) fn is_part(route: &Value) -> bool {
-    one_or_many(&route["tags"]).iter().any(|tag| tag == PART)
+    one_or_many(&route["tags"])
+        .iter()
+        .any(|tag| tag == SPLIT_ROUTE_TAG)
 }
 
 fn namespace(route: &Value) -> String {
     route["namespace"].as_str().unwrap_or("default").to_owned()
 }
 
-/// Gives a part the next free number if another route has its name.
+/// Renumbers generated routes to avoid name collisions.
 pub(super) fn rename_parts(routes: &mut [Value]) {
     let originals = routes.iter().filter(|route| !is_part(route));
     let mut taken: HashSet<_> = originals
@@ -107,8 +109,7 @@ pub(super) fn rename_parts(routes: &mut [Value]) {
     }
 }
 
-/// In version 2, the first route won. A namespace gets that order as priorities if two routes are equal, which is now a
-/// conflict, or if it has a `~` path, which would win over earlier routes.
+/// Preserves version 2's first-match order by assigning priorities. This is done only in namespaces with duplicate routes, which would now conflict, or with a regex (`~`) path, which would outrank earlier routes.
 pub(super) fn keep_order(routes: &mut [Value], notes: &mut Notes) {
     let mut seen = HashMap::<_, Vec<_>>::new();
     let mut last_priority = BTreeMap::new();

@@ -1,29 +1,29 @@
-//! Translates fields by a table. A field without a row is noted as unknown, so nothing is lost silently.
+//! Table-driven field translation. A field without a rule is reported as unknown, so nothing is dropped silently.
 
 use super::notes::Notes;
 use serde_json::{Value, json};
 
-/// What becomes of a field. Targets are paths with dots. Those that start with `_` are for the caller, who [`take`]s them.
+/// How to translate a field. Targets are dotted paths. A target starting with `_` is temporary, and the caller removes it with [`take`].
 #[derive(Clone, Copy)]
 pub enum Rule {
-    /// Moves the value.
+    /// Copies the value to the target, unless it is empty.
     To(&'static str),
-    /// Moves the value also if it is empty.
+    /// Copies the value even if it is empty.
     ToEvenIfEmpty(&'static str),
-    /// Moves the result of a function, unless that is null.
+    /// Converts the value with a function. A null result is omitted.
     With(&'static str, fn(&Value) -> Value),
-    /// The field has no effect that could be missed.
+    /// Drops the field silently, because it has no relevant effect.
     Ignored,
-    /// It has no counterpart, for this reason.
+    /// Drops a field that has no equivalent, reporting the given reason.
     Unsupported(&'static str),
     /// Like `Unsupported`, for a setting that restricts access.
     UnsupportedGuard(&'static str),
 }
 
-/// Rules by the paths of fields. Case and underscores do not matter.
+/// Rules keyed by field path. Case and underscores are ignored.
 pub type Table = [(&'static str, Rule)];
 
-/// Translates a map. `location` is the start of the paths in notes.
+/// Translates an object. `location` is prefixed to field paths in notes.
 pub fn translate(old: &Value, tables: &[&Table], location: &str, notes: &mut Notes) -> Value {
     let normalize = |path: &str| path.replace('_', "").to_lowercase();
     let rows = tables.iter().copied().flatten();
@@ -65,7 +65,7 @@ pub fn translate(old: &Value, tables: &[&Table], location: &str, notes: &mut Not
     new
 }
 
-/// Sets the value at a path with dots. Only maps may be on the way.
+/// Sets the value at a dotted path. Every existing parent must be an object.
 pub fn set_at_path(new: &mut Value, path: &str, value: Value) {
     *path.split('.').fold(new, |map, name| &mut map[name]) = value;
 }
@@ -84,7 +84,7 @@ pub fn one_or_many(value: &Value) -> &[Value] {
     }
 }
 
-/// A value as text, without quotation marks.
+/// Converts a value to a string, without quoting JSON strings.
 pub fn text(value: &Value) -> String {
     value
         .as_str()

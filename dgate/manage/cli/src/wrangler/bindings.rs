@@ -5,7 +5,7 @@ use super::names;
 use dgate_model::config::{Node, Problem, Value, join, text};
 use serde_json::{Map, Value as Json, json};
 
-/// The bindings that DGate lacks: where a file has one or a list of them, and what they are.
+/// Unsupported bindings: the JSON pointer in the wrangler file, and the product name.
 const UNSUPPORTED: [(&str, &str); 19] = [
     ("/ai", "Workers AI"),
     ("/ai_search", "AI Search"),
@@ -28,7 +28,7 @@ const UNSUPPORTED: [(&str, &str); 19] = [
     ("/workflows", "Workflows"),
 ];
 
-/// Other settings that DGate cannot follow, with the consequence.
+/// Other unsupported settings, with the warning for each.
 const IGNORED: [(&str, &str); 4] = [
     (
         "/queues/consumers",
@@ -46,12 +46,12 @@ const IGNORED: [(&str, &str); 4] = [
 #[derive(Default)]
 pub(super) struct Bindings {
     pub(super) env: Map<String, Json>,
-    /// What people should know before they use the Worker.
-    pub(super) remarks: Vec<String>,
+    /// Warnings about unsupported bindings and settings.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Bindings {
-    /// `module` is the name of the Worker's module.
+    /// Reads the bindings from a wrangler file. `module` is the Worker's module name.
     pub(super) fn from_file(file: &WranglerFile, module: &str) -> Result<Self, Vec<Problem>> {
         let settings = &file.settings;
         let mut bindings = Self::default();
@@ -98,13 +98,13 @@ impl Bindings {
         }
         for (pointer, consequence) in IGNORED {
             if file.tree.at(pointer).is_some_and(has_content) {
-                bindings.remarks.push(file.remark(pointer, consequence));
+                bindings.warnings.push(file.warning(pointer, consequence));
             }
         }
         Ok(bindings)
     }
 
-    /// Adds the binding at a pointer, or each one of a list there.
+    /// Marks the binding or list of bindings at `pointer` as unsupported.
     fn add_unsupported(&mut self, file: &WranglerFile, pointer: &str, product: &str) {
         let Some(node) = file.tree.at(pointer) else {
             return;
@@ -125,11 +125,11 @@ impl Bindings {
         self.env
             .insert(name.to_owned(), json!({"unsupported": product}));
         let detail = format!("DGate has no {product}: `env.{name}` throws when it is used");
-        self.remarks.push(file.remark(pointer, detail));
+        self.warnings.push(file.warning(pointer, detail));
     }
 }
 
-/// Generated files have an empty value for each setting.
+/// Whether a setting is a non-empty list or map. Generated files include empty values for unused settings.
 fn has_content(node: &Node) -> bool {
     match &node.value {
         Value::List(items) => !items.is_empty(),
@@ -138,7 +138,7 @@ fn has_content(node: &Node) -> bool {
     }
 }
 
-/// The names in `env` that are bound to resources of a kind, such as `collection`, each with its resource.
+/// Returns the binding name and resource name for each `env` entry of a kind, such as `collection`.
 pub(super) fn bound_to<'a>(
     env: &'a Map<String, Json>,
     kind: &'a str,

@@ -1,4 +1,4 @@
-//! Translates the build settings of a Cloudflare Worker to options of the bundler esbuild.
+//! Translates a Cloudflare Worker's build settings to esbuild options.
 
 use super::file::WranglerFile;
 use super::rules;
@@ -6,7 +6,7 @@ use crate::bundler::WorkerBuild;
 use dgate_model::config::Problem;
 use std::path::Path;
 
-/// `main` is the file of the source.
+/// Returns the build options for a Worker with the entry point `main`.
 pub(super) fn options(file: &WranglerFile, main: &Path) -> Result<WorkerBuild, Vec<Problem>> {
     let settings = &file.settings;
     // esbuild runs in the folder of `main`.
@@ -31,7 +31,7 @@ pub(super) fn options(file: &WranglerFile, main: &Path) -> Result<WorkerBuild, V
         arguments.push(format!("--alias:{package}={replacement}"));
     }
     let changes_source = !arguments.is_empty();
-    // The output of a build tool has no TypeScript, and its file names the tsconfig.json as seen from the project.
+    // Ignore `tsconfig` in a generated file: the build output contains no TypeScript, and the path is relative to the original project.
     if let Some(path) = settings.tsconfig.as_ref().filter(|_| !file.is_generated) {
         arguments.push(format!("--tsconfig={}", absolute(path)));
     }

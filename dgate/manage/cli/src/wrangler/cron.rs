@@ -1,6 +1,6 @@
-//! Translates the cron expressions of Cloudflare, whose weekdays count from 1 for Sunday. Here, 1 is Monday.
+//! Translates Cloudflare cron expressions. Weekday 1 is Sunday on Cloudflare, but Monday in DGate.
 
-/// The expression with the same meaning in DGate.
+/// Returns the equivalent DGate expression.
 pub(super) fn translate(expression: &str) -> String {
     let fields: Vec<_> = expression.split_whitespace().collect();
     let [minute, hour, day, month, weekdays] = fields[..] else {
@@ -10,7 +10,7 @@ pub(super) fn translate(expression: &str) -> String {
     format!("{minute} {hour} {day} {month} {}", weekdays.join(","))
 }
 
-/// An item such as `2-6`, `2#1`, `6L` or `1/2`. The number after `/` or `#` is not a weekday.
+/// Translates a weekday item such as `2-6`, `2#1`, `6L` or `1/2`. The number after `/` or `#` is not a weekday.
 fn translate_item(item: &str) -> String {
     let (days, suffix) = item.split_at(item.find(['/', '#']).unwrap_or(item.len()));
     let earlier = |c: char| match c {
@@ -18,7 +18,7 @@ fn translate_item(item: &str) -> String {
         _ => c,
     };
     let days: String = days.chars().map(earlier).collect();
-    // Without an end, the steps would go on to 7, which is Sunday again.
+    // Close the range, because an open one would reach 7, which is also Sunday.
     if suffix.starts_with('/') && days.parse::<u8>().is_ok() {
         return format!("{days}-6{suffix}");
     }

@@ -1,5 +1,4 @@
-//! Builds the resources that `dgate deploy` sends for a Cloudflare Worker. Its wrangler file says nothing of logins,
-//! permissions and secrets, so those that the gateway has are kept.
+//! Builds the resources that `dgate deploy` sends for a Cloudflare Worker. A wrangler file does not describe authentication, permissions or secrets, so their stored values are preserved.
 
 use super::bindings::bound_to;
 use super::hyperdrive;
@@ -16,23 +15,23 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The fields of a module that an operator may have changed.
-const KEPT_FIELDS: [&str; 5] = ["permissions", "private", "isolation", "on_error", "tags"];
+const PRESERVED_FIELDS: [&str; 5] = ["permissions", "private", "isolation", "on_error", "tags"];
 
-/// Where a Worker goes.
+/// The namespace and routes to deploy a Worker to.
 pub(crate) struct Target<'a, E> {
     pub(crate) namespace: &'a str,
-    /// The routes. Without any, those of the gateway stay.
+    /// The route patterns. If empty, the existing routes are kept.
     pub(crate) patterns: Vec<Pattern>,
     pub(crate) stored: ReadResource<'a, E>,
 }
 
-/// Reads a resource of the namespace from the gateway.
+/// Fetches a resource in the target namespace from the gateway.
 type ReadResource<'a, E> = &'a dyn Fn(Kind, &str) -> Result<Option<Json>, E>;
 
-/// The change for a gateway.
+/// The bundle to apply for a Worker, and its description.
 pub(crate) struct Deployment {
     pub(crate) bundle: Json,
-    /// For people: where the Worker is served, what it may do, and what is left to do.
+    /// Human-readable lines describing the Worker's routes, permissions and remaining setup steps.
     pub(crate) summary: Vec<String>,
 }
 
@@ -62,7 +61,7 @@ impl Deployment {
         summary.extend(warnings);
         for name in without_url {
             summary.push(format!(
-                "warning: `env.{name}` throws, because it needs the URL of its database: put `{name}=URL` into the file of --secrets-file"
+                "warning: `env.{name}` throws, because it needs the URL of its database: put `{name}=URL` in the --secrets-file"
             ));
         }
         let routes = routes(worker, target, &mut summary)?;
@@ -74,26 +73,26 @@ impl Deployment {
         Ok(Self { bundle, summary })
     }
 
-    /// The names of `.dev.vars` in a project that the deployed Worker will not have.
+    /// Returns the variables in `.dev.vars` that the deployed Worker will lack.
     pub(crate) fn only_local_variables(
         &self,
         folder: &Path,
         environment: Option<&str>,
     ) -> Vec<String> {
-        let local = SecretFiles::for_local_work(folder, environment).unwrap_or_default();
+        let local = SecretFiles::for_development(folder, environment).unwrap_or_default();
         let names = local.variables.into_keys();
         let env = &self.bundle["modules"][0]["env"];
         names.filter(|name| env.get(name).is_none()).collect()
     }
 }
 
-/// As on Cloudflare, secrets outlast a deploy.
+/// Returns the Worker's `env` with its stored secrets, which survive a deployment as they do on Cloudflare.
 fn with_stored_secrets(worker: &Worker, stored: &Json) -> Map<String, Json> {
     let mut env = worker.env.clone();
     for name in &worker.file.settings.secrets.required {
         env.insert(
             name.clone(),
-            json!({"secret": names::of_binding(&worker.name, name)}),
+            json!({"secret": names::for_binding(&worker.name, name)}),
         );
     }
     if let Some(stored_env) = stored["env"].as_object() {
@@ -111,7 +110,7 @@ fn with_stored_secrets(worker: &Worker, stored: &Json) -> Map<String, Json> {
     env
 }
 
-/// A collection that exists keeps its settings.
+/// Returns the bound collections that do not exist yet. Existing collections keep their settings.
 fn new_collections<E>(env: &Map<String, Json>, target: &Target<'_, E>) -> Result<Vec<Json>, E> {
     let names: BTreeSet<_> = bound_to(env, "collection").map(|(_, name)| name).collect();
     let mut collections = Vec::new();
@@ -125,7 +124,7 @@ fn new_collections<E>(env: &Map<String, Json>, target: &Target<'_, E>) -> Result
 
 fn with_stored_fields(worker: &Worker, env: Map<String, Json>, stored: &Json) -> Json {
     let mut module = worker.module(env);
-    for field in KEPT_FIELDS {
+    for field in PRESERVED_FIELDS {
         if let Some(value) = stored.get(field) {
             module[field] = value.clone();
         }
@@ -133,22 +132,22 @@ fn with_stored_fields(worker: &Worker, env: Map<String, Json>, stored: &Json) ->
     for (name, value) in stored["limits"].as_object().into_iter().flatten() {
         module["limits"][name] = value.clone();
     }
-    worker.put_own_limits(&mut module);
+    worker.apply_configured_limits(&mut module);
     module
 }
 
-/// A line for each thing that a module can reach.
+/// Describes the hosts and resources that the module can access, one line per category.
 fn permissions(module: &Json) -> Vec<String> {
     let granted = &module["permissions"];
     let reachable = |kind: &str, permission: &str| {
         let env = module["env"].as_object().into_iter();
         let bound = env.flat_map(|env| bound_to(env, kind));
         let mut names: BTreeSet<_> = bound.map(|(_, name)| name.to_owned()).collect();
-        names.extend(texts(&granted[permission]));
+        names.extend(strings(&granted[permission]));
         Vec::from_iter(names)
     };
     let hosts = match granted.get("net") {
-        Some(list) => texts(list),
+        Some(list) => strings(list),
         None => vec!["*".to_owned()],
     };
     let in_words = |host: String| {
@@ -179,14 +178,14 @@ fn permissions(module: &Json) -> Vec<String> {
         .collect()
 }
 
-fn texts(list: &Json) -> Vec<String> {
+fn strings(list: &Json) -> Vec<String> {
     items(list)
         .filter_map(Json::as_str)
         .map(str::to_owned)
         .collect()
 }
 
-/// They may be those of an earlier deploy.
+/// Describes the module's effective limits, which may come from an earlier deployment.
 fn limits(module: &Json) -> String {
     let text = |name: &str| {
         module["limits"][name]
@@ -208,7 +207,7 @@ fn routes<E>(
 ) -> Result<Vec<Json>, E> {
     let stored = StoredRoutes::read(&worker.name, |name| (target.stored)(Kind::Route, name))?;
     let mut patterns = target.patterns.clone();
-    // In place of an address at workers.dev. A route for all hosts would take the requests of other applications.
+    // `NAME.localhost` replaces the workers.dev address. A route for all hosts would capture other applications' requests.
     let own_host = format!("{}.localhost", worker.name);
     let wants_own_host = worker.file.settings.workers_dev != Some(false);
     if patterns.is_empty() && wants_own_host && stored.own().next().is_none() {
@@ -218,7 +217,7 @@ fn routes<E>(
                 .to_owned(),
         );
     }
-    let routes = stored.place(&patterns);
+    let routes = stored.assign(&patterns);
     let untouched: Vec<_> = stored
         .own()
         .filter(|old| routes.iter().all(|new| new["name"] != old["name"]))
@@ -232,7 +231,7 @@ fn routes<E>(
         )
     };
     for route in &all {
-        let hosts = texts(&route["hosts"]);
+        let hosts = strings(&route["hosts"]);
         let hosts = if hosts.is_empty() {
             "all hosts".to_owned()
         } else {
@@ -241,7 +240,7 @@ fn routes<E>(
         summary.push(format!(
             "the route {} serves {} on {hosts}",
             name_of(route),
-            texts(&route["paths"]).join(", ")
+            strings(&route["paths"]).join(", ")
         ));
     }
     for route in untouched {

@@ -1,13 +1,11 @@
-//! The format of `.dev.vars` and `.env`, with the values that wrangler gets from Node's package dotenv. Where that package
-//! skips a line or keeps a broken quote, this reader reports a [`LineProblem`]. The crates for this format replace `$NAME` and
-//! refuse spaces in values, which would change secrets.
+//! Parses `.dev.vars` and `.env` files, producing the same values as the npm package `dotenv` that wrangler uses. Where `dotenv` silently skips a line or keeps an unmatched quote, this parser reports a [`LineProblem`]. Existing crates are unsuitable, because they expand `$NAME` and reject spaces in values, which would corrupt secrets.
 
 use serde::de::IgnoredAny;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 const QUOTES: [char; 3] = ['"', '\'', '`'];
 
-/// What is wrong with a line. The messages quote nothing, because any part of a line may be a secret.
+/// A syntax problem in a line. Messages never quote the input, because it may contain a secret.
 #[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
 pub(super) enum LineProblem {
     #[error("the line has no value: write NAME=VALUE, or start a comment with `#`")]
@@ -15,13 +13,13 @@ pub(super) enum LineProblem {
     #[error(
         "`#` starts a comment within the value: if it is a part of the value, put that in quotes"
     )]
-    CutValue,
+    TruncatedValue,
     #[error(
         "the line cannot be read: write NAME=VALUE, with only letters, digits, `_`, `.` and `-` in the name"
     )]
     InvalidName,
     #[error(
-        "the quote of the value is not closed, or more than a comment follows it: end the line with the closing quote"
+        "the quote is not closed, or is followed by something other than a comment: end the line with the closing quote"
     )]
     OpenQuote,
     #[error("the line has more than one variable: start a new line for each")]
@@ -30,9 +28,9 @@ pub(super) enum LineProblem {
 
 #[derive(Default)]
 pub(super) struct Parsed {
-    /// Names and values, in the order of the text.
+    /// Names and values, in file order.
     pub(super) assignments: Vec<(String, String)>,
-    /// Each with the number of its line. The reading ends at one that loses a value.
+    /// Problems with their line numbers. Parsing stops at the first problem that would lose a value.
     pub(super) problems: Vec<(usize, LineProblem)>,
 }
 
@@ -58,11 +56,11 @@ pub(super) fn parse(text: &str) -> Parsed {
 }
 
 impl Parsed {
-    /// Reads the comment or the assignment that starts a text. Returns the text from a place in its last line.
+    /// Parses the comment or assignment at the start of `text`. Returns the remaining input, starting somewhere within the statement's last line.
     fn read_statement<'a>(&mut self, text: &'a str, number: usize) -> Result<&'a str, LineProblem> {
         let text = text.trim_start_matches(is_blank);
         let line = first_line(text);
-        // `cat` has joined a file without a last line break and one from Windows.
+        // A byte order mark mid-line means that a Windows file was appended to a file without a trailing newline.
         let mut after_marks = line.split(BYTE_ORDER_MARK).skip(1);
         if after_marks.any(|part| split_name(part).is_some()) {
             return Err(LineProblem::SeveralVariables);
@@ -88,7 +86,7 @@ impl Parsed {
         let mut value = first_line(after_name);
         if let Some((before, comment)) = value.split_once('#') {
             if !before.ends_with(is_blank) && !comment.starts_with(is_blank) {
-                self.problems.push((number, LineProblem::CutValue));
+                self.problems.push((number, LineProblem::TruncatedValue));
             }
             value = before;
         }
@@ -107,7 +105,7 @@ fn first_line(text: &str) -> &str {
     text.split_once('\n').map_or(text, |(line, _)| line)
 }
 
-/// The name in `NAME=`, `NAME: ` or `export NAME=` at the start of a text, and the text after that.
+/// Parses a leading `NAME=`, `NAME: ` or `export NAME=`. Returns the name and the remaining input.
 fn split_name(text: &str) -> Option<(&str, &str)> {
     let exported = text.strip_prefix("export");
     let exported = exported.filter(|rest| rest.starts_with(is_blank));
@@ -129,12 +127,12 @@ fn split_bare_name(text: &str) -> Option<(&str, &str)> {
     Some((name, after_name))
 }
 
-/// The value of a text that starts with a quote, and the text after it.
+/// Parses a leading quoted value. Returns the value and the remaining input.
 fn split_quoted(text: &str) -> Result<(String, &str), LineProblem> {
     let (quote, inside) = text.split_at(1);
     let end = match closing_quote(inside, quote) {
         Some(end) => end,
-        None => closing_quote_after_inner_ones(inside, quote)?,
+        None => closing_quote_with_nested_quotes(inside, quote)?,
     };
     let mut value = inside[..end].to_owned();
     if quote == "\"" {
@@ -149,7 +147,7 @@ fn ends_line(inside: &str, at: usize) -> bool {
     after.is_empty() || after.starts_with(['#', '\n'])
 }
 
-/// A value can have several lines, and quotes after a backslash. It can also end with a backslash.
+/// Finds the closing quote. The value may span lines, contain escaped quotes, or end with a backslash.
 fn closing_quote(inside: &str, quote: &str) -> Option<usize> {
     let mut end = None;
     for (at, _) in inside.match_indices(quote) {
@@ -163,8 +161,8 @@ fn closing_quote(inside: &str, quote: &str) -> Option<usize> {
     end
 }
 
-/// The end of a value such as `"{"a": 1}"`. Only JSON can go on in further lines, because those may be other variables.
-fn closing_quote_after_inner_ones(inside: &str, quote: &str) -> Result<usize, LineProblem> {
+/// Finds the end of a value with unescaped inner quotes, such as `"{"a": 1}"`. Only valid JSON may span lines, because the following lines could otherwise be separate variables.
+fn closing_quote_with_nested_quotes(inside: &str, quote: &str) -> Result<usize, LineProblem> {
     let mut quotes = inside.match_indices(quote).map(|(at, _)| at);
     let end = quotes.find(|at| ends_line(inside, *at));
     let value = &inside[..end.ok_or(LineProblem::OpenQuote)?];
@@ -226,7 +224,7 @@ mod tests {
             ("\"A\": \"x\"", LineProblem::InvalidName),
             ("A x", LineProblem::NoValue),
             ("A:", LineProblem::NoValue),
-            ("A=x#y", LineProblem::CutValue),
+            ("A=x#y", LineProblem::TruncatedValue),
         ] {
             let parsed = parse(&format!("KEY='a\r\nb'\r\n{text}\nZ=\"last\""));
             assert_eq!(parsed.problems, [(3, problem)], "{text}");

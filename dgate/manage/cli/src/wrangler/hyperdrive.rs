@@ -1,4 +1,4 @@
-//! The `hyperdrive` bindings of a wrangler file. Each gets the URL of its database from the secret with the binding's name.
+//! Translates a wrangler file's `hyperdrive` bindings. Each binding reads its database URL from the secret of the same name.
 
 use super::file::WranglerFile;
 use super::variables::Variables;
@@ -7,11 +7,10 @@ use dgate_js::DatabaseUrl;
 use dgate_model::resource::NetPermission;
 use serde_json::{Map, Value as Json, json};
 
-/// With the name of a binding after it, this variable of wrangler replaces `localConnectionString`.
+/// The prefix of wrangler's per-binding environment variable that overrides `localConnectionString`.
 const LOCAL_VARIABLE: &str = "CLOUDFLARE_HYPERDRIVE_LOCAL_CONNECTION_STRING_";
 
-/// Adds the local URL of each binding to the variables, unless they have one. Returns the entries of `permissions.net` for
-/// these databases.
+/// Stores each binding's local database URL in `variables`. The process environment takes precedence, then an existing variable, then `localConnectionString`. Returns the `permissions.net` entries for the databases.
 pub(super) fn add_local_urls(worker: &mut Worker, variables: &mut Variables) -> Vec<String> {
     let mut permissions = Vec::new();
     for (at, database) in worker.file.settings.hyperdrive.iter().enumerate() {
@@ -32,14 +31,13 @@ pub(super) fn add_local_urls(worker: &mut Worker, variables: &mut Variables) -> 
         };
         variables.remove(name);
         let detail = format!("`env.{name}` throws, because {problem}");
-        let remark = worker.file.remark(&format!("/hyperdrive/{at}"), detail);
-        worker.remarks.push(remark);
+        let warning = worker.file.warning(&format!("/hyperdrive/{at}"), detail);
+        worker.warnings.push(warning);
     }
     permissions
 }
 
-/// Turns the secrets in `env` that have the names of the bindings into these bindings. Returns the names that have no secret.
-/// As with a binding that DGate lacks, the Worker still starts.
+/// Converts the matching secrets in `env` to Hyperdrive bindings. Returns the bindings that have no secret; they are marked as unsupported, so the Worker still starts.
 pub(super) fn bind(file: &WranglerFile, env: &mut Map<String, Json>) -> Vec<String> {
     let mut without_url = Vec::new();
     for database in &file.settings.hyperdrive {
@@ -57,18 +55,18 @@ pub(super) fn bind(file: &WranglerFile, env: &mut Map<String, Json>) -> Vec<Stri
     without_url
 }
 
-/// `dgate dev` allows a Worker its databases and all public hosts. Says where `net`, the stored `permissions.net`, differs.
+/// Warns if the stored `permissions.net` is stricter than `dgate dev`, which allows the Worker's databases and all public hosts.
 pub(super) fn permission_warnings(
     file: &WranglerFile,
     secrets: &Variables,
     net: &Json,
 ) -> Vec<String> {
-    let texts = net
+    let strings = net
         .as_array()
         .into_iter()
         .flatten()
         .filter_map(Json::as_str);
-    let entries: Vec<NetPermission> = texts.filter_map(|text| text.parse().ok()).collect();
+    let entries: Vec<NetPermission> = strings.filter_map(|text| text.parse().ok()).collect();
     let databases = &file.settings.hyperdrive;
     let mut warnings = Vec::new();
     for database in databases {

@@ -1,9 +1,9 @@
-//! JSON with comments and trailing commas. They become spaces, so the errors of the JSON parser have the right positions.
+//! Converts JSONC to JSON. Comments and trailing commas are replaced with spaces, so that parse errors keep their original positions.
 
-/// The text as plain JSON.
+/// Blanks out comments and trailing commas.
 pub(super) fn to_json(text: &str) -> String {
     let mut json: Vec<char> = Vec::with_capacity(text.len());
-    // The last comma, while only space has followed it.
+    // The index of the last comma, if only whitespace has followed it.
     let mut open_comma = None;
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
@@ -33,7 +33,7 @@ pub(super) fn to_json(text: &str) -> String {
     json.into_iter().collect()
 }
 
-/// The length of the comment at the start of a text. One without an end is left to the parser.
+/// Returns the length of a leading comment. An unterminated comment is left for the JSON parser to reject.
 fn comment_length(text: &str) -> Option<usize> {
     if text.starts_with("//") {
         return Some(text.find(['\r', '\n']).unwrap_or(text.len()));
@@ -42,7 +42,7 @@ fn comment_length(text: &str) -> Option<usize> {
     Some(end + "/**/".len())
 }
 
-/// The length of the string at the start of a text, with its quotes.
+/// Returns the length of a leading string literal, including its quotes.
 fn string_length(text: &str) -> usize {
     let mut is_escaped = false;
     for (at, c) in text.char_indices().skip(1) {

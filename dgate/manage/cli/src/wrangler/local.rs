@@ -1,4 +1,4 @@
-//! The resources with which `dgate dev` serves a Worker at `/`. `dgate module run` and `test` use them too.
+//! Builds the resources that serve a Worker locally at `/`, for `dgate dev`, `dgate module run` and `dgate module test`.
 
 use super::bindings::bound_to;
 use super::hyperdrive;
@@ -14,49 +14,51 @@ use std::path::{Path, PathBuf};
 
 const UPSTREAM: &str = "upstream";
 
-/// What to serve.
+/// The Worker projects to run locally.
 pub struct LocalProjects<'a> {
-    /// The Worker that gets the requests.
+    /// The folder of the primary Worker, which receives the requests.
     pub folder: &'a Path,
-    /// The Workers that it calls through service bindings.
+    /// The folders of the Workers called through service bindings.
     pub others: &'a [PathBuf],
     pub environment: Option<&'a str>,
-    /// The URL that gets `fetch(request)`.
+    /// The origin server for `fetch(request)`.
     pub upstream: Option<&'a str>,
 }
 
 pub struct LocalResources {
     pub resources: Node,
-    /// All files that they were made from.
+    /// The input files of the resources.
     pub files: Files,
-    /// What people should know before they use the Workers.
-    pub remarks: Vec<String>,
+    /// Warnings to show to the user.
+    pub warnings: Vec<String>,
 }
 
 impl LocalProjects<'_> {
+    /// Reads and bundles all projects.
+    ///
     /// # Errors
     /// A project is invalid, or cannot be bundled.
     pub fn read(&self) -> Result<LocalResources, Vec<Problem>> {
-        self.resources_around(Worker::read(self.folder, self.environment)?)
+        self.resources_for(Worker::read(self.folder, self.environment)?)
     }
 
-    /// Like [`Self::read`], but the first Worker has no source, assets and schedule, so it needs no build.
+    /// Like [`Self::read`], but skips the primary Worker's source, assets and schedule, so it needs no build.
     ///
     /// # Errors
-    /// A project is invalid, or one of the others cannot be bundled.
+    /// A project is invalid, or one of the other Workers cannot be bundled.
     pub fn read_without_code(&self) -> Result<LocalResources, Vec<Problem>> {
-        self.resources_around(Worker::without_code(self.folder, self.environment)?)
+        self.resources_for(Worker::without_code(self.folder, self.environment)?)
     }
 
-    /// Whether a file is `main` of the first Worker.
+    /// Whether `file` is the primary Worker's entry point.
     ///
     /// # Errors
-    /// Its wrangler file is invalid.
+    /// The wrangler file is invalid.
     pub fn is_main(&self, file: &Path) -> Result<bool, Vec<Problem>> {
         Ok(Worker::without_code(self.folder, self.environment)?.has_main(file))
     }
 
-    fn resources_around(&self, first: Worker) -> Result<LocalResources, Vec<Problem>> {
+    fn resources_for(&self, first: Worker) -> Result<LocalResources, Vec<Problem>> {
         let mut workers = vec![first];
         for folder in self.others {
             workers.push(Worker::read(folder, self.environment)?);
@@ -68,9 +70,9 @@ impl LocalProjects<'_> {
         for (worker, folder) in workers.iter_mut().zip(folders) {
             let mut variables = local_variables(worker, folder, self.environment)?;
             addresses.extend(hyperdrive::add_local_urls(worker, &mut variables));
-            let texts = worker.env.values().filter_map(Json::as_str);
+            let strings = worker.env.values().filter_map(Json::as_str);
             addresses.extend(
-                texts
+                strings
                     .chain(variables.values().map(String::as_str))
                     .filter_map(loopback_address),
             );
@@ -82,7 +84,7 @@ impl LocalProjects<'_> {
         let mut files = Files::new();
         // The sources are bundled already, so this only reads the assets.
         bundle_resources(&mut resources, &mut files, &|_, _| false)?;
-        let mut remarks = dgate_model::config::asset_link_warnings(&files);
+        let mut warnings = dgate_model::config::asset_link_warnings(&files);
         for (at, worker) in workers.into_iter().enumerate() {
             files.extend(
                 worker
@@ -90,12 +92,12 @@ impl LocalProjects<'_> {
                     .map(|main| (format!("/modules/{at}/source"), main)),
             );
             add_inputs(&mut files, worker.inputs);
-            remarks.extend(worker.remarks);
+            warnings.extend(worker.warnings);
         }
         Ok(LocalResources {
             resources,
             files,
-            remarks,
+            warnings,
         })
     }
 
@@ -134,7 +136,7 @@ impl LocalProjects<'_> {
     }
 }
 
-/// A Worker under development may also call these addresses.
+/// Builds the Worker's module resource, granting network access to `addresses` as well as public hosts.
 fn local_module(worker: &Worker, addresses: &BTreeSet<String>) -> Json {
     let mut module = worker.module(worker.env.clone());
     if !addresses.is_empty() {
@@ -146,7 +148,7 @@ fn local_module(worker: &Worker, addresses: &BTreeSet<String>) -> Json {
     module
 }
 
-/// The host and the port, if a variable is the URL or the address of a server on this machine.
+/// Returns the host and port if `value` is a loopback URL or address.
 fn loopback_address(value: &str) -> Option<String> {
     let uri: Uri = value.parse().ok()?;
     let host = uri
@@ -163,22 +165,22 @@ fn local_variables(
     folder: &Path,
     environment: Option<&str>,
 ) -> Result<Variables, Vec<Problem>> {
-    let secrets = SecretFiles::for_local_work(folder, environment)?;
+    let secrets = SecretFiles::for_development(folder, environment)?;
     worker.inputs.extend(secrets.files);
-    worker.remarks.extend(secrets.remarks);
+    worker.warnings.extend(secrets.warnings);
     let all = secrets.variables;
     for name in &worker.file.settings.secrets.required {
         if !all.contains_key(name) {
             let detail = format!("the secret `{name}` has no value: write it into .dev.vars");
             worker
-                .remarks
-                .push(worker.file.remark("/secrets/required", detail));
+                .warnings
+                .push(worker.file.warning("/secrets/required", detail));
         }
     }
     Ok(all)
 }
 
-/// Puts variables into `env` as secrets, so that the log hides them. Returns these resources.
+/// Binds variables in `env` as secrets, so that the log redacts them. Returns the secret resources.
 pub(super) fn bind_secrets(
     module: &str,
     variables: Variables,
@@ -191,14 +193,14 @@ pub(super) fn bind_secrets(
             env.insert(name, value.into());
             continue;
         }
-        let secret = names::of_binding(module, &name);
+        let secret = names::for_binding(module, &name);
         env.insert(name, json!({"secret": secret}));
         secrets.push(json!({"name": secret, "data": value}));
     }
     secrets
 }
 
-/// As with wrangler, a Worker starts although one that it is bound to does not run.
+/// Marks service bindings to Workers that are not running as unsupported, so that the caller still starts, as in wrangler.
 fn mark_absent_services(workers: &mut [Worker]) {
     let running: BTreeSet<_> = workers.iter().map(|worker| worker.name.clone()).collect();
     for worker in workers {
@@ -211,7 +213,9 @@ fn mark_absent_services(workers: &mut [Worker]) {
             let detail = format!(
                 "`env.{name}` throws, because the Worker `{module}` does not run: add `--with DIR` for its folder"
             );
-            worker.remarks.push(worker.file.remark("/services", detail));
+            worker
+                .warnings
+                .push(worker.file.warning("/services", detail));
             worker.env.insert(
                 name,
                 json!({"unsupported": format!("the Worker `{module}` without `--with`")}),

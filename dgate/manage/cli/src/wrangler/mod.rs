@@ -1,11 +1,11 @@
-//! Turns the project of a Cloudflare Worker into resources: one module with its assets, collections and routes. The gateway
-//! knows nothing of wrangler files.
+//! Converts a Cloudflare Worker project to DGate resources: one module with its assets, collections and routes. The gateway itself never reads wrangler files.
 //!
-//! - `jsonc`, `dotenv`, `references`, `variables`, `scripts`, `file`: the formats, and the settings of one environment
-//! - `names`, `bindings`, `hyperdrive`, `build`, `rules`, `cron`, `routes`: the translation of each subject
-//! - `worker`: a project with its bundle
-//! - `local`, `deployment`, `placement`: the resources for `dgate dev`, and those for `dgate deploy`
-//! - `types`: the types of `env`
+//! - `jsonc`, `dotenv`, `references`, `variables`, `scripts` and `file` parse the project's files.
+//! - `names`, `bindings`, `hyperdrive`, `build`, `rules`, `cron` and `routes` translate settings.
+//! - `worker` loads and bundles a project.
+//! - `local` builds the resources for `dgate dev`.
+//! - `deployment` and `placement` build the resources for `dgate deploy`.
+//! - `types` infers the TypeScript types of `env`.
 
 mod bindings;
 mod build;

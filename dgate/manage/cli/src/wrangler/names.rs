@@ -1,16 +1,16 @@
-//! The names of the resources of a Worker. Stored data depends on them, so they must not change.
+//! Derives the resource names for a Worker. Stored data depends on this naming scheme, so it must not change.
 
 use dgate_model::config::is_name;
 
-/// Leaves room for a suffix within the 64 characters of a name.
-const MAX_START: usize = 50;
+/// Leaves room for the checksum suffix within the 64-character name limit.
+const MAX_PREFIX_LEN: usize = 50;
 
-/// The module of a Worker, and its first route.
+/// Returns the name of a Worker's module, which is also used for its first route.
 pub(super) fn module(worker: &str) -> String {
     valid(worker)
 }
 
-/// A further route of a Worker. `index` counts from 0.
+/// Returns the name of the Worker's route with a zero-based `index`.
 pub(super) fn route(module: &str, index: usize) -> String {
     match index {
         0 => module.to_owned(),
@@ -18,17 +18,17 @@ pub(super) fn route(module: &str, index: usize) -> String {
     }
 }
 
-/// Workers with the same id of a KV namespace share its collection. Templates have a placeholder there, or nothing.
+/// Returns the collection name for a KV binding. Workers with the same KV namespace ID share a collection. A missing or placeholder ID, common in templates, gives a per-Worker name.
 pub(super) fn collection(module: &str, binding: &str, id: Option<&str>) -> String {
     let is_real = |id: &&str| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     match id.filter(is_real) {
         Some(id) => format!("kv-{}", id.to_ascii_lowercase()),
-        None => of_binding(module, binding),
+        None => for_binding(module, binding),
     }
 }
 
-/// The secret or the collection behind a name in `env`: `shop.api_key` for `API_KEY`.
-pub(super) fn of_binding(module: &str, binding: &str) -> String {
+/// Returns the secret or collection name for a binding, such as `shop.api_key` for `API_KEY`.
+pub(super) fn for_binding(module: &str, binding: &str) -> String {
     let in_lower_case = format!("{module}.{}", binding.to_ascii_lowercase());
     if binding == binding.to_ascii_uppercase() && is_name(&in_lower_case) {
         return in_lower_case;
@@ -43,7 +43,7 @@ fn valid(text: &str) -> String {
     with_checksum(text)
 }
 
-/// A valid name. The checksum keeps texts apart that differ only in what is lost.
+/// Sanitizes a name and appends a checksum, so that inputs with the same sanitized form stay distinct.
 fn with_checksum(text: &str) -> String {
     let allowed = |c: char| {
         if c.is_ascii_alphanumeric() || "._".contains(c) {
@@ -52,7 +52,7 @@ fn with_checksum(text: &str) -> String {
             '-'
         }
     };
-    let start: String = text.chars().map(allowed).take(MAX_START).collect();
+    let start: String = text.chars().map(allowed).take(MAX_PREFIX_LEN).collect();
     let checksum = text.bytes().fold(0_u32, |sum, byte| {
         sum.wrapping_mul(31).wrapping_add(byte.into())
     });
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn different_bindings_get_different_valid_names() {
-        assert_eq!(of_binding("shop", "API_KEY"), "shop.api_key");
+        assert_eq!(for_binding("shop", "API_KEY"), "shop.api_key");
         let long = "A".repeat(80);
         let names = [
             "API_KEY",
@@ -78,7 +78,7 @@ mod tests {
             &long,
             &long[1..],
         ]
-        .map(|binding| of_binding("shop", binding));
+        .map(|binding| for_binding("shop", binding));
         assert!(names.iter().all(|name| is_name(name)), "{names:?}");
         assert_eq!(
             std::collections::BTreeSet::from(names.clone()).len(),

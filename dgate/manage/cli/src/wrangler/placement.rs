@@ -1,5 +1,6 @@
-//! Gives each host of a Worker its route in a gateway. A host keeps the plugins and the service that it has there, whatever
-//! happens to the other hosts, so a deploy never takes a login away. A new host starts with those of the first route.
+//! Assigns a Worker's hosts to gateway routes during a deployment.
+//!
+//! Each host keeps the plugins and service of its existing route, regardless of changes to other hosts, so a deployment never removes authentication. A new host inherits them from the Worker's first route.
 
 use super::names;
 use super::routes::{self, Pattern};
@@ -7,28 +8,28 @@ use dgate_model::resource::is_read_only;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After this many unused names in a row, a Worker has no further routes.
+/// The search for a Worker's numbered routes stops after this many consecutive unused names.
 const MAX_GAP: usize = 4;
 
-/// The routes that have the names of a Worker, by the index in their name.
+/// The stored routes that follow a Worker's naming scheme, keyed by index.
 pub(super) struct StoredRoutes<'a> {
     module: &'a str,
     own: BTreeMap<usize, Json>,
-    /// Those that do not list the module.
+    /// The indices of unrelated routes, which match the naming scheme but do not run the module.
     foreign: BTreeSet<usize>,
 }
 
-/// Hosts with the same paths and the same earlier route.
+/// Hosts that can share a route, because they have the same paths and the same base route.
 struct Group {
     /// Empty for all hosts.
     hosts: Vec<String>,
     paths: Vec<String>,
-    /// The stored route with its plugins.
+    /// The index of the stored route to inherit plugins and other settings from.
     base: Option<usize>,
 }
 
 impl<'a> StoredRoutes<'a> {
-    /// `stored` reads the route with a name.
+    /// Discovers the Worker's routes. `stored` fetches a route by name.
     pub(super) fn read<E>(
         module: &'a str,
         stored: impl Fn(&str) -> Result<Option<Json>, E>,
@@ -54,13 +55,13 @@ impl<'a> StoredRoutes<'a> {
         Ok(routes)
     }
 
-    /// The routes of the Worker in the gateway.
+    /// Returns the stored routes that run the Worker.
     pub(super) fn own(&self) -> impl Iterator<Item = &Json> {
         self.own.values()
     }
 
-    /// The routes for these patterns.
-    pub(super) fn place(&self, patterns: &[Pattern]) -> Vec<Json> {
+    /// Builds the routes that serve `patterns`, reusing stored routes where possible.
+    pub(super) fn assign(&self, patterns: &[Pattern]) -> Vec<Json> {
         let mut written = BTreeMap::new();
         for group in self.groups(patterns) {
             let is_unused = |index: &usize| !written.contains_key(index);
@@ -77,7 +78,7 @@ impl<'a> StoredRoutes<'a> {
         written.into_values().collect()
     }
 
-    /// Those with hosts that the gateway knows come first, so that they keep the name of their route.
+    /// Groups the hosts by route. Hosts that are already served come first, so that they keep their route's name.
     fn groups(&self, patterns: &[Pattern]) -> Vec<Group> {
         let mut hosts = Vec::from_iter(routes::paths_by_host(patterns));
         hosts.sort_by_key(|(host, _)| self.route_of(host.as_deref()).is_none());
@@ -87,10 +88,10 @@ impl<'a> StoredRoutes<'a> {
             let base = self
                 .route_of(host.as_deref())
                 .or_else(|| self.own.keys().next().copied());
-            let fits = |group: &&mut Group| {
+            let can_join = |group: &&mut Group| {
                 group.paths == paths && group.base == base && !group.hosts.is_empty()
             };
-            match (host, groups.iter_mut().find(fits)) {
+            match (host, groups.iter_mut().find(can_join)) {
                 (Some(host), Some(group)) => group.hosts.push(host),
                 (host, _) => groups.push(Group {
                     hosts: Vec::from_iter(host),
@@ -102,7 +103,7 @@ impl<'a> StoredRoutes<'a> {
         groups
     }
 
-    /// The stored route that names a host, or else one whose wildcard covers it.
+    /// Finds the stored route for a host: an exact match, then a wildcard match, then a route for all hosts.
     fn route_of(&self, host: Option<&str>) -> Option<usize> {
         let find = |test: &dyn Fn(&Json) -> bool| {
             self.own
@@ -143,7 +144,7 @@ impl<'a> StoredRoutes<'a> {
     }
 }
 
-/// The items of a list. Another value has none.
+/// Iterates over an array's items. Yields nothing for any other value.
 pub(super) fn items(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }

@@ -1,13 +1,13 @@
-//! Replaces `$NAME` and `${NAME}` in the values of `.env`, as wrangler does with Node's package dotenv-expand.
+//! Expands `$NAME` and `${NAME}` in `.env` values, like the npm package `dotenv-expand` that wrangler uses.
 
 use std::collections::BTreeMap;
 
-/// Maximum length of a value with its references replaced, because each line can double it.
+/// Limits the length of an expanded value, which could otherwise double with each line.
 const MAX_LENGTH: usize = 1024 * 1024;
 
 /// Replaces the references to `earlier` variables. `None` if the value gets too long.
 ///
-/// wrangler removes a reference to an unknown name. Here it stays, because it is usually a part of a password.
+/// Unlike wrangler, this keeps references to unknown names, because they are usually part of a password.
 pub(super) fn replace(value: &str, earlier: &BTreeMap<String, String>) -> Option<String> {
     let mut replaced = String::new();
     let mut rest = value;
@@ -29,7 +29,7 @@ pub(super) fn replace(value: &str, earlier: &BTreeMap<String, String>) -> Option
     Some(replaced + rest)
 }
 
-/// The value of the reference at the start of a text, whose `$` is already read, and the text after it.
+/// Resolves the reference that follows a `$`. Returns its value and the remaining input.
 fn resolve<'a>(text: &'a str, earlier: &BTreeMap<String, String>) -> Option<(String, &'a str)> {
     let Some(inside) = text.strip_prefix('{') else {
         let (name, rest) = split_name(text);
@@ -56,7 +56,7 @@ fn split_name(text: &str) -> (&str, &str) {
     text.split_at(end.unwrap_or(text.len()))
 }
 
-/// A default can have references itself, up to a depth that limits the recursion.
+/// Splits at the matching closing brace. Defaults can contain nested references, so the depth is limited to bound the recursion.
 fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     const MAX_DEPTH: usize = 8;
     let mut depth = 0;

@@ -1,4 +1,4 @@
-//! The route patterns of Cloudflare, such as `*.example.com/api/*`, as hosts and paths.
+//! Translates Cloudflare route patterns, such as `*.example.com/api/*`, to DGate hosts and paths.
 
 use super::file::WranglerFile;
 use dgate_model::config::{Node, Problem, Value};
@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 const ALL_PATHS: &str = "/**";
 
-/// A pattern in the terms of DGate.
+/// A route pattern translated to DGate's syntax.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Pattern {
     /// Empty for all hosts.
@@ -15,7 +15,7 @@ pub(crate) struct Pattern {
     path: String,
 }
 
-/// For the command line, where a host alone means all its paths.
+/// Parses a `--route` argument, where a bare host matches all paths.
 impl FromStr for Pattern {
     type Err = &'static str;
 
@@ -25,8 +25,8 @@ impl FromStr for Pattern {
 }
 
 impl Pattern {
-    /// `usual_path` is for a pattern without one.
-    fn parse(text: &str, usual_path: &str) -> Result<Self, &'static str> {
+    /// Parses a pattern, using `default_path` if it has no path.
+    fn parse(text: &str, default_path: &str) -> Result<Self, &'static str> {
         let text = text.split_once("://").map_or(text, |(_, rest)| rest);
         let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
         if host.trim_start_matches('*').contains(['*', ':', '?'])
@@ -47,7 +47,7 @@ impl Pattern {
             _ => vec![host],
         };
         let path = if path.is_empty() {
-            usual_path.to_owned()
+            default_path.to_owned()
         } else {
             translate_path(path)
         };
@@ -67,7 +67,7 @@ fn translate_path(path: &str) -> String {
     }
 }
 
-/// A text as a regular expression.
+/// Escapes regular expression metacharacters.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for c in text.chars() {
@@ -79,7 +79,7 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-/// The patterns in `route` and `routes`. Each is a text, or an object with `pattern`.
+/// Reads the `route` and `routes` settings. Each entry is a string or an object with a `pattern` field.
 pub(super) fn patterns_of(file: &WranglerFile) -> Result<Vec<Pattern>, Vec<Problem>> {
     let mut pointers = vec!["/route".to_owned()];
     if let Some(Value::List(items)) = file.tree.get("routes").map(|routes| &routes.value) {
@@ -109,7 +109,7 @@ pub(super) fn patterns_of(file: &WranglerFile) -> Result<Vec<Pattern>, Vec<Probl
     Ok(patterns)
 }
 
-/// The paths of each host. `None` stands for all hosts.
+/// Groups the paths by host. The key `None` means all hosts.
 pub(super) fn paths_by_host(patterns: &[Pattern]) -> BTreeMap<Option<String>, BTreeSet<String>> {
     let mut paths: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for pattern in patterns {

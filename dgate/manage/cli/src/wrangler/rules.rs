@@ -1,5 +1,4 @@
-//! Applies the `rules` of a Cloudflare Worker, which say which files are imported as texts or bytes. A glob with an extension
-//! of its own becomes a loader of esbuild, which also applies to packages. For any other glob, the project is searched.
+//! Applies a Cloudflare Worker's `rules`, which select the files that are imported as strings or bytes. A glob with a distinctive extension becomes an esbuild loader, which also applies to packages. Other globs are matched against the project's files.
 
 use super::file::WranglerFile;
 use crate::bundler::{Content, Embedded};
@@ -7,10 +6,10 @@ use dgate_js::ModuleFile;
 use dgate_model::config::Problem;
 use std::path::{Path, PathBuf};
 
-/// Each file is an argument of esbuild, and the system limits their size.
+/// Each embedded file adds an esbuild argument, and the OS limits the command line's length.
 const MAX_EMBEDDED: usize = 2000;
 
-/// The globs of the rules for texts and bytes. The first one wins.
+/// Returns the globs of the `Text` and `Data` rules, in order of precedence.
 fn globs(file: &WranglerFile) -> Vec<(&str, Content)> {
     let mut globs = Vec::new();
     for rule in &file.settings.rules {
@@ -24,18 +23,18 @@ fn globs(file: &WranglerFile) -> Vec<(&str, Content)> {
     globs
 }
 
-/// The options for the globs with an extension.
+/// Returns esbuild `--loader` options for the globs that have a distinctive extension.
 pub(super) fn loaders(file: &WranglerFile) -> Vec<String> {
     let mut arguments = Vec::new();
-    // esbuild takes the last option.
+    // Reverse the order, because in esbuild the last option wins.
     for (glob, content) in globs(file).into_iter().rev() {
         let loader = match content {
             Content::Text => "text",
             Content::Data => "binary",
         };
-        let endings = endings(glob).unwrap_or_default();
+        let extensions = extensions(glob).unwrap_or_default();
         arguments.extend(
-            endings
+            extensions
                 .iter()
                 .map(|ending| format!("--loader:{ending}={loader}")),
         );
@@ -43,10 +42,10 @@ pub(super) fn loaders(file: &WranglerFile) -> Vec<String> {
     arguments
 }
 
-/// The files for the other globs.
+/// Finds the files matched by globs that cannot be expressed as loaders.
 pub(super) fn embedded(file: &WranglerFile, main: &Path) -> Result<Embedded, Vec<Problem>> {
     let mut by_path = globs(file);
-    by_path.retain(|(glob, _)| endings(glob).is_none());
+    by_path.retain(|(glob, _)| extensions(glob).is_none());
     let mut embedded = Embedded::default();
     if by_path.is_empty() {
         return Ok(embedded);
@@ -75,7 +74,7 @@ pub(super) fn embedded(file: &WranglerFile, main: &Path) -> Result<Embedded, Vec
     Ok(embedded)
 }
 
-/// Without packages, hidden folders and links.
+/// Lists files recursively, skipping `node_modules`, hidden folders and symlinks.
 fn project_files(root: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut folders = vec![root.to_owned()];
@@ -115,12 +114,11 @@ fn matches(glob: &str, path: &str) -> bool {
     true
 }
 
-/// The ends of the names that a glob matches, such as `.html`. esbuild chooses a loader by these alone, so `None` is for a
-/// glob without one, or with that of all source files.
-fn endings(glob: &str) -> Option<Vec<String>> {
+/// Returns the extensions that a glob matches, such as `.html`. esbuild selects loaders by extension alone, so this returns `None` if the glob has no literal extension or uses a source file extension.
+fn extensions(glob: &str) -> Option<Vec<String>> {
     let name = glob.rsplit('/').next()?;
     let ending = &name[name.find('.')?..];
-    let endings = match ending
+    let extensions = match ending
         .strip_suffix('}')
         .and_then(|list| list.split_once('{'))
     {
@@ -137,12 +135,12 @@ fn endings(glob: &str) -> Option<Vec<String>> {
             && !extension.contains(['*', '?', '[', '{', '=']);
         is_plain && !ModuleFile::ENTRIES.contains(&extension)
     };
-    endings.iter().all(is_usable).then_some(endings)
+    extensions.iter().all(is_usable).then_some(extensions)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{endings, matches};
+    use super::{extensions, matches};
 
     #[test]
     fn a_glob_matches_at_any_depth() {
@@ -159,8 +157,8 @@ mod tests {
     }
 
     #[test]
-    fn a_glob_counts_by_the_end_of_its_name() {
-        let found = |glob| endings(glob).map(|all| all.join(" "));
+    fn extracts_extensions_from_globs() {
+        let found = |glob| extensions(glob).map(|all| all.join(" "));
         assert_eq!(found("**/*.client.js").unwrap(), ".client.js");
         assert_eq!(found("./fonts/*.{ttf, otf}").unwrap(), ".ttf .otf");
         assert_eq!(found("v1.2/schema.graphql").unwrap(), ".graphql");

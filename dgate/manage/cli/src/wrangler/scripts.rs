@@ -1,4 +1,4 @@
-//! Finds the source of a Worker whose wrangler file has no `main`. Its package.json then has a script such as
+//! Finds a Worker's entry point when its wrangler file has no `main`. Its package.json then contains a script such as
 //! `wrangler dev src/index.ts`, or the project is for wrangler 1, which takes `main` of package.json.
 
 use super::file::WranglerFile;
@@ -8,15 +8,15 @@ use dgate_model::config::text;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-/// The source that package.json names.
+/// Returns the entry point specified in `package.json`.
 pub(super) fn main(file: &WranglerFile) -> Option<PathBuf> {
     let package = text::read(&file.resolve("package.json")).ok()?;
     let package: Value = serde_json::from_str(&package).ok()?;
-    main_of_wrangler_1(file, &package).or_else(|| source_of_scripts(file, &package))
+    wrangler_v1_main(file, &package).or_else(|| entry_from_scripts(file, &package))
 }
 
-/// Only wrangler 1 has the setting `type`. A project with `site` has its Worker in another package.
-fn main_of_wrangler_1(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
+/// Returns the package's `main` for a wrangler 1 project, which is identified by its `type` setting. Projects with `site` are excluded, because their Worker is in a separate package.
+fn wrangler_v1_main(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
     if file.tree.get("type").is_none() || file.tree.get("site").is_some() {
         return None;
     }
@@ -24,8 +24,8 @@ fn main_of_wrangler_1(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
     main.is_file().then_some(main)
 }
 
-/// The file that the scripts pass to wrangler, unless they name several.
-fn source_of_scripts(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
+/// Returns the file that the npm scripts pass to wrangler, unless they disagree.
+fn entry_from_scripts(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
     let scripts = package["scripts"]
         .as_object()?
         .values()

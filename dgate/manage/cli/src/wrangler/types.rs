@@ -1,4 +1,4 @@
-//! The names in `env` of a Worker with their types in TypeScript, for `dgate module types`.
+//! Infers TypeScript types for a Worker's `env` bindings, for `dgate module types`.
 
 use super::file::WranglerFile;
 use super::variables::SecretFiles;
@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The type of each name that the project has in any environment. No value is a part of a type.
+/// Returns each binding's type, as a union over all environments. The types never include literal values.
 ///
 /// # Errors
 /// The wrangler file or a file with secrets is invalid.
@@ -28,7 +28,7 @@ pub fn env_types(folder: &Path) -> Result<BTreeMap<String, String>, Vec<Problem>
         for (name, binding) in &worker.env {
             add(name, &type_of_binding(binding));
         }
-        let secrets = SecretFiles::for_local_work(folder, environment)?.variables;
+        let secrets = SecretFiles::for_development(folder, environment)?.variables;
         let databases: Vec<_> = settings.hyperdrive.iter().map(|one| &one.binding).collect();
         for name in secrets.keys().chain(&settings.secrets.required) {
             if !databases.contains(&name) {
@@ -60,7 +60,7 @@ fn type_of_binding(binding: &Json) -> String {
     kind.to_owned()
 }
 
-/// Null and an empty list or object say nothing about the values that they stand in for.
+/// Infers a JSON value's type. Null and empty containers carry no type information, so they use `any`.
 fn type_of_value(value: &Json) -> String {
     match value {
         Json::Null => "any".to_owned(),

@@ -1,5 +1,4 @@
-//! The files with secrets: that of `dgate deploy --secrets-file`, and `.dev.vars` or `.env` for local work. They are in JSON
-//! or in the format of `dotenv`. No message has a value of theirs.
+//! Reads a Worker's secrets from `dgate deploy --secrets-file`, or from `.dev.vars` or `.env` in local development. The files use JSON or dotenv syntax. Messages never include their values.
 
 use super::dotenv::{self, LineProblem};
 use super::{jsonc, references};
@@ -10,21 +9,21 @@ use std::path::{Path, PathBuf};
 
 pub(crate) type Variables = BTreeMap<String, String>;
 
-/// The secrets of some files.
+/// Secrets loaded from one or more files.
 #[derive(Default)]
 pub(crate) struct SecretFiles {
     pub(crate) variables: Variables,
-    /// What people should know about these files.
-    pub(crate) remarks: Vec<String>,
+    /// Non-fatal problems found in the files.
+    pub(crate) warnings: Vec<String>,
     pub(super) files: Vec<PathBuf>,
 }
 
-/// What the files are read for.
+/// Determines how strictly the files are parsed.
 #[derive(Clone, Copy, PartialEq)]
 enum Purpose {
     Deploy,
     /// Other tools share these files, so a line without any value is only a warning.
-    LocalWork,
+    Development,
 }
 
 impl SecretFiles {
@@ -33,15 +32,16 @@ impl SecretFiles {
         secrets.variables = Variables::from_iter(secrets.read(file, Purpose::Deploy)?);
         if secrets.variables.is_empty() {
             let file = file.display();
-            let remark =
-                format!("{file}: the file has no secrets, so the Worker keeps those that it has");
-            secrets.remarks.push(remark);
+            let warning = format!(
+                "{file}: the file has no secrets, so the Worker keeps its existing secrets"
+            );
+            secrets.warnings.push(warning);
         }
         Ok(secrets)
     }
 
-    /// Reads `.dev.vars`, or else the files of `.env`.
-    pub(super) fn for_local_work(
+    /// Reads `.dev.vars`, falling back to the `.env` files.
+    pub(super) fn for_development(
         folder: &Path,
         environment: Option<&str>,
     ) -> Result<Self, Vec<Problem>> {
@@ -56,22 +56,23 @@ impl SecretFiles {
             dot_env.extend([format!(".env.{name}"), format!(".env.{name}.local")]);
         }
         let mut secrets = Self::default();
-        // These files replace each other, while those of `.env` add up.
+        // Only the most specific `.dev.vars` file is used, whereas `.env` files are merged.
         match existing(dev_vars).pop() {
             Some(file) => {
-                secrets.variables = Variables::from_iter(secrets.read(&file, Purpose::LocalWork)?);
+                secrets.variables =
+                    Variables::from_iter(secrets.read(&file, Purpose::Development)?);
             }
             None => secrets.add_dot_env(&existing(dot_env))?,
         }
         Ok(secrets)
     }
 
-    /// A name has its last value, but the place of its first one. So `.env.local` can change what `.env` refers to.
+    /// Merges `.env` files. A variable takes its last value but is expanded at the position of its first definition, so `.env.local` can override a variable that `.env` references.
     fn add_dot_env(&mut self, files: &[PathBuf]) -> Result<(), Vec<Problem>> {
         let mut names = Vec::new();
         let mut last = BTreeMap::new();
         for file in files {
-            for (name, value) in self.read(file, Purpose::LocalWork)? {
+            for (name, value) in self.read(file, Purpose::Development)? {
                 if last.insert(name.clone(), (file, value)).is_none() {
                     names.push(name);
                 }
@@ -89,7 +90,7 @@ impl SecretFiles {
         Ok(())
     }
 
-    /// The names and values of a file, in their order.
+    /// Returns a file's assignments in order.
     fn read(
         &mut self,
         file: &Path,
@@ -110,25 +111,25 @@ impl SecretFiles {
         let parsed = dotenv::parse(&text);
         for (line, problem) in parsed.problems {
             let found = located(Span::new(line, 1), problem.to_string());
-            let is_warning = problem == LineProblem::CutValue
-                || problem == LineProblem::NoValue && purpose == Purpose::LocalWork;
+            let is_warning = problem == LineProblem::TruncatedValue
+                || problem == LineProblem::NoValue && purpose == Purpose::Development;
             if !is_warning {
                 return Err(vec![found]);
             }
-            self.remarks
+            self.warnings
                 .push(found.diagnostic.render(&file.display().to_string()));
         }
         Ok(parsed.assignments)
     }
 }
 
-/// Reads an object of strings. The error has its position.
+/// Parses a JSON object with string values. Errors include their position.
 fn parse_json(json: &str) -> Result<Vec<(String, String)>, (Span, String)> {
     const INVALID_ENTRY: &str = "write each secret once, with a string in quotes as its value";
     let tree = config::parse(json, Format::Json).map_err(|mut errors| {
         let first = errors.swap_remove(0);
         let span = first.span.unwrap_or(Span::NONE);
-        // Only errors of the syntax have no pointer. Others may repeat the value.
+        // Only syntax errors, which have no pointer, are safe to show. Other errors may quote the value.
         if first.pointer.is_empty() {
             return (span, first.detail);
         }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json, json};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
-/// The fields of `assets` that a module has too.
+/// The `assets` fields that are copied to the module unchanged.
 const ASSET_FIELDS: [&str; 4] = [
     "binding",
     "html_handling",
@@ -22,18 +22,19 @@ const ASSET_FIELDS: [&str; 4] = [
 const MAX_CPU_MS: u64 = 60_000;
 const MAX_FETCHES: u64 = 10_000;
 
+/// A loaded Cloudflare Worker project.
 pub(crate) struct Worker {
-    /// The name of its module.
+    /// The module name.
     pub(crate) name: String,
     pub(super) file: WranglerFile,
-    /// The file of the source. A project with assets may have none.
+    /// The entry point. `None` for a project that only serves assets.
     pub(crate) main: Option<PathBuf>,
-    /// The other files that it was made from.
+    /// The input files other than `main`.
     pub(super) inputs: Vec<PathBuf>,
-    /// Without secrets.
+    /// The variables and bindings, excluding secrets.
     pub(super) env: Map<String, Json>,
-    /// What people should know before they use it.
-    pub(crate) remarks: Vec<String>,
+    /// Warnings to show to the user.
+    pub(crate) warnings: Vec<String>,
     source: String,
     schedule: Vec<String>,
     assets: Option<Json>,
@@ -50,20 +51,20 @@ impl Worker {
         Ok(worker)
     }
 
-    /// The Worker with its bindings alone, which need no build.
+    /// Loads only the Worker's bindings, which requires no build.
     pub(super) fn without_code(
         folder: &Path,
         environment: Option<&str>,
     ) -> Result<Self, Vec<Problem>> {
         let file = WranglerFile::read(folder, environment)?;
         let name = names::module(file.settings.name.as_deref().unwrap_or("worker"));
-        let Bindings { env, remarks } = Bindings::from_file(&file, &name)?;
+        let Bindings { env, warnings } = Bindings::from_file(&file, &name)?;
         let mut worker = Self {
             name,
             main: None,
             inputs: vec![file.path.clone()],
             env,
-            remarks,
+            warnings,
             source: String::new(),
             schedule: Vec::new(),
             assets: None,
@@ -73,7 +74,7 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Whether `main` names this file.
+    /// Whether `path` is the Worker's entry point.
     pub(super) fn has_main(&self, path: &Path) -> bool {
         let named = main(&self.file).ok().flatten();
         let real = named.and_then(|named| named.canonicalize().ok());
@@ -93,11 +94,11 @@ impl Worker {
         let bundle = Entry::for_module(main, &module).bundle_worker(&options)?;
         self.source = bundle.source;
         self.inputs.extend(bundle.inputs);
-        self.remarks.extend(bundle.remarks);
+        self.warnings.extend(bundle.warnings);
         Ok(())
     }
 
-    /// The binding `version_metadata`. Its id follows the code, so that a deploy of the same project changes nothing.
+    /// Adds the `version_metadata` binding. The ID is a hash of the code, so that redeploying an unchanged project is a no-op.
     fn add_version(&mut self) {
         let Some(name) = self
             .file
@@ -114,7 +115,7 @@ impl Worker {
         self.env.insert(name.to_owned(), json!({"json": version}));
     }
 
-    /// The module with this `env`. It reaches collections through that alone.
+    /// Builds the module resource. The module can access only the collections bound in `env`.
     pub(super) fn module(&self, env: Map<String, Json>) -> Json {
         let is_javascript = self
             .main
@@ -138,11 +139,11 @@ impl Worker {
         if let Some(assets) = &self.assets {
             module["assets"] = assets.clone();
         }
-        self.put_own_limits(&mut module);
+        self.apply_configured_limits(&mut module);
         module
     }
 
-    /// The path at which the assets would have a file, if it is in their folder.
+    /// Returns the URL path at which `file` would be served, if it is inside the assets folder.
     pub(crate) fn asset_path_of(&self, file: &Path) -> Option<String> {
         let folder = Path::new(self.assets.as_ref()?["directory"].as_str()?)
             .canonicalize()
@@ -151,8 +152,8 @@ impl Worker {
         Some(format!("/{}", file.strip_prefix(folder).ok()?.display()))
     }
 
-    /// Sets the limits that the wrangler file names.
-    pub(super) fn put_own_limits(&self, module: &mut Json) {
+    /// Applies the limits set in the wrangler file.
+    pub(super) fn apply_configured_limits(&self, module: &mut Json) {
         let limits = &self.file.settings.limits;
         if let Some(millis) = limits.cpu_ms {
             module["limits"]["cpu"] = format!("{}ms", millis.clamp(1, MAX_CPU_MS)).into();
@@ -163,11 +164,11 @@ impl Worker {
     }
 }
 
-/// The advice for a file that a build may have to write first.
+/// Returns the hint for a missing file that may be a build output.
 fn build_advice(file: &WranglerFile) -> String {
     match &file.settings.build.command {
         Some(command) => format!("run `{command}` first"),
-        None => "run the build of the project first, or correct the path".to_owned(),
+        None => "build the project first, or correct the path".to_owned(),
     }
 }
 
@@ -180,7 +181,7 @@ fn main(file: &WranglerFile) -> Result<Option<PathBuf>, Vec<Problem>> {
             return Ok(None);
         }
         if file.tree.get("pages_build_output_dir").is_some() {
-            let detail = "this is a project of Cloudflare Pages: set `assets.directory`, and `main` for its functions";
+            let detail = "this is a Cloudflare Pages project: set `assets.directory`, and `main` for its functions";
             return Err(file.error("/pages_build_output_dir", detail));
         }
         return Err(file.error("", "there is nothing to serve: set `main` or `assets`"));
@@ -219,7 +220,7 @@ fn assets(file: &WranglerFile) -> Result<Option<Json>, Vec<Problem>> {
     let Some(directory) = declared.get("directory").and_then(Json::as_str) else {
         return Err(file.error(
             "/assets",
-            "`assets` has no `directory`: run the build of the project first, or set it",
+            "`assets` has no `directory`: build the project first, or set it",
         ));
     };
     let path =

@@ -1,5 +1,4 @@
-//! Reads the files for `dgate access FILE…`, which shows who can use each route. They are examined together, because a route
-//! in one file may lead around the login of a route in another.
+//! Loads the files for `dgate access FILE…`, the offline access audit. The files are audited together, because a route in one file may bypass the authentication of a route in another.
 
 use super::{Report, check_alone, check_together};
 use crate::start::Builder;
@@ -7,9 +6,9 @@ use dgate_model::config::Environment;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// The items of `GET /api/v1/access` for a gateway with these files, or their errors.
-pub(in crate::cli) fn examine(
-    program: &Builder,
+/// Returns the items that `GET /api/v1/access` would list for a gateway built from these files, or the errors in the files.
+pub(in crate::cli) fn audit(
+    builder: &Builder,
     files: &[PathBuf],
     overlays: &[PathBuf],
 ) -> Result<Vec<Value>, Vec<String>> {
@@ -20,13 +19,13 @@ pub(in crate::cli) fn examine(
     };
     match files {
         [file] if overlays.is_empty() && !file.is_dir() => {
-            check_alone(program, file, &environment, &mut report);
+            check_alone(builder, file, &environment, &mut report);
         }
-        _ => check_together(program, files, overlays, &environment, &mut report),
+        _ => check_together(builder, files, overlays, &environment, &mut report),
     }
     if let [first, second, ..] = &report.configuration_files[..] {
         return Err(vec![format!(
-            "{}: this is a second configuration file beside {}: examine one gateway at a time",
+            "{}: this is a second configuration file beside {}: audit one gateway at a time",
             second.display(),
             first.display()
         )]);
@@ -34,7 +33,7 @@ pub(in crate::cli) fn examine(
     if !report.errors.is_empty() {
         return Err(report.errors);
     }
-    // They can explain the table, as when a variable is not set.
+    // Warnings, such as an unset variable, can explain unexpected audit results.
     for warning in &report.warnings {
         eprintln!("{warning}");
     }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::{Findings, public, side_doors, snapshot_warnings};
+use super::{Findings, auth_bypasses, public, snapshot_warnings};
 use crate::start::Builder;
 use dgate_control::{ChangeSet, Options};
 use dgate_gateway::Gateway;
@@ -12,30 +12,30 @@ use dgate_model::config::joined::{BundleReader, JoinedBundle, OnUnsetVariable};
 use dgate_model::config::{AdminConfig, ConfigError, Diagnostic, asset_link_warnings};
 use dgate_model::resource::{Bundle, Kind, Spec, read_bundle};
 
-/// Number of documents in one change. All together would need too much memory.
-const BATCH: usize = 1000;
+/// Number of documents applied per change. Applying them all together would use too much memory.
+const BATCH_SIZE: usize = 1000;
 
-/// Checks what a reader has collected. `configured` is the gateway that would get the bundles, if its file is known.
+/// Validates the bundles collected by `reader`. `configured` is the target gateway, if its configuration file was provided.
 pub(super) fn check(
-    program: Builder,
+    builder: Builder,
     reader: BundleReader<'_>,
     configured: Option<Gateway>,
 ) -> Result<Findings, Vec<StartError>> {
     let read = reader.finish(OnUnsetVariable::Omit);
     let joined = read.map_err(|all| all.into_iter().map(Into::into).collect::<Vec<_>>())?;
-    check_joined(program, joined, configured).map_err(|error| vec![error])
+    check_joined(builder, joined, configured).map_err(|error| vec![error])
 }
 
 fn check_joined(
-    program: Builder,
+    builder: Builder,
     mut joined: JoinedBundle,
     configured: Option<Gateway>,
 ) -> Result<Findings, StartError> {
     #[cfg(feature = "js")]
-    let remarks =
+    let bundler_warnings =
         dgate_cli::bundler::bundle_resources(&mut joined.bundle, &mut joined.files, &|_, _| false)
             .map_err(|problems| ConfigError::from_problems(None, problems))?;
-    let gateway = program.build_now()?;
+    let gateway = builder.build_now()?;
     let plugins = gateway.control().registry();
     let schema_of = |name: &str| plugins.get(name).map(|plugin| plugin.schema());
     joined
@@ -59,18 +59,25 @@ fn check_joined(
     ));
     let mut lines = joined.warning_lines();
     #[cfg(feature = "js")]
-    lines.extend(remarks.iter().map(|remark| format!("warning: {remark}")));
+    lines.extend(
+        bundler_warnings
+            .iter()
+            .map(|warning| format!("warning: {warning}")),
+    );
     let links = asset_link_warnings(&joined.files);
     lines.extend(links.iter().map(|link| format!("warning: {link}")));
     lines.extend(warnings.iter().map(|warning| joined.format_error(warning)));
-    // Who gets in also depends on the global plugins.
+    // The access audit also depends on the global plugins.
     let configured = configured.filter(|configured| apply_resources(configured, &joined));
     let has_global_plugins = configured.is_some();
     let gateway = configured.unwrap_or(gateway);
-    let doors = side_doors(&gateway, &joined.bundle);
+    let bypasses = auth_bypasses(&gateway, &joined.bundle);
     Ok(Findings {
         warnings: lines,
-        side_doors: doors.iter().map(|door| joined.format_error(door)).collect(),
+        auth_bypasses: bypasses
+            .iter()
+            .map(|bypass| joined.format_error(bypass))
+            .collect(),
         gateway: Some(gateway),
         has_global_plugins,
     })
@@ -85,7 +92,7 @@ fn apply_resources(gateway: &Gateway, joined: &JoinedBundle) -> bool {
     gateway.control().apply(change, &Options::default()).is_ok()
 }
 
-/// Applies the resources with the first documents, and then the other documents. Returns the errors.
+/// Applies the resources together with the first batch of documents, then the remaining batches. Returns any errors.
 fn apply(gateway: &Gateway, joined: &JoinedBundle) -> Vec<Diagnostic> {
     let commit = |batch: Bundle| {
         let applied = gateway
@@ -98,13 +105,13 @@ fn apply(gateway: &Gateway, joined: &JoinedBundle) -> Vec<Diagnostic> {
         Err(errors) => (Vec::new(), errors),
     };
     let mut seen = HashMap::new();
-    for (at, document) in joined.documents.iter().enumerate() {
+    for (index, document) in joined.documents.iter().enumerate() {
         let node = document.unpack();
-        let pointer = format!("/documents/{at}");
+        let pointer = format!("/documents/{index}");
         match Spec::read(Kind::Document, &node, &pointer) {
             Ok(spec) => match seen.entry(spec.key().path()) {
-                Entry::Vacant(place) => {
-                    place.insert(at);
+                Entry::Vacant(entry) => {
+                    entry.insert(index);
                     batch.push((spec, pointer));
                 }
                 Entry::Occupied(first) => {
@@ -118,7 +125,7 @@ fn apply(gateway: &Gateway, joined: &JoinedBundle) -> Vec<Diagnostic> {
             },
             Err(found) => errors.extend(found),
         }
-        if (at + 1).is_multiple_of(BATCH) {
+        if (index + 1).is_multiple_of(BATCH_SIZE) {
             let full = std::mem::take(&mut batch);
             if errors.is_empty() {
                 errors = commit(full).unwrap_or_default();

@@ -2,11 +2,11 @@
 
 use crate::built_in_plugins;
 use crate::start::Builder;
-use crate::start::cautions::unused_storage;
 use crate::start::listeners::default_certificate;
+use crate::start::warnings::unused_storage;
 use dgate_admin::Admin;
 use dgate_cli::INVALID;
-use dgate_cli::commands::Verdict;
+use dgate_cli::commands::ReportFormat;
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::joined::{
@@ -30,10 +30,10 @@ mod bundles;
 mod module;
 mod public;
 
-pub(super) use access::examine as examine_access;
+pub(super) use access::audit as audit_access;
 
-/// The end of the line for a valid bundle.
-const BUNDLE: &str = " (a bundle, for dgate apply)";
+/// Appended to the `ok` line printed for a valid bundle.
+const BUNDLE_SUFFIX: &str = " (a bundle, for dgate apply)";
 
 /// Arguments of `dgate check`.
 #[derive(clap::Args)]
@@ -46,17 +46,17 @@ pub(super) struct Check {
     #[arg(long = "overlay", value_name = "FILE", value_hint = clap::ValueHint::AnyPath)]
     overlays: Vec<PathBuf>,
     #[command(flatten)]
-    verdict: Verdict,
+    report_format: ReportFormat,
 }
 
-/// What the check of valid files has found.
+/// The result of checking files that contain no errors.
 #[derive(Default)]
 struct Findings {
     warnings: Warnings,
-    side_doors: Warnings,
-    /// The gateway that the files make. A module makes none.
+    auth_bypasses: Warnings,
+    /// The gateway built from the files. `None` when checking a module.
     gateway: Option<Gateway>,
-    /// Whether that gateway has the `proxy.plugins` of a configuration file.
+    /// Whether `gateway` includes a configuration file's `proxy.plugins`.
     has_global_plugins: bool,
 }
 
@@ -66,23 +66,23 @@ struct Report {
     /// Whether the results are only collected, and not printed.
     is_silent: bool,
     errors: Vec<String>,
-    /// With the side doors, if they were printed.
+    /// Includes authentication bypass warnings unless `is_silent` is set.
     warnings: Warnings,
     /// The configuration files among the files that are checked together.
     configuration_files: Vec<PathBuf>,
-    /// The gateway of the last valid result.
+    /// The gateway built by the last successful check.
     gateway: Option<Gateway>,
     has_global_plugins: bool,
 }
 
 impl Report {
-    /// Prints the result for `name`. `kind` is the type of its content, if that may be unexpected.
+    /// Records and prints the result for `name`. `kind` is an optional suffix describing the file type.
     fn add(&mut self, name: &Path, kind: &str, result: Result<Findings, Vec<StartError>>) {
         match result {
             Ok(findings) => {
                 let mut warnings = findings.warnings;
                 if !self.is_silent {
-                    warnings.extend(findings.side_doors);
+                    warnings.extend(findings.auth_bypasses);
                     warnings.iter().for_each(|warning| eprintln!("{warning}"));
                     eprintln!("{}: ok{kind}", name.display());
                 }
@@ -96,7 +96,7 @@ impl Report {
             Err(errors) => {
                 for error in errors {
                     eprintln!("{error}");
-                    let is_served = kind != BUNDLE && !is_module(name);
+                    let is_served = kind != BUNDLE_SUFFIX && !is_module(name);
                     if is_served && let Some(hint) = super::bundling_hint(&error) {
                         eprintln!("hint: {hint}");
                     }
@@ -120,23 +120,23 @@ impl Report {
 }
 
 impl Check {
-    pub(super) fn run(self, program: &Builder) -> ExitCode {
+    pub(super) fn run(self, builder: &Builder) -> ExitCode {
         let environment = Environment::of_process();
         let mut report = Report::default();
         if self.overlays.is_empty() && !self.files.iter().any(|path| path.is_dir()) {
             for file in &self.files {
-                check_alone(program, file, &environment, &mut report);
+                check_alone(builder, file, &environment, &mut report);
             }
         } else {
             check_together(
-                program,
+                builder,
                 &self.files,
                 &self.overlays,
                 &environment,
                 &mut report,
             );
         }
-        self.verdict.print(&report.errors, &report.warnings);
+        self.report_format.print(&report.errors, &report.warnings);
         if report.errors.is_empty() {
             ExitCode::SUCCESS
         } else {
@@ -146,7 +146,7 @@ impl Check {
 }
 
 fn check_together(
-    program: &Builder,
+    builder: &Builder,
     files: &[PathBuf],
     overlays: &[PathBuf],
     environment: &Environment,
@@ -159,27 +159,27 @@ fn check_together(
     for file in &modules {
         report.add_module(file);
     }
-    let read = read_together(program, &others, overlays, environment, report);
+    let read = read_together(builder, &others, overlays, environment, report);
     let result = read.map_err(|error| vec![error]).and_then(|read| {
-        // It is not known which of several gateways gets the bundles.
+        // With several configuration files, the bundles' target gateway is ambiguous.
         let has_one_gateway = report.configuration_files.len() == 1;
         let configured = read.configured.filter(|_| has_one_gateway);
-        bundles::check(program.for_check(), read.bundles, configured)
+        bundles::check(builder.for_check(), read.bundles, configured)
     });
     let names: Vec<_> = others.iter().map(|path| path.to_string_lossy()).collect();
-    report.add(Path::new(&names.join(", ")), BUNDLE, result);
+    report.add(Path::new(&names.join(", ")), BUNDLE_SUFFIX, result);
 }
 
 /// Files that were read together.
 struct JoinedFiles<'e> {
     bundles: BundleReader<'e>,
-    /// The gateway of a configuration file among them.
+    /// The gateway built from a configuration file, if the files included one.
     configured: Option<Gateway>,
 }
 
-/// Reads the files as `dgate apply` does. A configuration file that is given by name also gets its own check.
+/// Reads the files as `dgate apply` does. An explicitly named configuration file is also checked on its own.
 fn read_together<'e>(
-    program: &Builder,
+    builder: &Builder,
     named: &[PathBuf],
     overlays: &[PathBuf],
     environment: &'e Environment,
@@ -189,24 +189,24 @@ fn read_together<'e>(
     let mut bundles = BundleReader::new(environment);
     let mut configured = None;
     for file in &overlays {
-        bundles.overlay(file, &content(file)?);
+        bundles.overlay(file, &read_file(file)?);
     }
     for file in with_folders(named, &overlays)? {
-        let bytes = content(&file)?;
+        let bytes = read_file(&file)?;
         if named.contains(&file) && has_settings(&file, &bytes) {
-            let declares = has_resources(&file, &bytes);
-            let mut checked = check_config(program.for_check(), &file, &bytes, environment);
+            let declares_resources = has_resources(&file, &bytes);
+            let mut checked = check_config(builder.for_check(), &file, &bytes, environment);
             if let Ok(findings) = &mut checked {
                 configured = findings.gateway.take();
-                // The other files may open or close some, so the check of all files reports them.
-                findings.side_doors.clear();
+                // Other files may add or remove bypasses, so only the combined check reports them.
+                findings.auth_bypasses.clear();
             }
             report.configuration_files.push(file.clone());
-            // Its resources may need the overlays.
-            if overlays.is_empty() || !declares {
+            // The file's resources may be invalid until the overlays are applied.
+            if overlays.is_empty() || !declares_resources {
                 report.add_alone(&file, checked);
             }
-            if !declares {
+            if !declares_resources {
                 continue;
             }
         }
@@ -218,9 +218,9 @@ fn read_together<'e>(
     })
 }
 
-/// The warnings or else the errors in a configuration or bundle that is not on disk. Its paths are relative to `file`.
+/// Checks an in-memory configuration or bundle and returns its warnings. Paths in it are resolved relative to `file`.
 pub(super) fn in_memory(
-    program: &Builder,
+    builder: &Builder,
     file: &Path,
     bytes: &[u8],
 ) -> Result<Warnings, Vec<StartError>> {
@@ -228,11 +228,11 @@ pub(super) fn in_memory(
     let checked = if has_bundle(file, bytes) {
         let mut reader = BundleReader::new(&environment);
         reader.file(file, bytes);
-        bundles::check(program.for_check(), reader, None)
+        bundles::check(builder.for_check(), reader, None)
     } else {
-        check_config(program.for_check(), file, bytes, &environment).map_err(|error| vec![error])
+        check_config(builder.for_check(), file, bytes, &environment).map_err(|error| vec![error])
     };
-    checked.map(|findings| [findings.warnings, findings.side_doors].concat())
+    checked.map(|findings| [findings.warnings, findings.auth_bypasses].concat())
 }
 
 /// One line per warning.
@@ -243,57 +243,57 @@ fn is_module(file: &Path) -> bool {
     matches!(extension, Some("ts" | "js" | "mts" | "mjs" | "tsx" | "jsx"))
 }
 
-fn check_alone(program: &Builder, file: &Path, environment: &Environment, report: &mut Report) {
+fn check_alone(builder: &Builder, file: &Path, environment: &Environment, report: &mut Report) {
     if is_module(file) {
         return report.add_module(file);
     }
-    match content(file) {
+    match read_file(file) {
         Ok(bytes) if has_bundle(file, &bytes) => {
             let mut reader = BundleReader::new(environment);
             reader.file(file, &bytes);
             drop(bytes);
-            let mut checked = bundles::check(program.for_check(), reader, None);
+            let mut checked = bundles::check(builder.for_check(), reader, None);
             if let Ok(Findings { warnings, .. }) = &mut checked
                 && config::has_default_name(file)
             {
                 warnings.push(format!(
-                    "{}: warning: `dgate serve` reads a file with this name and would refuse it, because {}",
+                    "{}: warning: `dgate serve` reads a file with this name and would reject it, because {}",
                     file.display(),
                     config::BUNDLE_FILE
                 ));
             }
-            report.add(file, BUNDLE, checked);
+            report.add(file, BUNDLE_SUFFIX, checked);
         }
         read => {
             let check =
-                |bytes: Vec<u8>| check_config(program.for_check(), file, &bytes, environment);
+                |bytes: Vec<u8>| check_config(builder.for_check(), file, &bytes, environment);
             report.add_alone(file, read.and_then(check));
         }
     }
 }
 
-/// The content of a file. It is read only once, because a pipe provides its text only to the first reader.
-fn content(file: &Path) -> Result<Vec<u8>, StartError> {
+/// Reads a file, rejecting encrypted backups. Call this only once per file, because the file may be a pipe.
+fn read_file(file: &Path) -> Result<Vec<u8>, StartError> {
     let bytes = config::bytes_of(file)?;
     if is_backup(&bytes) {
-        let why = "an encrypted backup: `dgate diff -f FILE` decrypts it and shows its changes";
+        let reason = "an encrypted backup: `dgate diff -f FILE` decrypts it and shows its changes";
         return Err(StartError::Io {
             what: file.display().to_string(),
-            source: std::io::Error::new(std::io::ErrorKind::InvalidInput, why),
+            source: std::io::Error::new(std::io::ErrorKind::InvalidInput, reason),
         });
     }
     Ok(bytes)
 }
 
 fn check_config(
-    program: Builder,
+    builder: Builder,
     file: &Path,
     bytes: &[u8],
     environment: &Environment,
 ) -> Result<Findings, StartError> {
     let tree = config::tree_of(file, bytes)?;
     let mut loaded = config::check(file, tree.clone(), environment)?;
-    let plugins = program.all_plugins();
+    let plugins = builder.all_plugins();
     loaded
         .config
         .type_variables(loaded.resources.as_mut(), &plugins);
@@ -311,7 +311,7 @@ fn check_config(
     }
     default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
     dgate_acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
-    // The `OTEL_*` variables here may not be those of the gateway.
+    // Ignore the local `OTEL_*` variables, which may differ from the gateway's.
     #[cfg(feature = "telemetry")]
     dgate_telemetry::otlp::Settings::read(
         &loaded.config,
@@ -326,30 +326,34 @@ fn check_config(
     loaded.config.storage = None;
     loaded.config.cluster = None;
     let admin = loaded.config.admin.clone();
-    let gateway = program.loaded(loaded).build_now()?;
+    let gateway = builder.loaded(loaded).build_now()?;
     warnings.extend(snapshot_warnings(&gateway, &tree, &admin));
     let name = file.display().to_string();
     let lines =
-        |all: Vec<Diagnostic>| -> Warnings { all.iter().map(|one| one.render(&name)).collect() };
+        |all: Vec<Diagnostic>| -> Warnings { all.iter().map(|item| item.render(&name)).collect() };
     Ok(Findings {
         warnings: lines(warnings),
-        side_doors: lines(side_doors(&gateway, &tree)),
+        auth_bypasses: lines(auth_bypasses(&gateway, &tree)),
         gateway: Some(gateway),
         has_global_plugins: true,
     })
 }
 
-/// The warnings about a configuration file. Those about variables are removed from `loaded`.
+/// Collects the warnings about a configuration file's settings. Variable warnings are moved out of `loaded`.
 fn settings_warnings(loaded: &mut config::Loaded, tree: &Node) -> Vec<Diagnostic> {
     let warning =
         |pointer: &str, detail: &str| tree.diagnose(pointer, format!("warning: {detail}"));
     let about_variables = std::mem::take(&mut loaded.config.variables.warnings);
     let mut warnings: Vec<_> = about_variables
         .iter()
-        .map(|one| warning(&one.pointer, &one.detail))
+        .map(|item| warning(&item.pointer, &item.detail))
         .collect();
-    let cautions = loaded.config.cautions();
-    warnings.extend(cautions.iter().map(|one| warning(one.pointer, one.detail)));
+    let config_warnings = loaded.config.cautions();
+    warnings.extend(
+        config_warnings
+            .iter()
+            .map(|item| warning(item.pointer, item.detail)),
+    );
     warnings.extend(public::config_warnings(
         &loaded.config,
         tree,
@@ -358,13 +362,14 @@ fn settings_warnings(loaded: &mut config::Loaded, tree: &Node) -> Vec<Diagnostic
     // With a `storage`, the result would depend on the directory in which the gateway starts.
     if loaded.config.storage.is_none() {
         let unused = unused_storage(&loaded.config, &loaded.base_dir);
-        warnings
-            .extend(unused.map(|why| Diagnostic::new("", Span::NONE, format!("warning: {why}"))));
+        warnings.extend(
+            unused.map(|reason| Diagnostic::new("", Span::NONE, format!("warning: {reason}"))),
+        );
     }
     warnings
 }
 
-/// The warnings of the compiler, with their positions in a configuration file or a bundle.
+/// Returns the snapshot compiler's warnings, with their positions in a configuration file or bundle.
 fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec<Diagnostic> {
     let snapshot = gateway.control().snapshot().load();
     let pointers = pointers(file);
@@ -373,7 +378,7 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
         _ => Vec::new(),
     };
     let unreached_streams = gateway.control().stream_port_warnings();
-    // A bundle does not say whether its gateway exports traces.
+    // Only a configuration file, not a bundle, determines whether traces are exported.
     let unexported_samples = match file.get("version") {
         Some(_) => gateway.control().trace_sample_warnings(),
         None => Vec::new(),
@@ -383,9 +388,9 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
         .chain(&unexported_samples)
         .chain(&unreached_streams)
         .chain(admin_routes.iter().map(|route| &route.warning));
-    let placed = warnings.map(|warning| {
+    let diagnostics = warnings.map(|warning| {
         let text = format!("warning: {}: {}", warning.key, warning.detail);
-        // Among several bundles, only the position of the resource tells the file.
+        // For joined bundles, fall back to the resource's position, which identifies the file.
         let field = snapshot
             .pointer_of(warning)
             .or_else(|| file.get("version").is_none().then_some(""));
@@ -394,28 +399,28 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
             None => Diagnostic::new("", Span::NONE, text),
         }
     });
-    placed.collect()
+    diagnostics.collect()
 }
 
-/// The side doors of a gateway, each at the position of its open route or stream in a configuration file or a bundle.
-fn side_doors(gateway: &Gateway, file: &Node) -> Vec<Diagnostic> {
+/// Returns a warning for each authentication bypass, located at the public route or stream in `file`.
+fn auth_bypasses(gateway: &Gateway, file: &Node) -> Vec<Diagnostic> {
     let snapshot = gateway.control().snapshot().load_full();
-    let doors = snapshot.side_doors();
+    let audit = snapshot.side_doors();
     let pointers = pointers(file);
-    let mut placed = Vec::new();
-    let bypasses = doors.all.iter().map(|Opening { warning, .. }| warning);
-    for warning in bypasses.chain(&doors.notes) {
+    let mut diagnostics = Vec::new();
+    let bypasses = audit.all.iter().map(|Opening { warning, .. }| warning);
+    for warning in bypasses.chain(&audit.notes) {
         let text = format!("warning: {}: {}", warning.key, warning.detail);
-        placed.push(match pointers.get(&warning.key) {
+        diagnostics.push(match pointers.get(&warning.key) {
             Some(resource) => file.diagnose(resource, text),
             None => Diagnostic::new("", Span::NONE, text),
         });
     }
-    if !doors.is_complete {
+    if !audit.is_complete {
         let text = "warning: the audit stopped after finding too many authentication bypasses: fix these, and check again";
-        placed.push(Diagnostic::new("", Span::NONE, text));
+        diagnostics.push(Diagnostic::new("", Span::NONE, text));
     }
-    placed
+    diagnostics
 }
 
 /// The JSON pointers of the resources in a configuration file or a bundle.
@@ -442,9 +447,9 @@ fn pointers(file: &Node) -> HashMap<Key, String> {
 
 #[cfg(not(feature = "js"))]
 fn check_module(file: &Path) -> Result<Warnings, StartError> {
-    let why = "this build has no module runtime: build with feature `js`";
+    let reason = "this build has no module runtime: build with feature `js`";
     Err(StartError::Io {
         what: file.display().to_string(),
-        source: std::io::Error::new(std::io::ErrorKind::Unsupported, why),
+        source: std::io::Error::new(std::io::ErrorKind::Unsupported, reason),
     })
 }

@@ -1,4 +1,4 @@
-//! `dgate check x.ts`: checks a single module file. Imports of `./name` refer to files beside it.
+//! `dgate check x.ts`: checks a single module file. Imports of `./name` refer to sibling files.
 
 use super::Warnings;
 use crate::cli::module::problem;
@@ -10,11 +10,11 @@ use std::cell::RefCell;
 use std::path::Path;
 
 pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
-    let remarks = RefCell::new(Vec::new());
-    let found = module_with_imports(file, |file, module| {
-        bundle_module(file, module).map(|new| remarks.borrow_mut().extend(new))
+    let bundler_warnings = RefCell::new(Vec::new());
+    let modules = module_with_imports(file, |file, module| {
+        bundle_module(file, module).map(|new| bundler_warnings.borrow_mut().extend(new))
     });
-    let found = found.map_err(|error| match error {
+    let modules = modules.map_err(|error| match error {
         ModuleFilesError::Bundle(problems) => ConfigError::from_problems(Some(file), problems),
         ModuleFilesError::Load(LoadError::Read { path, source }) => {
             ConfigError::Read { path, source }
@@ -29,40 +29,46 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
             ConfigError::from_problems(Some(file), vec![problem(None, None, other.to_string())])
         }
     })?;
-    let misnamed = found.iter().filter_map(|one| {
-        let why = file_name_problem(&one.path)?;
-        Some(problem(Some(one.path.clone()), None, why))
+    let misnamed = modules.iter().filter_map(|source_file| {
+        let why = file_name_problem(&source_file.path)?;
+        Some(problem(Some(source_file.path.clone()), None, why))
     });
     let misnamed: Vec<_> = misnamed.collect();
     if !misnamed.is_empty() {
         return Err(ConfigError::from_problems(Some(file), misnamed).into());
     }
-    let place = |fault: &Fault| {
-        let found = found.iter().find(|one| one.module.name == fault.module);
+    let locate = |fault: &Fault| {
+        let found = modules
+            .iter()
+            .find(|source_file| source_file.module.name == fault.module);
         match found {
-            Some(one) => original_position(&one.path, &one.module.source, fault.position),
+            Some(source_file) => original_position(
+                &source_file.path,
+                &source_file.module.source,
+                fault.position,
+            ),
             None => (file.to_owned(), fault.position),
         }
     };
-    match compile_alone(found.iter().map(|one| &one.module)) {
+    match compile_alone(modules.iter().map(|source_file| &source_file.module)) {
         Ok(compiled) => {
             let line = |fault: &Fault| {
-                let (path, position) = place(fault);
+                let (path, position) = locate(fault);
                 let warning = problem(None, position, format!("warning: {}", fault.detail));
                 warning.diagnostic.render(&path.display().to_string())
             };
-            let lacking = remarks.take().into_iter();
-            let lacking = lacking.map(|remark| format!("warning: {remark}"));
-            Ok(lacking
+            let import_warnings = bundler_warnings.take().into_iter();
+            let import_warnings = import_warnings.map(|warning| format!("warning: {warning}"));
+            Ok(import_warnings
                 .chain(compiled.warnings().iter().map(line))
                 .collect())
         }
         Err(faults) => {
-            let placed = |fault: Fault| {
-                let (path, position) = place(&fault);
+            let to_problem = |fault: Fault| {
+                let (path, position) = locate(&fault);
                 problem(Some(path), position, fault.detail)
             };
-            let problems = faults.into_iter().map(placed).collect();
+            let problems = faults.into_iter().map(to_problem).collect();
             Err(ConfigError::from_problems(Some(file), problems).into())
         }
     }

@@ -1,10 +1,10 @@
-//! The warnings of `dgate check` about settings that are valid, but dangerous for a gateway that the internet can reach.
+//! `dgate check` warnings for settings that are valid but unsafe on an internet-facing gateway.
 
 use dgate_model::config::{Config, Diagnostic, Limit, Node, PluginUse, join};
 use dgate_model::resource::{Spec, read_bundle};
 use ipnet::IpNet;
 
-/// Warnings about a configuration file. `tree` is its tree, `resources` the bundle in it.
+/// Returns the warnings for a configuration file. `tree` is the parsed file, and `resources` is its embedded bundle.
 pub(super) fn config_warnings(
     config: &Config,
     tree: &Node,
@@ -29,7 +29,7 @@ pub(super) fn bundle_warnings(bundle: &Node) -> Vec<Diagnostic> {
     with_positions(warnings.collect(), bundle)
 }
 
-/// A JSON pointer, and what to do about the setting there.
+/// The JSON pointer of a setting, and the warning message.
 type Warning = (String, String);
 
 fn with_positions(warnings: Vec<Warning>, tree: &Node) -> Vec<Diagnostic> {
@@ -60,7 +60,7 @@ fn proxy_warnings(config: &Config, specs: &[(Spec, String)]) -> Vec<Warning> {
     if proxy.expose_module_errors {
         warn(
             "expose_module_errors",
-            "`expose_module_errors` shows clients the errors of modules. Turn it off in production: the log has them",
+            "`expose_module_errors` shows module errors to clients. Disable it in production, and read them in the log",
         );
     }
     if let Some(tls) = &proxy.tls
@@ -119,7 +119,7 @@ fn proxy_warnings(config: &Config, specs: &[(Spec, String)]) -> Vec<Warning> {
     warnings
 }
 
-/// The place in the list of a network that contains all addresses of its family. It is empty if several do so together.
+/// Detects a list that covers all IPv4 or all IPv6 addresses. Returns the JSON pointer of the catch-all network, or an empty pointer if only several networks combined cover the range.
 fn catch_all_pointer(networks: &[IpNet]) -> Option<String> {
     let all = |net: &IpNet| net.prefix_len() == 0;
     match networks.iter().position(all) {

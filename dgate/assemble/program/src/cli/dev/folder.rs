@@ -1,7 +1,6 @@
-//! Treats a folder as a configuration: its `dgate.yaml`, its wrangler file, or its modules. Each module that can respond gets a route, and
-//! the others run in front of `--upstream`.
+//! Loads the folder served by `dgate dev` from its `dgate.yaml`, its wrangler file, or its module files. In the last case, each module with a request handler gets a route, and the other modules run on requests proxied to `--upstream`.
 
-use crate::cli::module::{config_file, listed, problem};
+use crate::cli::module::{config_file, module_resources, problem};
 use dgate_cli::bundler::{
     Entry, add_inputs, bundle_resources, extension, is_sibling_module, is_test, lines,
     original_position,
@@ -24,33 +23,32 @@ const UPSTREAM: &str = "upstream";
 /// A loaded folder.
 pub(super) struct Folder {
     pub(super) loaded: Loaded,
-    /// A message for each source file or binding that is not served, and for the imports that DGate lacks.
-    pub(super) left_out: Vec<String>,
+    /// Warnings about skipped source files and bindings, and about unsupported imports.
+    pub(super) skipped: Vec<String>,
 }
 
-/// The modules by the names of their files.
+/// Modules and their paths, keyed by module name.
 type ModuleFiles = BTreeMap<String, (PathBuf, Module)>;
 
-/// Why files are not served.
-type LeftOut = BTreeMap<PathBuf, String>;
+/// Maps each skipped file to the reason it is not served.
+type SkippedFiles = BTreeMap<PathBuf, String>;
 
-/// The configuration of a folder without a file.
+/// Returns the default configuration with environment overrides, for a folder without a configuration file.
 pub(super) fn empty(dir: &Path) -> Result<Loaded, ConfigError> {
     config::load_environment(dir, &Environment::of_process())
 }
 
-/// Loads a folder.
+/// Loads the folder's configuration file, or its modules if there is no such file.
 pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
     match (config_file(dir), upstream) {
         (Some(file), None) => {
             let mut loaded = config::load_file(&file, &Environment::of_process())?;
-            let mut left_out = Vec::new();
+            let mut skipped = Vec::new();
             if let Some(resources) = &mut loaded.resources {
                 let bundled = bundle_resources(resources, &mut loaded.files, &|_, _| false);
-                left_out =
-                    bundled.map_err(|problems| ConfigError::from_problems(None, problems))?;
+                skipped = bundled.map_err(|problems| ConfigError::from_problems(None, problems))?;
             }
-            Ok(Folder { loaded, left_out })
+            Ok(Folder { loaded, skipped })
         }
         (Some(file), Some(url)) => {
             let detail = format!(
@@ -62,7 +60,7 @@ pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartEr
     }
 }
 
-/// Loads the project of a Cloudflare Worker.
+/// Loads a Cloudflare Worker project.
 pub(super) fn worker(projects: &LocalProjects<'_>) -> Result<Folder, StartError> {
     let local = projects
         .read()
@@ -74,19 +72,19 @@ pub(super) fn worker(projects: &LocalProjects<'_>) -> Result<Folder, StartError>
     };
     Ok(Folder {
         loaded,
-        left_out: local.remarks,
+        skipped: local.warnings,
     })
 }
 
 /// Loads the modules of a folder without a configuration.
 fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
-    let (mut found, mut left_out) = find(dir)?;
-    let mut remarks = Vec::new();
-    let inputs = bundle(&mut found, &mut left_out, &mut remarks)?;
+    let (mut found, mut skipped) = find(dir)?;
+    let mut warnings = Vec::new();
+    let inputs = bundle(&mut found, &mut skipped, &mut warnings)?;
     let compiled = compile_alone(found.values().map(|(_, module)| module))
         .map_err(|faults| ConfigError::from_problems(None, to_problems(&found, faults)))?;
     let entries = found.values().map(|(path, module)| (Some(path), module));
-    let (list, mut files) = listed(entries, |_| json!({}));
+    let (list, mut files) = module_resources(entries, |_| json!({}));
     add_inputs(&mut files, inputs);
     let mut bundle = json!({
         "namespaces": [{"name": "default"}],
@@ -96,7 +94,7 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
         // Most applications compare `Host` with the address in the browser.
         bundle["services"] = json!([{"name": UPSTREAM, "urls": [url], "preserve_host": true}]);
     }
-    bundle["routes"] = routes(&found, &compiled, upstream.is_some(), &mut left_out).into();
+    bundle["routes"] = routes(&found, &compiled, upstream.is_some(), &mut skipped).into();
     let loaded = Loaded {
         resources: Some(Node::from_json(&bundle)),
         files,
@@ -104,8 +102,8 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
     };
     let line =
         |(path, reason): (PathBuf, String)| format!("{}: left out: {reason}", path.display());
-    let left_out = left_out.into_iter().map(line).chain(remarks).collect();
-    Ok(Folder { loaded, left_out })
+    let skipped = skipped.into_iter().map(line).chain(warnings).collect();
+    Ok(Folder { loaded, skipped })
 }
 
 /// Whether a file is TypeScript or JavaScript.
@@ -123,27 +121,27 @@ fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
         if is_ignored || !is_source(&path) || !path.is_file() {
             continue;
         }
-        // The form that people use.
+        // Strip `./` to keep paths in messages short.
         files.push(path.strip_prefix("./").map(Path::to_owned).unwrap_or(path));
     }
-    // The first file with a name gets it.
+    // On a module name conflict the first file wins, so optional files sort last.
     files.sort_by_key(|path| (is_optional(path), path.clone()));
     Ok(files)
 }
 
-/// Whether an error only leaves the file out. Files such as `main.jsx` often belong to a front end or to a tool.
+/// Whether an error in this file skips it instead of failing the load. Files such as `main.jsx` often belong to a front end or a tool.
 fn is_optional(path: &Path) -> bool {
     !matches!(extension(path), "ts" | "js")
 }
 
-fn find(dir: &Path) -> Result<(ModuleFiles, LeftOut), StartError> {
+fn find(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
     let mut found = ModuleFiles::new();
-    let mut left_out = LeftOut::new();
+    let mut skipped = SkippedFiles::new();
     let mut problems = Vec::new();
     let files = sources(dir).map_err(StartError::io(dir.display().to_string()))?;
     for path in files {
         if let Some(reason) = file_name_problem(&path) {
-            left_out.insert(path, reason);
+            skipped.insert(path, reason);
             continue;
         }
         let module = match read_module(&path) {
@@ -151,7 +149,7 @@ fn find(dir: &Path) -> Result<(ModuleFiles, LeftOut), StartError> {
             // Editors replace files when they save, so the file will be there again at the next attempt.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(error) if is_optional(&path) => {
-                left_out.insert(path, error.to_string());
+                skipped.insert(path, error.to_string());
                 continue;
             }
             Err(error) => return Err(StartError::io(path.display().to_string())(error)),
@@ -159,19 +157,19 @@ fn find(dir: &Path) -> Result<(ModuleFiles, LeftOut), StartError> {
         if module.name.ends_with(".spec") && is_test(&module.source) {
             continue;
         }
-        // The settings of a tool, such as vitest.config.ts, import that tool.
+        // Tool configuration files, such as `vitest.config.ts`, import the tool's package.
         if module.name.ends_with(".config")
             && Entry::for_module(&path, &module).needs_bundle(&|_| true)
         {
-            let reason = "it looks like the settings of a tool: remove `.config` from its name if it is a module";
-            left_out.insert(path, reason.to_owned());
+            let reason = "it looks like a tool's configuration file: remove `.config` from its name if it is a module";
+            skipped.insert(path, reason.to_owned());
             continue;
         }
         if let Some((first, _)) = found.get(&module.name) {
             let first = first.file_name().unwrap_or_default().to_string_lossy();
             let detail = format!("{first} is a module with the same name: rename one of them");
             if is_optional(&path) {
-                left_out.insert(path, detail);
+                skipped.insert(path, detail);
             } else {
                 problems.push(problem(Some(path), None, detail));
             }
@@ -180,14 +178,14 @@ fn find(dir: &Path) -> Result<(ModuleFiles, LeftOut), StartError> {
         found.insert(module.name.clone(), (path, module));
     }
     if problems.is_empty() {
-        Ok((found, left_out))
+        Ok((found, skipped))
     } else {
         Err(ConfigError::from_problems(None, problems).into())
     }
 }
 
-/// Whether a module of a folder without a configuration needs a bundle.
-pub(super) fn has_bundle(dir: &Path) -> bool {
+/// Whether any module in a folder without a configuration file needs bundling.
+pub(super) fn needs_bundling(dir: &Path) -> bool {
     let needs = |(path, module): &(PathBuf, Module)| {
         Entry::for_module(path, module).needs_bundle(&|name| is_sibling_module(dir, name))
     };
@@ -197,8 +195,8 @@ pub(super) fn has_bundle(dir: &Path) -> bool {
 /// Bundles the modules that need it, and removes the files that cannot be served. Returns further files to watch.
 fn bundle(
     found: &mut ModuleFiles,
-    left_out: &mut LeftOut,
-    remarks: &mut Vec<String>,
+    skipped: &mut SkippedFiles,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<PathBuf>, ConfigError> {
     let names: BTreeSet<_> = found.keys().cloned().collect();
     let mut inputs = BTreeMap::new();
@@ -210,7 +208,7 @@ fn bundle(
             Ok(None) => {}
             Ok(Some(bundled)) => {
                 module.source = bundled.source;
-                remarks.extend(bundled.remarks);
+                warnings.extend(bundled.warnings);
                 inputs.extend(
                     bundled
                         .inputs
@@ -223,19 +221,19 @@ fn bundle(
             }
         }
     }
-    left_out.retain(|path, _| file_name_problem(path).is_none() || !inputs.contains_key(path));
+    skipped.retain(|path, _| file_name_problem(path).is_none() || !inputs.contains_key(path));
     found.retain(|_, (path, _)| {
         let Some(importer) = inputs.get(path) else {
             return true;
         };
         let reason =
             format!("it is part of the bundle of `{importer}`, so its own hooks do not run");
-        left_out.insert(path.clone(), reason);
+        skipped.insert(path.clone(), reason);
         false
     });
     let mut watched: Vec<_> = inputs.into_keys().collect();
     watched.extend(failed.values().flatten().filter_map(|p| p.file.clone()));
-    leave_out_optional(found, &failed, left_out);
+    skip_unusable_optional_files(found, &failed, skipped);
     let mut problems = Vec::new();
     for problem in found.keys().filter_map(|name| failed.get(name)).flatten() {
         if !problems.contains(problem) {
@@ -249,12 +247,11 @@ fn bundle(
     }
 }
 
-/// Removes the optional files that no module imports, unless they work and have a hook. `failed` has the errors of
-/// bundling.
-fn leave_out_optional(
+/// Skips optional files that are broken or export no hook, unless a served module imports them. `failed` maps module names to bundling errors.
+fn skip_unusable_optional_files(
     found: &mut ModuleFiles,
     failed: &BTreeMap<String, Vec<Problem>>,
-    left_out: &mut LeftOut,
+    skipped: &mut SkippedFiles,
 ) {
     let (optional, required): (Vec<_>, Vec<_>) =
         found.values().partition(|(path, _)| is_optional(path));
@@ -264,27 +261,27 @@ fn leave_out_optional(
     let mut served = with_imports(found, required.iter().map(|(_, module)| module));
     let mut reasons = BTreeMap::new();
     for (_, module) in optional {
-        let family = with_imports(found, [module]);
+        let import_closure = with_imports(found, [module]);
         let reason = match failed.get(&module.name) {
             Some(problems) => lines(problems).into_iter().next(),
-            None => reason_to_skip(found, &module.name, &family),
+            None => reason_to_skip(found, &module.name, &import_closure),
         };
         match reason {
             Some(reason) => {
                 reasons.insert(module.name.clone(), reason);
             }
-            None => served.extend(family),
+            None => served.extend(import_closure),
         }
     }
     for (name, reason) in reasons
         .into_iter()
         .filter(|(name, _)| !served.contains(name))
     {
-        left_out.extend(found.remove(&name).map(|(path, _)| (path, reason)));
+        skipped.extend(found.remove(&name).map(|(path, _)| (path, reason)));
     }
 }
 
-/// The names of these modules, and of those that they import directly or indirectly.
+/// Returns the names of `modules` and their transitive imports.
 fn with_imports<'a>(
     found: &'a ModuleFiles,
     modules: impl IntoIterator<Item = &'a Module>,
@@ -306,9 +303,15 @@ fn with_imports<'a>(
     names
 }
 
-/// Why a module cannot be served with the others of its family.
-fn reason_to_skip(found: &ModuleFiles, name: &str, family: &BTreeSet<String>) -> Option<String> {
-    let modules = family.iter().filter_map(|name| Some(&found.get(name)?.1));
+/// Returns the reason a module cannot be served, if any. `import_closure` contains the module and its transitive imports.
+fn reason_to_skip(
+    found: &ModuleFiles,
+    name: &str,
+    import_closure: &BTreeSet<String>,
+) -> Option<String> {
+    let modules = import_closure
+        .iter()
+        .filter_map(|name| Some(&found.get(name)?.1));
     match compile_alone(modules) {
         Ok(compiled) => {
             let module = compiled.get(name)?;
@@ -319,7 +322,7 @@ fn reason_to_skip(found: &ModuleFiles, name: &str, family: &BTreeSet<String>) ->
     }
 }
 
-/// Gives errors their original files and positions.
+/// Maps compile errors back to their original files and positions.
 fn to_problems(found: &ModuleFiles, faults: Vec<Fault>) -> Vec<Problem> {
     let place = |fault: Fault| {
         let Some((path, module)) = found.get(&fault.module) else {
@@ -336,7 +339,7 @@ fn routes(
     found: &ModuleFiles,
     compiled: &Modules,
     has_upstream: bool,
-    left_out: &mut LeftOut,
+    skipped: &mut SkippedFiles,
 ) -> Vec<Value> {
     let mut routes = Vec::new();
     let mut modules = Vec::new();
@@ -359,7 +362,7 @@ fn routes(
             let reason = format!(
                 "{error}: list `{entry}` with its `config` in a route's `plugins` in dgate.yaml"
             );
-            left_out.insert(path.clone(), reason);
+            skipped.insert(path.clone(), reason);
         } else if is_handler {
             let service = has_upstream.then_some(UPSTREAM);
             routes.push(
@@ -369,7 +372,7 @@ fn routes(
             plugins.push(entry);
         } else {
             let reason = "this plugin runs in front of a service: add --upstream URL";
-            left_out.insert(path.clone(), reason.to_owned());
+            skipped.insert(path.clone(), reason.to_owned());
         }
     }
     if has_upstream {

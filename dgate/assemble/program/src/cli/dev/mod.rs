@@ -7,7 +7,7 @@ mod folder;
 mod watch;
 
 use super::module::{SourceFiles, config_file, report};
-use super::{print_error, refused};
+use super::{print_error, report_start_error};
 use crate::start::listeners::{default_certificate, listeners};
 use crate::start::reload::apply_loaded;
 use crate::start::signals::Signals;
@@ -35,7 +35,7 @@ use watch::Watch;
 
 const LOG_TARGET: &str = "dgate::cli::dev";
 
-/// How long requests wait if the first load fails. A build that started at the same time may still write the folder.
+/// How long requests are held if the first load fails, because a concurrent build may still be writing to the folder.
 const MAX_HOLD: Duration = Duration::from_secs(5);
 
 /// Arguments of `dgate dev`.
@@ -62,10 +62,10 @@ pub(super) struct Dev {
     other_workers: Vec<PathBuf>,
 }
 
-/// Finds the lines of an exception in the files that are served now.
-fn source_lines(texts: Arc<ArcSwap<SourceFiles>>) -> SourceLines {
+/// Returns a callback that looks up an exception's source lines in the currently served files.
+fn source_lines(source_files: Arc<ArcSwap<SourceFiles>>) -> SourceLines {
     Box::new(move |trace| {
-        let (position, lines) = texts.load().place(trace)?;
+        let (position, lines) = source_files.load().locate(trace)?;
         Some(SourcePlace { position, lines })
     })
 }
@@ -75,7 +75,7 @@ fn upstream_url(text: &str) -> Result<String, std::convert::Infallible> {
 }
 
 impl Dev {
-    pub(super) fn run(self, program: Builder) -> ExitCode {
+    pub(super) fn run(self, builder: Builder) -> ExitCode {
         if !self.dir.is_dir() {
             let what = format!("{} is not a folder", self.dir.display());
             print_error(
@@ -89,28 +89,28 @@ impl Dev {
             print_error("--env and --with are for Cloudflare Workers", Some(hint));
             return ExitCode::FAILURE;
         }
-        match control_runtime().and_then(|runtime| runtime.block_on(self.start(program))) {
+        match control_runtime().and_then(|runtime| runtime.block_on(self.start(builder))) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => refused(&error),
+            Err(error) => report_start_error(&error),
         }
     }
 
-    /// Needs valid settings, because they contain the listen addresses. Errors in resources are reported later.
-    async fn start(self, program: Builder) -> Result<(), StartError> {
+    /// Starts the development server. The settings must be valid because they contain the listen addresses, but errors in resources are only reported later.
+    async fn start(self, builder: Builder) -> Result<(), StartError> {
         let signals = Signals::new().map_err(StartError::io("signal handlers"))?;
         let mut watch = Watch::new(&self.dir).map_err(StartError::io("watch the folder"))?;
         let loaded = match config_file(&self.dir) {
             Some(_) => self.load_and_watch(&mut watch)?.loaded,
             None => self.with_options(folder::empty(&self.dir)?),
         };
-        let texts = Arc::<ArcSwap<SourceFiles>>::default();
+        let source_files = Arc::<ArcSwap<SourceFiles>>::default();
         let (_log, lines) =
-            logging::init_for_development(&loaded.config.log, source_lines(texts.clone()))?;
-        self.serve(program, loaded, signals, watch, lines, &texts)
+            logging::init_for_development(&loaded.config.log, source_lines(source_files.clone()))?;
+        self.serve(builder, loaded, signals, watch, lines, &source_files)
             .await
     }
 
-    /// Whether the folder is the project of a Cloudflare Worker. A configuration of DGate comes first.
+    /// Whether the folder is a Cloudflare Worker project. A DGate configuration file takes precedence over a wrangler file.
     fn serves_worker(&self) -> bool {
         config_file(&self.dir).is_none() && wrangler::find(&self.dir).is_some()
     }
@@ -122,7 +122,7 @@ impl Dev {
 
     /// Loads the folder.
     fn load(&self) -> Result<Folder, StartError> {
-        let Folder { loaded, left_out } = if self.serves_worker() {
+        let Folder { loaded, skipped } = if self.serves_worker() {
             folder::worker(&LocalProjects {
                 folder: &self.dir,
                 others: &self.other_workers,
@@ -134,14 +134,14 @@ impl Dev {
         };
         default_certificate(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
         let loaded = self.with_options(loaded);
-        Ok(Folder { loaded, left_out })
+        Ok(Folder { loaded, skipped })
     }
 
-    /// Applies the options, and the settings that differ from those of `dgate serve`.
+    /// Applies the command-line options and the development-only overrides.
     fn with_options(&self, mut loaded: Loaded) -> Loaded {
         let config = &mut loaded.config;
         config.proxy.expose_module_errors = true;
-        // Each run starts without the state of earlier ones, and does not change the storage of a gateway.
+        // Each run starts from a clean state and never modifies a real gateway's storage.
         config.storage = None;
         config.cluster = None;
         config.counters = None;
@@ -154,14 +154,15 @@ impl Dev {
         loaded
     }
 
-    /// Loads the folder without missing changes.
+    /// Loads the folder and watches every file it references, so that no change is missed.
     fn load_and_watch(&self, watch: &mut Watch) -> Result<Folder, StartError> {
         watch.renew();
         loop {
             let loaded = self.load();
             // An invalid configuration or bundle may refer to files in any folder, which may not exist yet.
-            let has_more = || self.is_configured() || folder::has_bundle(&self.dir);
-            watch.incomplete = !watch.has_folder() || loaded.is_err() && has_more();
+            let may_have_unknown_inputs =
+                || self.is_configured() || folder::needs_bundling(&self.dir);
+            watch.incomplete = !watch.has_folder() || loaded.is_err() && may_have_unknown_inputs();
             // Files that are newly watched may have changed since they were read.
             match &loaded {
                 Ok(found) if watch.add_files(found.loaded.files.values()) => {}
@@ -172,21 +173,21 @@ impl Dev {
 
     async fn serve(
         self,
-        program: Builder,
+        builder: Builder,
         loaded: Loaded,
         mut signals: Signals,
         mut watch: Watch,
         lines: LogRing,
-        texts: &ArcSwap<SourceFiles>,
+        source_files: &ArcSwap<SourceFiles>,
     ) -> Result<(), StartError> {
         let config = loaded.config;
-        // Without the content of the folder, so that errors in it do not prevent watching.
+        // Start without the folder's resources, so that errors in them do not prevent watching.
         let mut settings = config.clone();
         settings.resources = None;
         settings.proxy.plugins.clear();
-        let builder = program.config(settings);
-        let own_stores = !self.is_configured();
-        let builder = if own_stores {
+        let builder = builder.config(settings);
+        let uses_standalone_stores = !self.is_configured();
+        let builder = if uses_standalone_stores {
             // Without a file, there are no declared collections, so modules may use any name.
             builder.engine(Engine::with_stores(None, None))
         } else {
@@ -201,7 +202,7 @@ impl Dev {
             loaded.source.as_deref(),
             &gateway.control().state(),
         )?;
-        // A browser that is quicker than the first revision waits for it.
+        // Hold early connections until the first revision is applied.
         let server = gateway.listen_held(listen, config.proxy.workers, &mut inherited)?;
         let status = Status::for_server(&server);
         let admin = match config.admin.listen {
@@ -237,11 +238,11 @@ impl Dev {
             server: &server,
             status: &status,
             admin: admin.as_ref(),
-            texts,
+            source_files,
             is_serving: false,
             last_error: None,
-            own_stores,
-            left_out: Vec::new(),
+            uses_standalone_stores,
+            skipped: Vec::new(),
         };
         reloader.apply(self.load_and_watch(&mut watch));
         eprintln!("dgate: watching {}", self.dir.display());
@@ -265,7 +266,7 @@ impl Dev {
     }
 }
 
-/// Waits for a reason to load the folder again. Returns false if the command must end.
+/// Waits for a file change or SIGHUP. Returns `false` on SIGTERM or SIGINT.
 async fn changed(signals: &mut Signals, watch: &mut Watch) -> bool {
     tokio::select! {
         _ = signals.term.recv() => false,
@@ -281,36 +282,36 @@ struct FolderReloader<'a> {
     server: &'a Server,
     status: &'a Status,
     admin: Option<&'a Running>,
-    /// The files of the modules, for the source lines in the log.
-    texts: &'a ArcSwap<SourceFiles>,
-    /// Whether there was a revision to serve.
+    /// Module source files, used to show source lines in the log.
+    source_files: &'a ArcSwap<SourceFiles>,
+    /// Whether the folder has been applied successfully at least once.
     is_serving: bool,
     /// The error after the last change.
     last_error: Option<String>,
-    /// Whether modules have their own collections, and the user does not know that a configuration cannot change this.
-    own_stores: bool,
+    /// Whether modules use standalone stores, which ignore a configuration file added later. Cleared once the user has been warned.
+    uses_standalone_stores: bool,
     /// The skipped files after the last change.
-    left_out: Vec<String>,
+    skipped: Vec<String>,
 }
 
 impl FolderReloader<'_> {
     /// Sends the error to all clients, until a valid folder replaces the settings.
-    fn refuse_requests(&self, error: &StartError) {
+    fn reject_requests(&self, error: &StartError) {
         let mut settings = Arc::unwrap_or_clone(self.gateway.settings());
-        settings.not_ready = Some(for_clients(error).into());
+        settings.not_ready = Some(client_error_message(error).into());
         self.gateway.set_settings(settings);
     }
 
     /// Applies the loaded folder, or reports the error.
     fn apply(&mut self, folder: Result<Folder, StartError>) {
-        if let Ok(Folder { loaded, left_out }) = &folder {
-            let texts = SourceFiles::new(loaded.files.values().cloned());
-            self.texts.store(Arc::new(texts));
-            for line in left_out.iter().filter(|line| !self.left_out.contains(line)) {
+        if let Ok(Folder { loaded, skipped }) = &folder {
+            let source_files = SourceFiles::new(loaded.files.values().cloned());
+            self.source_files.store(Arc::new(source_files));
+            for line in skipped.iter().filter(|line| !self.skipped.contains(line)) {
                 eprintln!("{line}");
             }
-            self.left_out.clone_from(left_out);
-            if declares_stores(loaded) && std::mem::take(&mut self.own_stores) {
+            self.skipped.clone_from(skipped);
+            if declares_stores(loaded) && std::mem::take(&mut self.uses_standalone_stores) {
                 print_error(
                     "the folder has a configuration now, but modules cannot use its secrets and collections",
                     Some("restart `dgate dev` if they need them"),
@@ -354,7 +355,7 @@ impl FolderReloader<'_> {
                 let consequence = if self.is_serving {
                     format!("rejected: revision {} stays active", before.revision())
                 } else {
-                    self.refuse_requests(&error);
+                    self.reject_requests(&error);
                     "nothing is served yet: requests get 503 until you fix the error".to_owned()
                 };
                 // Unrelated files are also saved, so the same error is not reported again.
@@ -376,8 +377,8 @@ fn declares_stores(loaded: &Loaded) -> bool {
         || resources.is_some_and(|resources| resources.get("collections").is_some())
 }
 
-/// Clients see only the errors in the files of modules. Others may quote the configuration, with its variables.
-fn for_clients(error: &StartError) -> String {
+/// Returns the error message to send to clients. Only errors in module sources are exposed, because other errors may quote the configuration and its variables.
+fn client_error_message(error: &StartError) -> String {
     match error {
         StartError::Config(ConfigError::Invalid { problems, .. })
             if problems
@@ -391,7 +392,7 @@ fn for_clients(error: &StartError) -> String {
     }
 }
 
-/// The changes of a revision: `module hello, route hello (/hello/**)`.
+/// Summarizes a revision's changes, such as `module hello, route hello (/hello/**)`.
 fn changes(before: &State, after: &State) -> String {
     let new = after.all().filter(|(key, stored)| {
         key.kind != Kind::Namespace && before.get(key).is_none_or(|old| !Arc::ptr_eq(old, stored))

@@ -1,5 +1,4 @@
-//! Detects saved files in folders. It watches folders and not files, because editors replace the old file with a new
-//! one.
+//! The file watcher for `dgate dev`. It watches folders rather than files, because editors often save by replacing the file.
 
 use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::collections::BTreeSet;
@@ -16,13 +15,13 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 const MAX_DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// The minimum time between two attempts to load a configuration whose files are unknown.
-const RETRY: Duration = Duration::from_millis(500);
+const MIN_POLL_DELAY: Duration = Duration::from_millis(500);
 
 /// Watches the served folder, and the folders of the files that it refers to.
 pub(super) struct Watch {
     /// The served folder.
     dir: PathBuf,
-    /// The working directory at the start.
+    /// The working directory at startup.
     working_dir: Option<PathBuf>,
     watcher: RecommendedWatcher,
     send: mpsc::Sender<()>,
@@ -36,7 +35,7 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) fn new(dir: &Path) -> std::io::Result<Self> {
-        // One waiting event represents all events until it is taken.
+        // Capacity 1 coalesces events until the receiver consumes one.
         let (send, events) = mpsc::channel(1);
         let mut watch = Self {
             dir: dir.to_owned(),
@@ -52,15 +51,14 @@ impl Watch {
         Ok(watch)
     }
 
-    /// Watches the folders that have the known paths now. A watch stays with its folder, and builds delete or rename
-    /// folders and create new ones.
+    /// Recreates the watches for all known paths. A watch follows the folder's inode, so it goes stale when a build deletes or renames the folder and creates a new one.
     pub(super) fn renew(&mut self) {
         self.renewed = Instant::now();
         if let Some(working_dir) = &self.working_dir {
             // Relative paths would refer to the old folder too.
             let _ = std::env::set_current_dir(working_dir);
         }
-        // The old watcher stays until the new one is complete, so that no event is lost.
+        // Keep the old watcher until the new one is set up, so that no event is lost.
         let fresh = watcher(self.send.clone());
         let _old = fresh.map(|fresh| std::mem::replace(&mut self.watcher, fresh));
         let known = std::mem::take(&mut self.folders);
@@ -70,19 +68,19 @@ impl Watch {
         }
     }
 
-    /// Whether the served folder is watched. It is not while it does not exist.
+    /// Whether the served folder exists and is being watched.
     pub(super) fn has_folder(&self) -> bool {
         let dir = self.dir.canonicalize();
         dir.is_ok_and(|dir| self.folders.contains(&dir))
     }
 
-    /// Also watches the folders of these files. Returns whether one of them is new.
+    /// Adds watches for the folders containing `files`. Returns whether any folder was newly added.
     pub(super) fn add_files<'a>(&mut self, files: impl Iterator<Item = &'a PathBuf>) -> bool {
         let root = self.dir.canonicalize().unwrap_or_else(|_| self.dir.clone());
         let mut folders = BTreeSet::new();
         for file in files {
             folders.extend(file.parent().map(Path::to_owned));
-            // The file may be a link, and a folder above it may be replaced as a whole.
+            // The file may be a symlink, and an ancestor folder may be replaced as a whole.
             if let Ok(target) = file.canonicalize() {
                 let above = target.ancestors().filter(|path| path.starts_with(&root));
                 folders.extend(above.skip(1).chain(target.parent()).map(Path::to_owned));
@@ -116,14 +114,15 @@ impl Watch {
         Ok(true)
     }
 
-    /// Waits for a change and for the end of its events. An incomplete watch can miss changes, so it returns after a
-    /// short time in any case.
+    /// Waits for a change, with debouncing. An incomplete watch can miss changes, so in that case this also returns after a polling delay.
     pub(super) async fn changed(&mut self) {
-        // An attempt that runs esbuild is slow, and attempts should take a small share of the time.
-        let pause = RETRY.max(self.renewed.elapsed() * 3).min(RETRY * 10);
+        // Loads that run esbuild are slow, so scale the delay to keep polling cheap.
+        let poll_delay = MIN_POLL_DELAY
+            .max(self.renewed.elapsed() * 3)
+            .min(MIN_POLL_DELAY * 10);
         tokio::select! {
             _ = self.events.recv() => {}
-            () = tokio::time::sleep(pause), if self.incomplete => return,
+            () = tokio::time::sleep(poll_delay), if self.incomplete => return,
         }
         let more = async {
             while let Ok(Some(())) = tokio::time::timeout(DEBOUNCE, self.events.recv()).await {}

@@ -1,6 +1,6 @@
 //! `dgate module build`: writes a module with its files and packages as one JavaScript file.
 
-use super::printed;
+use super::ignore_broken_pipe;
 use super::show::{problem, report};
 use crate::cli::print_error;
 use dgate_cli::INVALID;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Maximum number of positions per line in a source map. Each lookup reads its line from the start.
-const PER_LINE: usize = 256;
+const MAX_MAPPINGS_PER_LINE: usize = 256;
 
 /// Arguments of `dgate module build`.
 #[derive(clap::Args)]
@@ -48,7 +48,7 @@ impl Build {
             }
         };
         let Some(out) = &self.out else {
-            printed(std::io::stdout().write_all(code.as_bytes()))?;
+            ignore_broken_pipe(std::io::stdout().write_all(code.as_bytes()))?;
             return Ok(ExitCode::SUCCESS);
         };
         let mut all_inputs = inputs.iter().chain([&self.file]);
@@ -65,7 +65,7 @@ impl Build {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// The JavaScript, and the other files that it was made from.
+    /// Returns the generated JavaScript and the additional input files it was built from.
     fn code(&self, module: &Module) -> Result<(String, Vec<PathBuf>), Vec<Problem>> {
         let external = |name: &str| {
             let mut names = self.external.iter();
@@ -97,7 +97,7 @@ impl Build {
         }
     }
 
-    /// Refuses a module that no gateway would accept, such as one with an unavailable import.
+    /// Rejects a module that no gateway would accept, such as one with an unavailable import.
     fn check(&self, module: Module) -> Result<(), Vec<Problem>> {
         let path = self.file.clone();
         let built = ModuleFile { path, module };
@@ -113,13 +113,15 @@ impl Build {
         Ok(())
     }
 
-    /// Transpiled code in the form of a bundle, so that errors have their original positions.
+    /// Adds the bundle marker and an inline source map to transpiled code, so that errors report their original positions.
     fn with_map(&self, code: &str, map: &SourceMap) -> String {
         let entries = |(text, line): (&str, u32)| {
-            let positions = token_starts(text).take(PER_LINE).filter_map(|column| {
-                let (to_line, to_column) = map.original(line, column + 1)?;
-                Some([column, to_line.checked_sub(1)?, to_column.checked_sub(1)?])
-            });
+            let positions = token_starts(text)
+                .take(MAX_MAPPINGS_PER_LINE)
+                .filter_map(|column| {
+                    let (to_line, to_column) = map.original(line, column + 1)?;
+                    Some([column, to_line.checked_sub(1)?, to_column.checked_sub(1)?])
+                });
             let mut entries: Vec<_> = positions.collect();
             entries.dedup_by_key(|[_, line, column]| (*line, *column));
             entries

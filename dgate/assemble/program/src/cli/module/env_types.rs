@@ -1,7 +1,6 @@
-//! The part of `dgate.d.ts` that describes the `env` of a wrangler file. It is the interface `WranglerEnv`, which `Env`
-//! extends unless that could break the project.
+//! Generates the `WranglerEnv` interface in `dgate.d.ts` from a wrangler file's variables and bindings. `Env` extends this interface unless that could break the project's existing types.
 
-use super::project::{describe, folder_around};
+use super::project::{describe, find_project_root};
 use dgate_cli::bundler::extension;
 use dgate_cli::wrangler::env_types;
 use dgate_js::TYPES;
@@ -10,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 const TYPED_ENV: &str = "interface Env extends WranglerEnv {}";
 
-/// The text of `dgate.d.ts` for a folder. `previous` is the text that it replaces.
+/// Returns the contents of `dgate.d.ts` for a folder. `previous` is the existing file's contents, if any.
 pub(super) fn declarations(folder: &Path, previous: Option<&str>) -> String {
-    let Some(project) = folder_around(folder) else {
+    let Some(project) = find_project_root(folder) else {
         return TYPES.to_owned();
     };
     let types = match env_types(&project) {
@@ -30,7 +29,7 @@ pub(super) fn declarations(folder: &Path, previous: Option<&str>) -> String {
         declarations += &format!("  {}: {kind};\n", property(&name));
     }
     declarations += "}\n";
-    if let Some(file) = own_declaration(&project) {
+    if let Some(file) = find_env_declaration(&project) {
         eprintln!(
             "kept the `Env` of {}: `WranglerEnv` has the types of the wrangler file",
             file.display()
@@ -53,8 +52,8 @@ fn property(name: &str) -> String {
     serde_json::Value::from(name).to_string()
 }
 
-/// A file of the project that declares `Env`, such as the one from `wrangler types`.
-fn own_declaration(folder: &Path) -> Option<PathBuf> {
+/// Finds a project file that already declares `Env`, such as the output of `wrangler types`.
+fn find_env_declaration(folder: &Path) -> Option<PathBuf> {
     let entries = Path::new(".").join(folder).read_dir().ok()?;
     entries.flatten().find_map(|entry| {
         let name = entry.file_name();
@@ -67,7 +66,7 @@ fn own_declaration(folder: &Path) -> Option<PathBuf> {
         }
         // Does not follow links, because they may form a loop.
         if entry.file_type().ok()?.is_dir() {
-            return own_declaration(&path);
+            return find_env_declaration(&path);
         }
         let is_typescript = matches!(extension(&path), "ts" | "tsx" | "mts" | "cts");
         if !is_typescript {

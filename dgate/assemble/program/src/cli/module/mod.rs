@@ -1,4 +1,4 @@
-//! `dgate module`: tools for authors of modules.
+//! `dgate module`: subcommands for creating, building, running and testing modules.
 
 mod build;
 mod env_types;
@@ -14,7 +14,7 @@ mod types;
 
 pub(super) use project::config_file;
 pub(super) use show::{SourceFiles, problem, report};
-pub(super) use sources::listed;
+pub(super) use sources::module_resources;
 
 use super::print_error;
 use crate::start::Builder;
@@ -62,13 +62,13 @@ pub(super) enum Module {
 }
 
 impl Module {
-    pub(super) fn run(self, program: &Builder) -> ExitCode {
+    pub(super) fn run(self, builder: &Builder) -> ExitCode {
         let ran = match self {
             Self::New(new) => new.run().map(|()| ExitCode::SUCCESS),
             Self::Types(types) => types.run().map(|()| ExitCode::SUCCESS),
             Self::Build(build) => build.run(),
             Self::Run(run) => runtime().and_then(|runtime| runtime.block_on(run.run())),
-            Self::Test(test) => test.run(program.only_plugins()),
+            Self::Test(test) => test.run(builder.only_plugins()),
         };
         ran.unwrap_or_else(|what| {
             print_error(&what, None);
@@ -77,15 +77,15 @@ impl Module {
     }
 }
 
-/// A runtime on this thread.
+/// Builds a single-threaded Tokio runtime.
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let built = builder.enable_all().build();
     built.map_err(|error| format!("start the runtime: {error}"))
 }
 
-/// The result of writing to stdout. It is no error if the reader has closed the output.
-fn printed<T: Default>(result: std::io::Result<T>) -> Result<T, String> {
+/// Converts the result of a write to stdout, treating a broken pipe as success.
+fn ignore_broken_pipe<T: Default>(result: std::io::Result<T>) -> Result<T, String> {
     match result {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(T::default()),
         result => result.map_err(|error| format!("write to stdout: {error}")),

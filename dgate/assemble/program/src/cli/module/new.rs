@@ -3,7 +3,7 @@
 
 use super::env_types::declarations;
 use super::templates::{NewFile, Template};
-use super::types::{create_file, write_settings};
+use super::types::{create_file, write_tsconfig};
 use dgate_js::ModuleFile;
 use dgate_model::config::{is_name, text};
 use std::io::ErrorKind;
@@ -17,7 +17,7 @@ const FUNCTION: &str = r#"export default {
 } satisfies ExportedHandler;
 "#;
 
-/// `NAME` stands for the name of the module.
+/// The example test. `NAME` is a placeholder for the module name.
 const TEST: &str = r#"import { expect, gateway, test } from "dgate/test";
 
 const gw = gateway({ modules: ["./NAME"] });
@@ -35,7 +35,7 @@ const MANIFEST: &str = r#"{
 }
 "#;
 
-/// Beside one of these files, `dgate dev` serves only the modules that it names.
+/// If a folder contains one of these files, `dgate dev` serves only the modules listed in it.
 const CONFIGURATIONS: [&str; 7] = [
     "dgate.yaml",
     "dgate.yml",
@@ -60,7 +60,7 @@ pub(in crate::cli) struct New {
     template: Option<Template>,
 }
 
-/// Dots are refused, because `a.test.ts`, `a.d.ts` and `a.config.ts` are not served.
+/// Validates a module name. Dots are rejected, because `a.test.ts`, `a.d.ts` and `a.config.ts` are not served.
 fn module_name(text: &str) -> Result<String, &'static str> {
     if text == "dgate" {
         return Err("`tsc` would ignore dgate.d.ts beside dgate.ts: choose another name");
@@ -82,13 +82,13 @@ impl New {
         for file in &files {
             let path = folder.join(&file.path);
             let parent = path.parent().unwrap_or(&folder);
-            std::fs::create_dir_all(parent).map_err(|error| not_written(parent, &error))?;
-            create_file(&path, &file.contents).map_err(|error| not_written(&path, &error))?;
+            std::fs::create_dir_all(parent).map_err(|error| write_error(parent, &error))?;
+            create_file(&path, &file.contents).map_err(|error| write_error(&path, &error))?;
         }
         write_types(&folder)?;
         write_manifest(&folder)
-            .map_err(|error| not_written(&folder.join("package.json"), &error))?;
-        write_settings(&folder).map_err(|(path, error)| not_written(&path, &error))?;
+            .map_err(|error| write_error(&folder.join("package.json"), &error))?;
+        write_tsconfig(&folder).map_err(|(path, error)| write_error(&path, &error))?;
         self.print_next_steps(&folder);
         Ok(())
     }
@@ -149,7 +149,7 @@ fn check_paths_are_free(folder: &Path, files: &[NewFile]) -> Result<(), String> 
     Ok(())
 }
 
-/// Lets a new project use the Node builds of packages. The bundles of an existing project must not change.
+/// Writes a `package.json` that selects the Node builds of packages. Does nothing inside an existing project, because its bundles must not change.
 fn write_manifest(folder: &Path) -> std::io::Result<()> {
     let absolute = Path::new(".").join(folder).canonicalize()?;
     let is_project =
@@ -174,10 +174,10 @@ fn write_types(folder: &Path) -> Result<(), String> {
             }
             Ok(())
         }
-        result => result.map_err(|error| not_written(path, &error)),
+        result => result.map_err(|error| write_error(path, &error)),
     }
 }
 
-fn not_written(path: &Path, error: &std::io::Error) -> String {
+fn write_error(path: &Path, error: &std::io::Error) -> String {
     format!("write {}: {error}", path.display())
 }

@@ -1,5 +1,6 @@
-//! The project of a Cloudflare Worker around a module, for `dgate module run` and `test`. Its resources are those of
-//! `dgate dev`. The file `main` runs as the whole Worker, and each other module of the project gets its `env`.
+//! Loads the Cloudflare Worker project that contains a module, for `dgate module run` and `dgate module test`.
+//!
+//! The resources are the same as in `dgate dev`. The wrangler file's `main` entry point runs as the complete Worker, and any other module in the project inherits the Worker's `env`.
 
 use dgate_cli::bundler;
 use dgate_cli::wrangler::{self, LocalProjects, LocalResources};
@@ -12,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The names of a configuration file in a folder.
-const CONFIG: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
+/// The recognized configuration file names, in order of precedence.
+const CONFIG_FILE_NAMES: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
 
-/// The fields that the module of `main` gets from the Worker, beside `env` and its source.
+/// The fields that the `main` module inherits from the Worker, in addition to `env` and the source.
 const WORKER_FIELDS: [&str; 3] = ["api", "assets", "limits"];
 
 /// A value of `--env`.
@@ -35,7 +36,7 @@ fn parse_env(text: &str) -> Result<EnvArgument, &'static str> {
     }
 }
 
-/// The options.
+/// The `--env` and `--with` options.
 #[derive(Clone, clap::Args)]
 #[group(id = "project")]
 pub(super) struct Options {
@@ -68,9 +69,9 @@ impl Options {
         self.environment().is_some() || !self.other_workers.is_empty()
     }
 
-    /// Fails if the options are for a Worker, and none of these files and folders belongs to one.
+    /// Fails if Worker-only options are set but none of `paths` is inside a Worker project.
     pub(super) fn check_applies_to(&self, paths: &[PathBuf]) -> Result<(), String> {
-        if self.needs_project() && !paths.iter().any(|path| folder_around(path).is_some()) {
+        if self.needs_project() && !paths.iter().any(|path| find_project_root(path).is_some()) {
             return Err("--with, and --env without `=`, need a project with a wrangler file: a value is written `NAME=VALUE`".to_owned());
         }
         Ok(())
@@ -79,27 +80,27 @@ impl Options {
 
 /// The configuration file of a folder, if it has one.
 pub(in crate::cli) fn config_file(dir: &Path) -> Option<PathBuf> {
-    let mut files = CONFIG.iter().map(|name| dir.join(name));
+    let mut files = CONFIG_FILE_NAMES.iter().map(|name| dir.join(name));
     files.find(|path| path.is_file())
 }
 
-/// The nearest folder with a wrangler file, from a path upwards. A configuration of DGate comes first, as in `dgate dev`.
-pub(super) fn folder_around(path: &Path) -> Option<PathBuf> {
+/// Finds the nearest ancestor folder that contains a wrangler file. The search stops at a DGate configuration file, which takes precedence as in `dgate dev`.
+pub(super) fn find_project_root(path: &Path) -> Option<PathBuf> {
     let path = Path::new(".").join(path).canonicalize().ok()?;
     let mut candidates = path
         .ancestors()
         .take_while(|folder| config_file(folder).is_none());
     let folder = candidates.find(|folder| wrangler::find(folder).is_some())?;
-    // Messages have short paths.
+    // Prefer a relative path, to keep messages short.
     let current = std::env::current_dir().ok();
     let relative = current.and_then(|current| folder.strip_prefix(current).ok());
     Some(relative.unwrap_or(folder).to_owned())
 }
 
-/// Reads each project once, because a command may build many gateways.
+/// A cache of loaded projects, because one command may build many gateways.
 pub(super) struct Projects {
     pub(super) options: Options,
-    known: Mutex<BTreeMap<ProjectKey, Arc<Project>>>,
+    cache: Mutex<BTreeMap<ProjectKey, Arc<Project>>>,
     warnings: Mutex<BTreeSet<String>>,
 }
 
@@ -109,12 +110,12 @@ struct ProjectKey {
     is_main: bool,
 }
 
-/// What a module gets from its project.
+/// The resources that a module inherits from its Worker project.
 pub(super) struct Project {
-    /// As `dgate dev` has them. The first module is the Worker.
+    /// The same bundle that `dgate dev` would apply. The first module is the Worker.
     resources: Value,
     is_main: bool,
-    /// Why the Worker cannot be built, such as missing assets. `main` then runs as an ordinary module.
+    /// Errors from building the Worker, such as missing assets. If there are any, `main` runs as an ordinary module.
     pub(super) build_problems: Vec<Problem>,
 }
 
@@ -122,14 +123,14 @@ impl Projects {
     pub(super) fn new(options: Options) -> Self {
         Self {
             options,
-            known: Mutex::default(),
+            cache: Mutex::default(),
             warnings: Mutex::default(),
         }
     }
 
-    /// The project of a module's file, or of the folder of a module without a file.
-    pub(super) fn around(&self, path: &Path) -> Result<Option<Arc<Project>>, String> {
-        let Some(folder) = folder_around(path) else {
+    /// Returns the project containing `path`, which is a module's file or, for an inline module, its folder.
+    pub(super) fn containing(&self, path: &Path) -> Result<Option<Arc<Project>>, String> {
+        let Some(folder) = find_project_root(path) else {
             return Ok(None);
         };
         let local = LocalProjects {
@@ -142,7 +143,7 @@ impl Projects {
             Ok(is_main) => is_main,
             Err(problems) if self.options.needs_project() => return Err(describe(&problems)),
             Err(problems) => {
-                self.warn_of("the module runs without the wrangler file", &problems);
+                self.warn_with_problems("the module runs without the wrangler file", &problems);
                 return Ok(None);
             }
         };
@@ -150,20 +151,20 @@ impl Projects {
             folder: folder.clone(),
             is_main,
         };
-        if let Some(known) = self.known.lock().get(&key) {
-            return Ok(Some(known.clone()));
+        if let Some(cache) = self.cache.lock().get(&key) {
+            return Ok(Some(cache.clone()));
         }
         let project = self
             .read(&local, is_main)
             .map_err(|problems| describe(&problems))?;
         let project = Arc::new(project);
-        self.known.lock().insert(key, project.clone());
+        self.cache.lock().insert(key, project.clone());
         Ok(Some(project))
     }
 
-    /// The `env` of the code in a test file.
-    pub(super) fn env_of_test(&self, file: &Path) -> Result<Env, String> {
-        let project = self.around(file)?;
+    /// Returns the `env` visible to a test file's own code.
+    pub(super) fn test_env(&self, file: &Path) -> Result<Env, String> {
+        let project = self.containing(file)?;
         let mut env = project
             .map(|project| project.env_outside_gateway())
             .unwrap_or_default();
@@ -175,22 +176,24 @@ impl Projects {
 
     fn read(&self, local: &LocalProjects<'_>, is_main: bool) -> Result<Project, Vec<Problem>> {
         let mut build_problems = Vec::new();
-        let whole = if is_main {
+        let loaded = if is_main {
             local.read()
         } else {
             local.read_without_code()
         };
         let LocalResources {
-            resources, remarks, ..
-        } = match whole {
+            resources,
+            warnings,
+            ..
+        } = match loaded {
             Err(problems) if is_main => {
                 build_problems = problems;
                 local.read_without_code()?
             }
-            whole => whole?,
+            loaded => loaded?,
         };
-        for remark in remarks {
-            self.warn(remark);
+        for warning in warnings {
+            self.warn(warning);
         }
         Ok(Project {
             resources: resources.to_json(),
@@ -199,7 +202,7 @@ impl Projects {
         })
     }
 
-    pub(super) fn warn_of(&self, consequence: &str, problems: &[Problem]) {
+    pub(super) fn warn_with_problems(&self, consequence: &str, problems: &[Problem]) {
         self.warn(format!("{consequence}: {}", describe(problems)));
     }
 
@@ -214,18 +217,18 @@ impl Projects {
 }
 
 impl Project {
-    /// The resource of the Worker's module.
+    /// Returns the Worker's module resource.
     pub(super) fn worker(&self) -> &Value {
         &self.resources["modules"][0]
     }
 
-    /// The bundle of the Worker, if the module is `main`.
+    /// Returns the Worker's bundled source, if the module is `main` and the build succeeded.
     pub(super) fn source(&self) -> Option<&str> {
         let is_built = self.is_main && self.build_problems.is_empty();
         self.worker()["source"].as_str().filter(|_| is_built)
     }
 
-    /// Adds the project to a bundle that has its module under `name`. What the bundle has already stays.
+    /// Merges the project's resources into a bundle in which the module is called `name`. Existing resources and fields take precedence.
     pub(super) fn add_to(&self, bundle: &mut Value, name: &str) {
         let mut resources = self.resources.clone();
         for module in items_mut(&mut resources["modules"]) {
@@ -249,7 +252,7 @@ impl Project {
         }
     }
 
-    /// The module keeps the name of its file, so service bindings to the Worker have to follow.
+    /// Redirects service bindings from the Worker's name to `name`, because the module is named after its file.
     fn rename_bindings(&self, module: &mut Value, name: &str) {
         let to_worker = json!({"module": self.worker()["name"]});
         let env = module["env"].as_object_mut().into_iter().flatten();
@@ -281,7 +284,7 @@ impl Project {
         }
     }
 
-    /// The `env` of a test's own code. It has no gateway, so its secrets are plain texts.
+    /// Returns the `env` for a test's own code. That code runs outside a gateway, so secrets are resolved to plain strings.
     pub(super) fn env_outside_gateway(&self) -> Env {
         let declared = serde_json::from_value(self.worker()["env"].clone());
         let mut env: Env = declared.unwrap_or_default();
@@ -304,7 +307,7 @@ impl Project {
         secrets.find(|secret| secret["name"] == name)?["data"].as_str()
     }
 
-    /// Those of the Worker come before those of the Workers that it calls.
+    /// Returns the Worker's KV bindings, followed by the bindings of the Workers it calls.
     pub(super) fn kv_bindings(&self) -> Vec<KvBinding> {
         let modules = self.resources["modules"].as_array().into_iter().flatten();
         let mut bindings = Vec::new();

@@ -1,10 +1,10 @@
 //! `dgate module run`: sends one request through a module, without a listener.
 
-use super::printed;
+use super::ignore_broken_pipe;
 use super::project::{self, Project, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, report};
-use super::sources::{Sources, apply, serving};
+use super::sources::{Sources, apply, build_with_bundle};
 use crate::cli::print_error;
 use crate::start::demo;
 use bytes::Bytes;
@@ -111,7 +111,7 @@ fn parse_config(argument: &str) -> Result<Value, String> {
 
 /// Prints the log output of modules, and stores their errors.
 struct LogPrinter {
-    texts: SourceFiles,
+    source_files: SourceFiles,
     failed: Mutex<Vec<String>>,
 }
 
@@ -121,8 +121,8 @@ impl HostEnvironment for LogPrinter {
         if !record.failure {
             return;
         }
-        if let Some((place, lines)) = self.texts.place(&record.message) {
-            eprintln!("{place}\n{lines}");
+        if let Some((position, lines)) = self.source_files.locate(&record.message) {
+            eprintln!("{position}\n{lines}");
         }
         let first = record.message.lines().next().unwrap_or_default();
         self.failed
@@ -158,7 +158,7 @@ impl Run {
             Err(ModuleFilesError::Load(error)) => return Err(error.to_string()),
         };
         let printer = Arc::new(LogPrinter {
-            texts: sources.texts(),
+            source_files: sources.source_files(),
             failed: Mutex::default(),
         });
         let mut gateway = match self
@@ -184,7 +184,7 @@ impl Run {
             run_scheduled(&gateway, &name, cron).await.err()
         } else {
             let Ok(response) = gateway.call(self.request(body.into())).await;
-            let body_error = printed(print(response).await)?;
+            let body_error = ignore_broken_pipe(print(response).await)?;
             wait_for_completion_hook(&gateway, &name).await;
             body_error
         };
@@ -242,7 +242,7 @@ impl Run {
         });
         sources.add_projects_to(&mut bundle);
         let engine = Engine::with_host_environment(printer, None, Some(Arc::new(secret_store)));
-        let gateway = serving(
+        let gateway = build_with_bundle(
             crate::start::Builder::default().engine(engine),
             &bundle,
             &files,
@@ -314,7 +314,7 @@ async fn run_scheduled(gateway: &Gateway, name: &str, cron: String) -> Result<()
     run.await.map_err(|error| error.to_string())?
 }
 
-/// Prints a response while it arrives. Returns the error if its body is incomplete.
+/// Streams a response to stdout. Returns an error message if the body is incomplete.
 async fn print(response: Response) -> std::io::Result<Option<String>> {
     let (head, mut body) = response.into_parts();
     let mut out = std::io::stdout().lock();

@@ -1,4 +1,4 @@
-//! Shows errors of modules with the position, the source lines and a caret.
+//! Formats module errors with their position, the surrounding source lines and a caret.
 
 use dgate_cli::bundler::original_position;
 use dgate_js::Fault;
@@ -10,12 +10,12 @@ use regex::Regex;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// A position in a stack trace: `at run (orders.ts:7:25)`, or at the end of a line.
-static PLACE: LazyLock<Regex> = LazyLock::new(|| {
+/// Matches the source position at the end of a stack frame, as in `at run (orders.ts:7:25)`.
+static FRAME_POSITION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)([^\s()]+\.[cm]?[jt]sx?):(\d+):(\d+)\)?$").expect("the regex is valid")
 });
 
-/// The source files of modules. Stack traces have their names, and paths relative to them for the files of bundles.
+/// Module source files, used to resolve stack frames. A frame contains either a module's file name or, for bundled code, a path relative to that file.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli) struct SourceFiles(Vec<PathBuf>);
 
@@ -24,7 +24,7 @@ impl SourceFiles {
         Self(files.into_iter().collect())
     }
 
-    /// The file of a frame. A line of a package rarely explains an error.
+    /// Resolves a stack frame's file name. Frames in npm packages are ignored, because they rarely explain an error.
     fn file(&self, name: &str) -> Option<PathBuf> {
         if name.contains("node_modules/") {
             return None;
@@ -45,9 +45,9 @@ impl SourceFiles {
             .cloned()
     }
 
-    /// The first position of a stack trace in one of the files: path and position, and the source lines.
-    pub(in crate::cli) fn place(&self, trace: &str) -> Option<(String, String)> {
-        PLACE.captures_iter(trace).find_map(|found| {
+    /// Finds the first stack frame in a known file. Returns its `path:line:column` and a source excerpt.
+    pub(in crate::cli) fn locate(&self, trace: &str) -> Option<(String, String)> {
+        FRAME_POSITION.captures_iter(trace).find_map(|found| {
             let path = self.file(&found[1])?;
             let line = found[2].parse().ok()?;
             let column = found[3].parse().ok()?;
@@ -63,11 +63,11 @@ fn lines(path: &Path, line: u32, column: u32) -> Option<String> {
     if line as usize > text.split('\n').count() {
         return None;
     }
-    Some(without_controls(&frame(&text, line, column)))
+    Some(escape_control_chars(&frame(&text, line, column)))
 }
 
-/// Escapes the control characters of source lines. Tabs stay, so that the caret is below its character.
-fn without_controls(lines: &str) -> String {
+/// Escapes control characters in source lines. Tabs are preserved so that the caret stays aligned.
+fn escape_control_chars(lines: &str) -> String {
     let mut text = String::new();
     for part in lines.split_inclusive(['\n', '\t']) {
         let content = part.trim_end_matches(['\n', '\t']);
@@ -77,7 +77,7 @@ fn without_controls(lines: &str) -> String {
     text
 }
 
-/// An error in the file of a module, with its line and column if they are known.
+/// Creates an error for a module file, with the line and column if they are known.
 pub(in crate::cli) fn problem(
     file: Option<PathBuf>,
     at: Option<(u32, u32)>,
@@ -115,7 +115,7 @@ pub(in crate::cli) fn report(error: &StartError) -> String {
             file: file.clone(),
             problems: vec![problem.clone()],
         };
-        // A module that throws while it loads chooses this text.
+        // Escape the message, because a module that throws during loading controls it.
         text.push(printable(&whole.to_string()));
         if let Some(path) = &problem.file
             && let Some(span) = problem.diagnostic.span

@@ -1,4 +1,4 @@
-//! Reads a module file and the files beside it that it imports, and turns them into resources for a local gateway.
+//! Reads module files and their sibling imports, and converts them to resources for an in-process gateway.
 
 use super::project::{Project, Projects};
 use super::show::SourceFiles;
@@ -15,24 +15,27 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The modules of a gateway.
+/// The modules to load into an in-process gateway.
 #[derive(Default)]
 pub(super) struct Sources {
-    /// By name, with their files. A module whose source was passed directly has no file.
+    /// Modules and their paths, keyed by name. An inline module has no path.
     modules: BTreeMap<String, (Option<PathBuf>, Module)>,
-    /// By the names of the modules that belong to one.
+    /// The Worker project that each module belongs to, keyed by module name.
     projects: BTreeMap<String, Arc<Project>>,
 }
 
 impl Sources {
-    /// Like [`Self::add`], with the project around the file.
+    /// Like [`Self::add`], but also loads the Worker project that contains the file, if any.
     pub(super) fn add_in_project(
         &mut self,
         projects: &Projects,
         file: &Path,
         name: Option<String>,
     ) -> Result<String, ModuleFilesError> {
-        let Some(project) = projects.around(file).map_err(ModuleFilesError::Project)? else {
+        let Some(project) = projects
+            .containing(file)
+            .map_err(ModuleFilesError::Project)?
+        else {
             return self.add(file, name);
         };
         let name = match project.source() {
@@ -41,9 +44,8 @@ impl Sources {
             None => {
                 let unbuilt = |_| ModuleFilesError::Bundle(project.build_problems.clone());
                 let name = self.add(file, name).map_err(unbuilt)?;
-                let consequence =
-                    "the Worker runs without its assets and the settings of its build";
-                projects.warn_of(consequence, &project.build_problems);
+                let consequence = "the Worker runs without its assets and build settings";
+                projects.warn_with_problems(consequence, &project.build_problems);
                 name
             }
         };
@@ -51,7 +53,7 @@ impl Sources {
         Ok(name)
     }
 
-    /// Adds the bundle of a Worker. A file such as `_worker.js` cannot give the module its name.
+    /// Adds a Worker's bundled source. Falls back to the Worker's name if the file name, such as `_worker.js`, is not a valid module name.
     fn add_worker(
         &mut self,
         project: &Project,
@@ -79,12 +81,12 @@ impl Sources {
         name
     }
 
-    /// The project of a module.
+    /// Returns the Worker project that a module belongs to.
     pub(super) fn project(&self, name: &str) -> Option<&Project> {
         self.projects.get(name).map(Arc::as_ref)
     }
 
-    /// Adds the projects to a bundle that has the modules. Returns their KV bindings.
+    /// Merges the projects' resources into a bundle that already contains the modules. Returns the projects' KV bindings.
     pub(super) fn add_projects_to(&self, bundle: &mut Value) -> Vec<KvBinding> {
         let mut bindings = Vec::new();
         for (name, project) in &self.projects {
@@ -98,14 +100,14 @@ impl Sources {
     fn add(&mut self, file: &Path, mut name: Option<String>) -> Result<String, ModuleFilesError> {
         let mut first = None;
         for ModuleFile { path, mut module } in module_with_imports(file)? {
-            let given = name.take();
-            if given.is_none()
+            let explicit_name = name.take();
+            if explicit_name.is_none()
                 && let Some(why) = file_name_problem(&path)
             {
                 let source = std::io::Error::new(std::io::ErrorKind::InvalidInput, why);
                 return Err(LoadError::Read { path, source }.into());
             }
-            module.name = given.unwrap_or(module.name);
+            module.name = explicit_name.unwrap_or(module.name);
             first.get_or_insert_with(|| module.name.clone());
             self.modules
                 .insert(module.name.clone(), (Some(path), module));
@@ -114,7 +116,7 @@ impl Sources {
     }
 
     /// Adds a TypeScript source without a file. Its imports refer to files in `folder`.
-    pub(super) fn add_text(
+    pub(super) fn add_inline(
         &mut self,
         projects: &Projects,
         folder: &Path,
@@ -134,30 +136,30 @@ impl Sources {
             }
         }
         self.modules.insert(name.to_owned(), (None, module));
-        if let Some(project) = projects.around(folder)? {
+        if let Some(project) = projects.containing(folder)? {
             self.projects.insert(name.to_owned(), project);
         }
         Ok(())
     }
 
-    /// The files by their names in stack traces.
-    pub(super) fn texts(&self) -> SourceFiles {
+    /// Returns the module files, for resolving stack traces.
+    pub(super) fn source_files(&self) -> SourceFiles {
         let entries = self.modules.values().filter_map(|(path, _)| path.clone());
         SourceFiles::new(entries)
     }
 
-    /// The `modules` list for a bundle, with additional fields for each module, and the files of the sources.
+    /// Returns a bundle's `modules` list, with `extra_fields` merged into each module, and the source file paths.
     pub(super) fn modules(&self, extra_fields: impl Fn(&str) -> Value) -> (Vec<Value>, Files) {
         let entries = self
             .modules
             .values()
             .map(|(path, resource)| (path.as_ref(), resource));
-        listed(entries, extra_fields)
+        module_resources(entries, extra_fields)
     }
 }
 
 /// The same as [`Sources::modules`], for any modules and their files.
-pub(in crate::cli) fn listed<'a>(
+pub(in crate::cli) fn module_resources<'a>(
     modules: impl Iterator<Item = (Option<&'a PathBuf>, &'a Module)>,
     extra_fields: impl Fn(&str) -> Value,
 ) -> (Vec<Value>, Files) {
@@ -179,8 +181,8 @@ pub(in crate::cli) fn listed<'a>(
     (list, files)
 }
 
-/// Builds a gateway with the resources of a bundle that is in no file.
-pub(super) fn serving(
+/// Builds a gateway from an in-memory bundle.
+pub(super) fn build_with_bundle(
     builder: Builder,
     bundle: &Value,
     files: &Files,
@@ -190,7 +192,7 @@ pub(super) fn serving(
     Ok(gateway)
 }
 
-/// Replaces the resources of a gateway from [`serving`].
+/// Replaces the resources of a gateway from [`build_with_bundle`].
 pub(super) fn apply(gateway: &Gateway, bundle: &Value, files: &Files) -> Result<(), StartError> {
     let declared = DeclaredBundle {
         bundle: &Node::from_json(bundle),

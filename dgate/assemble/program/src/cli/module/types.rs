@@ -1,13 +1,13 @@
-//! `dgate module types`: writes `dgate.d.ts` and the matching settings for editors.
+//! `dgate module types`: writes `dgate.d.ts` and a matching `tsconfig.json`.
 
 use super::env_types::declarations;
-use super::printed;
+use super::ignore_broken_pipe;
 use dgate_model::config::text;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 /// Settings that match the gateway: no DOM and Node types, legacy decorators, and each file compiled on its own.
-/// `skipLibCheck` is needed because the declarations of packages such as Hono name types of the DOM.
+/// `skipLibCheck` is needed because packages such as Hono reference DOM types.
 const TSCONFIG: &str = r#"{
   "compilerOptions": {
     "strict": true,
@@ -40,7 +40,7 @@ impl Types {
     pub(super) fn run(self) -> Result<(), String> {
         let Some(folder) = self.out else {
             let types = declarations(Path::new("."), None);
-            return printed(std::io::stdout().write_all(types.as_bytes()));
+            return ignore_broken_pipe(std::io::stdout().write_all(types.as_bytes()));
         };
         write(&folder).map_err(|(path, error)| format!("write {}: {error}", path.display()))
     }
@@ -53,11 +53,11 @@ fn write(folder: &Path) -> Result<(), (PathBuf, std::io::Error)> {
     std::fs::write(&types, declarations(folder, previous.as_deref()))
         .map_err(|e| (types.clone(), e))?;
     eprintln!("wrote {}", types.display());
-    write_settings(folder)
+    write_tsconfig(folder)
 }
 
 /// Writes a `tsconfig.json` if there is none.
-pub(super) fn write_settings(folder: &Path) -> Result<(), (PathBuf, std::io::Error)> {
+pub(super) fn write_tsconfig(folder: &Path) -> Result<(), (PathBuf, std::io::Error)> {
     let settings = folder.join("tsconfig.json");
     match create_file(&settings, TSCONFIG) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
@@ -74,7 +74,7 @@ pub(super) fn write_settings(folder: &Path) -> Result<(), (PathBuf, std::io::Err
     }
 }
 
-/// Writes a file and says so. Fails if the file exists.
+/// Creates a file and prints its path. Fails if the file exists.
 pub(super) fn create_file(path: &Path, text: &str) -> std::io::Result<()> {
     std::fs::File::create_new(path)?.write_all(text.as_bytes())?;
     eprintln!("wrote {}", path.display());

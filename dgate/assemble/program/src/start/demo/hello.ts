@@ -1,4 +1,4 @@
-// An example module that answers requests itself, so its route needs no service.
+// An example module that responds to requests itself, so its route needs no service.
 import type { Context } from "dgate";
 
 export function requestHandler(ctx: Context) {

@@ -17,7 +17,7 @@ pub(crate) async fn echo() -> std::io::Result<SocketAddr> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     tokio::spawn(async move {
-        if let Err(error) = axum::serve(listener, axum::Router::new().fallback(answer)).await {
+        if let Err(error) = axum::serve(listener, axum::Router::new().fallback(respond)).await {
             tracing::error!(target: LOG_TARGET, %error, "the demo's echo upstream ended");
         }
     });
@@ -25,7 +25,7 @@ pub(crate) async fn echo() -> std::io::Result<SocketAddr> {
 }
 
 /// Responds with the received request.
-async fn answer(req: Request) -> impl IntoResponse {
+async fn respond(req: Request) -> impl IntoResponse {
     let (head, body) = req.into_parts();
     let headers: Vec<_> = head
         .headers
@@ -44,8 +44,8 @@ async fn answer(req: Request) -> impl IntoResponse {
     }))
 }
 
-/// Whether a storage contains the example resources. Earlier releases stored them, but their upstream no longer exists.
-pub(crate) fn is_left_in(state: &State) -> bool {
+/// Whether the state contains demo resources persisted by an older release. Their upstream no longer exists.
+pub(crate) fn has_stale_resources(state: &State) -> bool {
     let get = |kind, name| state.get(&Key::new(kind, "demo", name)).map(|s| &s.spec);
     let everything = matches!(
         get(Kind::Domain, "everything"),
@@ -59,7 +59,7 @@ pub(crate) fn is_left_in(state: &State) -> bool {
     everything && echo
 }
 
-/// The example resources. All hosts lead to namespace `demo`.
+/// Returns the example resources, which route every host to the `demo` namespace.
 pub(crate) fn resources(upstream: SocketAddr) -> Value {
     let url = format!("http://{upstream}");
     let mut bundle = json!({

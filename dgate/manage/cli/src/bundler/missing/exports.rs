@@ -1,23 +1,21 @@
-//! Replaces the names that a bundle imports from a built-in module of Node, and that this module lacks. The engine would refuse
-//! the whole bundle for one of them.
+//! Stubs named imports that DGate's Node built-in modules do not export. A single missing export would otherwise make the engine reject the whole bundle.
 //!
-//! `import { format, parseArgs } from "util";` loses `parseArgs`, and a function of that name follows on the same line. Nothing
-//! else moves, so the source map stays valid.
+//! In `import { format, parseArgs } from "util";`, `parseArgs` is blanked out and a throwing function of that name is appended to the same line. No other code moves, so the source map stays valid.
 
 use crate::bundler::graph::Graph;
 use crate::bundler::imports::is_node;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Changes the imports of the files that `is_tolerated` accepts, and adds names such as `util.parseArgs` to `found`.
+/// Changes the imports of the files that `allows_stubs` accepts, and adds names such as `util.parseArgs` to `found`.
 pub(super) fn replace(
     code: &str,
     graph: &Graph,
-    is_tolerated: &dyn Fn(&str) -> bool,
+    allows_stubs: &dyn Fn(&str) -> bool,
     found: &mut BTreeSet<String>,
 ) -> String {
     let mut changed = String::with_capacity(code.len());
-    // esbuild starts the code of each input with a comment that has its path.
+    // esbuild precedes each input's code with a comment containing its path.
     let mut file = "";
     let mut rest = code;
     while let Some(line) = rest.split_inclusive('\n').next() {
@@ -26,10 +24,10 @@ pub(super) fn replace(
         {
             file = path;
         }
-        // Text in a template may look like a statement, so the graph must know the import too.
+        // A template literal may contain text that looks like an import, so confirm it against the graph.
         if let Some(import) = NamedImport::parse(rest)
             && is_node(import.module)
-            && is_tolerated(file)
+            && allows_stubs(file)
             && graph.has_import(file, import.module)
         {
             changed.push_str(&import.without_missing_names(found));

@@ -1,4 +1,4 @@
-// The working parts of the stand-in for Node's `fs`. No file exists, so packages that look for one go on without it.
+// The implemented members of the stub for Node's `fs`. Every file is reported as missing, so packages that probe for an optional file continue without it.
 
 members.existsSync = () => false;
 members.constants = { F_OK: 0, R_OK: 4, W_OK: 2, X_OK: 1 };

@@ -1,13 +1,12 @@
-// A stand-in for a Node module that DGate lacks, which throws when it is used. The bundler defines `NAME` and `REASON` in
-// front of this code, and appends the working parts of that module, if it has any.
+// A stub for an unsupported Node module, which throws when used. The bundler prepends the definitions of `NAME` and `REASON`, and appends any members that are implemented.
 
-/** The members that work. Other bundlers copy all properties of a module that lacks `__esModule`. */
+/** The implemented members. Without `__esModule`, other bundlers would copy all properties. */
 const members = { __esModule: true };
 
-/** The codes of the errors, by the names of the functions. */
+/** Error codes, keyed by function name. */
 const codes = {};
 
-/** An object with these members. Each other one is a function that throws, or rejects, and that a class can extend. */
+/** Makes every property missing from `working` a subclassable function that throws or rejects. */
 function standIn(path, working) {
   const made = new Map();
   function member(key) {

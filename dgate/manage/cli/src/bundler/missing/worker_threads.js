@@ -1,4 +1,4 @@
-// The working parts of the stand-in for Node's `worker_threads`. It says that the code runs in the main thread.
+// The implemented members of the stub for Node's `worker_threads`, which always reports the main thread.
 
 Object.assign(members, { isMainThread: true, parentPort: null, threadId: 0, workerData: null });
 Object.assign(members, { MessageChannel: globalThis.MessageChannel, MessagePort: globalThis.MessagePort });

@@ -1,4 +1,4 @@
-//! Certificates for the nodes of a cluster, so that nobody needs OpenSSL.
+//! Generates a CA and node certificates for a cluster's mutual TLS, without requiring OpenSSL.
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -9,11 +9,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The validity of the authority and of nodes, in years.
-const YEARS: i32 = 10;
+/// The validity period of CA and node certificates.
+const VALIDITY_YEARS: i32 = 10;
 
-/// Creates `ca.pem` and `ca.key` in a folder, and returns their names.
-pub(super) fn authority(dir: &Path) -> io::Result<String> {
+/// Creates `ca.pem` and `ca.key` in a folder, and returns their paths, one per line.
+pub(super) fn create_ca(dir: &Path) -> io::Result<String> {
     fs::create_dir_all(dir)?;
     let key = KeyPair::generate().map_err(io::Error::other)?;
     let mut params = params(Vec::new(), "dgate cluster")?;
@@ -23,7 +23,7 @@ pub(super) fn authority(dir: &Path) -> io::Result<String> {
     write_pair(dir, "ca", &cert.pem(), &key)
 }
 
-/// Creates the certificate of a node with these addresses, signed by the authority in the folder.
+/// Creates a node certificate for `addresses`, signed by the CA in `dir`.
 pub(super) fn node(dir: &Path, addresses: &[String]) -> io::Result<String> {
     let has_port = |name: &&String| name.parse::<std::net::IpAddr>().is_err() && name.contains(':');
     if let Some(name) = addresses.iter().find(has_port) {
@@ -54,15 +54,15 @@ fn params(names: Vec<String>, common: &str) -> io::Result<CertificateParams> {
     let mut params = CertificateParams::new(names).map_err(io::Error::other)?;
     params.distinguished_name.push(DnType::CommonName, common);
     let now = time::OffsetDateTime::now_utc();
-    // Clocks of nodes may differ.
+    // Allow for clock skew between nodes.
     params.not_before = now - time::Duration::days(1);
     params.not_after = now
-        .replace_year(now.year() + YEARS)
+        .replace_year(now.year() + VALIDITY_YEARS)
         .unwrap_or(now + time::Duration::days(3650));
     Ok(params)
 }
 
-/// Writes a certificate and its key. Files that exist stay, because other nodes may rely on them.
+/// Writes a certificate and its key. Existing files are never overwritten, because other nodes may rely on them.
 fn write_pair(dir: &Path, name: &str, cert: &str, key: &KeyPair) -> io::Result<String> {
     let mut names = String::new();
     for (kind, text, mode) in [

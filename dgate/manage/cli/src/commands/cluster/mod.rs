@@ -1,4 +1,4 @@
-//! `dgate cluster`: the nodes of a cluster, and their certificates.
+//! `dgate cluster`: shows cluster status, changes membership and generates node certificates.
 
 mod certificates;
 
@@ -22,10 +22,10 @@ use dgate_api::messages::{ClusterNode, ClusterStatus};
 const HINT: &str = "`dgate cluster status` lists the nodes";
 
 /// The exit code of `status --exit-code` for a cluster that accepts no changes.
-const UNAVAILABLE: u8 = 3;
+const EXIT_UNAVAILABLE: u8 = 3;
 
-/// The pause between two requests for the progress of a change.
-const POLL: Duration = Duration::from_secs(1);
+/// How often to poll the progress of a membership change.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The subcommands.
 #[derive(clap::Subcommand)]
@@ -124,11 +124,11 @@ impl Cluster {
             Self::Demote(node) => node.change("demote", None),
             Self::TransferLeader(node) => node.change("transfer-leader", None),
             Self::Cert { command } => {
-                let made = match command {
-                    Cert::Init { dir } => certificates::authority(dir),
+                let created = match command {
+                    Cert::Init { dir } => certificates::create_ca(dir),
                     Cert::Node { dir, addresses } => certificates::node(dir, addresses),
                 };
-                let files = made.map_err(|error| {
+                let files = created.map_err(|error| {
                     Failure::new(
                         "cluster cert",
                         error,
@@ -146,11 +146,11 @@ impl Status {
     fn run(&self) -> Result<ExitCode, Failure> {
         let api = self.client.connection.open()?;
         let hint = "`dgate healthcheck` checks a single gateway; `dgate cluster cert --help` is the first step to a cluster";
-        let answer = api.call(&CLUSTER_STATUS.line_with_path(&[]), None)?;
-        let status = answer.read::<ClusterStatus>("cluster status", hint)?;
+        let response = api.call(&CLUSTER_STATUS.line_with_path(&[]), None)?;
+        let status = response.read::<ClusterStatus>("cluster status", hint)?;
         ignore_closed_output(self.client.output.show(&status.json, |_| table(&status)))?;
         if self.exit_code && !status.accepts_changes() {
-            Ok(ExitCode::from(UNAVAILABLE))
+            Ok(ExitCode::from(EXIT_UNAVAILABLE))
         } else {
             Ok(ExitCode::SUCCESS)
         }
@@ -163,30 +163,29 @@ impl Node {
         let id = self.id;
         let address = address.cloned();
         let body = json!(ClusterNode { id, address });
-        let what = format!("cluster {change}");
-        let answer = progress::during(&what, &format!("waiting for node {id}"), || {
+        let operation = format!("cluster {change}");
+        let response = progress::during(&operation, &format!("waiting for node {id}"), || {
             let _polling = progress::is_shown().then(|| self.report_progress());
             api.call(&CHANGE_CLUSTER.line_with_path(&[change]), Some(&body))
         });
-        let status = answer?.read::<ClusterStatus>(&what, HINT)?;
+        let status = response?.read::<ClusterStatus>(&operation, HINT)?;
         Ok(self
             .client
             .output
             .show_change(&status.json, |_| table(&status))?)
     }
 
-    /// Reports how far the node has caught up, until the result is dropped. The command does not wait for the last
-    /// request, because a gateway may take long to answer it.
+    /// Reports the node's replication progress until the returned sender is dropped. The polling thread is detached, because its last request may be slow.
     fn report_progress(&self) -> Option<Sender<()>> {
         let api = self.client.connection.open().ok()?;
         let id = self.id;
         let (polling, ended) = channel();
         std::thread::spawn(move || {
-            while ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
-                if let Ok(answer) = api.call(&CLUSTER_STATUS.line_with_path(&[]), None)
-                    && let Ok(body) = answer.json()
+            while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Ok(response) = api.call(&CLUSTER_STATUS.line_with_path(&[]), None)
+                    && let Ok(body) = response.json()
                     && let Ok(status) = parse(&body)
-                    && let Some(state) = state_of(id, &status)
+                    && let Some(state) = describe_progress(id, &status)
                 {
                     progress::report(&state);
                 }
@@ -196,8 +195,8 @@ impl Node {
     }
 }
 
-/// What a node does while it joins.
-fn state_of(id: u64, status: &ClusterStatus) -> Option<String> {
+/// Describes a joining node's replication progress.
+fn describe_progress(id: u64, status: &ClusterStatus) -> Option<String> {
     let node = status.nodes.iter().find(|node| node.id == id)?;
     Some(match (&node.problem, node.lag?) {
         (Some(problem), _) => format!("node {id}: {problem}"),

@@ -1,6 +1,6 @@
-//! `dgate explain`: what the gateway would do with a request, and with `--send` how long each part of it takes.
+//! `dgate explain`: shows how the gateway would handle a request. With `--send`, it also sends the request and reports each step's duration.
 
-mod own_trace;
+mod request_trace;
 mod send;
 mod tree;
 
@@ -8,14 +8,14 @@ use super::Client;
 use super::failure::Failure;
 use super::http::{Api, ApiResponse};
 use super::output::{as_message, note};
-use super::received::Received;
+use super::received::WithRawJson;
 use dgate_api::endpoints::{DEBUG_TOKEN, EXPLAIN};
-use dgate_api::messages::{DebugToken, Explain as Question, HeaderValues, Problem};
-use own_trace::OwnTrace;
+use dgate_api::messages::{DebugToken, Explain as ExplainRequest, HeaderValues, Problem};
+use request_trace::RequestTrace;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const OLDER: &str =
+const UPGRADE_HINT: &str =
     "an older gateway cannot explain requests: compare its version with `dgate --version`";
 
 /// Arguments of `dgate explain`.
@@ -56,29 +56,29 @@ impl Explain {
             let token = token(&self.client.connection.open()?, self.ttl.as_deref())?;
             let header = format!("{}: {}\n", token.header, token.token);
             output.show(&token.json, |_| header)?;
-            if output.is_for_people() {
+            if output.is_human_readable() {
                 let expires = &token.expires;
                 note(&format!("the token is valid until {expires}"));
             }
             return Ok(());
         }
-        let mut question = self.question()?;
+        let mut explain_request = self.explain_request()?;
         if self.send {
-            send::check(&question)?;
+            send::check(&explain_request)?;
         }
         let api = self.client.connection.open()?;
-        let answer = api.call(&EXPLAIN.line_with_path(&[]), Some(&json!(question)))?;
+        let response = api.call(&EXPLAIN.line_with_path(&[]), Some(&json!(explain_request)))?;
         let hint =
             "for example: dgate explain POST https://shop.example.com/cart -H 'accept: text/html'";
-        let mut explanation = json_of(answer, "explain", hint)?;
+        let mut explanation = parse_response(response, "explain", hint)?;
         let mut timings = String::new();
         if self.send {
             let token = token(&api, Some("1m"))?;
             let ca_cert = self.client.connection.ca_cert.as_deref();
             let header = (token.header.as_str(), token.token.as_str());
-            let trace = OwnTrace::start(&api, &mut question);
-            let mut sent = send::send(&question, header, ca_cert, self.insecure)?;
-            sent.trace = trace.and_then(OwnTrace::record);
+            let trace = RequestTrace::start(&api, &mut explain_request);
+            let mut sent = send::send(&explain_request, header, ca_cert, self.insecure)?;
+            sent.trace = trace.and_then(RequestTrace::record);
             timings = sent.text();
             if let Some(fields) = explanation.as_object_mut() {
                 fields.insert("sent".to_owned(), json!(sent));
@@ -89,7 +89,7 @@ impl Explain {
         })?)
     }
 
-    fn question(&self) -> Result<Question, Failure> {
+    fn explain_request(&self) -> Result<ExplainRequest, Failure> {
         let (method, url) = match &*self.request {
             [method, url] => (Some(method.to_ascii_uppercase()), url),
             [url] if !is_method(url) => (None, url),
@@ -108,7 +108,7 @@ impl Explain {
             let values = headers.entry(name.trim().to_ascii_lowercase()).or_default();
             values.push(value.trim().to_owned());
         }
-        Ok(Question {
+        Ok(ExplainRequest {
             method,
             url: url.clone(),
             headers: headers
@@ -120,32 +120,34 @@ impl Explain {
     }
 }
 
-/// Whether a word that stands alone is a method, and not a host.
+/// Whether a lone argument is an HTTP method rather than a host.
 fn is_method(word: &str) -> bool {
-    let usual = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
-    usual.iter().any(|method| method.eq_ignore_ascii_case(word))
+    let methods = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+    methods
+        .iter()
+        .any(|method| method.eq_ignore_ascii_case(word))
 }
 
-fn token(api: &Api, ttl: Option<&str>) -> Result<Received<DebugToken>, Failure> {
+fn token(api: &Api, ttl: Option<&str>) -> Result<WithRawJson<DebugToken>, Failure> {
     let mut line = DEBUG_TOKEN.line_with_path(&[]);
     if let Some(ttl) = ttl {
         line = line.with_parameter("ttl", ttl);
     }
     let hint = "--ttl takes a duration from 1s to 1h, such as 10m";
-    Received::new(json_of(api.call(&line, None)?, "debug token", hint)?)
+    WithRawJson::new(parse_response(api.call(&line, None)?, "debug token", hint)?)
 }
 
-/// The body of a response. The gateway checks the arguments, so its 400 and 422 mean wrong usage, which gets the `hint`.
-fn json_of(answer: ApiResponse, what: &str, hint: &str) -> Result<Value, Failure> {
-    if matches!(answer.status.as_u16(), 400 | 422) {
-        let problem: Problem = serde_json::from_str(&answer.text()).unwrap_or_default();
+/// Parses a response body. The gateway validates the arguments, so 400 and 422 are reported as usage errors with `hint`.
+fn parse_response(response: ApiResponse, operation: &str, hint: &str) -> Result<Value, Failure> {
+    if matches!(response.status.as_u16(), 400 | 422) {
+        let problem: Problem = serde_json::from_str(&response.text()).unwrap_or_default();
         let detail = match problem.errors.first() {
             Some(error) => &error.detail,
             None => &problem.detail,
         };
         if !detail.is_empty() {
-            return Err(Failure::usage(what, detail, hint));
+            return Err(Failure::usage(operation, detail, hint));
         }
     }
-    answer.or_fail(what, OLDER)
+    response.or_fail(operation, UPGRADE_HINT)
 }

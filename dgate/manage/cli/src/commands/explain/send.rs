@@ -2,7 +2,7 @@
 
 use super::super::failure::Failure;
 use super::super::http::{roots_in, system_roots, tls_with};
-use super::super::output::{Paint, sanitize};
+use super::super::output::{Colors, sanitize};
 use super::super::table::Table;
 use super::super::trace::view;
 use dgate_api::messages::{Explain, TraceRecord};
@@ -13,13 +13,13 @@ use std::time::Duration;
 use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout};
 
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit until the response starts. It is above the default of `timeouts.request`, so that a 504 is seen.
-const RESPONSE: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of a real request.
 #[derive(Serialize)]
-pub(super) struct Sent {
+pub(super) struct SendResult {
     status: u16,
     /// `exchange.id` in the log.
     request_id: Option<String>,
@@ -38,9 +38,9 @@ struct Timing {
     duration_ms: Option<f64>,
 }
 
-/// Rejects a request that has no address to go to.
-pub(super) fn check(question: &Explain) -> Result<(), Failure> {
-    if !question.url.trim().starts_with('/') {
+/// Rejects a bare path, because sending a request requires a host.
+pub(super) fn check(explain_request: &Explain) -> Result<(), Failure> {
+    if !explain_request.url.trim().starts_with('/') {
         return Ok(());
     }
     let hint =
@@ -52,26 +52,31 @@ pub(super) fn check(question: &Explain) -> Result<(), Failure> {
     ))
 }
 
-/// Sends a request that the gateway has explained, so its parts are valid. The body of the response is not read.
+/// Sends a request that the explain endpoint has already validated. The response body is not read.
 pub(super) fn send(
-    question: &Explain,
+    explain_request: &Explain,
     token: (&str, &str),
     ca_cert: Option<&Path>,
     insecure: bool,
-) -> Result<Sent, Failure> {
-    let url = question.url.trim().split('#').next().unwrap_or_default();
+) -> Result<SendResult, Failure> {
+    let url = explain_request
+        .url
+        .trim()
+        .split('#')
+        .next()
+        .unwrap_or_default();
     let has_scheme = url
         .split_once("://")
         .is_some_and(|(scheme, _)| !scheme.contains(['/', '?']));
     let mut request = http::Request::builder()
-        .method(question.method.as_deref().unwrap_or("GET"))
+        .method(explain_request.method.as_deref().unwrap_or("GET"))
         .uri(if has_scheme {
             url.to_owned()
         } else {
             format!("http://{url}")
         })
         .header(token.0, token.1);
-    for (name, values) in &question.headers {
+    for (name, values) in &explain_request.headers {
         for value in values.all() {
             request = request.header(&**name, value.as_bytes());
         }
@@ -101,10 +106,10 @@ pub(super) fn send(
         let entries = lines.iter().flat_map(|line| split(line, ','));
         entries.filter_map(Timing::parse).collect()
     };
-    // The gateway adds its line after those of the upstream.
+    // The gateway appends its header after the upstream's.
     let mut lines = values("server-timing");
     let own = lines.pop();
-    Ok(Sent {
+    Ok(SendResult {
         status: response.status().as_u16(),
         request_id: values("x-request-id").first().map(|id| (*id).to_owned()),
         timings: timings(own.as_slice()),
@@ -124,10 +129,10 @@ fn agent(is_https: bool, ca_cert: Option<&Path>, insecure: bool) -> Result<ureq:
         .user_agent("")
         .accept("")
         .accept_encoding("")
-        .timeout_connect(Some(CONNECT))
-        .timeout_recv_response(Some(RESPONSE));
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_recv_response(Some(RESPONSE_TIMEOUT));
     if is_https {
-        // Both, because the file may be meant for the Admin API only.
+        // Keep the system roots too, because `--ca-cert` may be intended only for the Admin API.
         let mut roots = system_roots();
         if let Some(path) = ca_cert {
             roots.extend(roots_in(path)?);
@@ -137,15 +142,15 @@ fn agent(is_https: bool, ca_cert: Option<&Path>, insecure: bool) -> Result<ureq:
     Ok(ureq::Agent::with_parts(
         config.build(),
         DefaultConnector::default(),
-        LocalNames,
+        LocalhostResolver,
     ))
 }
 
-/// Resolves the names below `localhost` like `localhost`, as browsers and curl do.
+/// Resolves `*.localhost` to `localhost`, as browsers and curl do.
 #[derive(Debug)]
-struct LocalNames;
+struct LocalhostResolver;
 
-impl Resolver for LocalNames {
+impl Resolver for LocalhostResolver {
     fn resolve(
         &self,
         uri: &Uri,
@@ -191,7 +196,7 @@ impl Timing {
     }
 }
 
-impl Sent {
+impl SendResult {
     pub(super) fn text(&self) -> String {
         let id = self.request_id.as_deref().map(sanitize);
         let id = id
@@ -199,7 +204,7 @@ impl Sent {
             .unwrap_or_default();
         let mut head = format!("\nSent: status {}{id}\n", self.status);
         if let Some(record) = &self.trace {
-            head += &view::steps(record, false, Paint::for_stdout());
+            head += &view::steps(record, false, Colors::for_stdout());
             head.push('\n');
         }
         if !self.timings.iter().any(|timing| timing.name == "total") {

@@ -1,11 +1,11 @@
 //! Prints the result of `dgate explain` as a tree, in the order in which the gateway handles a request.
 
-use super::super::output::{Paint, sanitize};
+use super::super::output::{Colors, sanitize};
 use dgate_api::explanation::{
     ExplainedEndpoint, ExplainedHooks, ExplainedRoute, ExplainedService, Explanation,
 };
 
-/// A line with those below it.
+/// A line of the tree, with its children.
 struct Node {
     label: &'static str,
     text: String,
@@ -29,7 +29,7 @@ impl Node {
 
 pub(super) fn text(report: &Explanation) -> String {
     let request = &report.request;
-    let paint = Paint::for_stdout();
+    let colors = Colors::for_stdout();
     let query = request.query.as_ref().map(|query| format!("?{query}"));
     let method = &request.method;
     let scheme = &request.scheme;
@@ -39,25 +39,25 @@ pub(super) fn text(report: &Explanation) -> String {
         "{method} {scheme}://{host}{path}{}",
         query.unwrap_or_default()
     );
-    let mut out = paint.bold(&sanitize(&line)) + "\n";
-    draw(&branches(report), "", paint, &mut out);
+    let mut out = colors.bold(&sanitize(&line)) + "\n";
+    draw(&branches(report), "", colors, &mut out);
     let status = report.response.as_ref().map(|r| format!("{}: ", r.status));
     let summary = status.unwrap_or_default() + &report.summary;
-    out += &format!("\n{}\n", paint.bold(&sanitize(&summary)));
+    out += &format!("\n{}\n", colors.bold(&sanitize(&summary)));
     for note in &report.notes {
         out += &format!("note: {}\n", sanitize(note));
     }
     out
 }
 
-fn draw(nodes: &[Node], indent: &str, paint: Paint, out: &mut String) {
+fn draw(nodes: &[Node], indent: &str, colors: Colors, out: &mut String) {
     for (at, node) in nodes.iter().enumerate() {
         let (branch, below) = if at + 1 == nodes.len() {
             ("└─", "   ")
         } else {
             ("├─", "│  ")
         };
-        let label = (!node.label.is_empty()).then(|| paint.bold(node.label) + " ");
+        let label = (!node.label.is_empty()).then(|| colors.bold(node.label) + " ");
         let line = format!(
             "{indent}{branch} {}{}",
             label.unwrap_or_default(),
@@ -65,7 +65,7 @@ fn draw(nodes: &[Node], indent: &str, paint: Paint, out: &mut String) {
         );
         *out += line.trim_end();
         out.push('\n');
-        draw(&node.children, &format!("{indent}{below}"), paint, out);
+        draw(&node.children, &format!("{indent}{below}"), colors, out);
     }
 }
 
@@ -91,12 +91,12 @@ fn branches(report: &Explanation) -> Vec<Node> {
         node("domain", text).with(source(&domain.source))
     }));
     all.extend(report.namespace.iter().map(|name| {
-        let why = if report.domain.is_none() {
+        let reason = if report.domain.is_none() {
             ", because no domain matches"
         } else {
             ""
         };
-        node("namespace", format!("{name}{why}"))
+        node("namespace", format!("{name}{reason}"))
     }));
     all.extend(report.rollout.iter().map(|rollout| {
         let id = rollout.id;
@@ -203,26 +203,26 @@ fn hooks(hooks: &ExplainedHooks) -> Node {
 }
 
 fn service(service: &ExplainedService) -> Node {
-    let mut facts = vec![service.load_balancer.clone()];
-    facts.extend(
+    let mut details = vec![service.load_balancer.clone()];
+    details.extend(
         service
             .sticky
             .iter()
             .map(|name| format!("sticky cookie {name}")),
     );
-    facts.extend(
+    details.extend(
         service
             .slow_start
             .iter()
             .map(|time| format!("slow start {time}")),
     );
-    facts.extend(
+    details.extend(
         service
             .breaker
             .iter()
             .map(|state| format!("circuit {state}")),
     );
-    facts.extend(
+    details.extend(
         service
             .fallback
             .iter()
@@ -235,31 +235,34 @@ fn service(service: &ExplainedService) -> Node {
         limits.connect, limits.request, limits.attempt, limits.idle
     );
     let retries = format!("{}: {}", retries.attempts, retries.detail);
-    node("service", format!("{}: {}", service.name, facts.join(", ")))
-        .with(source(&service.source))
-        .with(service.endpoints.iter().map(endpoint))
-        .with(more(service.endpoints_omitted))
-        .with(
-            service
-                .active_check
-                .iter()
-                .map(|check| node("check", check.clone())),
-        )
-        .with([node("timeouts", timeouts), node("retries", retries)])
+    node(
+        "service",
+        format!("{}: {}", service.name, details.join(", ")),
+    )
+    .with(source(&service.source))
+    .with(service.endpoints.iter().map(endpoint))
+    .with(more(service.endpoints_omitted))
+    .with(
+        service
+            .active_check
+            .iter()
+            .map(|check| node("check", check.clone())),
+    )
+    .with([node("timeouts", timeouts), node("retries", retries)])
 }
 
 fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
-    let mut facts = vec![endpoint.url.clone()];
-    facts.extend(endpoint.backup.map(|_| "backup".to_owned()));
-    facts.extend(endpoint.priority.map(|number| format!("priority {number}")));
-    facts.extend((endpoint.weight != 1).then(|| format!("weight {}", endpoint.weight)));
-    facts.extend(
+    let mut details = vec![endpoint.url.clone()];
+    details.extend(endpoint.backup.map(|_| "backup".to_owned()));
+    details.extend(endpoint.priority.map(|number| format!("priority {number}")));
+    details.extend((endpoint.weight != 1).then(|| format!("weight {}", endpoint.weight)));
+    details.extend(
         endpoint
             .slow_start_percent
             .map(|share| format!("slow start at {share}%")),
     );
-    facts.extend(endpoint.health.clone());
-    facts.extend(
+    details.extend(endpoint.health.clone());
+    details.extend(
         endpoint
             .breaker
             .iter()
@@ -275,5 +278,5 @@ fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
         .reason
         .iter()
         .map(|text| node("reason", text.clone()));
-    node("endpoint", facts.join(", ")).with(reason).with(sent)
+    node("endpoint", details.join(", ")).with(reason).with(sent)
 }

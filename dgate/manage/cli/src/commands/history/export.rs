@@ -6,7 +6,7 @@ use clap::ValueHint;
 
 use crate::commands::backup::{self, Passphrase};
 use crate::commands::failure::Failure;
-use crate::commands::output::{Form, print};
+use crate::commands::output::{OutputFormat, print};
 use crate::commands::{Client, progress};
 use dgate_api::endpoints::EXPORT;
 use dgate_api::messages::ExportQuery;
@@ -44,19 +44,19 @@ impl Export {
         });
         let api = self.client.connection.open()?;
         let waiting = format!("waiting for {}", api.base_url());
-        let answer = progress::during("export", &waiting, || api.call(&line, None))?;
+        let response = progress::during("export", &waiting, || api.call(&line, None))?;
         let hint = match self.namespace {
             Some(_) => "`dgate list ns` lists all of them",
             None => "`dgate healthcheck` checks the gateway",
         };
-        let mut bundle = answer.or_fail("export", hint)?;
-        // Escapes `${…}` instead of the mark, so that people can add variables to the file.
+        let mut bundle = response.or_fail("export", hint)?;
+        // Remove the export marker and escape `${…}` instead, so that users can add variables to the file.
         dgate_model::config::export_mark::remove(&mut bundle);
         dgate_model::config::escape_variables(&mut bundle);
         let text = match self.client.output.form {
-            Form::Json => format!("{bundle:#}\n"),
+            OutputFormat::Json => format!("{bundle:#}\n"),
             // A bundle has no table form, because it is meant for a file.
-            Form::Table | Form::Yaml => dgate_model::config::to_yaml(&bundle),
+            OutputFormat::Table | OutputFormat::Yaml => dgate_model::config::to_yaml(&bundle),
         };
         Ok(print(&text)?)
     }

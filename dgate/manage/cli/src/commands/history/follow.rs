@@ -5,111 +5,113 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::commands::events::{Event, Events, end_with_reader};
+use crate::commands::events::{Event, Events, exit_on_interrupt_or_closed_stdout};
 use crate::commands::failure::Failure;
 use crate::commands::http::{Api, ApiResponse};
 use crate::commands::output::note;
 use crate::commands::pages::pages;
-use crate::commands::received::{Received, parse};
+use crate::commands::received::{WithRawJson, parse};
 use dgate_api::endpoints::LIST_REVISIONS;
 use dgate_api::line::RequestLine;
 use dgate_api::messages::{LostEvents, Page, Revision, RevisionsQuery};
+use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_model::config::Diagnostic;
 
-/// How long one connection is used. A connection that a firewall has dropped looks like a quiet one.
+/// How often to reconnect, because a connection dropped by a firewall is indistinguishable from an idle one.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The first and the longest pause before a new connection.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+const RECONNECT_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
-const WHAT: &str = "revisions";
+const OPERATION: &str = "revisions";
 const HINT: &str = "`dgate healthcheck` checks the gateway";
 
-type Show<'a> = &'a dyn Fn(&Received<Revision>) -> io::Result<()>;
+type Show<'a> = &'a dyn Fn(&WithRawJson<Revision>) -> io::Result<()>;
 
-/// Shows the last `earlier` revisions of a list, oldest first, and then the new ones. Returns only with a failure.
+/// Prints the last `earlier` matching revisions, oldest first, and then streams new ones. Returns only on failure.
 pub(super) fn run(
     api: &Api,
     line: &RequestLine,
     earlier: usize,
     show: Show<'_>,
 ) -> Result<(), Failure> {
-    // A wrong address fails here. Only a gateway that has responded once is waited for.
+    // Fail fast on a wrong address. Reconnection applies only after the gateway has responded once.
     let page = api
         .call(&newest(None), None)?
-        .read::<Page<Revision>>(WHAT, HINT)?;
+        .read::<Page<Revision>>(OPERATION, HINT)?;
     let mut follower = Follower {
         position: page.revision,
-        known: page.items.first().map(Identity::new),
+        last_seen: page.items.first().map(RevisionIdentity::new),
         is_disconnected: false,
     };
-    let history: Vec<Received<Revision>> = pages(api, line, Some(earlier), WHAT)?;
+    let history: Vec<WithRawJson<Revision>> = pages(api, line, Some(earlier), OPERATION)?;
     for revision in history.iter().rev() {
         if revision.id <= follower.position {
             show(revision)?;
         }
     }
-    end_with_reader();
-    let mut pause = FIRST_PAUSE;
+    exit_on_interrupt_or_closed_stdout();
+    let mut delay = RECONNECT_BACKOFF.initial();
     loop {
         match follower.connect(api, line, show) {
-            Ok(()) => pause = FIRST_PAUSE,
-            Err(Interrupted::Unavailable) => {
+            Ok(()) => delay = RECONNECT_BACKOFF.initial(),
+            Err(StreamError::Unavailable) => {
                 if !std::mem::replace(&mut follower.is_disconnected, true) {
                     let base = api.base_url();
                     note(&format!(
-                        "{WHAT}: no stream from {base}, trying again until Ctrl-C"
+                        "{OPERATION}: no stream from {base}, trying again until Ctrl-C"
                     ));
                 }
-                pause = (2 * pause).min(MAX_PAUSE);
+                delay = RECONNECT_BACKOFF.after(delay);
             }
-            Err(Interrupted::Failed(failure)) => return Err(*failure),
+            Err(StreamError::Failed(failure)) => return Err(*failure),
         }
-        std::thread::sleep(pause);
+        std::thread::sleep(delay);
     }
 }
 
-enum Interrupted {
+enum StreamError {
     /// The gateway cannot be reached, or is busy.
     Unavailable,
     Failed(Box<Failure>),
 }
 
-impl From<Failure> for Interrupted {
+impl From<Failure> for StreamError {
     fn from(failure: Failure) -> Self {
         Self::Failed(Box::new(failure))
     }
 }
 
 struct Follower {
-    /// The last revision that was printed or left out.
+    /// The last revision that was printed or filtered out.
     position: u64,
-    /// A revision of the history that `position` belongs to.
-    known: Option<Identity>,
+    /// The last revision received, used to detect that the gateway's history was reset.
+    last_seen: Option<RevisionIdentity>,
     is_disconnected: bool,
 }
 
 impl Follower {
-    /// Follows one connection to its end.
+    /// Connects and handles events until the stream ends.
     fn connect(
         &mut self,
         api: &Api,
         line: &RequestLine,
         show: Show<'_>,
-    ) -> Result<(), Interrupted> {
+    ) -> Result<(), StreamError> {
         self.check_history(api)?;
         let opened = api.events_after(line, self.position, CONNECTION_LIFETIME);
-        let stream = match opened.map_err(|_| Interrupted::Unavailable)? {
+        let stream = match opened.map_err(|_| StreamError::Unavailable)? {
             Ok(stream) => stream,
-            Err(answer) => {
-                body(answer)?;
+            Err(response) => {
+                body(response)?;
                 let cause = "this gateway has no stream of revisions";
-                return Err(Failure::new(WHAT, cause, "upgrade it, or remove --follow").into());
+                return Err(
+                    Failure::new(OPERATION, cause, "upgrade it, or remove --follow").into(),
+                );
             }
         };
         if std::mem::take(&mut self.is_disconnected) {
-            note(&format!("{WHAT}: connected again"));
+            note(&format!("{OPERATION}: connected again"));
         }
         let mut events = Events(BufReader::new(stream));
         while let Ok(Some(event)) = events.next() {
@@ -118,29 +120,29 @@ impl Follower {
         Ok(())
     }
 
-    /// Starts again if the gateway has another history with the same numbers. The stream cannot tell that from an id.
-    fn check_history(&mut self, api: &Api) -> Result<(), Interrupted> {
-        let Some(known) = &self.known else {
+    /// Restarts from the beginning if the gateway's history was reset and reuses revision numbers. Event IDs alone cannot reveal this.
+    fn check_history(&mut self, api: &Api) -> Result<(), StreamError> {
+        let Some(last_seen) = &self.last_seen else {
             return Ok(());
         };
-        let answer = api.call(&newest(Some(known.id.saturating_add(1))), None);
-        let body = body(answer.map_err(|_| Interrupted::Unavailable)?)?;
+        let response = api.call(&newest(Some(last_seen.id.saturating_add(1))), None);
+        let body = body(response.map_err(|_| StreamError::Unavailable)?)?;
         let page: Page<Revision> = parse(&body)?;
         if let Some(found) = page.items.first()
-            && found.id == known.id
-            && found.created_at != known.created_at
+            && found.id == last_seen.id
+            && found.created_at != last_seen.created_at
         {
-            self.starts_again();
+            self.report_history_reset();
             self.position = 0;
         }
         Ok(())
     }
 
-    fn starts_again(&mut self) {
+    fn report_history_reset(&mut self) {
         note(&format!(
-            "{WHAT}: the gateway has lost its state, so its revisions start again"
+            "{OPERATION}: the gateway has lost its state, so its revisions start again"
         ));
-        self.known = None;
+        self.last_seen = None;
     }
 
     fn handle(&mut self, event: &Event, show: Show<'_>) -> Result<(), Failure> {
@@ -149,14 +151,14 @@ impl Follower {
         match (event.name.as_str(), data) {
             ("lost", Some(data)) => match parse::<LostEvents>(&data)?.lost {
                 Some(count) => note(&format!(
-                    "{WHAT}: skipped {count} that are no longer stored"
+                    "{OPERATION}: skipped {count} that are no longer stored"
                 )),
-                None => self.starts_again(),
+                None => self.report_history_reset(),
             },
             ("", Some(data)) => {
-                let revision = Received::new(data)?;
+                let revision = WithRawJson::new(data)?;
                 show(&revision)?;
-                self.known = Some(Identity::new(&revision));
+                self.last_seen = Some(RevisionIdentity::new(&revision));
             }
             // A later release may have other events.
             _ => {}
@@ -176,13 +178,13 @@ fn newest(before: Option<u64>) -> RequestLine {
     })
 }
 
-/// What tells a revision from the one with the same number in another history.
-struct Identity {
+/// Distinguishes a revision from one with the same number in a different history.
+struct RevisionIdentity {
     id: u64,
     created_at: String,
 }
 
-impl Identity {
+impl RevisionIdentity {
     fn new(revision: &Revision) -> Self {
         Self {
             id: revision.id,
@@ -191,13 +193,13 @@ impl Identity {
     }
 }
 
-fn body(answer: ApiResponse) -> Result<Value, Interrupted> {
-    answer.json().map_err(|problem| {
+fn body(response: ApiResponse) -> Result<Value, StreamError> {
+    response.json().map_err(|problem| {
         if problem.is_temporary() {
-            Interrupted::Unavailable
+            StreamError::Unavailable
         } else {
             problem
-                .into_failure(WHAT, HINT, Diagnostic::to_string)
+                .into_failure(OPERATION, HINT, Diagnostic::to_string)
                 .into()
         }
     })

@@ -1,4 +1,4 @@
-//! The commands for the history and the whole state: `dgate revisions`, `undo`, `rollback` and `export`.
+//! Commands for revision history and state export: `dgate revisions`, `undo`, `rollback` and `export`.
 
 mod export;
 mod follow;

@@ -1,4 +1,4 @@
-//! `dgate revisions`: the list of revisions, one of them in detail, or the history of one resource.
+//! `dgate revisions`: lists revisions, shows one in detail, or shows a resource's history.
 
 use std::ffi::OsStr;
 
@@ -6,9 +6,9 @@ use clap::builder::{PossibleValue, TypedValueParser};
 
 use super::{HINT, follow};
 use crate::commands::failure::Failure;
-use crate::commands::output::{Form, Paint, format_record, note, print, sanitize};
+use crate::commands::output::{Colors, OutputFormat, format_record, note, print, sanitize};
 use crate::commands::pages::pages;
-use crate::commands::received::{Received, json_list};
+use crate::commands::received::{WithRawJson, json_list};
 use crate::commands::site::resolve_key;
 use crate::commands::table::{labelled, listing, optional, time};
 use crate::commands::target::{KindParser, Target};
@@ -100,9 +100,9 @@ impl Revisions {
         let api = self.client.connection.open()?;
         let output = &self.client.output;
         if self.follow {
-            let show = |revision: &Received<Revision>| match (output.form, &target) {
-                (Form::Table, Some(_)) => print(&(in_detail(revision) + "\n")),
-                (Form::Table, None) => print(&in_one_line(revision)),
+            let show = |revision: &WithRawJson<Revision>| match (output.form, &target) {
+                (OutputFormat::Table, Some(_)) => print(&(in_detail(revision) + "\n")),
+                (OutputFormat::Table, None) => print(&in_one_line(revision)),
                 (form, _) => print(&format_record(&revision.json, form)),
             };
             return follow::run(&api, &line, self.limit.unwrap_or(0), &show);
@@ -111,7 +111,7 @@ impl Revisions {
         let Some(target) = target else {
             return Ok(output.show(&json_list(&found), |_| table(&found))?);
         };
-        if found.is_empty() && output.is_for_people() {
+        if found.is_empty() && output.is_human_readable() {
             note(&format!("no stored revision changes {target}"));
         }
         Ok(output.show(&json_list(&found), |_| {
@@ -121,15 +121,19 @@ impl Revisions {
     }
 
     fn show_revision(&self, id: u64) -> Result<(), Failure> {
-        let what = format!("revision {id}");
+        let operation = format!("revision {id}");
         if self.key.is_some() || self.namespace.is_some() || self.limit.is_some() || self.follow {
             let cause =
                 "a revision number cannot be combined with KEY, --namespace, --limit or --follow";
-            return Err(Failure::usage(what, cause, "remove them, or the number"));
+            return Err(Failure::usage(
+                operation,
+                cause,
+                "remove them, or the number",
+            ));
         }
         let api = self.client.connection.open()?;
-        let answer = api.call(&GET_REVISION.line_with_path(&[&id.to_string()]), None)?;
-        let revision = answer.read::<Revision>(&what, HINT)?;
+        let response = api.call(&GET_REVISION.line_with_path(&[&id.to_string()]), None)?;
+        let revision = response.read::<Revision>(&operation, HINT)?;
         Ok(self
             .client
             .output
@@ -137,12 +141,12 @@ impl Revisions {
     }
 }
 
-/// The number of all changes, also of those that a filter leaves out.
+/// Returns the total number of changes, including any that were filtered out.
 fn change_count(revision: &Revision) -> usize {
     revision.change_count.unwrap_or(revision.changes.len())
 }
 
-/// Names the first changes, and counts the others: `create service shop/cart, update route shop/cart and 3 more`.
+/// Lists the first `limit` changes and counts the rest: `create service shop/cart, update route shop/cart and 3 more`.
 fn name_changes(revision: &Revision, limit: usize) -> String {
     let first = revision.changes.iter().take(limit);
     let names: Vec<_> = first
@@ -155,7 +159,7 @@ fn name_changes(revision: &Revision, limit: usize) -> String {
     }
 }
 
-fn table(revisions: &[Received<Revision>]) -> String {
+fn table(revisions: &[WithRawJson<Revision>]) -> String {
     let head = ["id", "created", "author", "changes", "message"];
     listing(&head, revisions, |item| {
         let revision: &Revision = item;
@@ -182,9 +186,9 @@ fn in_one_line(revision: &Revision) -> String {
 }
 
 fn in_detail(revision: &Revision) -> String {
-    let paint = Paint::for_stdout();
+    let colors = Colors::for_stdout();
     let id = &revision.id;
-    let title = paint.bold(&format!("revision {id}"));
+    let title = colors.bold(&format!("revision {id}"));
     let listed = revision.changes.len();
     let others = match change_count(revision).saturating_sub(listed) {
         0 => String::new(),
@@ -197,5 +201,5 @@ fn in_detail(revision: &Revision) -> String {
         ("rollout", optional(revision.rollout)),
         ("other changes", others),
     ]);
-    title + "\n" + &fields + "\n" + &changes::detailed(&revision.changes, paint)
+    title + "\n" + &fields + "\n" + &changes::detailed(&revision.changes, colors)
 }

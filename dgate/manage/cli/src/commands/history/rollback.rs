@@ -6,7 +6,7 @@ use serde_json::json;
 use super::HINT;
 use crate::commands::apply::report;
 use crate::commands::failure::{Failure, UPGRADE_HINT};
-use crate::commands::received::Received;
+use crate::commands::received::WithRawJson;
 use crate::commands::write_response::warn;
 use crate::commands::{Client, WriteOptions};
 use dgate_api::endpoints::ROLLBACK;
@@ -54,16 +54,16 @@ impl Rollback {
         };
         let referenced_hint =
             "a rollback does not change documents and secrets: delete these first, then roll back";
-        let what = format!("rollback to revision {id}");
-        let answer = self.settings.send(body, &what, referenced_hint)?;
-        let revision = answer.revision;
+        let operation = format!("rollback to revision {id}");
+        let response = self.settings.send(body, &operation, referenced_hint)?;
+        let revision = response.revision;
         let undo = if revision > 1 {
             format!(" (undo: dgate rollback {})", revision - 1)
         } else {
             String::new()
         };
         let done = format!("revision {revision}, restored from revision {id}{undo}");
-        self.settings.report(&answer, &done)
+        self.settings.report(&response, &done)
     }
 }
 
@@ -76,23 +76,23 @@ impl Undo {
             ..Default::default()
         };
         let referenced_hint = "these resources depend on something that the revision created: delete or change them first";
-        let what = format!("undo revision {id}");
-        let answer = self.settings.send(body, &what, referenced_hint)?;
-        let revision = answer.revision;
+        let operation = format!("undo revision {id}");
+        let response = self.settings.send(body, &operation, referenced_hint)?;
+        let revision = response.revision;
         let done =
             format!("revision {revision}, reverts revision {id} (undo: dgate undo {revision})");
-        self.settings.report(&answer, &done)
+        self.settings.report(&response, &done)
     }
 }
 
 impl Settings {
-    /// `referenced_hint` is the hint if a resource cannot be deleted.
+    /// Sends the rollback request. `referenced_hint` is shown if a resource cannot be deleted because it is still referenced.
     fn send(
         &self,
         mut body: messages::Rollback,
-        what: &str,
+        operation: &str,
         referenced_hint: &str,
-    ) -> Result<Received<Applied>, Failure> {
+    ) -> Result<WithRawJson<Applied>, Failure> {
         // Older gateways take the message in the body only.
         body.message.clone_from(&self.options.message);
         let line = ROLLBACK.line_with_query(&RollbackQuery {
@@ -101,28 +101,28 @@ impl Settings {
             message: None,
         });
         let api = self.client.connection.open()?;
-        let answer = api.call(&line, Some(&json!(body)))?;
-        let problem = match answer.json() {
-            Ok(body) => return Received::new(body),
+        let response = api.call(&line, Some(&json!(body)))?;
+        let problem = match response.json() {
+            Ok(body) => return WithRawJson::new(body),
             Err(problem) => problem,
         };
         let is_referenced = problem.is_referenced();
         let hint = match problem.status {
-            _ if problem.is_about("undo") => UPGRADE_HINT,
+            _ if problem.has_field_error("undo") => UPGRADE_HINT,
             StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY => {
                 "nothing was changed; `dgate revisions KIND KEY` shows the later changes of a resource"
             }
             _ => HINT,
         };
-        let failure = problem.into_failure(what, hint, Diagnostic::to_string);
+        let failure = problem.into_failure(operation, hint, Diagnostic::to_string);
         if is_referenced {
             return Err(failure.with_hint(referenced_hint));
         }
         Err(failure)
     }
 
-    fn report(&self, answer: &Received<Applied>, done: &str) -> Result<(), Failure> {
-        warn(&answer.json);
-        report(&self.client.output, answer, self.options.dry_run, done)
+    fn report(&self, response: &WithRawJson<Applied>, done: &str) -> Result<(), Failure> {
+        warn(&response.json);
+        report(&self.client.output, response, self.options.dry_run, done)
     }
 }

@@ -10,21 +10,21 @@ use super::{start, view, watch};
 use crate::commands::bundle::MergedBundle;
 use crate::commands::failure::{Failure, ignore_closed_output};
 use crate::commands::http::Api;
-use crate::commands::output::{Form, Output, Paint, format_record, note, print};
-use crate::commands::received::Received;
+use crate::commands::output::{Colors, Output, OutputFormat, format_record, note, print};
+use crate::commands::received::WithRawJson;
 use crate::commands::wait::Wait;
 use crate::commands::write_response::warn;
 use crate::commands::{Client, changes, progress};
 use dgate_api::endpoints::APPLY_WITH_ROLLOUTS;
 use dgate_api::messages::{PruneQuery, RolledOut, Rollout};
 
-const WHAT: &str = "apply";
+const OPERATION: &str = "apply";
 
 const HINT: &str =
     "`dgate diff -f FILE` shows what a file would change; the command can be repeated";
 
-/// The output for programs needs the JSON of the whole response, and of each rollout.
-type Response = Received<RolledOut<Received<Rollout>>>;
+/// Retains the raw JSON of both the response and each rollout, for JSON and YAML output.
+type Response = WithRawJson<RolledOut<WithRawJson<Rollout>>>;
 
 /// Rolls out what differs between the files and the live version.
 pub(in crate::commands) fn roll_out(
@@ -37,51 +37,53 @@ pub(in crate::commands) fn roll_out(
 ) -> Result<ExitCode, Failure> {
     let api = client.connection.open()?;
     let output = &client.output;
-    let body = start::body(WHAT, merged, settings.to_json(message)?)?;
-    let answer = send(&api, merged, &body, prune)?;
-    for rollout in &answer.rollouts {
-        if !answer.started.contains(&rollout.id) {
+    let body = start::body(OPERATION, merged, settings.to_json(message)?)?;
+    let response = send(&api, merged, &body, prune)?;
+    for rollout in &response.rollouts {
+        if !response.started.contains(&rollout.id) {
             note_other_settings(rollout, &body);
         }
     }
-    let show = || ignore_closed_output(show(&answer, output, settings.watch));
+    let show = || ignore_closed_output(show(&response, output, settings.watch));
     match wait {
-        Some(wait) => wait.for_nodes(answer.applied.revision, output, show)?,
+        Some(wait) => wait.for_nodes(response.applied.revision, output, show)?,
         None => show()?,
     }
     if settings.watch {
-        watch::follow(&api, answer.message.rollouts, output)
+        watch::follow(&api, response.message.rollouts, output)
     } else {
         Ok(ExitCode::SUCCESS)
     }
 }
 
 fn send(api: &Api, merged: &MergedBundle, body: &Value, prune: bool) -> Result<Response, Failure> {
-    let answer = progress::during(WHAT, &merged.progress_text(api.base_url()), || {
+    let response = progress::during(OPERATION, &merged.progress_text(api.base_url()), || {
         api.call(
             &APPLY_WITH_ROLLOUTS.line_with_query(&PruneQuery { prune }),
             Some(body),
         )
     })?;
-    match answer.json() {
-        Ok(answer) => {
-            warn(&answer);
-            Received::new(answer)
+    match response.json() {
+        Ok(response) => {
+            warn(&response);
+            WithRawJson::new(response)
         }
         // An older gateway can only start a rollout.
-        Err(problem) if problem.is_unknown_call() && !prune => {
-            let started = start::send(api, WHAT, merged, body.clone())?;
-            let rollout = Received::<Rollout>::new(started)?;
-            Received::new(
+        Err(problem) if problem.is_unsupported_endpoint() && !prune => {
+            let started = start::send(api, OPERATION, merged, body.clone())?;
+            let rollout = WithRawJson::<Rollout>::new(started)?;
+            WithRawJson::new(
                 json!({"rollouts": [rollout.json], "started": [rollout.id], "aborted": []}),
             )
         }
-        Err(problem) => Err(problem.into_failure(WHAT, HINT, |error| start::place(merged, error))),
+        Err(problem) => {
+            Err(problem.into_failure(OPERATION, HINT, |error| start::format_error(merged, error)))
+        }
     }
 }
 
-/// A rollout that was in progress already keeps its settings. The gateway compares `notify`, which cannot be read.
-fn note_other_settings(rollout: &Received<Rollout>, body: &Value) {
+/// Warns that a rollout already in progress keeps its original settings. `notify` is write-only, so the gateway compares it instead.
+fn note_other_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
     let differs = |name: &&str| match (&body[*name], &rollout.json[*name]) {
         (Value::Null, _) => false,
         (Value::Object(given), used) => given.iter().any(|(name, value)| *value != used[name]),
@@ -109,14 +111,14 @@ fn note_other_settings(rollout: &Received<Rollout>, body: &Value) {
     }
 }
 
-/// Programs get each rollout, or the whole response if there is none. A watch prints the rollouts itself.
-fn show(answer: &Response, output: &Output, watch: bool) -> std::io::Result<()> {
-    let rollouts = &answer.rollouts;
+/// Prints the result. JSON and YAML output contains each rollout, or the whole response if there are none. With `--watch`, the watcher prints the rollouts instead.
+fn show(response: &Response, output: &Output, watch: bool) -> std::io::Result<()> {
+    let rollouts = &response.rollouts;
     match output.form {
         _ if output.quiet => Ok(()),
-        Form::Table => print(&summary(answer, watch)),
-        _ if rollouts.is_empty() && watch => print(&format_record(&answer.json, output.form)),
-        _ if rollouts.is_empty() => output.show(&answer.json, |_| String::new()),
+        OutputFormat::Table => print(&summary(response, watch)),
+        _ if rollouts.is_empty() && watch => print(&format_record(&response.json, output.form)),
+        _ if rollouts.is_empty() => output.show(&response.json, |_| String::new()),
         _ if watch => Ok(()),
         _ if rollouts.len() == 1 => output.show(&rollouts[0].json, |_| String::new()),
         form => rollouts
@@ -125,20 +127,20 @@ fn show(answer: &Response, output: &Output, watch: bool) -> std::io::Result<()> 
     }
 }
 
-fn summary(answer: &Response, watch: bool) -> String {
-    let paint = Paint::for_stdout();
-    let revision = answer.applied.revision;
-    let mut text = changes::list(&answer.applied.changes, paint);
+fn summary(response: &Response, watch: bool) -> String {
+    let colors = Colors::for_stdout();
+    let revision = response.applied.revision;
+    let mut text = changes::list(&response.applied.changes, colors);
     if !text.is_empty() {
         text += &format!("applied without a rollout: revision {revision}\n");
-    } else if answer.rollouts.is_empty() {
+    } else if response.rollouts.is_empty() {
         text += &format!("nothing to change, revision {revision}\n");
     }
-    for rollout in &answer.aborted {
+    for rollout in &response.aborted {
         text += &view::headline(rollout);
     }
-    for rollout in &answer.rollouts {
-        text += &changes::list(&rollout.changes, paint);
+    for rollout in &response.rollouts {
+        text += &changes::list(&rollout.changes, colors);
         if !watch {
             text += &view::headline(rollout);
         }

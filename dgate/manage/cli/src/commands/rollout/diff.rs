@@ -2,7 +2,7 @@
 
 use super::{Fallback, HINT, RolloutArg};
 use crate::commands::failure::Failure;
-use crate::commands::output::{Paint, as_message, note, sanitize};
+use crate::commands::output::{Colors, as_message, note, sanitize};
 use crate::commands::received::parse;
 use dgate_api::endpoints::GET_ROLLOUT_DIFF;
 use dgate_api::messages::{DiffQuery, RolloutDiff, RouteDifferences};
@@ -19,13 +19,13 @@ pub struct Diff {
 
 impl Diff {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let what = "rollout diff";
+        let operation = "rollout diff";
         let client = &self.target.client;
         let api = client.connection.open()?;
-        let id = self.target.id(&api, what, Fallback::Newest)?;
+        let id = self.target.id(&api, operation, Fallback::Newest)?;
         let ignore = Some(self.ignore.join(","));
         let diff = api.call(&GET_ROLLOUT_DIFF.line(&[&id], &DiffQuery { ignore }), None)?;
-        let diff = diff.or_fail(what, HINT)?;
+        let diff = diff.or_fail(operation, HINT)?;
         let missing_nodes = parse::<RolloutDiff>(&diff).map(|diff| diff.missing_nodes);
         for node in missing_nodes.unwrap_or_default() {
             note(&format!(
@@ -36,7 +36,7 @@ impl Diff {
     }
 }
 
-/// A paragraph for each route, and one for the requests that were not copied.
+/// Formats a paragraph for each route, and one for the requests that were not shadowed.
 fn text(diff: &RolloutDiff) -> String {
     let mut parts: Vec<_> = diff.routes.iter().map(route).collect();
     if parts.is_empty() {
@@ -46,7 +46,7 @@ fn text(diff: &RolloutDiff) -> String {
         .skipped
         .iter()
         .filter(|(_, count)| **count > 0)
-        .map(|(why, count)| format!("{count} {}", sanitize(why)))
+        .map(|(reason, count)| format!("{count} {}", sanitize(reason)))
         .collect();
     if !skipped.is_empty() {
         parts.push(format!("not copied: {}\n", skipped.join(", ")));
@@ -57,8 +57,8 @@ fn text(diff: &RolloutDiff) -> String {
 fn route(route: &RouteDifferences) -> String {
     let mut rows = Vec::new();
     for item in &route.statuses {
-        let what = format!("status {} -> {}", item.live, item.candidate);
-        rows.push((item.count, what));
+        let description = format!("status {} -> {}", item.live, item.candidate);
+        rows.push((item.count, description));
     }
     for item in &route.headers {
         rows.push((item.count, format!("header {}", item.name)));
@@ -71,7 +71,7 @@ fn route(route: &RouteDifferences) -> String {
     }
     let name = sanitize(&format!("route {}", route.route));
     let compared = route.compared.to_string();
-    let mut text = format!("{}: {compared} compared", Paint::for_stdout().bold(&name));
+    let mut text = format!("{}: {compared} compared", Colors::for_stdout().bold(&name));
     for (count, label) in [
         (route.bodies_not_compared, "of them without the body"),
         (route.discarded, "discarded"),
@@ -84,9 +84,9 @@ fn route(route: &RouteDifferences) -> String {
         text += ", no differences";
     }
     text.push('\n');
-    for (count, what) in rows {
+    for (count, description) in rows {
         let width = compared.len();
-        text += &format!("  {count:>width$}  {}\n", sanitize(&what));
+        text += &format!("  {count:>width$}  {}\n", sanitize(&description));
     }
     if route.truncated {
         text += "  and more differences than the list holds\n";

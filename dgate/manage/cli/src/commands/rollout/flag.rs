@@ -1,7 +1,6 @@
-//! The option `--rollout` of `dgate put`, `patch`, `delete` and `plugin`, which starts a rollout of their change.
+//! The `--rollout` option of `dgate put`, `patch`, `delete` and `plugin`, which releases the change as a canary.
 //!
-//! The request is that of `dgate rollout start`. In every release of the gateway it starts a rollout or fails, so the
-//! change never reaches all clients at once.
+//! It sends the same request as `dgate rollout start`. On every gateway release, that request either starts a rollout or fails, so the change can never reach all clients immediately.
 
 use std::process::ExitCode;
 
@@ -12,8 +11,8 @@ use super::settings::Settings;
 use super::{start, view, watch};
 use crate::commands::failure::{Failure, Problem, ignore_closed_output};
 use crate::commands::http::Api;
-use crate::commands::output::{Output, Paint, note, print};
-use crate::commands::received::Received;
+use crate::commands::output::{Colors, Output, note, print};
+use crate::commands::received::WithRawJson;
 use crate::commands::target::Target;
 use crate::commands::write_response::{metadata, show_dry_run, warn};
 use crate::commands::{WriteOptions, changes};
@@ -37,31 +36,35 @@ pub(crate) struct RolloutFlag {
 }
 
 impl RolloutFlag {
-    /// The rollout that the options ask for. `None` without `--rollout`.
+    /// Validates the options and returns the requested rollout, or `None` without `--rollout`.
     pub(in crate::commands) fn requested<'a>(
         &'a self,
         kind: Kind,
-        what: &'a str,
+        operation: &'a str,
         options: &'a WriteOptions,
         output: &'a Output,
     ) -> Result<Option<NewRollout<'a>>, Failure> {
         if self.settings.namespace.is_some() {
             let hint = "write the key as NAMESPACE/NAME";
-            return Err(Failure::usage(what, "unexpected option --namespace", hint));
+            return Err(Failure::usage(
+                operation,
+                "unexpected option --namespace",
+                hint,
+            ));
         }
         if !self.rollout {
-            self.settings.require_none(what)?;
+            self.settings.require_none(operation)?;
             return Ok(None);
         }
         if !has_versions(kind) {
             let cause = format!(
-                "a rollout changes routes, services and modules, and a {kind} cannot have two versions at once"
+                "a rollout changes routes, services and modules, and a {kind} cannot have two versions at the same time"
             );
-            return Err(Failure::usage(what, cause, DIRECT_HINT));
+            return Err(Failure::usage(operation, cause, DIRECT_HINT));
         }
         Ok(Some(NewRollout {
             settings: &self.settings,
-            what,
+            operation,
             options,
             output,
         }))
@@ -69,15 +72,15 @@ impl RolloutFlag {
 }
 
 const DIRECT_HINT: &str =
-    "nothing was changed; without --rollout, the change applies to all clients at once";
+    "nothing was changed; without --rollout, the change applies to all clients immediately";
 
-/// Explains the errors in the resources, as the command does without `--rollout`.
+/// Converts resource errors to a failure, as the command would without `--rollout`.
 type Explain<'a> = &'a dyn Fn(Problem) -> Failure;
 
 /// A rollout that a command is about to start.
 pub(in crate::commands) struct NewRollout<'a> {
     settings: &'a Settings,
-    what: &'a str,
+    operation: &'a str,
     options: &'a WriteOptions,
     output: &'a Output,
 }
@@ -94,7 +97,7 @@ impl NewRollout<'_> {
         self.report(api, started)
     }
 
-    /// Rolls out a merge patch of `live`, which is the resource as the command has read it.
+    /// Rolls out `patch` applied to `live`, the previously fetched resource.
     pub(in crate::commands) fn patch(
         &self,
         api: &Api,
@@ -104,7 +107,7 @@ impl NewRollout<'_> {
         explain: Explain<'_>,
     ) -> Result<ExitCode, Failure> {
         let read_revision = metadata(&live).revision;
-        // The key may have an alias of the namespace.
+        // Use the stored namespace, because the key may contain an alias.
         let namespace = live["namespace"].as_str().unwrap_or("default");
         let target = target.clone().with_namespace(namespace.to_owned());
         merge(&mut live, patch);
@@ -131,7 +134,7 @@ impl NewRollout<'_> {
             .map(|Change { kind, key, .. }| json!({"kind": kind, "key": key}))
             .collect();
         let started = self.start(api, &body, "/changes", &|problem| {
-            problem.into_failure(self.what, "nothing was started", ToString::to_string)
+            problem.into_failure(self.operation, "nothing was started", ToString::to_string)
         })?;
         self.report(api, started)
     }
@@ -141,14 +144,14 @@ impl NewRollout<'_> {
         Ok(start::with_namespace(start::with_changes(settings, bundle)))
     }
 
-    /// Starts the rollout of a whole resource. The result is for [`Self::report`].
+    /// Starts a rollout of a complete resource. Pass the result to [`Self::report`].
     pub(in crate::commands) fn start_resource(
         &self,
         api: &Api,
         target: &Target,
         mut resource: Value,
         explain: Explain<'_>,
-    ) -> Result<Option<Received<Rollout>>, Failure> {
+    ) -> Result<Option<WithRawJson<Rollout>>, Failure> {
         if let Some(fields) = resource.as_object_mut() {
             for (field, in_key) in ["namespace", "name"].into_iter().zip(target.segments()) {
                 let given = fields.entry(field).or_insert(in_key.into());
@@ -156,7 +159,7 @@ impl NewRollout<'_> {
                     let line = format!(
                         "  `{field}` is {given}, but the key has `{in_key}`: remove the field, or change the key"
                     );
-                    return Err(Failure::invalid(self.what, vec![line]));
+                    return Err(Failure::invalid(self.operation, vec![line]));
                 }
             }
         }
@@ -165,7 +168,7 @@ impl NewRollout<'_> {
         self.start(api, &body, &format!("/changes/{list}/0"), explain)
     }
 
-    /// Sends the request. After a dry run, and if the change is live already, it prints that result and returns `None`.
+    /// Sends the request. For a dry run or a change that is already live, prints the result and returns `None`.
     /// `explain` gets errors whose pointers start at `input_pointer`.
     fn start(
         &self,
@@ -173,39 +176,39 @@ impl NewRollout<'_> {
         body: &Value,
         input_pointer: &str,
         explain: Explain<'_>,
-    ) -> Result<Option<Received<Rollout>>, Failure> {
-        let answer = api.call(&start::request_line(self.options.dry_run), Some(body))?;
+    ) -> Result<Option<WithRawJson<Rollout>>, Failure> {
+        let response = api.call(&start::request_line(self.options.dry_run), Some(body))?;
         if body.get("delete").is_none()
-            && start::refuses_only_changes(&answer)
-            && let Some(unchanged) = start::live_already(api, body)
+            && start::rejects_only_changes(&response)
+            && let Some(unchanged) = start::check_already_live(api, body)
         {
             start::show_unchanged(&unchanged, self.output)?;
             return Ok(None);
         }
-        let answer = answer
+        let response = response
             .json()
             .map_err(|problem| self.failure(*problem, input_pointer, explain))?;
         if self.options.dry_run {
-            show_dry_run(self.output, &answer)?;
+            show_dry_run(self.output, &response)?;
             return Ok(None);
         }
-        warn(&answer);
-        Received::new(answer).map(Some)
+        warn(&response);
+        WithRawJson::new(response).map(Some)
     }
 
     fn failure(&self, problem: Problem, input_pointer: &str, explain: Explain<'_>) -> Failure {
-        if problem.is_about("delete") {
+        if problem.has_field_error("delete") {
             let cause =
                 "the gateway is older than this command, and cannot roll out a single deletion";
             let hint = "nothing was changed; upgrade it, or remove the resource from the output of `dgate export`, and give that whole file to `dgate apply --rollout --prune -f FILE`";
-            return Failure::new(self.what, cause, hint).with_code("unsupported");
+            return Failure::new(self.operation, cause, hint).with_code("unsupported");
         }
-        if problem.is_about("changes") {
-            return problem.into_failure(self.what, DIRECT_HINT, |error| {
+        if problem.has_field_error("changes") {
+            return problem.into_failure(self.operation, DIRECT_HINT, |error| {
                 format!("  {}", error.detail)
             });
         }
-        if problem.is_only_about(input_pointer) {
+        if problem.has_errors_only_under(input_pointer) {
             return explain(problem.relative_to(input_pointer));
         }
         let hint = match problem.status {
@@ -214,7 +217,7 @@ impl NewRollout<'_> {
             }
             _ => "nothing was started",
         };
-        problem.into_failure(self.what, hint, |error| {
+        problem.into_failure(self.operation, hint, |error| {
             if error.pointer.starts_with("/changes") {
                 format!("  {}", error.detail)
             } else {
@@ -223,7 +226,7 @@ impl NewRollout<'_> {
         })
     }
 
-    /// The candidate would revert a write that came between the read and the start. The gateway handles later writes itself.
+    /// Aborts the rollout if the resource was modified between being read and the rollout starting, because the candidate would revert that write. The gateway handles later writes itself.
     fn abort_if_outdated(
         &self,
         api: &Api,
@@ -236,35 +239,35 @@ impl NewRollout<'_> {
             .call(&target.get(), None)
             .map_err(|failure| failure.with_second_hint(&hint))?;
         if current.status != StatusCode::NOT_FOUND
-            && metadata(&current.or_fail(self.what, &hint)?).revision == read_revision
+            && metadata(&current.or_fail(self.operation, &hint)?).revision == read_revision
         {
             return Ok(());
         }
         let aborted = api.call(&ABORT_ROLLOUT.line_with_path(&[&id.to_string()]), None)?;
-        aborted.or_fail(self.what, &hint)?;
-        let cause = format!("somebody changed it at the same time, so rollout {id} was aborted");
-        Err(Failure::new(self.what, cause, "repeat the command"))
+        aborted.or_fail(self.operation, &hint)?;
+        let cause = format!("the resource was modified concurrently, so rollout {id} was aborted");
+        Err(Failure::new(self.operation, cause, "repeat the command"))
     }
 
     /// Prints a rollout that has started. With `--watch`, it follows the rollout to its end.
     pub(in crate::commands) fn report(
         &self,
         api: &Api,
-        started: Option<Received<Rollout>>,
+        started: Option<WithRawJson<Rollout>>,
     ) -> Result<ExitCode, Failure> {
         let Some(rollout) = started else {
             return Ok(ExitCode::SUCCESS);
         };
-        let changes = changes::list(&rollout.changes, Paint::for_stdout());
+        let changes = changes::list(&rollout.changes, Colors::for_stdout());
         if self.settings.watch {
-            if self.output.is_for_people() {
+            if self.output.is_human_readable() {
                 ignore_closed_output(print(&changes))?;
             }
             return watch::follow(api, vec![rollout], self.output);
         }
         self.output
             .show_change(&rollout.json, |_| changes + &view::headline(&rollout))?;
-        if self.output.is_for_people() {
+        if self.output.is_human_readable() {
             note(
                 "`dgate rollout watch` follows it, `dgate rollout promote` completes it now, and `dgate rollout abort` discards it",
             );

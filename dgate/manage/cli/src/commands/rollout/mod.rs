@@ -2,10 +2,10 @@
 
 mod apply;
 mod diff;
-mod figures;
 mod flag;
 mod settings;
 mod start;
+mod stats;
 mod view;
 mod watch;
 
@@ -18,9 +18,9 @@ use std::process::ExitCode;
 
 use super::failure::Failure;
 use super::http::Api;
-use super::output::{Form, note};
+use super::output::{OutputFormat, note};
 use super::pages::pages;
-use super::received::{Received, json_list, parse};
+use super::received::{WithRawJson, json_list, parse};
 use super::write_response::{show_dry_run, warn};
 use super::{Client, WriteOptions};
 use dgate_api::endpoints::{
@@ -158,7 +158,7 @@ impl List {
             Some(self.limit),
             "rollout list",
         )?;
-        if items.is_empty() && output.form == Form::Table {
+        if items.is_empty() && output.form == OutputFormat::Table {
             note("no rollouts");
             return Ok(());
         }
@@ -166,30 +166,30 @@ impl List {
     }
 }
 
-/// What a command without an id does if no rollout is in progress.
+/// The behavior when no ID is given and no rollout is in progress.
 enum Fallback {
     Newest,
     Fail,
 }
 
 impl RolloutArg {
-    fn read(&self, what: &str) -> Result<(Api, Received<messages::Rollout>), Failure> {
+    fn read(&self, operation: &str) -> Result<(Api, WithRawJson<messages::Rollout>), Failure> {
         let api = self.client.connection.open()?;
         // A rollout can end between `start` and `watch`, and its result is still of interest.
-        let id = self.id(&api, what, Fallback::Newest)?;
+        let id = self.id(&api, operation, Fallback::Newest)?;
         let rollout = api
             .call(&GET_ROLLOUT.line_with_path(&[&id]), None)?
-            .read(what, HINT)?;
+            .read(operation, HINT)?;
         Ok((api, rollout))
     }
 
-    /// The id of the rollout. Without the argument, it is that of the only one in progress.
-    fn id(&self, api: &Api, what: &str, fallback: Fallback) -> Result<String, Failure> {
+    /// Resolves the rollout ID, defaulting to the only rollout in progress.
+    fn id(&self, api: &Api, operation: &str, fallback: Fallback) -> Result<String, Failure> {
         if let Some(id) = self.id {
             return Ok(id.to_string());
         }
         let all: Vec<messages::Rollout> =
-            pages(api, &LIST_ROLLOUTS.line_with_path(&[]), None, what)?;
+            pages(api, &LIST_ROLLOUTS.line_with_path(&[]), None, operation)?;
         let active: Vec<_> = all
             .iter()
             .filter(|rollout| rollout.is_in_progress())
@@ -201,38 +201,39 @@ impl RolloutArg {
                 .collect();
             let cause = format!("several rollouts are in progress: {}", names.join(", "));
             return Err(Failure::new(
-                what,
+                operation,
                 cause,
-                format!("name one: dgate {what} ID"),
+                format!("name one: dgate {operation} ID"),
             ));
         }
         let (found, hint) = match fallback {
             Fallback::Newest if active.is_empty() => (all.first(), HINT),
             _ => (active.first().copied(), ACTION_HINT),
         };
-        let rollout = found.ok_or_else(|| Failure::new(what, "no rollout is in progress", hint))?;
+        let rollout =
+            found.ok_or_else(|| Failure::new(operation, "no rollout is in progress", hint))?;
         Ok(rollout.id.to_string())
     }
 }
 
 impl Action {
-    /// `line` makes the request for the id of the rollout.
+    /// Performs the action. `line` builds the request from the rollout ID.
     fn run(&self, name: &str, line: impl FnOnce(&str) -> RequestLine) -> Result<(), Failure> {
-        let what = format!("rollout {name}");
+        let operation = format!("rollout {name}");
         let client = &self.target.client;
         let api = client.connection.open()?;
-        let id = self.target.id(&api, &what, Fallback::Fail)?;
-        let answer = api.call(&self.options.add_to(line(&id)), None)?;
-        let answer = answer.or_fail(&what, ACTION_HINT)?;
+        let id = self.target.id(&api, &operation, Fallback::Fail)?;
+        let response = api.call(&self.options.add_to(line(&id)), None)?;
+        let response = response.or_fail(&operation, ACTION_HINT)?;
         if self.options.dry_run {
-            show_dry_run(&client.output, &answer)
+            show_dry_run(&client.output, &response)
         } else {
-            warn(&answer);
-            let rollout = parse::<messages::Rollout>(&answer)?;
+            warn(&response);
+            let rollout = parse::<messages::Rollout>(&response)?;
             client
                 .output
-                .show_change(&answer, |_| view::headline(&rollout))?;
-            if client.output.is_for_people()
+                .show_change(&response, |_| view::headline(&rollout))?;
+            if client.output.is_human_readable()
                 && rollout.is_completed()
                 && let Some(revision) = rollout.revision
             {

@@ -1,5 +1,4 @@
-//! The options of a rollout, such as `--steps`, for `dgate rollout start` and for commands with `--rollout`. The gateway
-//! validates them and has their defaults.
+//! Rollout options, such as `--steps`, for `dgate rollout start` and commands with `--rollout`. The gateway validates them and supplies the defaults.
 
 use crate::commands::failure::Failure;
 use crate::commands::http::option_or_variable;
@@ -53,7 +52,7 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl Settings {
-    /// The fields for the Admin API. Those without an option are null.
+    /// Converts the options to Admin API fields. Unset options are null.
     pub(super) fn to_json(&self, message: Option<&str>) -> Result<Value, Failure> {
         let mut fields = self.fields(message);
         fields["notify"] = self.notify()?.into();
@@ -81,7 +80,7 @@ impl Settings {
         })
     }
 
-    /// The webhook. clap does not read its variables, because they must not count as options of a plain `apply`.
+    /// Returns the webhook settings. The environment is read here rather than by clap, so that the variables do not count as options of a plain `apply`.
     fn notify(&self) -> Result<Option<Value>, Failure> {
         let secret = option_or_variable(self.notify_secret.as_deref(), "DGATE_NOTIFY_SECRET")?;
         let Some(url) = option_or_variable(self.notify.as_deref(), "DGATE_NOTIFY_URL")? else {
@@ -94,23 +93,23 @@ impl Settings {
         }))
     }
 
-    /// Fails if any of the options is set. It is for a command without `--rollout`.
-    pub(in crate::commands) fn require_none(&self, what: &str) -> Result<(), Failure> {
+    /// Fails if any rollout option is set. Used when `--rollout` is absent.
+    pub(in crate::commands) fn require_none(&self, operation: &str) -> Result<(), Failure> {
         let Some(option) = self.first_set_option() else {
             return Ok(());
         };
         let cause = format!("{option} needs --rollout");
-        Err(Failure::usage(what, cause, "nothing was changed"))
+        Err(Failure::usage(operation, cause, "nothing was changed"))
     }
 
-    /// One of the options that are set, such as `--steps`.
+    /// Returns the name of an option that is set, such as `--steps`.
     fn first_set_option(&self) -> Option<String> {
-        let of_rollout = self.first_option_beside_namespace();
-        of_rollout.or_else(|| self.namespace.as_ref().map(|_| "--namespace".to_owned()))
+        let rollout_option = self.first_option_except_namespace();
+        rollout_option.or_else(|| self.namespace.as_ref().map(|_| "--namespace".to_owned()))
     }
 
-    /// The same, for a command that also uses `--namespace` without a rollout.
-    pub(in crate::commands) fn first_option_beside_namespace(&self) -> Option<String> {
+    /// Like `first_set_option`, but ignores `--namespace`, which some commands also use without a rollout.
+    pub(in crate::commands) fn first_option_except_namespace(&self) -> Option<String> {
         if self.watch {
             return Some("--watch".to_owned());
         }

@@ -1,4 +1,4 @@
-//! `dgate rollout start`: starts one rollout, or fails. With `--watch`, it also succeeds if its change is live already.
+//! `dgate rollout start`: starts a single rollout. A change that is already live is an error, except with `--watch`.
 
 use crate::Program;
 use std::process::ExitCode;
@@ -12,9 +12,9 @@ use crate::commands::backup::Passphrase;
 use crate::commands::bundle::{FileArgs, MergedBundle, Purpose};
 use crate::commands::failure::{Failure, ignore_closed_output};
 use crate::commands::http::{Api, ApiResponse};
-use crate::commands::output::{Form, Output, format_record, print};
+use crate::commands::output::{Output, OutputFormat, format_record, print};
 use crate::commands::progress;
-use crate::commands::received::Received;
+use crate::commands::received::WithRawJson;
 use crate::commands::write_response::{show_dry_run, warn};
 use crate::commands::{Client, WriteOptions};
 use dgate_api::endpoints::{APPLY, START_ROLLOUT};
@@ -39,57 +39,61 @@ pub struct Start {
 
 impl Start {
     pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
-        let what = "rollout start";
+        let operation = "rollout start";
         let Client { connection, output } = &self.client;
         let dry_run = self.options.dry_run;
         let merged = self.sources.read(
             &Passphrase::default(),
             program,
             connection,
-            what,
+            operation,
             Purpose::Apply,
         )?;
         let api = connection.open()?;
         let settings = self.settings.to_json(self.options.message.as_deref())?;
-        let body = with_namespace(body(what, &merged, settings)?);
-        let answer = request(&api, what, &merged, &body, dry_run)?;
-        // Without `--watch`, a script expects the id of a new rollout. An empty file comes from a failed program.
+        let body = with_namespace(body(operation, &merged, settings)?);
+        let response = request(&api, operation, &merged, &body, dry_run)?;
+        // Without `--watch`, scripts expect a new rollout's ID. An empty file remains an error, because it suggests that its generator failed.
         if self.settings.watch
             && merged.empty_file().is_none()
-            && refuses_only_changes(&answer)
-            && let Some(unchanged) = live_already(&api, &body)
+            && rejects_only_changes(&response)
+            && let Some(unchanged) = check_already_live(&api, &body)
         {
             show_unchanged(&unchanged, output)?;
             return Ok(ExitCode::SUCCESS);
         }
-        let rollout = read_rollout(answer, what, &merged)?;
+        let rollout = read_rollout(response, operation, &merged)?;
         if dry_run {
             return show_dry_run(output, &rollout).map(|()| ExitCode::SUCCESS);
         }
-        let rollout = Received::<Rollout>::new(rollout)?;
+        let rollout = WithRawJson::<Rollout>::new(rollout)?;
         let id = format!("{}\n", rollout.id);
         if !self.settings.watch {
             output.show_change(&rollout.json, |_| id)?;
             return Ok(ExitCode::SUCCESS);
         }
-        // In the other formats, the first record of the watch has the id.
-        if output.is_for_people() {
+        // In JSON and YAML, the first record printed by the watcher contains the ID.
+        if output.is_human_readable() {
             ignore_closed_output(print(&id))?;
         }
         watch::follow(&api, vec![rollout], output)
     }
 }
 
-/// The body of a request with these settings. Those that are null get their default.
-pub(super) fn body(what: &str, merged: &MergedBundle, settings: Value) -> Result<Value, Failure> {
+/// Builds the request body. Null settings are omitted, so that their defaults apply.
+pub(super) fn body(
+    operation: &str,
+    merged: &MergedBundle,
+    settings: Value,
+) -> Result<Value, Failure> {
     if !merged.streamed_documents.is_empty() {
         let cause = "the backup contains documents, which cannot be rolled out";
-        return Err(Failure::new(what, cause, "use `dgate apply -f FILE`"));
+        return Err(Failure::new(operation, cause, "use `dgate apply -f FILE`"));
     }
     Ok(with_changes(settings, merged.whole()))
 }
 
-/// Adds a bundle to the settings, and removes those that are null.
+/// Adds the bundle to `body` as `changes`, and removes null settings.
 pub(super) fn with_changes(mut body: Value, bundle: Value) -> Value {
     body["changes"] = bundle;
     if let Some(fields) = body.as_object_mut() {
@@ -98,18 +102,18 @@ pub(super) fn with_changes(mut body: Value, bundle: Value) -> Value {
     body
 }
 
-/// Starts a rollout, or tries to.
+/// Starts a rollout and returns the response.
 pub(super) fn send(
     api: &Api,
-    what: &str,
+    operation: &str,
     merged: &MergedBundle,
     body: Value,
 ) -> Result<Value, Failure> {
-    let answer = request(api, what, merged, &with_namespace(body), false)?;
-    read_rollout(answer, what, merged)
+    let response = request(api, operation, merged, &with_namespace(body), false)?;
+    read_rollout(response, operation, merged)
 }
 
-/// Without `--namespace`, the rollout is for the namespace that all resources name.
+/// Defaults the rollout's namespace to the one shared by all its resources.
 pub(super) fn with_namespace(mut body: Value) -> Value {
     if body.get("namespace").is_none()
         && let Some(namespace) = common_namespace(&body["changes"]).map(str::to_owned)
@@ -119,7 +123,7 @@ pub(super) fn with_namespace(mut body: Value) -> Value {
     body
 }
 
-/// The message is in the body, where older gateways read it.
+/// Builds the request line. The message is sent in the body instead, where older gateways expect it.
 pub(super) fn request_line(dry_run: bool) -> RequestLine {
     START_ROLLOUT.line_with_query(&WriteQuery {
         dry_run,
@@ -129,36 +133,41 @@ pub(super) fn request_line(dry_run: bool) -> RequestLine {
 
 fn request(
     api: &Api,
-    what: &str,
+    operation: &str,
     merged: &MergedBundle,
     body: &Value,
     dry_run: bool,
 ) -> Result<ApiResponse, Failure> {
     let line = request_line(dry_run);
-    progress::during(what, &merged.progress_text(api.base_url()), || {
+    progress::during(operation, &merged.progress_text(api.base_url()), || {
         api.call(&line, Some(body))
     })
 }
 
-fn read_rollout(answer: ApiResponse, what: &str, merged: &MergedBundle) -> Result<Value, Failure> {
-    let rollout = answer.json().map_err(|problem| {
+fn read_rollout(
+    response: ApiResponse,
+    operation: &str,
+    merged: &MergedBundle,
+) -> Result<Value, Failure> {
+    let rollout = response.json().map_err(|problem| {
         let hint = match problem.status {
             StatusCode::CONFLICT => "nothing was started; `dgate rollout list` shows the rollouts",
             _ => "nothing was started; `dgate diff -f FILE` shows what a file would change",
         };
-        problem.into_failure(what, hint, |error| place(merged, error))
+        problem.into_failure(operation, hint, |error| format_error(merged, error))
     })?;
     warn(&rollout);
     Ok(rollout)
 }
 
-/// Whether the settings are valid, and the gateway has refused the changes as a whole.
-pub(super) fn refuses_only_changes(answer: &ApiResponse) -> bool {
-    answer.status == StatusCode::UNPROCESSABLE_ENTITY && answer.problem().is_about("changes")
+/// Whether the gateway accepted the settings but rejected the `changes` field as a whole.
+pub(super) fn rejects_only_changes(response: &ApiResponse) -> bool {
+    response.status == StatusCode::UNPROCESSABLE_ENTITY
+        && response.problem().has_field_error("changes")
 }
 
-/// The response to a dry run of the changes, if the live version has all of them.
-pub(super) fn live_already(api: &Api, body: &Value) -> Option<Received<Applied>> {
+/// Dry-runs the changes, and returns the response if they are all live already.
+pub(super) fn check_already_live(api: &Api, body: &Value) -> Option<WithRawJson<Applied>> {
     let mut changes = body["changes"].clone();
     if let Some(namespace) = body.get("namespace") {
         let lists = changes.as_object_mut()?.iter_mut();
@@ -174,24 +183,27 @@ pub(super) fn live_already(api: &Api, body: &Value) -> Option<Received<Applied>>
         dry_run: true,
         ..ApplyQuery::default()
     };
-    let answer = api
+    let response = api
         .call(&APPLY.line_with_query(&query), Some(&changes))
         .ok()?;
-    let applied = Received::<Applied>::new(answer.json().ok()?).ok()?;
+    let applied = WithRawJson::<Applied>::new(response.json().ok()?).ok()?;
     applied.changes.is_empty().then_some(applied)
 }
 
-/// Programs get one record, like those of a watch.
-pub(super) fn show_unchanged(applied: &Received<Applied>, output: &Output) -> Result<(), Failure> {
+/// Reports that nothing needs to change. JSON and YAML output is a single record, as with `--watch`.
+pub(super) fn show_unchanged(
+    applied: &WithRawJson<Applied>,
+    output: &Output,
+) -> Result<(), Failure> {
     let text = match output.form {
         _ if output.quiet => return Ok(()),
-        Form::Table => format!("nothing to change, revision {}\n", applied.revision),
+        OutputFormat::Table => format!("nothing to change, revision {}\n", applied.revision),
         form => format_record(&applied.json, form),
     };
     ignore_closed_output(print(&text))
 }
 
-/// The namespace that all resources of a bundle name.
+/// Returns the namespace if all resources in the bundle specify the same one.
 fn common_namespace(bundle: &Value) -> Option<&str> {
     let lists = bundle.as_object()?.iter();
     let mut names = lists
@@ -204,7 +216,7 @@ fn common_namespace(bundle: &Value) -> Option<&str> {
 }
 
 /// Formats an error with its position in a file, or with the option that caused it.
-pub(super) fn place(merged: &MergedBundle, error: &Diagnostic) -> String {
+pub(super) fn format_error(merged: &MergedBundle, error: &Diagnostic) -> String {
     if let Some(pointer) = error.pointer.strip_prefix("/changes") {
         return merged.format_error(&Diagnostic {
             pointer: pointer.to_owned(),

@@ -1,17 +1,17 @@
-//! Formats rollouts for people.
+//! Formats rollouts as human-readable tables and status lines.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::figures;
-use crate::commands::output::{Paint, sanitize};
-use crate::commands::received::Received;
+use super::stats;
+use crate::commands::output::{Colors, sanitize};
+use crate::commands::received::WithRawJson;
 use crate::commands::table::{self, cell_text, labelled, listing, optional};
 use crate::commands::{changes, progress};
 use dgate_api::messages::{Rollout, WaitingFor};
 
 /// A table with one row per rollout.
-pub(super) fn list(rollouts: &[Received<Rollout>]) -> String {
+pub(super) fn list(rollouts: &[WithRawJson<Rollout>]) -> String {
     let head = [
         "id",
         "namespace",
@@ -61,7 +61,7 @@ pub(super) fn headline(rollout: &Rollout) -> String {
     sanitize(&line) + "\n"
 }
 
-/// The current step, unless it is a share: `hold` or `shadow`.
+/// Returns the current step's name (`hold` or `shadow`), or `None` for a percentage step.
 fn step_name(rollout: &Rollout) -> Option<&str> {
     let step = rollout.settings.steps.get(rollout.step)?;
     if step.ends_with('%') {
@@ -71,7 +71,7 @@ fn step_name(rollout: &Rollout) -> Option<&str> {
     }
 }
 
-/// What a rollout waits for. An older gateway does not tell.
+/// Returns the condition that a rollout is waiting for. Older gateways do not report it.
 pub(super) fn waiting_for(rollout: &Rollout) -> Option<WaitingFor> {
     if rollout.status == "running" && step_name(rollout) == Some("hold") {
         let id = rollout.id;
@@ -96,7 +96,7 @@ fn position(rollout: &Rollout) -> (usize, usize) {
     (rollout.step + 1, rollout.settings.steps.len())
 }
 
-/// State, settings, changes and figures.
+/// Formats a rollout's state, settings, changes and statistics.
 pub(super) fn details(rollout: &Rollout) -> String {
     let settings = &rollout.settings;
     let guard: Vec<_> = settings
@@ -125,12 +125,12 @@ pub(super) fn details(rollout: &Rollout) -> String {
         ("on failure", settings.on_failure.clone()),
         ("notifications", optional(notifications)),
     ]);
-    let changes = changes::list(&rollout.changes, Paint::for_stdout());
-    let routes = figures::by_route(&rollout.figures);
+    let changes = changes::list(&rollout.changes, Colors::for_stdout());
+    let routes = stats::by_route(&rollout.figures);
     headline(rollout) + &fields + "\n" + &changes + &panel(rollout) + &routes
 }
 
-/// The part that changes all the time: share, time until the next step, and figures. It starts with an empty line.
+/// Formats the live-updating panel: traffic percentage, time until the next step, and statistics. It starts with an empty line.
 pub(super) fn panel(rollout: &Rollout) -> String {
     let mut text = String::from("\n");
     let has_requests =
@@ -140,21 +140,21 @@ pub(super) fn panel(rollout: &Rollout) -> String {
     } else if !has_requests {
         return String::new();
     }
-    text + &figures::totals(&rollout.figures)
+    text + &stats::totals(&rollout.figures)
 }
 
-/// The share of a rollout in progress as a bar, and what it waits for.
+/// Formats the traffic percentage as a progress bar, followed by the wait condition.
 pub(super) fn progress_line(rollout: &Rollout) -> String {
     let share = sanitize(&rollout.share);
     let bar = progress::bar(share.trim_end_matches('%').parse().unwrap_or(0.0));
     format!(
         "{bar} {share}, {}",
-        next(rollout, OffsetDateTime::now_utc())
+        describe_next_step(rollout, OffsetDateTime::now_utc())
     )
 }
 
-/// What a rollout in progress waits for.
-fn next(rollout: &Rollout, now: OffsetDateTime) -> String {
+/// Describes when the rollout will advance.
+fn describe_next_step(rollout: &Rollout, now: OffsetDateTime) -> String {
     if rollout.status == "paused" {
         return "paused until resume, promote or abort".to_owned();
     }
@@ -176,7 +176,7 @@ fn next(rollout: &Rollout, now: OffsetDateTime) -> String {
     }
     let served = rollout.figures.candidate.total.requests;
     match rollout.settings.min_requests().saturating_sub(served) {
-        // A gateway with this field decides itself whether requests are missing.
+        // A gateway that reports `waiting_for` already accounts for missing requests.
         _ if rollout.waiting_for.is_some() => {}
         0 => {}
         1 => waits.push("1 candidate request".to_owned()),
@@ -195,7 +195,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn says_what_the_next_step_waits_for() {
+    fn describes_next_step_conditions() {
         for (step, due, served, wanted) in [
             (
                 0,
@@ -210,7 +210,10 @@ mod tests {
             let rollout = json!({"status": "running", "step": step, "steps": ["1%", "5%"], "guard": {"min_requests": 200},
                 "next_at": due.map(|time| format!("1970-01-01T{time}Z")), "figures": {"candidate": {"requests": served}}});
             let rollout = serde_json::from_value(rollout).unwrap();
-            assert_eq!(next(&rollout, OffsetDateTime::UNIX_EPOCH), wanted);
+            assert_eq!(
+                describe_next_step(&rollout, OffsetDateTime::UNIX_EPOCH),
+                wanted
+            );
         }
     }
 

@@ -1,5 +1,4 @@
-//! `dgate rollout watch`: prints a line for each change of state, and says what the rollout waits for. On a terminal, the
-//! current figures are below. If only stderr is a terminal, it shows the progress.
+//! `dgate rollout watch`: prints a line for each state change and wait condition. If stdout is a terminal, a panel below shows live statistics. If only stderr is a terminal, it shows a progress line.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -8,21 +7,21 @@ use std::time::{Duration, Instant};
 use super::{HINT, view};
 use crate::commands::failure::{Failure, ignore_closed_output};
 use crate::commands::http::Api;
-use crate::commands::output::{Form, Output, can_redraw, format_record, note, print};
+use crate::commands::output::{Output, OutputFormat, can_redraw, format_record, note, print};
 use crate::commands::progress;
-use crate::commands::received::Received;
+use crate::commands::received::WithRawJson;
 use dgate_api::endpoints::GET_ROLLOUT;
 use dgate_api::messages::{Rollout, WaitingFor};
 
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long the gateway may be unavailable, for example during a restart.
-const OUTAGE: Duration = Duration::from_secs(300);
+const MAX_OUTAGE: Duration = Duration::from_secs(300);
 
-/// Follows rollouts until all have ended. The exit code tells whether all completed.
+/// Follows rollouts until all have ended. Returns a success code only if they all completed.
 pub(super) fn follow(
     api: &Api,
-    mut rollouts: Vec<Received<Rollout>>,
+    mut rollouts: Vec<WithRawJson<Rollout>>,
     output: &Output,
 ) -> Result<ExitCode, Failure> {
     let mut screen = Screen::new(output);
@@ -45,7 +44,7 @@ pub(super) fn follow(
 
 fn until_ended(
     api: &Api,
-    rollouts: &mut [Received<Rollout>],
+    rollouts: &mut [WithRawJson<Rollout>],
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     loop {
@@ -54,7 +53,7 @@ fn until_ended(
             return Ok(());
         };
         progress::report(&view::progress_line(first));
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
         for rollout in rollouts
             .iter_mut()
             .filter(|rollout| rollout.is_in_progress())
@@ -65,27 +64,27 @@ fn until_ended(
 }
 
 /// Reads the rollout again, and retries while the gateway is unavailable.
-fn poll(api: &Api, id: &str, screen: &mut Screen<'_>) -> Result<Received<Rollout>, Failure> {
+fn poll(api: &Api, id: &str, screen: &mut Screen<'_>) -> Result<WithRawJson<Rollout>, Failure> {
     let mut outage_start = None;
     loop {
-        let answer = api.call(&GET_ROLLOUT.line_with_path(&[id]), None);
-        let is_available = answer.as_ref().is_ok_and(|a| !a.status.is_server_error());
+        let response = api.call(&GET_ROLLOUT.line_with_path(&[id]), None);
+        let is_available = response.as_ref().is_ok_and(|a| !a.status.is_server_error());
         if is_available
-            || outage_start.is_some_and(|outage_start: Instant| outage_start.elapsed() > OUTAGE)
+            || outage_start.is_some_and(|outage_start: Instant| outage_start.elapsed() > MAX_OUTAGE)
         {
-            return answer?.read("rollout watch", HINT);
+            return response?.read("rollout watch", HINT);
         }
         if outage_start.is_none() {
             outage_start = Some(Instant::now());
             ignore_closed_output(print(&screen.erase()))?;
             let base = api.base_url();
-            let minutes = OUTAGE.as_secs() / 60;
+            let minutes = MAX_OUTAGE.as_secs() / 60;
             progress::report(&format!("waiting for {base}"));
             note(&format!(
                 "rollout watch: {base} is unavailable, retrying for {minutes} minutes"
             ));
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -102,12 +101,12 @@ struct Screen<'a> {
 #[derive(Default)]
 struct PrintedState {
     headline: String,
-    /// The codes of what it has waited for since then. A code that comes back is not repeated.
+    /// The wait conditions reported since `headline` was printed, so that each appears only once.
     codes: Vec<String>,
 }
 
 impl PrintedState {
-    /// The lines that were not printed yet. A panel says itself what the rollout waits for.
+    /// Returns the lines that have not been printed yet. Wait conditions are omitted if the panel shows them.
     fn new_lines(&mut self, rollout: &Rollout, has_panel: bool) -> String {
         let mut lines = String::new();
         let headline = view::headline(rollout);
@@ -129,7 +128,7 @@ impl PrintedState {
 
 impl<'a> Screen<'a> {
     fn new(output: &'a Output) -> Self {
-        let is_for_panel = output.is_for_people() && can_redraw();
+        let is_for_panel = output.is_human_readable() && can_redraw();
         Self {
             output,
             has_panel: is_for_panel && io::stdout().is_terminal(),
@@ -138,7 +137,7 @@ impl<'a> Screen<'a> {
         }
     }
 
-    fn show(&mut self, rollouts: &[Received<Rollout>]) -> io::Result<()> {
+    fn show(&mut self, rollouts: &[WithRawJson<Rollout>]) -> io::Result<()> {
         if self.output.quiet {
             return Ok(());
         }
@@ -148,14 +147,14 @@ impl<'a> Screen<'a> {
         for (rollout, printed) in rollouts.iter().zip(&mut self.printed) {
             let lines = printed.new_lines(rollout, self.has_panel);
             text += &match self.output.form {
-                form if form != Form::Table && !lines.is_empty() => {
+                form if form != OutputFormat::Table && !lines.is_empty() => {
                     format_record(&rollout.json, form)
                 }
                 _ => lines,
             };
         }
         if self.has_panel {
-            let panel = |rollout: &Received<Rollout>| match rollouts.len() {
+            let panel = |rollout: &WithRawJson<Rollout>| match rollouts.len() {
                 1 => view::panel(rollout),
                 _ => format!(
                     "\nrollout {}:\n{}",

@@ -3,11 +3,11 @@
 pub(super) mod view;
 
 use super::Client;
-use super::events::{Events, end_with_reader};
+use super::events::{Events, exit_on_interrupt_or_closed_stdout};
 use super::failure::Failure;
 use super::http::Api;
 use super::logs::{RequestFilters, note_unknown_name};
-use super::output::{Form, Paint, format_record, note, print};
+use super::output::{Colors, OutputFormat, format_record, note, print};
 use super::table::optional;
 use dgate_api::endpoints::TRACE;
 use dgate_api::messages::{LostEvents, Problem, TraceRecord, TraceRequest, UnreachableNode};
@@ -59,7 +59,7 @@ impl Trace {
         };
         let api = self.client.connection.open()?;
         let mut stream = TraceStream::open(&api, &request)?;
-        end_with_reader();
+        exit_on_interrupt_or_closed_stdout();
         let plural = if self.count.get() == 1 { "" } else { "s" };
         eprintln!(
             "Waiting for {} request{plural} (Ctrl-C to stop)",
@@ -103,18 +103,18 @@ impl Trace {
 
     fn format(&self, json: Value, is_first: bool) -> String {
         let form = self.client.output.form;
-        if form != Form::Table {
+        if form != OutputFormat::Table {
             return format_record(&json, form);
         }
         let Ok(record) = serde_json::from_value::<TraceRecord>(json.clone()) else {
-            return format_record(&json, Form::Yaml);
+            return format_record(&json, OutputFormat::Yaml);
         };
-        let paint = Paint::for_stdout();
+        let colors = Colors::for_stdout();
         let gap = if is_first { "" } else { "\n" };
         format!(
             "{gap}{}{}",
-            view::title(&record, paint),
-            view::steps(&record, self.verbose, paint)
+            view::title(&record, colors),
+            view::steps(&record, self.verbose, colors)
         )
     }
 }
@@ -149,7 +149,7 @@ impl TraceStream {
         Err(Failure::new("trace", cause, hint).with_code("unsupported"))
     }
 
-    /// Waits for a record, and prints the warnings before it. Returns `None` at the regular end.
+    /// Waits for the next record, printing any warnings that precede it. Returns `None` when the trace ends normally.
     pub(super) fn next_record(&mut self) -> Result<Option<Value>, Failure> {
         let hint = "`dgate status` checks the gateway";
         while let Some(event) = self

@@ -1,11 +1,11 @@
 //! Formats a traced request for the terminal.
 
-use crate::commands::output::{Paint, sanitize};
+use crate::commands::output::{Colors, sanitize};
 use dgate_api::messages::{HeaderChanges, TraceRecord, TraceStep};
 use std::collections::BTreeMap;
 
 /// `GET /orders/7 → 502 in 1004 ms   route orders, consumer acme, …`
-pub(super) fn title(record: &TraceRecord, paint: Paint) -> String {
+pub(super) fn title(record: &TraceRecord, colors: Colors) -> String {
     let TraceRecord {
         method,
         path,
@@ -40,13 +40,13 @@ pub(super) fn title(record: &TraceRecord, paint: Paint) -> String {
         .collect();
     format!(
         "{}   {}\n",
-        paint.bold(&sanitize(&summary)),
+        colors.bold(&sanitize(&summary)),
         sanitize(&facts.join(", "))
     )
 }
 
 /// A row for each step, followed by who responded.
-pub(in crate::commands) fn steps(record: &TraceRecord, is_verbose: bool, paint: Paint) -> String {
+pub(in crate::commands) fn steps(record: &TraceRecord, is_verbose: bool, colors: Colors) -> String {
     let mut rows = Vec::new();
     let header_row = |label: &str, sign, headers| Row {
         label: label.to_owned(),
@@ -59,7 +59,7 @@ pub(in crate::commands) fn steps(record: &TraceRecord, is_verbose: bool, paint: 
     rows.extend(record.steps.iter().map(|step| Row {
         label: label(step),
         time: time(step.duration_ms),
-        details: details(step, is_verbose, paint),
+        details: details(step, is_verbose, colors),
     }));
     if is_verbose {
         rows.push(header_row("response", '<', &record.response_headers));
@@ -105,7 +105,7 @@ fn label(step: &TraceStep) -> String {
     }
 }
 
-fn details(step: &TraceStep, is_verbose: bool, paint: Paint) -> Vec<String> {
+fn details(step: &TraceStep, is_verbose: bool, colors: Colors) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(step.note.clone());
     if let Some(url) = &step.url {
@@ -125,11 +125,11 @@ fn details(step: &TraceStep, is_verbose: bool, paint: Paint) -> Vec<String> {
     );
     lines.extend(step.console.iter().map(|line| format!("console.{line}")));
     let mut lines: Vec<_> = lines.iter().map(|line| sanitize(line)).collect();
-    lines.extend(change_lines(step.headers.as_ref(), "", paint));
+    lines.extend(change_lines(step.headers.as_ref(), "", colors));
     lines.extend(change_lines(
         step.response_headers.as_ref(),
         " (response)",
-        paint,
+        colors,
     ));
     if let Some(code) = &step.error {
         let cause = step.cause.as_ref().unwrap_or(code);
@@ -137,14 +137,14 @@ fn details(step: &TraceStep, is_verbose: bool, paint: Paint) -> Vec<String> {
             Some(phase) => format!("failed in {phase}: {cause}"),
             None => format!("{code}: {cause}"),
         };
-        lines.push(paint.level("error", &sanitize(&line)));
+        lines.push(colors.level("error", &sanitize(&line)));
     }
     if step.unfinished {
         let line = match &step.failed_in {
             Some(phase) => format!("cancelled in {}", sanitize(phase)),
             None => "did not finish".to_owned(),
         };
-        lines.push(paint.level("warn", &line));
+        lines.push(colors.level("warn", &line));
     }
     if is_verbose {
         lines.extend(
@@ -174,17 +174,17 @@ fn attempt_line(step: &TraceStep, url: &str) -> String {
     parts.into_iter().flatten().collect()
 }
 
-fn change_lines(changes: Option<&HeaderChanges>, suffix: &str, paint: Paint) -> Vec<String> {
+fn change_lines(changes: Option<&HeaderChanges>, suffix: &str, colors: Colors) -> Vec<String> {
     let Some(changes) = changes else {
         return Vec::new();
     };
     let removed = changes
         .removed
         .iter()
-        .map(|name| paint.change('-', &format!("- {}", sanitize(name))));
+        .map(|name| colors.change('-', &format!("- {}", sanitize(name))));
     let set = header_lines('+', &changes.set)
         .into_iter()
-        .map(|line| paint.change('+', &line));
+        .map(|line| colors.change('+', &line));
     removed.chain(set).map(|line| line + suffix).collect()
 }
 

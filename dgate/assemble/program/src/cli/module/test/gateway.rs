@@ -1,9 +1,8 @@
-//! Creates a gateway for a test of `dgate module test`. The test declares its resources, which are validated and compiled as
-//! usual.
+//! Builds the gateway that a test requests with `gateway()` in `dgate module test`. The resources declared by the test go through normal validation and compilation.
 
 use crate::cli::module::project::Projects;
 use crate::cli::module::show::report;
-use crate::cli::module::sources::{Sources, serving};
+use crate::cli::module::sources::{Sources, build_with_bundle};
 use crate::start::Builder;
 use async_trait::async_trait;
 use dgate_core::exchange::Identity;
@@ -21,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tower_service::Service;
 
-/// `GatewayOptions` of `dgate.d.ts`.
+/// Mirrors `GatewayOptions` in `dgate.d.ts`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Options {
@@ -84,9 +83,9 @@ struct Consumer {
     metadata: Value,
 }
 
-/// Creates the gateway of a test.
+/// Builds a gateway with a single route from a test's options.
 pub(super) fn build_gateway(
-    program: Builder,
+    builder: Builder,
     plan: GatewayPlan,
     projects: &Projects,
 ) -> Result<BuiltGateway, String> {
@@ -96,8 +95,8 @@ pub(super) fn build_gateway(
     let mut sources = Sources::default();
     let mut declared: HashMap<String, Map<String, Value>> = HashMap::new();
     let mut names = Vec::new();
-    for (at, module) in options.modules.into_iter().enumerate() {
-        let (name, fields) = add(&mut sources, projects, &plan.folder, at, module)?;
+    for (index, module) in options.modules.into_iter().enumerate() {
+        let (name, fields) = add(&mut sources, projects, &plan.folder, index, module)?;
         declared.insert(name.clone(), fields);
         names.push(name);
     }
@@ -125,8 +124,8 @@ pub(super) fn build_gateway(
             }
         }
         // Later values win: the wrangler file, the command line, the gateway, the module.
-        let given = env.iter().map(|(name, value)| (name.clone(), json!(value)));
-        let shared: Map<_, _> = given.chain(options.env.clone()).collect();
+        let spec = env.iter().map(|(name, value)| (name.clone(), json!(value)));
+        let shared: Map<_, _> = spec.chain(options.env.clone()).collect();
         if !shared.is_empty()
             && let Value::Object(declared) = fields.entry("env").or_insert_with(|| json!({}))
         {
@@ -135,7 +134,7 @@ pub(super) fn build_gateway(
         Value::Object(fields)
     });
     let mut route = options.route;
-    // A test has no listener, so its requests count as those of the route's ports.
+    // Test requests arrive without a listener port, so they could never match `ports`.
     route.remove("ports");
     let paths = match options.path {
         Some(Value::Array(paths)) => Value::Array(paths),
@@ -153,12 +152,12 @@ pub(super) fn build_gateway(
         return Err("set either `plugins` or `route.plugins`".to_owned());
     }
     let named = options.services.into_iter();
-    let mut services: Vec<_> = named.map(|(name, given)| service(&name, given)).collect();
-    if let Some(given) = options.service {
-        services.push(service("service", given));
+    let mut services: Vec<_> = named.map(|(name, spec)| service(&name, spec)).collect();
+    if let Some(spec) = options.service {
+        services.push(service("service", spec));
         route.insert("service".to_owned(), "service".into());
     }
-    // The test has its own stores, but `env` can name only resources that exist.
+    // The test uses its own stores, but every resource that `env` references must still be declared.
     let in_env = |kind: &str, name: &str| {
         let envs = modules
             .iter()
@@ -173,7 +172,7 @@ pub(super) fn build_gateway(
     });
     let secrets = secrets.map(|(name, data)| json!({"name": name, "data": data}));
     let collections = options.collections.as_array().into_iter().flatten();
-    let collections = collections.filter_map(|one| one.as_str().or(one["name"].as_str()));
+    let collections = collections.filter_map(|entry| entry.as_str().or(entry["name"].as_str()));
     let collections = collections.filter(|name| in_env("collection", name));
     let mut bundle = json!({
         "secrets": Vec::from_iter(secrets),
@@ -201,7 +200,7 @@ pub(super) fn build_gateway(
         // Otherwise, only the namespace `default` gets requests for all hosts.
         bundle["domains"] = json!([{"namespace": namespace, "name": "test", "patterns": ["*"]}]);
     }
-    let mut builder = program.engine(plan.engine).config(Config::default());
+    let mut builder = builder.engine(plan.engine).config(Config::default());
     if let Some(consumer) = options.consumer {
         let mut identity = Identity::default();
         identity.name = consumer.name;
@@ -209,27 +208,27 @@ pub(super) fn build_gateway(
         identity.metadata = consumer.metadata;
         builder = builder.layer(HookLayer::new(FixedIdentity(identity)));
     }
-    let gateway = serving(builder, &bundle, &files).map_err(|e| report(&e))?;
+    let gateway = build_with_bundle(builder, &bundle, &files).map_err(|e| report(&e))?;
     let serve: Serve = Arc::new(move |mut request: Request, ip| {
         let peer = SocketAddr::new(ip, 40_000);
         request
             .extensions_mut()
             .insert(axum::extract::ConnectInfo(peer));
-        let answer = gateway.clone().call(request);
+        let response_future = gateway.clone().call(request);
         Box::pin(async move {
-            let Ok(response) = answer.await;
+            let Ok(response) = response_future.await;
             response
         })
     });
     Ok(BuiltGateway { serve, bindings })
 }
 
-/// Adds a module of the route. Returns its name and the fields of its resource.
+/// Loads one entry of the `modules` option. Returns the module's name and its remaining resource fields.
 fn add(
     sources: &mut Sources,
     projects: &Projects,
     folder: &Path,
-    at: usize,
+    index: usize,
     module: Module,
 ) -> Result<(String, Map<String, Value>), String> {
     let mut fields = match module {
@@ -239,7 +238,7 @@ fn add(
     let mut text = |field: &str| match fields.remove(field) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
-        Some(_) => Err(format!("modules[{at}].{field} must be a string")),
+        Some(_) => Err(format!("modules[{index}].{field} must be a string")),
     };
     let file = text("file")?;
     let source = text("source")?;
@@ -252,29 +251,29 @@ fn add(
                 .map_err(|error| error.to_string())?
         }
         (None, Some(source)) => {
-            let name = name.unwrap_or_else(|| format!("module-{at}"));
-            sources.add_text(projects, folder, &name, source)?;
+            let name = name.unwrap_or_else(|| format!("module-{index}"));
+            sources.add_inline(projects, folder, &name, source)?;
             name
         }
-        _ => return Err(format!("modules[{at}] needs either `file` or `source`")),
+        _ => return Err(format!("modules[{index}] needs either `file` or `source`")),
     };
     Ok((name, fields))
 }
 
-/// The file for a name without extension.
+/// Resolves a module name, with or without an extension, to a file.
 fn find_module_file(folder: &Path, name: &str) -> Result<PathBuf, String> {
     let candidates =
         ModuleFile::ENTRIES.map(|extension| folder.join(format!("{name}.{extension}")));
     let mut all = candidates.into_iter().chain([folder.join(name)]);
     let found = all.find(|path| path.is_file());
-    // Messages show `./x` without the dot.
+    // Normalize `./x` to `x` for messages.
     let found = found.map(|path| path.components().collect());
     found.ok_or_else(|| format!("module `{name}` not found: expected {name}.ts or {name}.js"))
 }
 
-/// The service resource. Retries in tests do not wait.
-fn service(name: &str, given: Value) -> Value {
-    let mut service = match given {
+/// Builds a service resource from a URL, a URL list or an object. The retry backoff defaults to 1 ms to keep tests fast.
+fn service(name: &str, spec: Value) -> Value {
+    let mut service = match spec {
         Value::Object(fields) => fields,
         Value::Array(urls) => Map::from_iter([("urls".to_owned(), Value::Array(urls))]),
         url => Map::from_iter([("urls".to_owned(), json!([url]))]),
@@ -289,7 +288,7 @@ fn service(name: &str, given: Value) -> Value {
     Value::Object(service)
 }
 
-/// Replaces a plugin that recognises consumers.
+/// A stub authentication plugin that assigns the same identity to every request.
 struct FixedIdentity(Identity);
 
 #[async_trait]

@@ -1,11 +1,11 @@
-//! `dgate module test`: finds test files, runs them one after the other, and reports the results.
+//! `dgate module test`: finds test files, runs them sequentially, and reports the results.
 
 mod gateway;
 
 use super::project::{self, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, fault, report};
-use super::{printed, runtime};
+use super::{ignore_broken_pipe, runtime};
 use crate::cli::print_error;
 use crate::start::Builder;
 use dgate_cli::INVALID;
@@ -53,7 +53,7 @@ struct Totals {
 }
 
 impl Test {
-    pub(super) fn run(self, program: Builder) -> Result<ExitCode, String> {
+    pub(super) fn run(self, builder: Builder) -> Result<ExitCode, String> {
         let mut files = Vec::new();
         for path in &self.paths {
             find(path, true, &mut files)?;
@@ -66,8 +66,8 @@ impl Test {
         self.project.check_applies_to(&files)?;
         let projects = Arc::new(Projects::new(self.project.clone()));
         let for_gateways = projects.clone();
-        let make: MakeGateway =
-            Arc::new(move |plan| gateway::build_gateway(program.clone(), plan, &for_gateways));
+        let make_gateway: MakeGateway =
+            Arc::new(move |plan| gateway::build_gateway(builder.clone(), plan, &for_gateways));
         let mut totals = Totals::default();
         let mut out = std::io::stdout();
         let result = runtime.block_on(async {
@@ -75,7 +75,7 @@ impl Test {
                 run(
                     file,
                     &projects,
-                    make.clone(),
+                    make_gateway.clone(),
                     &self,
                     &secrets,
                     &mut totals,
@@ -85,7 +85,7 @@ impl Test {
             }
             totals.summary(&mut out)
         });
-        printed(result)?;
+        ignore_broken_pipe(result)?;
         if totals.invalid > 0 {
             return Ok(ExitCode::from(INVALID));
         }
@@ -110,13 +110,13 @@ impl Test {
     }
 }
 
-/// Whether a file that was found in a folder has tests for this command.
+/// Whether a file found by a folder search contains DGate tests.
 fn is_test_file(path: &Path) -> bool {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     stem.ends_with(".test")
         && match extension(path) {
             "ts" | "js" => true,
-            // Files such as `App.test.tsx` are usually the tests of a front end, for another tool.
+            // Files such as `App.test.tsx` are usually front-end tests for another test runner.
             other => {
                 ModuleFile::ENTRIES.contains(&other)
                     && dgate_model::config::text::read(path).is_ok_and(|source| is_test(&source))
@@ -125,17 +125,17 @@ fn is_test_file(path: &Path) -> bool {
 }
 
 /// Collects test files. A file that is passed explicitly may have any name.
-fn find(path: &Path, named: bool, files: &mut Vec<PathBuf>) -> Result<(), String> {
+fn find(path: &Path, is_explicit: bool, files: &mut Vec<PathBuf>) -> Result<(), String> {
     let file_error = |error: std::io::Error| format!("{}: {error}", path.display());
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if !std::fs::metadata(path).map_err(file_error)?.is_dir() {
-        if named || is_test_file(path) {
+        if is_explicit || is_test_file(path) {
             let path = path.strip_prefix("./").unwrap_or(path);
             files.push(path.to_owned());
         }
         return Ok(());
     }
-    if !named && (name.starts_with('.') || name == "node_modules") {
+    if !is_explicit && (name.starts_with('.') || name == "node_modules") {
         return Ok(());
     }
     for entry in std::fs::read_dir(path).map_err(file_error)? {
@@ -151,40 +151,48 @@ fn find(path: &Path, named: bool, files: &mut Vec<PathBuf>) -> Result<(), String
 async fn run(
     path: &Path,
     projects: &Projects,
-    make: MakeGateway,
+    make_gateway: MakeGateway,
     options: &Test,
     secrets: &Secrets,
     totals: &mut Totals,
     out: &mut impl Write,
 ) -> std::io::Result<()> {
-    let texts = texts(path);
-    let env = match projects.env_of_test(path) {
+    let source_files = source_files(path);
+    let env = match projects.test_env(path) {
         Ok(env) => env,
-        Err(errors) => return not_compiled(path, &errors, totals, out),
+        Err(errors) => return report_compile_errors(path, &errors, totals, out),
     };
-    let mut family = match module_with_imports(path) {
-        Ok(family) => family,
+    let mut module_files = match module_with_imports(path) {
+        Ok(module_files) => module_files,
         Err(ModuleFilesError::Bundle(problems)) => {
             let errors = report(&ConfigError::from_problems(None, problems).into());
-            return not_compiled(path, &errors, totals, out);
+            return report_compile_errors(path, &errors, totals, out);
         }
-        Err(error) => return not_compiled(path, &error.to_string(), totals, out),
+        Err(error) => return report_compile_errors(path, &error.to_string(), totals, out),
     };
-    if let Some(test) = family.first_mut() {
+    if let Some(test) = module_files.first_mut() {
         test.module.env = env;
     }
-    let modules: Vec<_> = family.iter().map(|one| one.module.clone()).collect();
+    let modules: Vec<_> = module_files
+        .iter()
+        .map(|item| item.module.clone())
+        .collect();
     let permit_net = options.permit_net.clone();
-    let loading = TestFile::load(path, &modules, make, secrets.clone(), permit_net);
+    let loading = TestFile::load(path, &modules, make_gateway, secrets.clone(), permit_net);
     let file = match loading.await {
         Ok(file) => file,
         Err(TestLoadError::Invalid(faults)) => {
-            return not_compiled(path, &invalid(path, &family, &faults), totals, out);
+            return report_compile_errors(
+                path,
+                &format_compile_errors(path, &module_files, &faults),
+                totals,
+                out,
+            );
         }
         Err(TestLoadError::Failed(failed)) => {
             totals.failed += 1;
             writeln!(out, "{}\n  FAIL  outside of its tests", path.display())?;
-            return print_failure(&failed, &texts, out);
+            return print_failure(&failed, &source_files, out);
         }
     };
     let filter = options.filter.as_deref().map(str::to_lowercase);
@@ -214,13 +222,13 @@ async fn run(
             }
             Mode::Run => {}
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let result = file.run(at).await;
-        let took = begun.elapsed().as_millis();
+        let elapsed_ms = started_at.elapsed().as_millis();
         match result {
             Ok(()) => {
                 totals.passed += 1;
-                writeln!(out, "  ok    {} ({took} ms)", test.name)?;
+                writeln!(out, "  ok    {} ({elapsed_ms} ms)", test.name)?;
                 // For a passed test, only the output of the test itself is shown.
                 let own_log: Vec<_> = file.log();
                 let name = path.file_stem().unwrap_or_default().to_string_lossy();
@@ -229,26 +237,26 @@ async fn run(
             }
             Err(failed) => {
                 totals.failed += 1;
-                writeln!(out, "  FAIL  {} ({took} ms)", test.name)?;
-                print_failure(&failed, &texts, out)?;
+                writeln!(out, "  FAIL  {} ({elapsed_ms} ms)", test.name)?;
+                print_failure(&failed, &source_files, out)?;
             }
         }
     }
     Ok(())
 }
 
-/// The files that a test's stack traces may refer to: those in the same folder.
-fn texts(path: &Path) -> SourceFiles {
+/// Lists the files in a test's folder, for resolving stack traces.
+fn source_files(path: &Path) -> SourceFiles {
     let folder = path.parent().filter(|p| !p.as_os_str().is_empty());
-    let beside = std::fs::read_dir(folder.unwrap_or(Path::new(".")));
-    let beside = beside.into_iter().flatten().flatten();
-    SourceFiles::new(beside.map(|entry| {
+    let siblings = std::fs::read_dir(folder.unwrap_or(Path::new(".")));
+    let siblings = siblings.into_iter().flatten().flatten();
+    SourceFiles::new(siblings.map(|entry| {
         let name = entry.file_name();
         folder.map_or_else(|| PathBuf::from(&name), |folder| folder.join(&name))
     }))
 }
 
-fn not_compiled(
+fn report_compile_errors(
     path: &Path,
     errors: &str,
     totals: &mut Totals,
@@ -259,26 +267,25 @@ fn not_compiled(
     writeln!(out, "  FAIL  it does not compile\n{}", indented(errors))
 }
 
-fn invalid(path: &Path, family: &[ModuleFile], faults: &[Fault]) -> String {
-    let lines =
-        faults.iter().map(
-            |one| match family.iter().find(|f| f.module.name == one.module) {
-                Some(known) => fault(&known.path, &known.module.source, one),
-                None => fault(path, "", one),
-            },
-        );
+fn format_compile_errors(path: &Path, module_files: &[ModuleFile], faults: &[Fault]) -> String {
+    let lines = faults.iter().map(|item| {
+        match module_files.iter().find(|f| f.module.name == item.module) {
+            Some(known) => fault(&known.path, &known.module.source, item),
+            None => fault(path, "", item),
+        }
+    });
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Prints the message of a failure, its source lines and the log.
 fn print_failure(
     failed: &TestFailure,
-    texts: &SourceFiles,
+    source_files: &SourceFiles,
     out: &mut impl Write,
 ) -> std::io::Result<()> {
     writeln!(out, "{}", indented(&failed.message))?;
-    if let Some((place, lines)) = texts.place(&failed.message) {
-        writeln!(out, "{}\n{}", indented(&place), indented(&lines))?;
+    if let Some((position, lines)) = source_files.locate(&failed.message) {
+        writeln!(out, "{}\n{}", indented(&position), indented(&lines))?;
     }
     print_log(&failed.log, out)
 }

@@ -1,10 +1,10 @@
-//! Reports errors in the arguments as JSON too, if `--output` asks for it.
+//! Reports command-line usage errors as JSON when `--output json` is given.
 
 use crate::commands::Failure;
 
-/// Ends the process with an error of clap, or with its help text.
+/// Prints a clap error or help text, and exits.
 pub fn exit(error: &clap::Error) -> ! {
-    if error.use_stderr() && asks_for_json() {
+    if error.use_stderr() && requests_json() {
         let text = error.to_string();
         let cause = text.split("\n\n").next().unwrap_or_default();
         let words: Vec<_> = cause.split_whitespace().skip(1).collect();
@@ -14,10 +14,10 @@ pub fn exit(error: &clap::Error) -> ! {
     error.exit()
 }
 
-/// clap has no values after an error, so this looks at the raw arguments.
-fn asks_for_json() -> bool {
-    let all: Vec<_> = std::env::args_os().take_while(|one| one != "--").collect();
+/// Scans the raw arguments for `--output json`, because clap provides no parsed values after an error.
+fn requests_json() -> bool {
+    let args: Vec<_> = std::env::args_os().take_while(|arg| arg != "--").collect();
     let is_pair = |pair: &[std::ffi::OsString]| matches!(pair, [name, value] if (name == "-o" || name == "--output") && value == "json");
     let joined = ["-ojson", "-o=json", "--output=json"];
-    all.windows(2).any(is_pair) || all.iter().any(|one| joined.iter().any(|text| one == text))
+    args.windows(2).any(is_pair) || args.iter().any(|arg| joined.iter().any(|text| arg == text))
 }

@@ -1,4 +1,4 @@
-//! Traces the request of `dgate explain --send`.
+//! Captures a trace of the request sent by `dgate explain --send`.
 
 use crate::commands::http::Api;
 use crate::commands::trace::TraceStream;
@@ -7,16 +7,16 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 const REQUEST_ID: &str = "x-request-id";
-/// How long the record may take after the response. None arrives if the URL leads to another gateway.
+/// How long to wait for the trace record after the response. No record arrives if the URL points to a different gateway.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
-pub(super) struct OwnTrace(Receiver<TraceRecord>);
+pub(super) struct RequestTrace(Receiver<TraceRecord>);
 
-impl OwnTrace {
+impl RequestTrace {
     /// Gives the request an ID, and starts a trace for that ID. Returns `None` if the gateway is too
     /// old or the caller may not trace, in which case the debug token still provides the timings.
-    pub(super) fn start(api: &Api, question: &mut Explain) -> Option<Self> {
-        let id = match question.headers.get(REQUEST_ID) {
+    pub(super) fn start(api: &Api, explain_request: &mut Explain) -> Option<Self> {
+        let id = match explain_request.headers.get(REQUEST_ID) {
             Some(values) => values.all().first()?.clone(),
             None => dgate_core::exchange::random_id().to_str().ok()?.to_owned(),
         };
@@ -25,7 +25,7 @@ impl OwnTrace {
             ..TraceRequest::default()
         };
         let mut stream = TraceStream::open(api, &request).ok()?;
-        question
+        explain_request
             .headers
             .entry(REQUEST_ID.to_owned())
             .or_insert(HeaderValues::Several(vec![id]));

@@ -1,5 +1,4 @@
-//! Formats the request counts, errors and latencies of a rollout: the totals with and without its change, and the routes that
-//! compare worst.
+//! Formats rollout statistics: request counts, errors and latencies for the live and candidate versions, in total and for the routes that regressed most.
 
 use std::cmp::Ordering;
 
@@ -19,16 +18,16 @@ const COLUMNS: [&str; 6] = [
 ];
 
 /// A table with one row per version.
-pub(super) fn totals(figures: &RolloutFigures) -> String {
+pub(super) fn totals(stats: &RolloutFigures) -> String {
     let mut rows = Table::new(COLUMNS.into());
-    rows.row(cells("live", &figures.live.total));
-    rows.row(cells("candidate", &figures.candidate.total));
+    rows.row(cells("live", &stats.live.total));
+    rows.row(cells("candidate", &stats.candidate.total));
     rows.text()
 }
 
 /// A table with both versions of each route, the worst route first. It starts with an empty line.
-pub(super) fn by_route(figures: &RolloutFigures) -> String {
-    let pairs = figures.live.routes.iter().zip(&figures.candidate.routes);
+pub(super) fn by_route(stats: &RolloutFigures) -> String {
+    let pairs = stats.live.routes.iter().zip(&stats.candidate.routes);
     let mut routes: Vec<_> = pairs
         .map(|(live, candidate)| Comparison { live, candidate })
         .collect();
@@ -79,7 +78,7 @@ impl Comparison<'_> {
     }
 }
 
-/// A count as a share of the requests.
+/// Returns `count` as a fraction of the version's requests.
 fn ratio(count: u64, version: &Measurements) -> f64 {
     count as f64 / version.requests.max(1) as f64
 }

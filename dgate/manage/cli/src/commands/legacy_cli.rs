@@ -1,5 +1,4 @@
-//! `dgate-cli`: the command line of DGate 1 and 2, which the binary takes when it is called by that name. The fields are
-//! translated as in `dgate import`.
+//! Emulates the DGate 1 and 2 command line when the binary is invoked as `dgate-cli`. Fields are translated as in `dgate import`.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -28,10 +27,10 @@ const NAME: &str = "dgate-cli";
 const SYNTAX_HINT: &str = "fields are name=text, name:=json or name@=file";
 const UNCHANGED: &str = "nothing was changed";
 
-/// Fields whose text is a list with commas.
+/// Fields that take a comma-separated list.
 const LIST_FIELDS: [&str; 6] = ["urls", "paths", "methods", "modules", "patterns", "tags"];
 
-/// Fields that stay text, even if it looks like a number.
+/// Fields that are always strings, even if the value looks like a number.
 const TEXT_FIELDS: [&str; 5] = ["name", "namespace", "collection", "id", "service"];
 
 /// The DGate 1 and 2 command line, for existing scripts. Use `dgate` in new scripts.
@@ -42,7 +41,7 @@ const TEXT_FIELDS: [&str; 5] = ["name", "namespace", "collection", "id", "servic
 #[command(arg_required_else_help = true, args_override_self = true)]
 #[command(mut_arg("auth", |auth| auth.short('a')))]
 #[command(mut_arg("form", |form| form.help("Output format: json (the default) or yaml").hide_default_value(true).hide_possible_values(true)))]
-struct OldCommand {
+struct LegacyCommand {
     /// Kind of resource: namespace, domain, service, route, module, collection, document or secret (ns dom svc rt mod col doc sec)
     #[arg(value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
@@ -87,21 +86,21 @@ enum Action {
     Get,
 }
 
-/// Runs the old command line. `None` if the program has another name.
+/// Runs the legacy command line. Returns `None` unless the binary was invoked as `dgate-cli`.
 pub fn run() -> Option<ExitCode> {
     let program = std::env::args_os().next()?;
     if Path::new(&program).file_name()? != NAME {
         return None;
     }
-    Some(match OldCommand::parse().run() {
+    Some(match LegacyCommand::parse().run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     })
 }
 
-impl OldCommand {
+impl LegacyCommand {
     fn run(mut self) -> Result<(), Failure> {
-        let (given, origin) = self.fields()?;
+        let (values, origin) = self.fields()?;
         let kind = self.kind;
         let action = self.action;
         if self.all && (kind, action) != (Kind::Document, Action::Delete) {
@@ -117,20 +116,20 @@ impl OldCommand {
             key.pop();
         }
         // A misspelt `namespace` would select the resource in `default`.
-        let other = given.keys().find(|name| !key.contains(&name.as_str()));
+        let other = values.keys().find(|name| !key.contains(&name.as_str()));
         if action != Action::Create
             && let Some(name) = other
         {
             let hint = format!("this command takes the fields [{}]", key.join(", "));
             return Err(Failure::usage(format!("field `{name}`"), "unknown", &hint));
         }
-        let key = key.iter().map(|name| segment(&given, name));
+        let key = key.iter().map(|name| segment(&values, name));
         let key = key.collect::<Result<Vec<_>, _>>()?;
-        self.ask_for_password()?;
+        self.prompt_for_password()?;
         let api = self.client.connection.open()?;
         let target = |key: &[String]| Target::parse(kind, &key.join("/"));
         let list = || {
-            let is_limited = given.contains_key("namespace") || kind == Kind::Document;
+            let is_limited = values.contains_key("namespace") || kind == Kind::Document;
             let query = ListQuery {
                 namespace: if is_limited {
                     key.first().cloned()
@@ -146,7 +145,7 @@ impl OldCommand {
         let result = match action {
             Action::List => list()?.into(),
             Action::Get => get(&api, &target(&key)?)?,
-            Action::Create => create(&api, &target(&key)?, &given.clone().into(), origin)?,
+            Action::Create => create(&api, &target(&key)?, &values.clone().into(), origin)?,
             Action::Delete if self.all => {
                 return list()?.iter().try_for_each(|document| {
                     let DocumentFields { id, .. } = parse(document)?;
@@ -166,16 +165,16 @@ impl OldCommand {
         }?)
     }
 
-    /// The fields of all arguments. Only version 2 had underscores in names, JSON lists after a plain `=`, and `/:name`.
+    /// Parses the field arguments and infers the DGate version. Only version 2 had underscores in names, JSON lists after a plain `=`, and `/:name`.
     fn fields(&self) -> Result<(Map<String, Value>, OldVersion), Failure> {
-        let mut given = Map::new();
+        let mut values = Map::new();
         let mut origin = OldVersion::One;
         let options = [
             ("namespace", &self.namespace),
             ("collection", &self.collection),
         ];
         for (name, value) in options {
-            given.extend(value.iter().map(|value| (name.to_owned(), json!(value))));
+            values.extend(value.iter().map(|value| (name.to_owned(), json!(value))));
         }
         let key = if self.kind == Kind::Document {
             "id"
@@ -185,8 +184,10 @@ impl OldCommand {
         for (at, word) in self.words.iter().enumerate() {
             let (name, text) = match word.split_once('=') {
                 Some(pair) => pair,
-                None if self.action != Action::Create && !given.contains_key(key) => (key, &**word),
-                // The word may be a part of a secret, so the message has only its position.
+                None if self.action != Action::Create && !values.contains_key(key) => {
+                    (key, &**word)
+                }
+                // Report only the position, because the argument may be part of a secret.
                 None => {
                     return Err(Failure::usage(
                         format!("field {}", at + 1),
@@ -202,14 +203,14 @@ impl OldCommand {
             }
             let (name, value) = field(self.kind, name, text)
                 .map_err(|cause| Failure::usage(format!("field `{name}`"), cause, SYNTAX_HINT))?;
-            given.insert(name.to_owned(), value);
+            values.insert(name.to_owned(), value);
         }
-        given.retain(|name, value| name != "namespace" || *value != "");
-        Ok((given, origin))
+        values.retain(|name, value| name != "namespace" || *value != "");
+        Ok((values, origin))
     }
 
     /// Completes `--auth USER` from the terminal, or from the first line of stdin.
-    fn ask_for_password(&mut self) -> Result<(), Failure> {
+    fn prompt_for_password(&mut self) -> Result<(), Failure> {
         let auth = self.client.connection.auth.as_mut();
         let Some(user) = auth.filter(|auth| !auth.is_empty() && !auth.contains(':')) else {
             return Ok(());
@@ -226,7 +227,7 @@ impl OldCommand {
     }
 }
 
-/// Reads a field from the texts before and after its first `=`.
+/// Parses a field from the strings before and after its first `=`.
 fn field<'a>(kind: Kind, name: &'a str, text: &str) -> Result<(&'a str, Value), String> {
     if let Some(name) = name.strip_suffix('@') {
         let content = read_argument(text).map_err(|error| format!("{text}: {error}"))?;
@@ -252,8 +253,8 @@ fn field<'a>(kind: Kind, name: &'a str, text: &str) -> Result<(&'a str, Value), 
 }
 
 /// The value of a field that is a part of the key.
-fn segment(given: &Map<String, Value>, name: &str) -> Result<String, Failure> {
-    let cause = match given.get(name).map(Value::as_str) {
+fn segment(values: &Map<String, Value>, name: &str) -> Result<String, Failure> {
+    let cause = match values.get(name).map(Value::as_str) {
         None if name == "namespace" => return Ok("default".to_owned()),
         None | Some(Some("")) => "is missing",
         Some(Some(id)) if name == "id" => return Ok(id.to_owned()),
@@ -265,52 +266,59 @@ fn segment(given: &Map<String, Value>, name: &str) -> Result<String, Failure> {
 }
 
 fn get(api: &Api, target: &Target) -> Result<Value, Failure> {
-    let answer = api.call(&target.get(), None)?;
-    answer.or_fail(&format!("get {target}"), &list_hint(target.kind))
+    let response = api.call(&target.get(), None)?;
+    response.or_fail(&format!("get {target}"), &list_hint(target.kind))
 }
 
 /// Creates or replaces a resource, and returns it as it is stored.
-fn create(api: &Api, target: &Target, given: &Value, origin: OldVersion) -> Result<Value, Failure> {
-    let what = format!("create {target}");
+fn create(
+    api: &Api,
+    target: &Target,
+    values: &Value,
+    origin: OldVersion,
+) -> Result<Value, Failure> {
+    let operation = format!("create {target}");
     let mut notes = Notes::default();
     // The gateway would keep the stored value.
-    if target.kind == Kind::Secret && (given["data"].is_null() || given["data"] == "") {
+    if target.kind == Kind::Secret && (values["data"].is_null() || values["data"] == "") {
         return Err(Failure::usage(
-            what,
+            operation,
             "`data` is missing or empty",
             UNCHANGED,
         ));
     }
-    let parts = old::resource(target.kind.singular(), given, origin, &mut notes);
-    let parts = parts.map_err(|cause| Failure::invalid(&what, vec![format!("  {cause}")]))?;
+    let parts = old::resource(target.kind.singular(), values, origin, &mut notes);
+    let parts = parts.map_err(|cause| Failure::invalid(&operation, vec![format!("  {cause}")]))?;
     if !notes.unknown.is_empty() {
         let names = notes.unknown.iter().filter_map(|at| at.rsplit(": ").next());
         let lines = names.map(|name| format!("  unknown field `{name}`"));
         let hint =
             "dgate-cli accepts the fields of DGate 1 and 2; use `dgate put` for the current fields";
-        return Err(Failure::invalid(&what, lines.collect()).with_second_hint(hint));
+        return Err(Failure::invalid(&operation, lines.collect()).with_second_hint(hint));
     }
     for number in 2..=parts.len() {
         if let PartName::UsedByOtherRoute(other) = look_up_part(api, target, number)? {
             let cause = format!(
                 "  {other} exists, and a part of this route needs its name: rename one of them"
             );
-            return Err(Failure::invalid(&what, vec![cause]));
+            return Err(Failure::invalid(&operation, vec![cause]));
         }
     }
     notes.print();
     let body = json!({target.kind.plural(): parts});
     let send = || api.call(&APPLY.line_with_query(&ApplyQuery::default()), Some(&body));
-    let mut answer = send()?;
-    // Parts of the previous route may still have paths of the new one.
-    let is_taken = answer.status == StatusCode::CONFLICT;
-    let deleted = (is_taken || answer.is_success()) && delete_parts(api, target, parts.len() + 1)?;
+    let mut response = send()?;
+    // If the previous route was split, its leftover parts may conflict with the new paths.
+    let is_taken = response.status == StatusCode::CONFLICT;
+    let deleted =
+        (is_taken || response.is_success()) && delete_parts(api, target, parts.len() + 1)?;
     if deleted && is_taken {
-        answer = send()?;
+        response = send()?;
     }
-    let answer = answer.json();
+    let response = response.json();
     write_response::warn(
-        &answer.map_err(|problem| problem.into_failure(&what, UNCHANGED, |e| format!("  {e}")))?,
+        &response
+            .map_err(|problem| problem.into_failure(&operation, UNCHANGED, |e| format!("  {e}")))?,
     );
     if target.kind == Kind::Route {
         next_steps::after_route(api, &target.namespace());
@@ -323,13 +331,15 @@ fn delete(api: &Api, target: &Target, cascade: bool) -> Result<(), Failure> {
         cascade,
         ..DeleteQuery::default()
     };
-    let answer = api.call(&target.line(&DELETE_RESOURCE, &query), None)?;
-    answer.print_warnings();
+    let response = api.call(&target.line(&DELETE_RESOURCE, &query), None)?;
+    response.print_warnings();
     let hint = list_hint(target.kind);
-    answer.or_fail(&format!("delete {target}"), &hint).map(drop)
+    response
+        .or_fail(&format!("delete {target}"), &hint)
+        .map(drop)
 }
 
-/// Deletes the routes that an old route was split into, from the number `first` on. Returns whether there were any.
+/// Deletes the routes that a legacy route was split into, starting at part number `first`. Returns whether any existed.
 fn delete_parts(api: &Api, target: &Target, first: usize) -> Result<bool, Failure> {
     let mut number = first;
     while let PartName::UsedByPart(part) = look_up_part(api, target, number)? {
@@ -339,14 +349,14 @@ fn delete_parts(api: &Api, target: &Target, first: usize) -> Result<bool, Failur
     Ok(number > first)
 }
 
-/// Who has the name that a part of a split route needs.
+/// Whether the name generated for a part of a split route is already in use.
 enum PartName {
     Free,
     UsedByPart(Target),
     UsedByOtherRoute(Target),
 }
 
-/// Asks the gateway for the route with the name of the part `number` of `target`.
+/// Checks whether the gateway has a route named like part `number` of `target`.
 fn look_up_part(api: &Api, target: &Target, number: usize) -> Result<PartName, Failure> {
     if target.kind != Kind::Route {
         return Ok(PartName::Free);
@@ -356,11 +366,11 @@ fn look_up_part(api: &Api, target: &Target, number: usize) -> Result<PartName, F
     };
     let key = format!("{namespace}/{}", part_name(name, number));
     let part = Target::parse(Kind::Route, &key)?;
-    let answer = api.call(&part.get(), None)?;
-    if answer.status == StatusCode::NOT_FOUND {
+    let response = api.call(&part.get(), None)?;
+    if response.status == StatusCode::NOT_FOUND {
         return Ok(PartName::Free);
     }
-    let stored: Value = answer.or_fail(&format!("get {part}"), &list_hint(part.kind))?;
+    let stored: Value = response.or_fail(&format!("get {part}"), &list_hint(part.kind))?;
     if is_part(&stored) {
         Ok(PartName::UsedByPart(part))
     } else {

@@ -1,4 +1,4 @@
-//! Warns about settings of the configuration file that do not fit what the gateway has stored.
+//! Startup warnings about mismatches between the configuration file and the gateway's stored state.
 
 use dgate_model::config::{Config, StorageConfig};
 use dgate_model::resource::{Kind, Spec, State};
@@ -6,8 +6,7 @@ use std::path::Path;
 
 const LOG_TARGET: &str = "dgate::start::cautions";
 
-/// A warning if the configuration does not use the storage that a gateway without a file has left, in the working
-/// directory or in `base_dir`. Its routes would seem to be lost.
+/// Returns a warning if a default storage directory exists in `base_dir` or the working directory, but the configuration does not use it. This happens after a run without a configuration file, and makes the stored routes appear lost.
 pub(crate) fn unused_storage(config: &Config, base_dir: &Path) -> Option<String> {
     let default = StorageConfig::default().path;
     let used = config
@@ -35,7 +34,7 @@ pub(super) fn warn_of_missing_certificate(config: &Config, state: &State) {
     let Some(tls) = &config.proxy.tls else { return };
     let has_cert = |spec: &Spec| matches!(spec, Spec::Domain(domain) if domain.cert.is_some());
     let mut domains = state.of_kind(Kind::Domain);
-    // The state of a cluster may still be on its way.
+    // Cluster nodes are exempt, because their state may not have been replicated yet.
     if tls.cert_file.is_none()
         && !tls.self_signed
         && tls.acme.is_none()

@@ -1,20 +1,20 @@
-//! Failures and the result of `dgate check` as JSON, for programs:
+//! The machine-readable format for command failures and `dgate check` results:
 //!
 //! ```json
 //! {"code": "invalid", "detail": "…", "errors": [{"file": "a.yaml", "line": 4, "column": 13, "detail": "…"}]}
 //! ```
 //!
-//! The errors are read from the lines for stderr, so both outputs always agree.
+//! The errors are parsed from the lines printed to stderr, so both outputs always agree.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::output::{Form, format_record, print};
+use super::output::{OutputFormat, format_record, print};
 
-/// The option `--output` of `dgate check`.
+/// The `--output` option of `dgate check`.
 #[derive(clap::Args)]
-pub struct Verdict {
+pub struct ReportFormat {
     /// Also print the errors and warnings to stdout, with file, line and column
     #[arg(
         short = 'o',
@@ -23,13 +23,13 @@ pub struct Verdict {
         default_value_t,
         value_name = "FORM"
     )]
-    form: Form,
+    form: OutputFormat,
 }
 
-impl Verdict {
-    /// Prints the result for programs, if one asked for it. The texts are those that stderr got.
+impl ReportFormat {
+    /// Prints the result as JSON or YAML, if requested. The arguments are the messages that were printed to stderr.
     pub fn print(&self, errors: &[String], warnings: &[String]) {
-        if self.form == Form::Table {
+        if self.form == OutputFormat::Table {
             return;
         }
         let mut json = if errors.is_empty() {
@@ -38,12 +38,12 @@ impl Verdict {
             document("invalid", "check: the input is invalid", errors)
         };
         json["warnings"] = findings(warnings);
-        // The exit code is the result, also without a reader.
+        // Ignore write errors, because the exit code still reports the result.
         let _ = print(&format_record(&json, self.form));
     }
 }
 
-/// The fields that every failure has.
+/// Builds a JSON object with the fields common to all results.
 pub(super) fn document(code: &str, detail: &str, errors: &[String]) -> Value {
     json!({"code": code, "detail": detail, "errors": findings(errors)})
 }
@@ -53,9 +53,9 @@ fn findings(texts: &[String]) -> Value {
     lines.filter(|line| !line.is_empty()).map(finding).collect()
 }
 
-/// Reads `FILE:LINE:COLUMN: detail`, `FILE: detail` or only a detail. What is unknown is null.
+/// Parses `FILE:LINE:COLUMN: detail`, `FILE: detail` or a bare detail. Missing parts are null.
 fn finding(text: &str) -> Value {
-    // Both a name and a detail can contain colons, so the name is the first part that is a file.
+    // Both the file name and the detail may contain colons, so use the shortest prefix that is an existing file.
     let mut splits = text.match_indices(':').map(|(at, _)| text.split_at(at));
     let found = splits.find(|(name, _)| *name == "stdin" || Path::new(name).exists());
     let Some((file, mut rest)) = found else {
