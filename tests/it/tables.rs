@@ -11,7 +11,7 @@ pub(crate) async fn send(gateway: &TestGateway, request: &str) -> Reply {
 }
 
 /// Checks rows of a request, a status and fields. A field is `body`, the `code` of a problem, or a header.
-pub(crate) async fn responds(gateway: &TestGateway, rows: Value) {
+pub(crate) async fn assert_responses(gateway: &TestGateway, rows: Value) {
     for row in rows.as_array().unwrap() {
         let reply = send(gateway, row[0].as_str().unwrap()).await;
         assert_eq!(row[1], reply.status, "{row}: {}", reply.text());
@@ -29,7 +29,7 @@ pub(crate) async fn responds(gateway: &TestGateway, rows: Value) {
 }
 
 /// Checks rows of a `config`, its error's JSON pointer and a message fragment. A row without a pointer expects a warning.
-pub(crate) async fn diagnoses(plugin: &str, rows: Value) {
+pub(crate) async fn assert_diagnostics(plugin: &str, rows: Value) {
     let gateway = TestGateway::start(json!({}));
     let closed = ClosedPort::new();
     for row in rows.as_array().unwrap() {

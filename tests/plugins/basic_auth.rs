@@ -59,28 +59,28 @@ fn basic(user: &str, password: &str) -> String {
     )
 }
 
-fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
-    answer.headers().get(name).map(|v| v.to_str().unwrap())
+fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
+    response.headers().get(name).map(|v| v.to_str().unwrap())
 }
 
 #[tokio::test]
 async fn accepts_correct_passwords_and_hides_them_from_the_upstream() {
     for (user, password, who) in [("Änn", "pa:ss", "ann"), ("bob", "plain", "bob")] {
         let value = basic(user, password).replace("Basic", "bAsIc");
-        let answer = send_authorization(json!({}), consumers(), &[&value])
+        let response = send_authorization(json!({}), consumers(), &[&value])
             .await
             .unwrap();
-        assert_eq!(header(&answer, "x-consumer-username"), Some(who));
-        assert!(header(&answer, "authorization").is_none());
-        let id = answer.headers()["x-credential-identifier"].as_bytes();
+        assert_eq!(header(&response, "x-consumer-username"), Some(who));
+        assert!(header(&response, "authorization").is_none());
+        let id = response.headers()["x-credential-identifier"].as_bytes();
         assert_eq!(id, user.as_bytes());
     }
     let shown = json!({"hide_credentials": false});
     let value = basic("bob", "plain");
-    let answer = send_authorization(shown, consumers(), &[&value])
+    let response = send_authorization(shown, consumers(), &[&value])
         .await
         .unwrap();
-    assert_eq!(header(&answer, "authorization"), Some(&*value));
+    assert_eq!(header(&response, "authorization"), Some(&*value));
 }
 
 #[tokio::test]
@@ -126,11 +126,11 @@ async fn requests_without_a_password_use_the_anonymous_consumer() {
     let config = json!({"anonymous": "guest"});
     // Credentials with another scheme are forwarded and count as no password.
     for values in [&[][..], &["Bearer xyz"]] {
-        let answer = send_authorization(config.clone(), consumers(), values)
+        let response = send_authorization(config.clone(), consumers(), values)
             .await
             .unwrap();
-        assert_eq!(header(&answer, "x-consumer-username"), Some("guest"));
-        assert_eq!(header(&answer, "authorization"), values.first().copied());
+        assert_eq!(header(&response, "x-consumer-username"), Some("guest"));
+        assert_eq!(header(&response, "authorization"), values.first().copied());
     }
     let wrong = send_authorization(config, consumers(), &[&basic("bob", "wrong")]).await;
     assert_eq!(wrong.unwrap_err().status(), 401);

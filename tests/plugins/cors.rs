@@ -67,16 +67,19 @@ fn header<'r>(response: &'r Response, name: &str) -> Option<&'r str> {
 #[tokio::test]
 async fn allowed_origins_may_read_responses() {
     for origin in ["https://app.test", "http://a.dev.test"] {
-        let answer = call_cors(app(), Method::GET, "/", &[("origin", origin)])
+        let response = call_cors(app(), Method::GET, "/", &[("origin", origin)])
             .await
             .unwrap();
-        assert_eq!(header(&answer, "access-control-allow-origin"), Some(origin));
         assert_eq!(
-            header(&answer, "access-control-expose-headers"),
+            header(&response, "access-control-allow-origin"),
+            Some(origin)
+        );
+        assert_eq!(
+            header(&response, "access-control-expose-headers"),
             Some("x-upstream")
         );
-        assert_eq!(header(&answer, "access-control-allow-credentials"), None);
-        let vary: Vec<_> = answer.headers().get_all("vary").iter().collect();
+        assert_eq!(header(&response, "access-control-allow-credentials"), None);
+        let vary: Vec<_> = response.headers().get_all("vary").iter().collect();
         assert_eq!(vary, ["accept-language", "origin"]);
     }
 }
@@ -84,9 +87,9 @@ async fn allowed_origins_may_read_responses() {
 #[tokio::test]
 async fn removes_cors_headers_of_the_service_for_other_origins() {
     let origin = [("origin", "https://app.test.evil.test")];
-    let answer = call_cors(app(), Method::GET, "/", &origin).await.unwrap();
-    assert_eq!(header(&answer, "access-control-allow-origin"), None);
-    assert_eq!(header(&answer, "x-method"), Some("GET"));
+    let response = call_cors(app(), Method::GET, "/", &origin).await.unwrap();
+    assert_eq!(header(&response, "access-control-allow-origin"), None);
+    assert_eq!(header(&response, "x-method"), Some("GET"));
 }
 
 #[tokio::test]
@@ -99,12 +102,12 @@ async fn other_origins_get_no_part_of_the_policy() {
         (Method::GET, &[origin][..]),
         (Method::OPTIONS, &[origin, preflight]),
     ] {
-        let answer = call_cors(config.clone(), method, "/", headers)
+        let response = call_cors(config.clone(), method, "/", headers)
             .await
             .unwrap();
-        let mut names = answer.headers().keys().map(|name| name.as_str());
+        let mut names = response.headers().keys().map(|name| name.as_str());
         assert_eq!(names.find(|n| n.starts_with("access-control-")), None);
-        assert!(answer.headers().contains_key("vary"));
+        assert!(response.headers().contains_key("vary"));
     }
 }
 
@@ -115,37 +118,37 @@ async fn answers_preflights_without_the_service() {
         ("access-control-request-method", "PUT"),
         ("access-control-request-headers", "x-token"),
     ];
-    let answer = call_cors(app(), Method::OPTIONS, "/", &preflight)
+    let response = call_cors(app(), Method::OPTIONS, "/", &preflight)
         .await
         .unwrap();
-    assert_eq!(answer.status(), 200);
-    assert_eq!(header(&answer, "x-method"), None);
+    assert_eq!(response.status(), 200);
+    assert_eq!(header(&response, "x-method"), None);
     assert_eq!(
-        header(&answer, "access-control-allow-origin"),
+        header(&response, "access-control-allow-origin"),
         Some("https://app.test")
     );
     assert_eq!(
-        header(&answer, "access-control-allow-methods"),
+        header(&response, "access-control-allow-methods"),
         Some("GET,PUT")
     );
     assert_eq!(
-        header(&answer, "access-control-allow-headers"),
+        header(&response, "access-control-allow-headers"),
         Some("x-token")
     );
-    assert_eq!(header(&answer, "access-control-max-age"), Some("600"));
+    assert_eq!(header(&response, "access-control-max-age"), Some("600"));
 }
 
 #[tokio::test]
 async fn forwards_other_options_requests() {
-    let answer = call_cors(app(), Method::OPTIONS, "/", &[]).await.unwrap();
-    assert_eq!(header(&answer, "x-method"), Some("OPTIONS"));
+    let response = call_cors(app(), Method::OPTIONS, "/", &[]).await.unwrap();
+    assert_eq!(header(&response, "x-method"), Some("OPTIONS"));
     let origin = [("origin", "https://app.test")];
-    let answer = call_cors(app(), Method::OPTIONS, "/", &origin)
+    let response = call_cors(app(), Method::OPTIONS, "/", &origin)
         .await
         .unwrap();
-    assert_eq!(header(&answer, "x-method"), Some("OPTIONS"));
+    assert_eq!(header(&response, "x-method"), Some("OPTIONS"));
     assert_eq!(
-        header(&answer, "access-control-allow-origin"),
+        header(&response, "access-control-allow-origin"),
         Some("https://app.test")
     );
 }
@@ -169,15 +172,15 @@ async fn credentials_require_listed_origins() {
     let mut config = app();
     config["allow_credentials"] = true.into();
     let origin = [("origin", "https://app.test")];
-    let answer = call_cors(config.clone(), Method::GET, "/", &origin)
+    let response = call_cors(config.clone(), Method::GET, "/", &origin)
         .await
         .unwrap();
     assert_eq!(
-        header(&answer, "access-control-allow-credentials"),
+        header(&response, "access-control-allow-credentials"),
         Some("true")
     );
     assert_eq!(
-        header(&answer, "access-control-allow-origin"),
+        header(&response, "access-control-allow-origin"),
         Some("https://app.test")
     );
     for field in [
@@ -201,11 +204,11 @@ async fn credentials_require_listed_origins() {
 #[tokio::test]
 async fn wildcards_allow_everything() {
     let config = json!({"allow_origins": ["*"], "allow_methods": ["*"], "allow_headers": ["*"]});
-    let answer = call_cors(config, Method::GET, "/", &[("origin", "https://any.test")])
+    let response = call_cors(config, Method::GET, "/", &[("origin", "https://any.test")])
         .await
         .unwrap();
-    assert_eq!(header(&answer, "access-control-allow-origin"), Some("*"));
-    assert_eq!(header(&answer, "vary"), Some("accept-language"));
+    assert_eq!(header(&response, "access-control-allow-origin"), Some("*"));
+    assert_eq!(header(&response, "vary"), Some("accept-language"));
 }
 
 #[tokio::test]
@@ -219,14 +222,14 @@ async fn preflight_responses_list_values_in_the_spelling_of_browsers() {
         ("origin", "https://app.test"),
         ("access-control-request-method", "PUT"),
     ];
-    let answer = call_cors(config, Method::OPTIONS, "/", &preflight)
+    let response = call_cors(config, Method::OPTIONS, "/", &preflight)
         .await
         .unwrap();
     for (name, expected) in [
         ("access-control-allow-methods", "GET,PUT,PATCH,patch"),
         ("access-control-allow-headers", "*,authorization"),
     ] {
-        assert_eq!(header(&answer, name), Some(expected));
+        assert_eq!(header(&response, name), Some(expected));
     }
 }
 

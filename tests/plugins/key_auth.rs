@@ -27,7 +27,7 @@ impl Answer for Echo {
 }
 
 /// The response with the forwarded headers, or the status of the error.
-async fn ask(config: Value, target: &str, headers: &[(&str, &str)]) -> Result<Seen, u16> {
+async fn call_key_auth(config: Value, target: &str, headers: &[(&str, &str)]) -> Result<Seen, u16> {
     let config: KeyAuthConfig = serde_json::from_value(config).unwrap();
     let ann = Consumer::new("ann", vec![Credential::Key("k ann+1".into())]);
     let bob = Consumer::new("bob", vec![Credential::Key("k-bob".into())]);
@@ -93,7 +93,7 @@ async fn reads_keys_from_headers_and_the_query() {
             Some("bob"),
         ),
     ] {
-        let found = ask(config.clone(), target, headers).await;
+        let found = call_key_auth(config.clone(), target, headers).await;
         let found = found.as_ref().map(Seen::who).map_err(|status| *status);
         assert_eq!(found, who.ok_or(401), "{config} {target} {headers:?}");
     }
@@ -108,7 +108,12 @@ async fn rejects_requests_with_several_keys() {
         ("/?b=k-bob", &[("a", "k-bob")]),
         ("/?a=k-bob&a=k-bob", &[]),
     ] {
-        assert_eq!(ask(names.clone(), target, headers).await.unwrap_err(), 401);
+        assert_eq!(
+            call_key_auth(names.clone(), target, headers)
+                .await
+                .unwrap_err(),
+            401
+        );
     }
 }
 
@@ -119,22 +124,22 @@ async fn hides_the_key_from_the_upstream_by_default() {
         ("x-other", "1"),
         ("x-consumer-custom", "forged"),
     ];
-    let seen = ask(json!({}), "/?x=%7e", &headers).await.unwrap();
+    let seen = call_key_auth(json!({}), "/?x=%7e", &headers).await.unwrap();
     assert_eq!(seen.get("apikey"), None);
     assert_eq!(seen.get("x-consumer-custom"), None);
     assert_eq!(
         (seen.get("x-other"), seen.get("x-target")),
         (Some("1"), Some("/?x=%7e"))
     );
-    let seen = ask(json!({}), "/p?x=%7e&apikey=k-bob&y", &[])
+    let seen = call_key_auth(json!({}), "/p?x=%7e&apikey=k-bob&y", &[])
         .await
         .unwrap();
     assert_eq!(seen.get("x-target"), Some("/p?x=%7e&y"));
 
     let shown = json!({"hide_credentials": false});
-    let seen = ask(shown.clone(), "/", &headers).await.unwrap();
+    let seen = call_key_auth(shown.clone(), "/", &headers).await.unwrap();
     assert_eq!(seen.get("apikey"), Some("k-bob"));
-    let seen = ask(shown, "/?apikey=k-bob", &[]).await.unwrap();
+    let seen = call_key_auth(shown, "/?apikey=k-bob", &[]).await.unwrap();
     assert_eq!(seen.get("x-target"), Some("/?apikey=k-bob"));
 }
 
@@ -149,7 +154,7 @@ async fn authorization_contains_a_key_with_or_without_bearer() {
         // Another scheme counts as a request without a key.
         ("Basic YTpi", Ok("guest")),
     ] {
-        let seen = ask(config.clone(), "/", &[("authorization", value)]).await;
+        let seen = call_key_auth(config.clone(), "/", &[("authorization", value)]).await;
         let found = seen.as_ref().map(Seen::who).map_err(|status| *status);
         assert_eq!(found, who, "{value}");
         if let Ok(seen) = seen {
@@ -162,8 +167,11 @@ async fn authorization_contains_a_key_with_or_without_bearer() {
 #[tokio::test]
 async fn requests_without_a_key_use_the_anonymous_consumer() {
     let config = json!({"anonymous": "guest"});
-    assert_eq!(ask(config.clone(), "/", &[]).await.unwrap().who(), "guest");
-    let wrong = ask(config, "/", &[("apikey", "k-eve")]).await;
+    assert_eq!(
+        call_key_auth(config.clone(), "/", &[]).await.unwrap().who(),
+        "guest"
+    );
+    let wrong = call_key_auth(config, "/", &[("apikey", "k-eve")]).await;
     assert_eq!(wrong.unwrap_err(), 401);
 }
 

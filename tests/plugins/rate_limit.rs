@@ -90,16 +90,16 @@ async fn all_headers_name_the_same_wait_and_it_is_enough() {
 #[tokio::test(start_paused = true)]
 async fn reports_the_remaining_requests() {
     let stack = limited(json!({"limit": 2, "window": "1m", "legacy_headers": true}));
-    let answer = from(&stack, "10.0.0.1").await.unwrap();
-    let header = |name: &str| answer.headers()[name].to_str().unwrap();
+    let response = from(&stack, "10.0.0.1").await.unwrap();
+    let header = |name: &str| response.headers()[name].to_str().unwrap();
     assert_eq!(header("ratelimit-policy"), "\"client_ip\";q=2;w=60");
     assert_eq!(header("ratelimit"), "\"client_ip\";r=1;t=30");
     assert_eq!(header("ratelimit-limit"), "2");
     assert_eq!(header("ratelimit-remaining"), "1");
     assert_eq!(header("ratelimit-reset"), "30");
     let plain = limited(json!({"limit": 2}));
-    let answer = from(&plain, "10.0.0.1").await.unwrap();
-    assert!(!answer.headers().contains_key("ratelimit-limit"));
+    let response = from(&plain, "10.0.0.1").await.unwrap();
+    assert!(!response.headers().contains_key("ratelimit-limit"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -35,9 +35,12 @@ async fn responds_without_the_service() {
         let stack = Pipeline::builder()
             .layer(ModuleLayer::shared(plugged.hooks))
             .service(never);
-        let answer = stack.oneshot(Request::new(Body::empty())).await.unwrap();
-        assert_eq!(answer.status(), status);
-        assert_eq!(answer.headers()["location"], "https://new.test/there?a=1#b");
+        let response = stack.oneshot(Request::new(Body::empty())).await.unwrap();
+        assert_eq!(response.status(), status);
+        assert_eq!(
+            response.headers()["location"],
+            "https://new.test/there?a=1#b"
+        );
     }
 }
 

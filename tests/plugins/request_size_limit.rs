@@ -28,8 +28,8 @@ async fn upload_through_limit(config: Value, request: Request) -> (Result<usize,
             Ok::<_, BoxError>(response)
         }
     }));
-    let answer = send(plugged.layer(reading), request).await;
-    let read = answer.map(|res| *res.extensions().get::<usize>().unwrap());
+    let reply = send(plugged.layer(reading), request).await;
+    let read = reply.map(|res| *res.extensions().get::<usize>().unwrap());
     (read, called.load(Relaxed))
 }
 

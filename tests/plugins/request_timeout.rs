@@ -38,8 +38,8 @@ async fn call_with_timeout(timeout: &str, inner: Pipeline) -> Result<Response, E
 #[tokio::test(start_paused = true)]
 async fn fails_if_the_response_head_is_late() {
     let begun = Instant::now();
-    let answer = call_with_timeout("200ms", slow(Duration::from_secs(5), Duration::ZERO)).await;
-    let error = answer.unwrap_err();
+    let response = call_with_timeout("200ms", slow(Duration::from_secs(5), Duration::ZERO)).await;
+    let error = response.unwrap_err();
     assert_eq!(
         (error.status().as_u16(), error.code()),
         (504, "upstream_timeout")
@@ -49,12 +49,12 @@ async fn fails_if_the_response_head_is_late() {
 
 #[tokio::test(start_paused = true)]
 async fn does_not_interrupt_bodies() {
-    let answer = call_with_timeout(
+    let response = call_with_timeout(
         "200ms",
         slow(Duration::from_millis(100), Duration::from_secs(60)),
     )
     .await;
-    let body = answer.unwrap().into_body().collect().await.unwrap();
+    let body = response.unwrap().into_body().collect().await.unwrap();
     assert_eq!(body.to_bytes(), "piecepiece");
 }
 

@@ -44,8 +44,8 @@ fn a_command_says_how_to_convert_each_format() {
             "--admin",
             &admin,
         ];
-        let said = process.place().run(&args).stderr;
-        assert!(said.contains(advice), "{said}");
+        let message = process.place().run(&args).stderr;
+        assert!(message.contains(advice), "{message}");
     }
     assert!(
         !dgate(&process, &["list", "domains"])
@@ -73,13 +73,13 @@ fn each_file_of_a_configuration_gets_the_advice() {
         config["version"] = 1.into();
         config["proxy"]["listen"] = listen.into();
         config["admin"]["listen"] = listen.into();
-        let place = Place::new().file("dgate.yaml", &config.to_string());
-        std::fs::write(place.path().join("shop.pfx"), PFX).unwrap();
-        let done = place.run(&["serve"]);
-        let said = done.stdout + &done.stderr;
+        let dir = Place::new().file("dgate.yaml", &config.to_string());
+        std::fs::write(dir.path().join("shop.pfx"), PFX).unwrap();
+        let output = dir.run(&["serve"]);
+        let message = output.stdout + &output.stderr;
         assert!(
-            said.contains("shop.pfx: the file is PKCS #12"),
-            "{config}: {said}"
+            message.contains("shop.pfx: the file is PKCS #12"),
+            "{config}: {message}"
         );
     }
 }

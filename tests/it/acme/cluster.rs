@@ -1,19 +1,19 @@
 //! Tests of ACME in a cluster: one node orders a certificate, and all nodes serve it.
 
-use super::{World, served};
+use super::{AcmeFixture, wait_for_certificate};
 use dgate_tests::process::{Process, Reserved};
 use serde_json::json;
 
 #[tokio::test]
 async fn a_follower_answers_the_challenge_and_a_late_node_gets_the_certificate() {
-    let mut world = World::new(json!(["shop.test"])).await;
+    let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
     let ports = [(); 5].map(|()| Reserved::any());
     let [leader_port, follower_port, late_port, leader_tls, late_tls] =
         ports.each_ref().map(Reserved::addr);
-    let resources = world.config["resources"].take();
+    let resources = fixture.config["resources"].take();
     let secret = "a secret of the test cluster";
     let other = |id: u64, tls, cluster| {
-        let mut config = world.config.clone();
+        let mut config = fixture.config.clone();
         config["node"] = json!({"id": id});
         config["cluster"] = cluster;
         config["proxy"]["listen"] = "127.0.0.1:0".into();
@@ -28,26 +28,26 @@ async fn a_follower_answers_the_challenge_and_a_late_node_gets_the_certificate()
     ));
     let late = other(3, late_tls, joining(late_port));
     // The authority reaches only this node.
-    world.config["node"] = json!({"id": 2});
-    world.config["cluster"] = joining(follower_port);
-    world.config["resources"] = resources;
-    world.start();
-    let certificate = world.served("shop.test").await;
+    fixture.config["node"] = json!({"id": 2});
+    fixture.config["cluster"] = joining(follower_port);
+    fixture.config["resources"] = resources;
+    fixture.start();
+    let certificate = fixture.wait_for_certificate("shop.test").await;
     let _late = Process::start(late);
     for address in [leader_tls, late_tls] {
         assert_eq!(
-            served(address, &world.pebble.root, "shop.test", None).await,
+            wait_for_certificate(address, &fixture.pebble.root, "shop.test", None).await,
             certificate
         );
     }
-    assert_eq!(world.pebble.seen("/sign-me-up").len(), 1);
-    world.renew("shop.test").await;
-    served(
+    assert_eq!(fixture.pebble.seen("/sign-me-up").len(), 1);
+    fixture.renew("shop.test").await;
+    wait_for_certificate(
         late_tls,
-        &world.pebble.root,
+        &fixture.pebble.root,
         "shop.test",
         Some(&certificate),
     )
     .await;
-    assert_eq!(world.pebble.seen("/finalize-order").len(), 2);
+    assert_eq!(fixture.pebble.seen("/finalize-order").len(), 2);
 }

@@ -1,6 +1,6 @@
 //! Tests of `HTTPS_PROXY` for the CA and the OpenID provider. The address 0.0.0.0 reaches this machine without counting as loopback.
 
-use super::World;
+use super::AcmeFixture;
 use crate::server::tls::client::Authority;
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use dgate_tests::client::{ask, get};
@@ -84,22 +84,22 @@ impl Proxy {
     }
 
     fn serve(&self, config: &Value, variables: &[(&str, &str)]) -> Process {
-        let mut place = Place::new()
+        let mut dir = Place::new()
             .file("dgate.yaml", &config.to_string())
             .file("far.pem", &self.ca)
             .variable("SSL_CERT_FILE", "far.pem");
         for (name, value) in variables {
-            place = place.variable(name, value);
+            dir = dir.variable(name, value);
         }
-        place.serve(&[])
+        dir.serve(&[])
     }
 }
 
-async fn far_authority(credentials: Option<&str>) -> (World, Proxy) {
-    let mut world = World::new(json!(["shop.test"])).await;
-    let proxy = Proxy::start(world.pebble.plain_address(), credentials).await;
-    *world.acme() = json!({"directory": "https://ca.far.test/dir"});
-    (world, proxy)
+async fn far_authority(credentials: Option<&str>) -> (AcmeFixture, Proxy) {
+    let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
+    let proxy = Proxy::start(fixture.pebble.plain_address(), credentials).await;
+    *fixture.acme() = json!({"directory": "https://ca.far.test/dir"});
+    (fixture, proxy)
 }
 
 #[tokio::test]
@@ -112,7 +112,7 @@ async fn the_authority_is_reached_through_a_proxy_with_a_password() {
         ("NO_PROXY", "r.test, other.far.test"),
     ];
     world.process = Some(proxy.serve(&world.config, &variables));
-    world.served("shop.test").await;
+    world.wait_for_certificate("shop.test").await;
     assert!(
         proxy
             .targets()
@@ -186,14 +186,15 @@ async fn loopback_and_the_hosts_of_no_proxy_are_reached_directly() {
 
 #[tokio::test]
 async fn a_dns_provider_is_reached_through_the_proxy() {
-    let mut world = World::new(json!(["*.shop.test"])).await;
+    let mut fixture = AcmeFixture::new(json!(["*.shop.test"])).await;
     let api = TestUpstream::with(|_| async { Response::builder().status(404).body("").unwrap() });
     let proxy = Proxy::start(api.addr(), None).await;
     let env = json!({"DO_AUTH_TOKEN": "token", "DO_API_URL": "https://dns.far.test"});
-    world.acme()["dns_hook"] =
-        json!({"provider": "digitalocean", "env": env, "resolvers": world.pebble.name_server()});
-    world.process = Some(proxy.serve(&world.config, &[("HTTPS_PROXY", &proxy.addr.to_string())]));
-    let status = world.failure("*.shop.test").await.to_string();
+    fixture.acme()["dns_hook"] =
+        json!({"provider": "digitalocean", "env": env, "resolvers": fixture.pebble.name_server()});
+    fixture.process =
+        Some(proxy.serve(&fixture.config, &[("HTTPS_PROXY", &proxy.addr.to_string())]));
+    let status = fixture.failure("*.shop.test").await.to_string();
     assert!(status.contains("no public zone"), "{status}");
     assert_eq!(proxy.targets()[0], "dns.far.test:443");
 }

@@ -1,6 +1,6 @@
 //! Challenges that pass a load balancer with the PROXY protocol.
 
-use super::World;
+use super::AcmeFixture;
 use dgate_tests::process::Reserved;
 use serde_json::json;
 use std::net::SocketAddr;
@@ -20,19 +20,19 @@ async fn relay(listener: TcpListener, gateway: SocketAddr) {
 
 /// Returns the number of orders needed to obtain the certificate.
 async fn order(reaches_http: bool) -> usize {
-    let mut world = World::with(json!(["shop.test"]), reaches_http, json!({})).await;
+    let mut fixture = AcmeFixture::with(json!(["shop.test"]), reaches_http, json!({})).await;
     let behind = [Reserved::any(), Reserved::any()];
-    for (front, back) in world.ports.iter().zip(&behind) {
+    for (front, back) in fixture.ports.iter().zip(&behind) {
         let listener = TcpListener::bind(front.addr()).await.unwrap();
         tokio::spawn(relay(listener, back.addr()));
     }
-    let proxy = &mut world.config["proxy"];
+    let proxy = &mut fixture.config["proxy"];
     proxy["listen"] = json!(behind[0].addr());
     proxy["tls"]["listen"] = json!(behind[1].addr());
     proxy["proxy_protocol"] = json!(["127.0.0.1/32"]);
-    world.start();
-    world.served("shop.test").await;
-    world.pebble.ordered().len()
+    fixture.start();
+    fixture.wait_for_certificate("shop.test").await;
+    fixture.pebble.ordered().len()
 }
 
 #[tokio::test]

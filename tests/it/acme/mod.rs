@@ -17,7 +17,7 @@ mod site;
 mod teams;
 mod wildcards;
 
-use crate::server::tls::client::{Client, Issued, trusting};
+use crate::server::tls::client::{Client, IssuedCert, trusting};
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
 use dgate_tests::gateway::proxy_to;
 use dgate_tests::process::{CommandOutput, Place, Process, Reserved};
@@ -28,7 +28,7 @@ use std::net::SocketAddr;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 /// A CA, an upstream, and a gateway that the test starts with `start`.
-struct World {
+struct AcmeFixture {
     pebble: Pebble,
     config: Value,
     process: Option<Process>,
@@ -37,7 +37,7 @@ struct World {
     _upstream: TestUpstream,
 }
 
-impl World {
+impl AcmeFixture {
     /// Creates a fixture with one domain for these patterns.
     async fn new(patterns: Value) -> Self {
         Self::with(patterns, true, json!({})).await
@@ -74,12 +74,8 @@ impl World {
 
     /// Starts the gateway, or kills it and starts it again.
     fn start(&mut self) {
-        let place = self.process.take().map_or_else(Place::new, Process::kill);
-        self.process = Some(
-            place
-                .file("dgate.yaml", &self.config.to_string())
-                .serve(&[]),
-        );
+        let dir = self.process.take().map_or_else(Place::new, Process::kill);
+        self.process = Some(dir.file("dgate.yaml", &self.config.to_string()).serve(&[]));
     }
 
     fn process(&self) -> &Process {
@@ -97,7 +93,7 @@ impl World {
     }
 
     /// Stores a certificate as if the gateway had obtained it from `directory` in 2001.
-    async fn plant(&self, name: &str, issued: &Issued, directory: &str) {
+    async fn store_certificate(&self, name: &str, issued: &IssuedCert, directory: &str) {
         let data = json!({"chain": issued.cert, "key": issued.key, "directory": directory, "obtained": "2001-01-01T00:00:00Z"});
         let path = format!("document/plugins.dgate.internal/acme.certificates.sealed/{name}");
         self.put(&path, json!({"data": data})).await;
@@ -164,17 +160,21 @@ impl World {
         status
     }
 
-    async fn served(&self, name: &str) -> CertificateDer<'static> {
-        served(self.ports[1].addr(), &self.pebble.root, name, None).await
+    async fn wait_for_certificate(&self, name: &str) -> CertificateDer<'static> {
+        wait_for_certificate(self.ports[1].addr(), &self.pebble.root, name, None).await
     }
 
-    async fn replaced(&self, name: &str, old: &CertificateDer<'static>) -> CertificateDer<'static> {
-        served(self.ports[1].addr(), &self.pebble.root, name, Some(old)).await
+    async fn wait_for_replacement(
+        &self,
+        name: &str,
+        old: &CertificateDer<'static>,
+    ) -> CertificateDer<'static> {
+        wait_for_certificate(self.ports[1].addr(), &self.pebble.root, name, Some(old)).await
     }
 }
 
 /// Waits until a name has a certificate from this root, other than `old`.
-async fn served(
+async fn wait_for_certificate(
     address: SocketAddr,
     root: &str,
     name: &str,
@@ -196,7 +196,7 @@ async fn served(
 /// Runs a client command against a gateway, and expects it to succeed.
 fn dgate(process: &Process, args: &[&str]) -> CommandOutput {
     let admin = format!("http://{}", process.admin_addr());
-    let done = process.place().run(&[args, &["--admin", &admin]].concat());
-    assert_eq!(done.code, Some(0), "{done:?}");
-    done
+    let output = process.place().run(&[args, &["--admin", &admin]].concat());
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output
 }

@@ -1,7 +1,7 @@
 //! Certificates that are ordered at the first handshake for their name.
 
 use super::pebble::problem;
-use super::{World, dgate};
+use super::{AcmeFixture, dgate};
 use crate::server::tls::client::{Authority, Client};
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
@@ -10,63 +10,63 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 /// A fixture whose `domains` collection contains these names.
-async fn with_collection(names: &[&str]) -> World {
-    let mut world = World::new(json!(["*"])).await;
-    world.acme()["on_demand"] = json!({"collection": "domains"});
+async fn with_collection(names: &[&str]) -> AcmeFixture {
+    let mut fixture = AcmeFixture::new(json!(["*"])).await;
+    fixture.acme()["on_demand"] = json!({"collection": "domains"});
     let documents = names
         .iter()
         .map(|name| json!({"collection": "domains", "id": name, "data": {}}));
-    world.config["resources"]["collections"] = json!([{"name": "domains"}]);
-    world.config["resources"]["documents"] = documents.collect();
-    world
+    fixture.config["resources"]["collections"] = json!([{"name": "domains"}]);
+    fixture.config["resources"]["documents"] = documents.collect();
+    fixture
 }
 
 /// A fixture with a module that logs each name and returns this expression.
-async fn with_module(answer: &str) -> World {
-    let mut world = World::new(json!(["*"])).await;
-    world.acme()["on_demand"] = json!({"module": "default/ask"});
-    world.config["resources"]["modules"] = json!([module(answer)]);
-    world
+async fn with_module(response: &str) -> AcmeFixture {
+    let mut fixture = AcmeFixture::new(json!(["*"])).await;
+    fixture.acme()["on_demand"] = json!({"module": "default/ask"});
+    fixture.config["resources"]["modules"] = json!([module(response)]);
+    fixture
 }
 
-fn module(answer: &str) -> Value {
+fn module(response: &str) -> Value {
     let source = format!(
-        "export async function allowCertificate(name) {{ console.log(`asked <${{name}}>`); return {answer} }}"
+        "export async function allowCertificate(name) {{ console.log(`asked <${{name}}>`); return {response} }}"
     );
     json!({"name": "ask", "source": source})
 }
 
-async fn visit(world: &World, name: &str) -> std::io::Result<Client> {
-    world.handshake(&world.pebble.root, name).await
+async fn visit(fixture: &AcmeFixture, name: &str) -> std::io::Result<Client> {
+    fixture.handshake(&fixture.pebble.root, name).await
 }
 
-async fn wait_for_status(world: &World, path: &str, status: u16) {
+async fn wait_for_status(fixture: &AcmeFixture, path: &str, status: u16) {
     poll_until(DEADLINE, path, async || {
-        world.admin("GET", path, None).await.status == status
+        fixture.admin("GET", path, None).await.status == status
     })
     .await;
 }
 
 #[tokio::test]
 async fn the_first_handshakes_wait_for_one_order_and_other_names_get_none() {
-    let mut world = with_collection(&["customer.test", "idle.test"]).await;
-    world.start();
-    for client in join_all((0..20).map(|_| visit(&world, "Customer.Test"))).await {
+    let mut fixture = with_collection(&["customer.test", "idle.test"]).await;
+    fixture.start();
+    for client in join_all((0..20).map(|_| visit(&fixture, "Customer.Test"))).await {
         assert_eq!(client.unwrap().get("customer.test").await.unwrap().0, 200);
     }
-    assert!(visit(&world, "new.test").await.is_err());
-    assert_eq!(world.pebble.ordered(), ["customer.test"]);
-    world
+    assert!(visit(&fixture, "new.test").await.is_err());
+    assert_eq!(fixture.pebble.ordered(), ["customer.test"]);
+    fixture
         .put("document/default/domains/new.test", json!({"data": {}}))
         .await;
-    visit(&world, "new.test").await.unwrap();
-    let table = dgate(world.process(), &["certificate", "list"]).stdout;
+    visit(&fixture, "new.test").await.unwrap();
+    let table = dgate(fixture.process(), &["certificate", "list"]).stdout;
     assert!(
         table.contains("customer.test") && !table.contains("idle.test"),
         "{table}"
     );
     assert!(
-        !world
+        !fixture
             .process()
             .output()
             .contains("gets no automatic certificate")
@@ -75,38 +75,38 @@ async fn the_first_handshakes_wait_for_one_order_and_other_names_get_none() {
 
 #[tokio::test]
 async fn port_443_alone_is_enough() {
-    let mut world = World::with(json!(["*"]), false, json!({})).await;
-    world.acme()["on_demand"] = json!({"module": "ask"});
-    world.config["resources"]["modules"] = json!([module("true")]);
-    world.start();
-    visit(&world, "customer.test").await.unwrap();
+    let mut fixture = AcmeFixture::with(json!(["*"]), false, json!({})).await;
+    fixture.acme()["on_demand"] = json!({"module": "ask"});
+    fixture.config["resources"]["modules"] = json!([module("true")]);
+    fixture.start();
+    visit(&fixture, "customer.test").await.unwrap();
 }
 
 #[tokio::test]
 async fn a_module_is_asked_once_and_only_about_names_without_a_certificate() {
-    let mut world = with_module("name.startsWith('yes')").await;
+    let mut fixture = with_module("name.startsWith('yes')").await;
     let listed = json!({"name": "listed", "patterns": ["listed.test"]});
     let excluded = json!({"name": "excluded", "patterns": ["*.inside.test"], "acme": false});
-    world.config["resources"]["domains"]
+    fixture.config["resources"]["domains"]
         .as_array_mut()
         .unwrap()
         .extend([listed, excluded]);
-    world.start();
-    world.served("listed.test").await;
+    fixture.start();
+    fixture.wait_for_certificate("listed.test").await;
     for name in [
         "127.0.0.1",
         "under_score.test",
         "yes.inside.test",
         "no.test",
     ] {
-        assert!(visit(&world, name).await.is_err(), "{name}");
+        assert!(visit(&fixture, name).await.is_err(), "{name}");
     }
     for _ in 0..3 {
-        visit(&world, "yes.test").await.unwrap();
+        visit(&fixture, "yes.test").await.unwrap();
     }
-    world.process().wait_for_line("asked <yes.test>");
-    assert_eq!(world.process().output().matches("asked <").count(), 2);
-    assert_eq!(world.pebble.ordered(), ["listed.test", "yes.test"]);
+    fixture.process().wait_for_line("asked <yes.test>");
+    assert_eq!(fixture.process().output().matches("asked <").count(), 2);
+    assert_eq!(fixture.pebble.ordered(), ["listed.test", "yes.test"]);
 }
 
 #[tokio::test]
@@ -120,31 +120,31 @@ async fn only_true_allows_and_the_log_names_the_mistake() {
         ("ask", "missing.field", "missing is not defined"),
         ("other", "true", "does not exist"),
     ] {
-        let mut world = with_module(answer).await;
-        world.acme()["on_demand"]["module"] = source.into();
-        world.start();
-        assert!(visit(&world, "customer.test").await.is_err());
-        let line = world
+        let mut fixture = with_module(answer).await;
+        fixture.acme()["on_demand"]["module"] = source.into();
+        fixture.start();
+        assert!(visit(&fixture, "customer.test").await.is_err());
+        let line = fixture
             .process()
             .wait_for_line("cannot order a certificate on demand");
         assert!(line.contains(message), "{line}");
-        assert!(world.pebble.ordered().is_empty());
+        assert!(fixture.pebble.ordered().is_empty());
     }
 }
 
 #[tokio::test]
 async fn a_flood_of_names_stays_within_the_limit_also_after_a_restart() {
-    let mut world = with_module("true").await;
-    world.acme()["on_demand"]["names_per_hour"] = 3.into();
-    world.start();
+    let mut fixture = with_module("true").await;
+    fixture.acme()["on_demand"]["names_per_hour"] = 3.into();
+    fixture.start();
     let names: Vec<_> = (0..100).map(|n| format!("n{n}.test")).collect();
-    let results = join_all(names.iter().map(|name| visit(&world, name))).await;
+    let results = join_all(names.iter().map(|name| visit(&fixture, name))).await;
     assert_eq!(results.iter().flatten().count(), 3);
-    world.start();
-    assert!(visit(&world, "late.test").await.is_err());
-    world.process().wait_for_line("names_per_hour");
-    assert_eq!(world.pebble.ordered().len(), 3);
-    let metrics = get(world.process().admin_addr(), "/metrics").await.text();
+    fixture.start();
+    assert!(visit(&fixture, "late.test").await.is_err());
+    fixture.process().wait_for_line("names_per_hour");
+    assert_eq!(fixture.pebble.ordered().len(), 3);
+    let metrics = get(fixture.process().admin_addr(), "/metrics").await.text();
     assert!(
         metrics.contains("dgate_certificate_demands_total{result=\"limited\"} 1\n"),
         "{metrics}"
@@ -153,42 +153,50 @@ async fn a_flood_of_names_stays_within_the_limit_also_after_a_restart() {
 
 #[tokio::test]
 async fn the_order_continues_after_the_handshake_has_given_up() {
-    let mut world = with_collection(&["customer.test"]).await;
-    world.acme()["on_demand"]["timeout"] = "1s".into();
-    world.pebble.set_retry_after(3);
-    world.start();
-    assert!(visit(&world, "customer.test").await.is_err());
-    let has_certificate = async || world.process().output().contains("got a certificate");
+    let mut fixture = with_collection(&["customer.test"]).await;
+    fixture.acme()["on_demand"]["timeout"] = "1s".into();
+    fixture.pebble.set_retry_after(3);
+    fixture.start();
+    assert!(visit(&fixture, "customer.test").await.is_err());
+    let has_certificate = async || fixture.process().output().contains("got a certificate");
     poll_until(DEADLINE, "the certificate", has_certificate).await;
-    assert_eq!(world.pebble.ordered(), ["customer.test"]);
+    assert_eq!(fixture.pebble.ordered(), ["customer.test"]);
 }
 
 #[tokio::test]
 async fn handshakes_do_not_repeat_a_failed_order_and_it_raises_no_alarm() {
-    let mut world = with_collection(&["customer.test"]).await;
+    let mut fixture = with_collection(&["customer.test"]).await;
     let host = json!({"host": "customer.test"});
-    call(world.pebble.names, "POST", "/set-servfail", &[], Some(host)).await;
-    world.start();
+    call(
+        fixture.pebble.names,
+        "POST",
+        "/set-servfail",
+        &[],
+        Some(host),
+    )
+    .await;
+    fixture.start();
     for _ in 0..10 {
-        assert!(visit(&world, "customer.test").await.is_err());
+        assert!(visit(&fixture, "customer.test").await.is_err());
     }
-    world.failure("customer.test").await;
-    assert_eq!(world.pebble.ordered().len(), 2);
-    let status = dgate(world.process(), &["status"]).stdout;
+    fixture.failure("customer.test").await;
+    assert_eq!(fixture.pebble.ordered().len(), 2);
+    let status = dgate(fixture.process(), &["status"]).stdout;
     assert!(!status.contains("cannot be ordered"), "{status}");
 }
 
 #[tokio::test]
 async fn a_name_renews_itself_until_it_is_no_longer_allowed() {
-    let mut world = World::with(json!(["*"]), true, json!({"certificateValidityPeriod": 10})).await;
-    world.acme()["on_demand"] = json!({"collection": "domains"});
-    world.config["resources"]["collections"] = json!([{"name": "domains"}]);
-    world.start();
+    let mut fixture =
+        AcmeFixture::with(json!(["*"]), true, json!({"certificateValidityPeriod": 10})).await;
+    fixture.acme()["on_demand"] = json!({"collection": "domains"});
+    fixture.config["resources"]["collections"] = json!([{"name": "domains"}]);
+    fixture.start();
     let document = "document/default/domains/customer.test";
-    world.put(document, json!({"data": {}})).await;
-    visit(&world, "customer.test").await.unwrap();
+    fixture.put(document, json!({"data": {}})).await;
+    visit(&fixture, "customer.test").await.unwrap();
     let is_renewed = async || {
-        world
+        fixture
             .process()
             .output()
             .matches("got a certificate")
@@ -196,52 +204,52 @@ async fn a_name_renews_itself_until_it_is_no_longer_allowed() {
             >= 2
     };
     poll_until(DEADLINE, "the renewal", is_renewed).await;
-    world.admin("DELETE", document, None).await;
-    let orders = world.pebble.ordered();
-    wait_for_status(&world, "certificate/customer.test", 404).await;
-    assert!(visit(&world, "customer.test").await.is_err());
-    assert_eq!(world.pebble.ordered(), orders);
+    fixture.admin("DELETE", document, None).await;
+    let orders = fixture.pebble.ordered();
+    wait_for_status(&fixture, "certificate/customer.test", 404).await;
+    assert!(visit(&fixture, "customer.test").await.is_err());
+    assert_eq!(fixture.pebble.ordered(), orders);
 }
 
 #[tokio::test]
 async fn a_broken_module_stops_renewals_but_no_certificate() {
-    let mut world = with_module("true").await;
-    world.start();
-    let first = visit(&world, "customer.test").await.unwrap().shown;
-    world
+    let mut fixture = with_module("true").await;
+    fixture.start();
+    let first = visit(&fixture, "customer.test").await.unwrap().shown;
+    fixture
         .put("module/default/ask", module("missing.field"))
         .await;
-    world.renew("customer.test").await;
-    let status = world.failure("customer.test").await;
+    fixture.renew("customer.test").await;
+    let status = fixture.failure("customer.test").await;
     assert!(
         status["error"].as_str().unwrap().contains("cannot ask"),
         "{status}"
     );
-    world.start();
-    assert_eq!(visit(&world, "customer.test").await.unwrap().shown, first);
-    assert_eq!(world.pebble.ordered().len(), 1);
+    fixture.start();
+    assert_eq!(visit(&fixture, "customer.test").await.unwrap().shown, first);
+    assert_eq!(fixture.pebble.ordered().len(), 1);
 }
 
 #[tokio::test]
 async fn the_first_client_after_a_long_pause_gets_no_expired_certificate() {
-    let mut world = with_collection(&["customer.test"]).await;
-    world.start();
+    let mut fixture = with_collection(&["customer.test"]).await;
+    fixture.start();
     let expired = Authority::new("old").expired("customer.test");
-    world
-        .plant("customer.test", &expired, &world.pebble.directory)
+    fixture
+        .store_certificate("customer.test", &expired, &fixture.pebble.directory)
         .await;
-    visit(&world, "customer.test").await.unwrap();
+    visit(&fixture, "customer.test").await.unwrap();
 }
 
 #[tokio::test]
 async fn a_wildcard_without_a_hook_gets_its_hosts_on_demand() {
-    let mut world = with_collection(&["a.shop.test"]).await;
-    world.config["resources"]["domains"][0]["patterns"] = json!(["*.shop.test", "www.shop.test"]);
-    world.start();
-    world.served("www.shop.test").await;
-    visit(&world, "a.shop.test").await.unwrap();
+    let mut fixture = with_collection(&["a.shop.test"]).await;
+    fixture.config["resources"]["domains"][0]["patterns"] = json!(["*.shop.test", "www.shop.test"]);
+    fixture.start();
+    fixture.wait_for_certificate("www.shop.test").await;
+    visit(&fixture, "a.shop.test").await.unwrap();
     assert_eq!(
-        world
+        fixture
             .admin("GET", "certificate/*.shop.test", None)
             .await
             .status,
@@ -251,31 +259,32 @@ async fn a_wildcard_without_a_hook_gets_its_hosts_on_demand() {
 
 #[tokio::test]
 async fn a_restored_gateway_serves_without_the_authority() {
-    let mut world = with_collection(&["customer.test"]).await;
-    world.start();
-    let first = visit(&world, "customer.test").await.unwrap().shown;
-    world
+    let mut fixture = with_collection(&["customer.test"]).await;
+    fixture.start();
+    let first = visit(&fixture, "customer.test").await.unwrap().shown;
+    fixture
         .pebble
         .before(|_, _| Some(problem(503, "serverInternal", "maintenance")));
-    world.move_by_backup();
-    wait_for_status(&world, "certificate/customer.test", 200).await;
-    assert_eq!(visit(&world, "customer.test").await.unwrap().shown, first);
+    fixture.move_by_backup();
+    wait_for_status(&fixture, "certificate/customer.test", 200).await;
+    assert_eq!(visit(&fixture, "customer.test").await.unwrap().shown, first);
 }
 
 #[tokio::test]
 async fn a_handshake_at_a_follower_gets_its_certificate_from_the_leader() {
-    let mut world = with_collection(&["customer.test"]).await;
+    let mut fixture = with_collection(&["customer.test"]).await;
     let ports = [(); 3].map(|()| Reserved::any());
-    let leader = world.start_as_follower(ports.each_ref().map(Reserved::addr));
-    wait_for_status(&world, "document/default/domains/customer.test", 200).await;
-    let first = visit(&world, "customer.test").await.unwrap().shown;
+    let leader = fixture.start_as_follower(ports.each_ref().map(Reserved::addr));
+    wait_for_status(&fixture, "document/default/domains/customer.test", 200).await;
+    let first = visit(&fixture, "customer.test").await.unwrap().shown;
     leader.wait_for_line("got a certificate");
     assert_eq!(
-        super::served(ports[2].addr(), &world.pebble.root, "customer.test", None).await,
+        super::wait_for_certificate(ports[2].addr(), &fixture.pebble.root, "customer.test", None)
+            .await,
         first
     );
     assert_eq!(
-        world.pebble.ordered(),
+        fixture.pebble.ordered(),
         ["customer.test"],
         "{}",
         leader.output()
@@ -284,31 +293,31 @@ async fn a_handshake_at_a_follower_gets_its_certificate_from_the_leader() {
 
 #[tokio::test]
 async fn the_candidate_of_a_rollout_allows_nothing_before_it_is_live() {
-    let mut world = with_module("false").await;
-    world.start();
+    let mut fixture = with_module("false").await;
+    fixture.start();
     let route = json!({"name": "new", "hosts": ["route.test"], "service": "svc"});
     let changes = json!({"modules": [module("true")], "routes": [route]});
     let rollout = json!({"changes": changes, "steps": ["99%"], "sticky": "none"});
-    let started = world.admin("POST", "rollout", Some(rollout)).await;
+    let started = fixture.admin("POST", "rollout", Some(rollout)).await;
     assert!(started.status < 300, "{}", started.text());
-    assert!(visit(&world, "early.test").await.is_err());
-    assert!(world.pebble.ordered().is_empty());
+    assert!(visit(&fixture, "early.test").await.is_err());
+    assert!(fixture.pebble.ordered().is_empty());
     let promote = format!("rollout/{}/promote", started.json()["id"]);
-    assert_eq!(world.admin("POST", &promote, None).await.status, 200);
-    visit(&world, "late.test").await.unwrap();
-    world.served("route.test").await;
+    assert_eq!(fixture.admin("POST", &promote, None).await.status, 200);
+    visit(&fixture, "late.test").await.unwrap();
+    fixture.wait_for_certificate("route.test").await;
 }
 
 #[tokio::test]
 async fn a_team_gets_orders_only_for_the_hosts_of_its_namespace() {
-    let mut world = World::new(json!(["*.bank.test"])).await;
+    let mut fixture = AcmeFixture::new(json!(["*.bank.test"])).await;
     let key = "the-key-of-the-team-0123456789abcdef";
     let team =
         json!({"name": "team", "key": key, "namespaces": ["team"], "hosts": ["*.team.test"]});
-    world.config["admin"]["auth"] = json!({"type": "key", "keys": [team]});
-    world.acme()["on_demand"] = json!({"collection": "team/domains"});
-    world.config["resources"]["namespaces"] = json!([{"name": "team"}]);
-    world.start();
+    fixture.config["admin"]["auth"] = json!({"type": "key", "keys": [team]});
+    fixture.acme()["on_demand"] = json!({"collection": "team/domains"});
+    fixture.config["resources"]["namespaces"] = json!([{"name": "team"}]);
+    fixture.start();
     let names = ["a.team.test", "a.bank.test", "free.test"];
     let documents =
         names.map(|id| json!({"namespace": "team", "collection": "domains", "id": id, "data": {}}));
@@ -321,15 +330,15 @@ async fn a_team_gets_orders_only_for_the_hosts_of_its_namespace() {
     });
     let bearer = format!("Bearer {key}");
     let headers = [("Authorization", &*bearer)];
-    let admin = world.process().admin_addr();
+    let admin = fixture.process().admin_addr();
     let applied = call(admin, "POST", "/api/v1/apply", &headers, Some(bundle)).await;
     assert_eq!(applied.status, 200, "{}", applied.text());
-    world.served("b.team.test").await;
-    visit(&world, "a.team.test").await.unwrap();
+    fixture.wait_for_certificate("b.team.test").await;
+    visit(&fixture, "a.team.test").await.unwrap();
     for name in ["a.bank.test", "free.test"] {
-        assert!(visit(&world, name).await.is_err(), "{name}");
+        assert!(visit(&fixture, name).await.is_err(), "{name}");
     }
-    assert_eq!(world.pebble.ordered(), ["a.team.test", "b.team.test"]);
+    assert_eq!(fixture.pebble.ordered(), ["a.team.test", "b.team.test"]);
     let list = call(admin, "GET", "/api/v1/certificate", &headers, None)
         .await
         .json();

@@ -1,7 +1,7 @@
 //! Which names get certificates, and how these are renewed and kept.
 
 use super::pebble::{ACCOUNT, Pebble, problem};
-use super::{World, dgate, served};
+use super::{AcmeFixture, dgate, wait_for_certificate};
 use crate::server::tls::client::{Authority, Client, trusting};
 use dgate_tests::client::{ask, get};
 use dgate_tests::process::Place;
@@ -12,20 +12,20 @@ use serde_json::{Value, json};
 async fn gets_certificates_from_an_authority_that_rejects_nonces_and_delays_validations() {
     let names: Vec<_> = (0..6).map(|n| format!("shop{n}.test")).collect();
     let faults = json!({"PEBBLE_WFE_NONCEREJECT": "20", "PEBBLE_AUTHZREUSE": "100", "PEBBLE_VA_NOSLEEP": "0", "PEBBLE_VA_SLEEPTIME": "2"});
-    let mut world = World::with(json!(names), true, faults).await;
-    world.start();
+    let mut fixture = AcmeFixture::with(json!(names), true, faults).await;
+    fixture.start();
     for name in &names {
-        world.served(name).await;
+        fixture.wait_for_certificate(name).await;
     }
     // This order reuses the existing authorization.
-    let first = world.served("shop0.test").await;
-    world.renew("shop0.test").await;
-    world.replaced("shop0.test", &first).await;
+    let first = fixture.wait_for_certificate("shop0.test").await;
+    fixture.renew("shop0.test").await;
+    fixture.wait_for_replacement("shop0.test", &first).await;
 }
 
 #[tokio::test]
 async fn orders_each_name_once_and_leaves_out_what_needs_no_order() {
-    let mut world = World::new(json!([
+    let mut fixture = AcmeFixture::new(json!([
         "Shop.Test",
         "shop.test.",
         "api.*",
@@ -34,7 +34,7 @@ async fn orders_each_name_once_and_leaves_out_what_needs_no_order() {
     ]))
     .await;
     let own = Authority::new("own").issue(&["*.own.test"]);
-    let resources = &mut world.config["resources"];
+    let resources = &mut fixture.config["resources"];
     resources["domains"].as_array_mut().unwrap().extend([
         json!({"name": "own", "patterns": ["*.own.test"], "cert": own.cert, "key": own.key}),
         json!({"name": "below", "patterns": ["www.own.test"]}),
@@ -51,15 +51,15 @@ async fn orders_each_name_once_and_leaves_out_what_needs_no_order() {
         .as_array_mut()
         .unwrap()
         .push(json!({"name": "blog", "hosts": hosts, "service": "svc"}));
-    world.start();
+    fixture.start();
     for name in ["SHOP.test", "blog.test", "a.b.own.test"] {
-        world.served(name).await;
+        fixture.wait_for_certificate(name).await;
     }
     assert_eq!(
-        world.pebble.ordered(),
+        fixture.pebble.ordered(),
         ["a.b.own.test", "blog.test", "shop.test"]
     );
-    let list = world.admin("GET", "certificate", None).await.json();
+    let list = fixture.admin("GET", "certificate", None).await.json();
     let sources: Vec<_> = list["items"]
         .as_array()
         .unwrap()
@@ -75,30 +75,30 @@ async fn orders_each_name_once_and_leaves_out_what_needs_no_order() {
         ["shop.test", "acme"]
     ]);
     assert_eq!(json!(sources), expected);
-    world
+    fixture
         .process()
         .wait_for_line("`api.*` gets no automatic certificate");
     assert_eq!(
-        world
+        fixture
             .admin("POST", "certificate/*.own.test/renew", None)
             .await
             .status,
         409
     );
     assert_eq!(
-        world
+        fixture
             .admin("POST", "certificate/other.test/renew", None)
             .await
             .status,
         404
     );
     assert_eq!(
-        dgate(world.process(), &["certificate", "show", "*.own.test"])
+        dgate(fixture.process(), &["certificate", "show", "*.own.test"])
             .stdout
             .replace('\n', ""),
         own.cert.replace('\n', "")
     );
-    let metrics = get(world.process().admin_addr(), "/metrics").await.text();
+    let metrics = get(fixture.process().admin_addr(), "/metrics").await.text();
     for labels in [
         r#"domain="own",name="""#,
         r#"domain="shop",name="shop.test""#,
@@ -114,105 +114,110 @@ async fn orders_each_name_once_and_leaves_out_what_needs_no_order() {
 #[tokio::test]
 async fn challenges_pass_redirects_and_client_certificates_and_nothing_else_does() {
     for reaches_http in [true, false] {
-        let mut world = World::with(json!(["shop.test"]), reaches_http, json!({})).await;
-        let domain = &mut world.config["resources"]["domains"][0];
+        let mut fixture = AcmeFixture::with(json!(["shop.test"]), reaches_http, json!({})).await;
+        let domain = &mut fixture.config["resources"]["domains"][0];
         domain["redirect_https"] = true.into();
         domain["mtls"] = json!({"ca_cert": Authority::new("clients").pem()});
-        world.start();
-        world.served("shop.test").await;
+        fixture.start();
+        fixture.wait_for_certificate("shop.test").await;
         assert_eq!(
-            world.pebble.ordered().len(),
+            fixture.pebble.ordered().len(),
             if reaches_http { 1 } else { 2 }
         );
         let mut client = Client::open(
-            world.ports[1].addr(),
-            &trusting(&world.pebble.root),
+            fixture.ports[1].addr(),
+            &trusting(&fixture.pebble.root),
             "shop.test",
         )
         .await
         .unwrap();
         assert!(client.get("shop.test").await.is_err());
         let request = "GET /.well-known/acme-challenge/a HTTP/1.1\r\nHost: shop.test\r\n\r\n";
-        assert_eq!(ask(world.process().addr(), request).await.status, 421);
+        assert_eq!(ask(fixture.process().addr(), request).await.status, 421);
         let other = request.replace("/a ", "/../../a ");
-        assert_eq!(ask(world.process().addr(), other).await.status, 308);
+        assert_eq!(ask(fixture.process().addr(), other).await.status, 308);
     }
 }
 
 #[tokio::test]
 async fn a_renewal_reaches_new_connections_and_keeps_the_account() {
-    let mut world = World::new(json!(["shop.test"])).await;
-    world.start();
-    let first = world.served("shop.test").await;
+    let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
+    fixture.start();
+    let first = fixture.wait_for_certificate("shop.test").await;
     let path = "/.well-known/acme-challenge/of-the-upstream";
-    assert_eq!(get(world.process().addr(), path).await.json()["path"], path);
-    world.acme()["email"] = "ops@shop.test".into();
-    world.start();
+    assert_eq!(
+        get(fixture.process().addr(), path).await.json()["path"],
+        path
+    );
+    fixture.acme()["email"] = "ops@shop.test".into();
+    fixture.start();
     let mut open = Client::open(
-        world.ports[1].addr(),
-        &trusting(&world.pebble.root),
+        fixture.ports[1].addr(),
+        &trusting(&fixture.pebble.root),
         "shop.test",
     )
     .await
     .unwrap();
     assert_eq!(open.shown, first);
-    dgate(world.process(), &["certificate", "renew", "shop.test"]);
-    world.replaced("shop.test", &first).await;
+    dgate(fixture.process(), &["certificate", "renew", "shop.test"]);
+    fixture.wait_for_replacement("shop.test", &first).await;
     assert_eq!(open.get("shop.test").await.unwrap().0, 200);
     assert_eq!(
         (
-            world.pebble.seen("/sign-me-up").len(),
-            world.pebble.ordered().len()
+            fixture.pebble.seen("/sign-me-up").len(),
+            fixture.pebble.ordered().len()
         ),
         (1, 2)
     );
     assert_eq!(
-        world.pebble.seen("/my-account"),
+        fixture.pebble.seen("/my-account"),
         [json!({"contact": ["mailto:ops@shop.test"]})]
     );
 }
 
 #[tokio::test]
 async fn short_lived_certificates_renew_themselves_until_their_name_is_removed() {
-    let mut world = World::with(
+    let mut fixture = AcmeFixture::with(
         json!(["shop.test"]),
         true,
         json!({"certificateValidityPeriod": 12}),
     )
     .await;
-    world.start();
+    fixture.start();
     let old = json!({"patterns": ["old.test"]});
     assert_eq!(
-        world
+        fixture
             .admin("PUT", "domain/default/old", Some(old))
             .await
             .status,
         201
     );
-    world.served("old.test").await;
+    fixture.wait_for_certificate("old.test").await;
     assert_eq!(
-        world
+        fixture
             .admin("DELETE", "domain/default/old", None)
             .await
             .status,
         204
     );
-    let mut certificate = world.served("shop.test").await;
-    let of_old = |world: &World| {
-        world
+    let mut certificate = fixture.wait_for_certificate("shop.test").await;
+    let of_old = |fixture: &AcmeFixture| {
+        fixture
             .pebble
             .ordered()
             .iter()
             .filter(|name| *name == "old.test")
             .count()
     };
-    let before = of_old(&world);
+    let before = of_old(&fixture);
     for _ in 0..2 {
-        certificate = world.replaced("shop.test", &certificate).await;
+        certificate = fixture
+            .wait_for_replacement("shop.test", &certificate)
+            .await;
     }
-    assert_eq!(of_old(&world), before);
+    assert_eq!(of_old(&fixture), before);
     assert_eq!(
-        world
+        fixture
             .admin("GET", "certificate/old.test", None)
             .await
             .status,
@@ -223,24 +228,24 @@ async fn short_lived_certificates_renew_themselves_until_their_name_is_removed()
 #[tokio::test]
 async fn the_authority_can_ask_for_an_early_renewal_and_refuse_the_predecessor() {
     for refuses in [false, true] {
-        let mut world = World::new(json!(["shop.test"])).await;
-        world.start();
-        let first = world.served("shop.test").await;
-        let advice = world.pebble.directory.replace("/dir", "/advice");
-        world.pebble.after(move |path, json| {
+        let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
+        fixture.start();
+        let first = fixture.wait_for_certificate("shop.test").await;
+        let advice = fixture.pebble.directory.replace("/dir", "/advice");
+        fixture.pebble.after(move |path, json| {
             if path == "/dir" {
                 json["renewalInfo"] = advice.clone().into();
             }
         });
-        world.pebble.before(move |path, payload| {
+        fixture.pebble.before(move |path, payload| {
             let past = json!({"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}});
             let of_another = refuses && payload["replaces"].is_string();
             let advice = path.starts_with("/advice/").then(|| Response::new(past.to_string()));
             advice.or_else(|| of_another.then(|| problem(403, "unauthorized", "another account has ordered it")))
         });
-        world.start();
-        world.replaced("shop.test", &first).await;
-        let replaces: Vec<_> = world
+        fixture.start();
+        fixture.wait_for_replacement("shop.test", &first).await;
+        let replaces: Vec<_> = fixture
             .pebble
             .seen("/order-plz")
             .iter()
@@ -252,58 +257,58 @@ async fn the_authority_can_ask_for_an_early_renewal_and_refuse_the_predecessor()
 
 #[tokio::test]
 async fn a_reload_with_another_authority_replaces_certificates_without_a_gap() {
-    let mut world = World::new(json!(["shop.test"])).await;
-    world.start();
-    let first = world.served("shop.test").await;
-    let [http, tls] = [0, 1].map(|at| world.ports[at].addr());
+    let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
+    fixture.start();
+    let first = fixture.wait_for_certificate("shop.test").await;
+    let [http, tls] = [0, 1].map(|at| fixture.ports[at].addr());
     let second = Pebble::start(
         http.port(),
         tls.port(),
         json!({"externalAccountBindingRequired": true}),
     )
     .await;
-    *world.acme() = json!({"directory": second.directory, "ca_cert_file": second.ca_file});
-    world.process().reload(world.config.clone());
+    *fixture.acme() = json!({"directory": second.directory, "ca_cert_file": second.ca_file});
+    fixture.process().reload(fixture.config.clone());
     assert!(
-        world.failure("shop.test").await["error"]
+        fixture.failure("shop.test").await["error"]
             .as_str()
             .unwrap()
             .contains("externalAccountRequired")
     );
-    assert_eq!(world.served("shop.test").await, first);
-    world.acme()["eab"] = json!({"kid": ACCOUNT.0, "hmac_key": format!("{}=", ACCOUNT.1)});
-    world.process().reload(world.config.clone());
-    served(tls, &second.root, "shop.test", None).await;
-    assert!(!world.process().output().contains(ACCOUNT.1));
+    assert_eq!(fixture.wait_for_certificate("shop.test").await, first);
+    fixture.acme()["eab"] = json!({"kid": ACCOUNT.0, "hmac_key": format!("{}=", ACCOUNT.1)});
+    fixture.process().reload(fixture.config.clone());
+    wait_for_certificate(tls, &second.root, "shop.test", None).await;
+    assert!(!fixture.process().output().contains(ACCOUNT.1));
 }
 
 #[tokio::test]
 async fn keys_leave_the_gateway_only_in_a_backup() {
-    let mut world = World::new(json!(["shop.test"])).await;
-    world.start();
-    let first = world.served("shop.test").await;
-    let place = world.process().place();
-    place.write("phrase", "open sesame, please");
-    let with_phrase = |world: &World, args: &[&str]| {
+    let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
+    fixture.start();
+    let first = fixture.wait_for_certificate("shop.test").await;
+    let dir = fixture.process().place();
+    dir.write("phrase", "open sesame, please");
+    let with_phrase = |fixture: &AcmeFixture, args: &[&str]| {
         dgate(
-            world.process(),
+            fixture.process(),
             &[args, &["--passphrase-file", "phrase"]].concat(),
         )
     };
-    with_phrase(&world, &["export", "--with-secrets", "gate.backup"]);
+    with_phrase(&fixture, &["export", "--with-secrets", "gate.backup"]);
     let mut shown = vec![
-        dgate(world.process(), &["export"]).stdout,
-        world
+        dgate(fixture.process(), &["export"]).stdout,
+        fixture
             .admin("GET", "document?namespace=plugins.dgate.internal", None)
             .await
             .text(),
-        world
+        fixture
             .admin("GET", "certificate/shop.test", None)
             .await
             .text(),
-        world.process().output(),
+        fixture.process().output(),
     ];
-    let storage = place.path().join(".dgate");
+    let storage = dir.path().join(".dgate");
     let files = std::fs::read_dir(storage.join("state"))
         .unwrap()
         .filter_map(|entry| std::fs::read(entry.unwrap().path()).ok());
@@ -313,17 +318,17 @@ async fn keys_leave_the_gateway_only_in_a_backup() {
     assert!(stored.contains("acme.certificates.sealed"));
     shown.push(stored);
 
-    world
+    fixture
         .pebble
         .before(|_, _| Some(problem(503, "serverInternal", "maintenance")));
-    world.config["storage"]["path"] = "other".into();
-    world.start();
-    world.failure("shop.test").await;
-    shown.push(with_phrase(&world, &["diff", "-f", "gate.backup"]).stdout);
-    with_phrase(&world, &["apply", "-f", "gate.backup"]);
-    assert_eq!(world.served("shop.test").await, first);
+    fixture.config["storage"]["path"] = "other".into();
+    fixture.start();
+    fixture.failure("shop.test").await;
+    shown.push(with_phrase(&fixture, &["diff", "-f", "gate.backup"]).stdout);
+    with_phrase(&fixture, &["apply", "-f", "gate.backup"]);
+    assert_eq!(fixture.wait_for_certificate("shop.test").await, first);
     assert_eq!(
-        world
+        fixture
             .admin("GET", "certificate/shop.test", None)
             .await
             .json()["error"],
@@ -378,12 +383,12 @@ fn check_names_the_field_of_each_mistake() {
         let text = format!(
             "version: 1\nproxy:\n  tls:\n    listen: ':8443'\n    acme: {acme}\n{storage}\n"
         );
-        let done = Place::new()
+        let output = Place::new()
             .file("dgate.yaml", &text)
             .run(&["check", "dgate.yaml"]);
-        let said = done.stdout + &done.stderr;
+        let said = output.stdout + &output.stderr;
         assert!(
-            done.code == Some(78) && said.contains(message) && said.contains("dgate.yaml:5:"),
+            output.code == Some(78) && said.contains(message) && said.contains("dgate.yaml:5:"),
             "{acme}: {said}"
         );
         assert!(!said.contains("hush"), "{said}");

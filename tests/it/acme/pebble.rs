@@ -21,14 +21,14 @@ use tokio_rustls::TlsAcceptor;
 pub(super) const ACCOUNT: (&str, &str) = ("kid-1", "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wE");
 
 /// Gets the path and the payload of a request, and may respond instead of Pebble.
-type Before = Box<dyn FnMut(&str, &Value) -> Option<Response<String>> + Send>;
+type RequestHook = Box<dyn FnMut(&str, &Value) -> Option<Response<String>> + Send>;
 /// Gets the path of a request, and may change the JSON of its response.
-type After = Box<dyn FnMut(&str, &mut Value) + Send>;
+type ResponseHook = Box<dyn FnMut(&str, &mut Value) + Send>;
 
 #[derive(Default)]
 struct Script {
-    before: Option<Before>,
-    after: Option<After>,
+    before: Option<RequestHook>,
+    after: Option<ResponseHook>,
     /// `Retry-After` for the responses of Pebble.
     retry_after: Option<u64>,
     /// A path prefix. The next matching response is dropped after Pebble has processed the request.
@@ -47,7 +47,7 @@ pub(super) struct Pebble {
     pub(super) names: SocketAddr,
     script: Arc<Mutex<Script>>,
     children: Vec<Child>,
-    _kept: (Place, TestUpstream, [Reserved; 4]),
+    resources: (Place, TestUpstream, [Reserved; 4]),
 }
 
 /// Builds an ACME error response.
@@ -77,7 +77,7 @@ impl Pebble {
             };
             target[name] = value.clone();
         }
-        let place = Place::new()
+        let dir = Place::new()
             .file("own.pem", &own.cert)
             .file("own.key", &own.key)
             .file("ca.pem", &https.pem())
@@ -92,7 +92,7 @@ impl Pebble {
             command
                 .args(args)
                 .envs(variables)
-                .current_dir(place.path())
+                .current_dir(dir.path())
                 .stdout(Stdio::null());
             command
                 .spawn()
@@ -109,18 +109,18 @@ impl Pebble {
         let mut trust = TlsConfig::default();
         trust.ca_cert = Some(https.pem());
         let script = Arc::<Mutex<Script>>::default();
-        let front = front(&api, trust.clone(), script.clone());
+        let front = recording_proxy(&api, trust.clone(), script.clone());
         let mut pebble = Self {
             directory: format!(
                 "https://{}/dir",
                 behind_tls(TlsAcceptor::from(own.server()), front.addr()).await
             ),
-            ca_file: place.path().join("ca.pem").display().to_string(),
+            ca_file: dir.path().join("ca.pem").display().to_string(),
             root: String::new(),
             names: ports[3].addr(),
             script,
             children,
-            _kept: (place, front, ports),
+            resources: (dir, front, ports),
         };
         poll_until(3 * DEADLINE, "Pebble", async || {
             for address in [&api, &management, &dns, &names] {
@@ -142,13 +142,13 @@ impl Pebble {
 
     /// The address of the name server.
     pub(super) fn name_server(&self) -> SocketAddr {
-        let (_, _, [_, _, dns, _]) = &self._kept;
+        let (_, _, [_, _, dns, _]) = &self.resources;
         dns.addr()
     }
 
     /// Returns the address that serves the ACME API over plain HTTP.
     pub(super) fn plain_address(&self) -> SocketAddr {
-        let (_, front, _) = &self._kept;
+        let (_, front, _) = &self.resources;
         front.addr()
     }
 
@@ -215,7 +215,7 @@ fn payload(req: &RecordedRequest) -> Option<Value> {
     .ok()
 }
 
-fn front(api: &str, trust: TlsConfig, script: Arc<Mutex<Script>>) -> TestUpstream {
+fn recording_proxy(api: &str, trust: TlsConfig, script: Arc<Mutex<Script>>) -> TestUpstream {
     let pebble = Upstream::builder()
         .endpoint(format!("https://{api}"))
         .tls(trust);

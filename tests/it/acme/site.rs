@@ -1,6 +1,6 @@
 //! `dgate serve --domain … --upstream …`.
 
-use super::{World, dgate};
+use super::{AcmeFixture, dgate};
 use crate::server::tls::client::{Client, trusting};
 use dgate_tests::client::{DEADLINE, ask};
 use dgate_tests::gateway::call;
@@ -9,15 +9,15 @@ use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::net::{Ipv6Addr, TcpListener};
 
-fn place() -> Place {
+fn prepare_dir() -> Place {
     Place::new()
         .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
         .variable("DGATE_LOG__FORMAT", "json")
 }
 
 /// Starts a site with only an HTTPS listener.
-fn local(place: Place, upstream: &TestUpstream) -> Process {
-    place.serve(&[
+fn local(dir: Place, upstream: &TestUpstream) -> Process {
+    dir.serve(&[
         "--domain",
         "localhost:0",
         "--upstream",
@@ -34,20 +34,23 @@ async fn connect(process: &Process, name: &str) -> Client {
 
 #[tokio::test]
 async fn a_public_name_gets_https_a_redirect_and_its_host() {
-    let mut world = World::new(json!([])).await;
+    let mut fixture = AcmeFixture::new(json!([])).await;
     let upstream = TestUpstream::echo();
-    let [http, tls] = [0, 1].map(|at| world.ports[at].addr());
-    let place = place()
+    let [http, tls] = [0, 1].map(|at| fixture.ports[at].addr());
+    let dir = prepare_dir()
         .variable("DGATE_PROXY__LISTEN", &http.to_string())
         .variable("DGATE_PROXY__TLS__LISTEN", &tls.to_string())
-        .variable("DGATE_PROXY__TLS__ACME__DIRECTORY", &world.pebble.directory)
+        .variable(
+            "DGATE_PROXY__TLS__ACME__DIRECTORY",
+            &fixture.pebble.directory,
+        )
         .variable(
             "DGATE_PROXY__TLS__ACME__CA_CERT_FILE",
-            &world.pebble.ca_file,
+            &fixture.pebble.ca_file,
         );
-    world.process = Some(place.serve(&["--domain", "app.test", "--upstream", &upstream.url()]));
-    world.served("app.test").await;
-    let mut client = Client::open(tls, &trusting(&world.pebble.root), "app.test")
+    fixture.process = Some(dir.serve(&["--domain", "app.test", "--upstream", &upstream.url()]));
+    fixture.wait_for_certificate("app.test").await;
+    let mut client = Client::open(tls, &trusting(&fixture.pebble.root), "app.test")
         .await
         .unwrap();
     assert_eq!(client.get("app.test").await.unwrap().0, 200);
@@ -70,7 +73,7 @@ async fn a_public_name_gets_https_a_redirect_and_its_host() {
 async fn localhost_gets_a_local_certificate_that_stays_and_so_do_later_changes() {
     let first = TestUpstream::echo();
     let second = TestUpstream::echo();
-    let process = local(place(), &first);
+    let process = local(prepare_dir(), &first);
     process.wait_for_line("it has a local certificate");
     assert_eq!(process.output().matches("proxy listens").count(), 1);
     // Clients send no SNI when they connect to an IP address.
@@ -106,7 +109,7 @@ async fn localhost_gets_a_local_certificate_that_stays_and_so_do_later_changes()
 #[tokio::test(flavor = "multi_thread")]
 async fn explain_sends_to_a_local_name_with_its_certificate() {
     let upstream = TestUpstream::echo();
-    let process = place().serve(&[
+    let process = prepare_dir().serve(&[
         "--domain",
         "blog.localhost:0",
         "--upstream",
@@ -130,20 +133,20 @@ async fn explain_sends_to_a_local_name_with_its_certificate() {
 
 #[tokio::test]
 async fn a_wildcard_below_a_top_level_name_gets_a_warning() {
-    let process = local(place(), &TestUpstream::echo());
+    let process = local(prepare_dir(), &TestUpstream::echo());
     for (patterns, warns) in [
         ("patterns=*.localhost", true),
         ("patterns=*.dev.localhost", false),
     ] {
-        let said = dgate(&process, &["put", "domain", "app/all", patterns]).stderr;
-        assert_eq!(said.contains("most clients reject"), warns, "{said}");
+        let message = dgate(&process, &["put", "domain", "app/all", patterns]).stderr;
+        assert_eq!(message.contains("most clients reject"), warns, "{message}");
     }
 }
 
 #[tokio::test]
 async fn an_expired_local_certificate_is_replaced_before_the_first_client() {
     let upstream = TestUpstream::echo();
-    let process = local(place(), &upstream);
+    let process = local(prepare_dir(), &upstream);
     let expired = crate::server::tls::client::Authority::new("old").expired("localhost");
     let record = json!({"data": {"chain": expired.cert, "key": expired.key, "directory": "local", "obtained": "2001-01-01T00:00:00Z"}});
     let path = "/api/v1/document/plugins.dgate.internal/acme.certificates.sealed/localhost";
@@ -169,7 +172,7 @@ async fn a_site_serves_ipv4_and_ipv6() {
     let upstream = TestUpstream::echo();
     let reserved = Reserved::any();
     let port = reserved.addr().port();
-    let process = place().serve(&[
+    let process = prepare_dir().serve(&[
         "--domain",
         &format!("localhost:{port}"),
         "--upstream",
@@ -198,15 +201,15 @@ fn is_routed(process: &Process, path: &str, route: &str) -> bool {
 #[tokio::test]
 async fn a_new_site_takes_further_routes() {
     let upstream = TestUpstream::echo();
-    let process = local(place(), &upstream);
+    let process = local(prepare_dir(), &upstream);
     for command in [
         "put route api hosts=localhost paths=/api/** service=app",
         "put route docs paths=/docs/** service=app",
     ] {
-        let said = dgate(&process, &command.split(' ').collect::<Vec<_>>()).stderr;
+        let message = dgate(&process, &command.split(' ').collect::<Vec<_>>()).stderr;
         assert!(
-            !said.contains("namespace") && !said.contains("warning"),
-            "{said}"
+            !message.contains("namespace") && !message.contains("warning"),
+            "{message}"
         );
     }
     let process = local(process.kill(), &upstream);
@@ -218,7 +221,7 @@ async fn a_new_site_takes_further_routes() {
 #[tokio::test]
 async fn commands_for_the_namespace_app_reach_a_new_site() {
     let upstream = TestUpstream::echo();
-    let process = local(place(), &upstream);
+    let process = local(prepare_dir(), &upstream);
     for command in [
         "put secret app/login data=word",
         "put consumer app/ann",
@@ -250,7 +253,7 @@ async fn commands_for_the_namespace_app_reach_a_new_site() {
 }
 
 /// The status of the site for a client without a credential.
-async fn stranger(process: &Process) -> u16 {
+async fn unauthenticated_status(process: &Process) -> u16 {
     let mut client = connect(process, "localhost").await;
     client.get("localhost").await.unwrap().0
 }
@@ -284,7 +287,7 @@ async fn each_way_to_add_a_login_to_the_namespace_app_protects_a_new_site() {
         ("POST", "apply?prune=true", earlier_site("localhost")),
         ("POST", "rollout", rollout),
     ] {
-        let process = local(place(), &upstream);
+        let process = local(prepare_dir(), &upstream);
         let case = format!("{method} {path} {body}");
         let blog = "put route blog hosts=blog.test plugins.mock.status=200";
         dgate(&process, &blog.split(' ').collect::<Vec<_>>());
@@ -294,16 +297,20 @@ async fn each_way_to_add_a_login_to_the_namespace_app_protects_a_new_site() {
         if path == "rollout" {
             dgate(&process, &["rollout", "promote", "1"]);
         }
-        assert_eq!(stranger(&process).await, 401, "{case}");
+        assert_eq!(unauthenticated_status(&process).await, 401, "{case}");
         let process = local(process.kill(), &upstream);
-        assert_eq!(stranger(&process).await, 401, "after a restart: {case}");
+        assert_eq!(
+            unauthenticated_status(&process).await,
+            401,
+            "after a restart: {case}"
+        );
         dgate(&process, &["get", "route", "blog"]);
     }
 }
 
 #[tokio::test]
 async fn a_replaced_route_of_a_new_site_keeps_its_hosts_and_its_further_routes() {
-    let process = local(place(), &TestUpstream::echo());
+    let process = local(prepare_dir(), &TestUpstream::echo());
     for command in [
         "put route app/admin paths=/admin/** service=app",
         "put route app/app paths=/** service=app",
@@ -321,11 +328,11 @@ async fn a_replaced_route_of_a_new_site_keeps_its_hosts_and_its_further_routes()
 async fn a_configuration_file_for_the_namespace_app_protects_the_site() {
     let upstream = TestUpstream::echo();
     let file = "{version: 1, resources: {namespaces: [{name: app, plugins: [key-auth]}]}}";
-    let from_the_start = local(place().file("dgate.yaml", file), &upstream);
-    assert_eq!(stranger(&from_the_start).await, 401);
-    let stopped = local(place(), &upstream).kill();
+    let from_the_start = local(prepare_dir().file("dgate.yaml", file), &upstream);
+    assert_eq!(unauthenticated_status(&from_the_start).await, 401);
+    let stopped = local(prepare_dir(), &upstream).kill();
     let added_later = local(stopped.file("dgate.yaml", file), &upstream);
-    assert_eq!(stranger(&added_later).await, 401);
+    assert_eq!(unauthenticated_status(&added_later).await, 401);
 }
 
 /// Calls the Admin API at a path below `/api/v1`. A `body` of null is not sent.
@@ -351,11 +358,11 @@ async fn a_namespace_app_of_its_own_is_created_with_a_warning() {
         earlier_site("other.localhost"),
         json!({"namespaces": [{"name": "app"}], "routes": [route]}),
     ] {
-        let process = local(place(), &upstream);
+        let process = local(prepare_dir(), &upstream);
         let guarded = json!({"paths": ["/x"], "service": "app", "plugins": ["key-auth"]});
         accepted(&process, "PUT", "route/default/x", guarded).await;
-        let said = accepted(&process, "POST", "apply", bundle).await;
-        assert!(said.contains("no longer means the site"), "{said}");
+        let message = accepted(&process, "POST", "apply", bundle).await;
+        assert!(message.contains("no longer means the site"), "{message}");
         accepted(
             &process,
             "DELETE",
@@ -365,13 +372,13 @@ async fn a_namespace_app_of_its_own_is_created_with_a_warning() {
         .await;
         assert!(is_routed(&process, "/", "default/app"));
         assert!(is_routed(&process, "/x", "default/x"));
-        assert_eq!(stranger(&process).await, 200);
+        assert_eq!(unauthenticated_status(&process).await, 200);
     }
 }
 
 #[tokio::test]
 async fn the_namespace_app_replaces_and_deletes_only_what_was_written_there() {
-    let process = local(place(), &TestUpstream::echo());
+    let process = local(prepare_dir(), &TestUpstream::echo());
     let guarded = json!({"paths": ["/x"], "service": "app", "plugins": ["key-auth"]});
     accepted(&process, "PUT", "route/default/x", guarded).await;
     let route = |name| json!({"namespace": "app", "name": name, "paths": ["/y"], "service": "app"});
@@ -379,10 +386,10 @@ async fn the_namespace_app_replaces_and_deletes_only_what_was_written_there() {
         ("PUT", "route/app/x", route("x")),
         ("POST", "apply", json!({"routes": [route("x")]})),
     ] {
-        let (status, said) = admin(&process, method, path, body).await;
+        let (status, message) = admin(&process, method, path, body).await;
         assert!(
-            status >= 400 && said.contains("already has a route `x`"),
-            "{said}"
+            status >= 400 && message.contains("already has a route `x`"),
+            "{message}"
         );
     }
     assert_eq!(
@@ -399,20 +406,20 @@ async fn the_namespace_app_replaces_and_deletes_only_what_was_written_there() {
     }
     accepted(&process, "DELETE", "route/app/y", json!(null)).await;
     let cascade = "namespace/app?cascade=true&dry_run=true";
-    let said = accepted(&process, "DELETE", cascade, json!(null)).await;
-    assert!(said.contains("this deletes the site"), "{said}");
+    let message = accepted(&process, "DELETE", cascade, json!(null)).await;
+    assert!(message.contains("this deletes the site"), "{message}");
 }
 
 #[tokio::test]
 async fn an_empty_namespace_app_still_stands_for_the_site() {
     let upstream = TestUpstream::echo();
     for (method, path) in [("PUT", "namespace/app"), ("PATCH", "route/app/app")] {
-        let process = local(place(), &upstream);
+        let process = local(prepare_dir(), &upstream);
         for _ in 0..2 {
             accepted(&process, "PUT", "namespace/app", json!({})).await;
             accepted(&process, method, path, json!({"plugins": ["key-auth"]})).await;
             accepted(&process, "PUT", "consumer/app/ann", json!({})).await;
-            assert_eq!(stranger(&process).await, 401, "{path}");
+            assert_eq!(unauthenticated_status(&process).await, 401, "{path}");
         }
         accepted(&process, "GET", "consumer/default/ann", json!(null)).await;
     }
@@ -421,14 +428,14 @@ async fn an_empty_namespace_app_still_stands_for_the_site() {
 #[tokio::test]
 async fn a_namespace_app_that_is_filled_step_by_step_leaves_the_site_alone() {
     let upstream = TestUpstream::echo();
-    let process = local(place(), &upstream);
+    let process = local(prepare_dir(), &upstream);
     accepted(&process, "PUT", "namespace/app", json!({})).await;
     for (path, body) in [
         ("service/app/app", json!({"urls": ["http://127.0.0.1:1"]})),
         ("namespace/app", json!({"plugins": ["key-auth"]})),
     ] {
-        let said = accepted(&process, "PUT", path, body).await;
-        assert!(said.contains("do not protect the site"), "{said}");
+        let message = accepted(&process, "PUT", path, body).await;
+        assert!(message.contains("do not protect the site"), "{message}");
     }
     accepted(
         &process,
@@ -437,13 +444,13 @@ async fn a_namespace_app_that_is_filled_step_by_step_leaves_the_site_alone() {
         json!(null),
     )
     .await;
-    assert_eq!(stranger(&process).await, 200);
+    assert_eq!(unauthenticated_status(&process).await, 200);
 }
 
 #[tokio::test]
 async fn plugins_for_the_namespace_app_keep_the_login_of_default() {
     let upstream = TestUpstream::echo();
-    let process = local(place(), &upstream);
+    let process = local(prepare_dir(), &upstream);
     let login = json!({"plugins": ["key-auth"]});
     accepted(&process, "PUT", "namespace/default", login).await;
     let namespace = json!({"name": "app", "plugins": ["request-id"]});
@@ -453,7 +460,7 @@ async fn plugins_for_the_namespace_app_keep_the_login_of_default() {
         ("PATCH", "namespace/app", namespace.clone()),
     ] {
         accepted(&process, method, path, body).await;
-        assert_eq!(stranger(&process).await, 401, "{method}");
+        assert_eq!(unauthenticated_status(&process).await, 401, "{method}");
         let stored = accepted(&process, "GET", "namespace/default", json!(null)).await;
         assert_eq!(stored.matches("request-id").count(), 1, "{stored}");
     }
@@ -461,7 +468,7 @@ async fn plugins_for_the_namespace_app_keep_the_login_of_default() {
         &process,
         &["plugin", "remove", "namespace", "app", "key-auth"],
     );
-    assert_eq!(stranger(&process).await, 200);
+    assert_eq!(unauthenticated_status(&process).await, 200);
 }
 
 #[tokio::test]
@@ -470,7 +477,7 @@ async fn a_configuration_file_uses_the_site_at_the_first_start() {
     let routes = "routes: [{name: x, namespace: app, paths: [/x], service: app}]";
     for namespaces in ["[]", "[{name: app}]"] {
         let file = format!("{{version: 1, resources: {{namespaces: {namespaces}, {routes}}}}}");
-        let process = local(place().file("dgate.yaml", &file), &upstream);
+        let process = local(prepare_dir().file("dgate.yaml", &file), &upstream);
         assert!(is_routed(&process, "/x", "default/x"));
         let process = local(process.kill(), &upstream);
         assert!(is_routed(&process, "/x", "default/x"));
@@ -487,14 +494,14 @@ async fn a_change_of_a_bare_app_warns_that_the_site_is_elsewhere() {
         ("plugin add route app/app key-auth", false),
         ("delete route app", true),
     ] {
-        let said = dgate(&process, &command.split(' ').collect::<Vec<_>>()).stderr;
-        assert_eq!(said.contains("this is not the site"), warns, "{said}");
+        let message = dgate(&process, &command.split(' ').collect::<Vec<_>>()).stderr;
+        assert_eq!(message.contains("this is not the site"), warns, "{message}");
     }
 }
 
 /// A site that starts on a storage with these resources.
 async fn site_after(resources: Value, upstream: &TestUpstream) -> Process {
-    let place = place().file("dgate.yaml", "{version: 1, storage: {}}");
+    let place = prepare_dir().file("dgate.yaml", "{version: 1, storage: {}}");
     let before = place
         .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
         .serve(&[]);
@@ -571,7 +578,7 @@ async fn the_backup_of_an_earlier_site_replaces_a_new_one() {
 
 #[tokio::test]
 async fn the_backup_of_a_site_with_other_hosts_leaves_a_new_one_alone() {
-    let process = local(place(), &TestUpstream::echo());
+    let process = local(prepare_dir(), &TestUpstream::echo());
     let path = "/api/v1/apply?bypass_document_validation=true";
     let backup = earlier_site("other.localhost");
     let restored = call(process.admin_addr(), "POST", path, &[], Some(backup)).await;
@@ -614,7 +621,10 @@ async fn a_new_site_leaves_earlier_resources_alone() {
 async fn a_site_that_is_restored_without_https_gets_a_command_that_serves_it() {
     const COMMAND: &str = "`dgate serve --domain NAME[:PORT] --upstream URL`";
     let upstream = TestUpstream::echo();
-    let old = local(place().file("phrase", "open sesame, please"), &upstream);
+    let old = local(
+        prepare_dir().file("phrase", "open sesame, please"),
+        &upstream,
+    );
     dgate(&old, &["plugin", "add", "route", "app", "key-auth"]);
     dgate(&old, &["backup", "backup", "--passphrase-file", "phrase"]);
     let new = old
@@ -640,14 +650,14 @@ fn a_start_that_cannot_work_says_why() {
     let flags = |domain| ["--domain", domain, "--upstream", "3000"];
     for (place, args, code, message) in [
         (
-            place(),
+            prepare_dir(),
             &flags("a.test/shop")[..],
             78,
             "--domain a.test/shop: expected a host name",
         ),
-        (place(), &["--domain", "localhost:0"], 2, "--upstream"),
+        (prepare_dir(), &["--domain", "localhost:0"], 2, "--upstream"),
         (
-            place().file(".dgate", "not a folder"),
+            prepare_dir().file(".dgate", "not a folder"),
             &flags("localhost:0"),
             1,
             ".dgate",
@@ -670,7 +680,7 @@ async fn a_restart_after_a_prune_keeps_the_routes_that_replaced_the_site_protect
         json!({"name": "web", "service": "svc", "modules": ["auth"]}),
     ] {
         route["paths"] = json!(["/**"]);
-        let process = local(place(), &upstream);
+        let process = local(prepare_dir(), &upstream);
         let bundle = json!({
             "modules": [{"name": "auth", "source": module}],
             "services": [{"name": route["service"], "urls": [upstream.url()]}],
@@ -678,7 +688,7 @@ async fn a_restart_after_a_prune_keeps_the_routes_that_replaced_the_site_protect
         });
         accepted(&process, "POST", "apply?prune=true", bundle.clone()).await;
         let process = local(process.kill(), &upstream);
-        assert_eq!(stranger(&process).await, 401, "{bundle}");
+        assert_eq!(unauthenticated_status(&process).await, 401, "{bundle}");
     }
 }
 
@@ -687,7 +697,7 @@ async fn a_site_moves_with_one_start_and_one_restore() {
     let upstream = TestUpstream::echo();
     let start = || {
         local(
-            place().variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase"),
+            prepare_dir().variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase"),
             &upstream,
         )
     };
@@ -703,10 +713,10 @@ async fn a_site_moves_with_one_start_and_one_restore() {
     dgate(&old, &["backup", &backup]);
 
     let new = start();
-    let said = dgate(&new, &["restore", &backup, "--fail-on-open"]).stderr;
+    let message = dgate(&new, &["restore", &backup, "--fail-on-open"]).stderr;
     assert!(
-        !said.contains("not restored") && !said.contains("restart"),
-        "{said}"
+        !message.contains("not restored") && !message.contains("restart"),
+        "{message}"
     );
     let connect_with_old_root = async {
         loop {
@@ -725,7 +735,7 @@ async fn a_site_moves_with_one_start_and_one_restore() {
 #[tokio::test]
 async fn a_site_that_awaits_a_restore_stays_closed_until_then() {
     let upstream = TestUpstream::echo();
-    let place = || place().variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    let place = || prepare_dir().variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
     let old = local(place(), &upstream);
     let backup = old.place().path().join("a.backup").display().to_string();
     dgate(&old, &["backup", &backup]);
@@ -739,10 +749,10 @@ async fn a_site_that_awaits_a_restore_stays_closed_until_then() {
         "--await-restore",
     ];
     let new = place().serve(&flags);
-    assert_eq!(stranger(&new).await, 403);
+    assert_eq!(unauthenticated_status(&new).await, 403);
     let new = local(new.kill(), &upstream);
-    assert_eq!(stranger(&new).await, 403);
+    assert_eq!(unauthenticated_status(&new).await, 403);
     dgate(&new, &["restore", &backup, "--fail-on-open"]);
     let new = new.kill().serve(&flags);
-    assert_eq!(stranger(&new).await, 200);
+    assert_eq!(unauthenticated_status(&new).await, 200);
 }

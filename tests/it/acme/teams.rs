@@ -1,13 +1,13 @@
 //! The entry of a certificate belongs to the namespace that gets the requests for its name.
 
-use super::World;
+use super::AcmeFixture;
 use serde_json::{Value, json};
 
 const HOST: &str = "www.shop.localhost";
 
 /// The namespace `shop` has [`HOST`], and `blog` sorts before it.
-async fn world() -> World {
-    let mut world = World::new(json!(["other.localhost"])).await;
+async fn world() -> AcmeFixture {
+    let mut world = AcmeFixture::new(json!(["other.localhost"])).await;
     let resources = &mut world.config["resources"];
     resources["namespaces"] = json!([{"name": "shop"}, {"name": "blog"}]);
     resources["domains"] = json!([{"namespace": "shop", "name": "www", "patterns": [HOST]}]);
@@ -16,7 +16,7 @@ async fn world() -> World {
 }
 
 /// The namespace and the serial number.
-async fn entry(world: &World) -> [Value; 2] {
+async fn entry(world: &AcmeFixture) -> [Value; 2] {
     let reply = world
         .admin("GET", &format!("certificate/{HOST}"), None)
         .await;

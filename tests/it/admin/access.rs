@@ -1,6 +1,6 @@
 //! Tests of the access audit in the Admin API: the report, the status, search, and a deletion's response headers.
 
-use super::problem;
+use super::assert_problem;
 use dgate_tests::fixtures::{bundle, route};
 use dgate_tests::gateway::{TestGateway, call};
 use serde_json::{Value, json};
@@ -20,20 +20,20 @@ fn app_bundle(routes: Vec<Value>) -> Value {
 }
 
 /// Only `/api` requires authentication, so its subpaths match the public route.
-fn with_side_door() -> TestGateway {
+fn with_auth_bypass() -> TestGateway {
     let api = app_route("api", "/api", &["key-auth"]);
     TestGateway::start(app_bundle(vec![api, app_route("site", "/**", &[])]))
 }
 
 async fn read(gateway: &TestGateway, path: &str) -> Value {
-    let answer = gateway.admin("GET", &format!("/api/v1/{path}"), None).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()
+    let response = gateway.admin("GET", &format!("/api/v1/{path}"), None).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()
 }
 
 #[tokio::test]
 async fn pages_have_each_route_and_stream_once() {
-    let gateway = with_side_door();
+    let gateway = with_auth_bypass();
     let database = json!({"name": "db", "urls": ["tcp://127.0.0.1:10"]});
     let stream = json!({"name": "api", "ports": [5432], "service": "db"});
     let more = json!({"services": [database], "streams": [stream]});
@@ -62,14 +62,14 @@ async fn pages_have_each_route_and_stream_once() {
 
 #[tokio::test]
 async fn a_cursor_can_name_the_route_of_a_program() {
-    let gateway = with_side_door();
+    let gateway = with_auth_bypass();
     let page = read(&gateway, "access?cursor=route/default/GET%20/api/**").await;
     assert_eq!(page["items"][0]["key"], "default/api");
 }
 
 #[tokio::test]
 async fn rejects_invalid_queries() {
-    let gateway = with_side_door();
+    let gateway = with_auth_bypass();
     for query in [
         "cursor=default/api",
         "cursor=module/a/b",
@@ -77,7 +77,7 @@ async fn rejects_invalid_queries() {
         "limit=x",
     ] {
         let path = format!("/api/v1/access?{query}");
-        problem(&gateway.admin("GET", &path, None).await, 400, "malformed");
+        assert_problem(&gateway.admin("GET", &path, None).await, 400, "malformed");
     }
 }
 
@@ -97,7 +97,7 @@ async fn lists_of_checks_show_no_secret() {
 
 #[tokio::test]
 async fn side_doors_are_a_warning_except_in_the_health_for_earlier_commands() {
-    let gateway = with_side_door();
+    let gateway = with_auth_bypass();
     for (agent, health) in [
         ("curl/8.5.0", "warning"),
         ("dgate/3.2.0", "warning"),
@@ -119,7 +119,7 @@ async fn side_doors_are_a_warning_except_in_the_health_for_earlier_commands() {
 
 #[tokio::test]
 async fn the_search_and_the_references_show_both_sides_of_a_door() {
-    let gateway = with_side_door();
+    let gateway = with_auth_bypass();
     let table = read(&gateway, "access").await;
     let site = &table["items"][1];
     let found = read(&gateway, "search?q=site").await;

@@ -5,7 +5,7 @@ use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 
-use super::{ALL, gateway, names, pointers, problem};
+use super::{ALL, assert_problem, gateway, names, pointers};
 
 #[tokio::test]
 async fn bundles_are_applied_atomically() {
@@ -29,7 +29,7 @@ async fn bundles_are_applied_atomically() {
         assert_eq!(fields.remove("after").unwrap()["name"], "two");
     }
     assert_eq!(tried, created(1));
-    problem(
+    assert_problem(
         &gateway
             .admin("GET", "/api/v1/service/default/two", None)
             .await,
@@ -37,12 +37,12 @@ async fn bundles_are_applied_atomically() {
         "not_found",
     );
     // A misspelt parameter must not turn a dry run into a commit.
-    problem(
+    assert_problem(
         &apply("?dry-run=true", more.clone()).await,
         400,
         "malformed",
     );
-    problem(
+    assert_problem(
         &apply("?expected_revision=9", more.clone()).await,
         409,
         "revision_mismatch",
@@ -58,9 +58,9 @@ async fn bundles_are_applied_atomically() {
 
     // If one of several items is invalid, none is applied.
     let bad = json!({"services": [{"name": "three", "urls": ["http://a"]}, {"name": "four", "urls": ["ftp://a"]}], "routes": [{"name": "r", "paths": ["/r"], "service": "ghost"}]});
-    problem(&apply("", bad).await, 422, "invalid");
+    assert_problem(&apply("", bad).await, 422, "invalid");
     let dangling = json!({"services": [{"name": "three", "urls": ["http://a"]}], "routes": [{"name": "r", "paths": ["/r"], "service": "ghost"}]});
-    let refused = problem(&apply("", dangling).await, 422, "invalid");
+    let refused = assert_problem(&apply("", dangling).await, 422, "invalid");
     assert_eq!(pointers(&refused), ["/routes/0/service"]);
     assert!(refused.to_string().contains("ghost"), "{refused}");
     let services = gateway.admin("GET", "/api/v1/service", None).await;
@@ -102,7 +102,7 @@ async fn all_errors_have_pointers() {
         "rouets": [],
     });
     let refused = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-    let refused = problem(&refused, 422, "invalid");
+    let refused = assert_problem(&refused, 422, "invalid");
     let found = pointers(&refused);
     for pointer in [
         "/services/0/timeuots",
@@ -164,10 +164,10 @@ async fn all_errors_have_pointers() {
         ("domain", json!({"patterns": ["a b"]}), "/patterns/0"),
         ("domain", json!({"patterns": ["/(/"]}), "/patterns/0"),
     ] {
-        let answer = gateway
+        let response = gateway
             .admin("PUT", &format!("/api/v1/{kind}/default/new"), Some(body))
             .await;
-        let refused = problem(&answer, 422, "invalid");
+        let refused = assert_problem(&response, 422, "invalid");
         assert_eq!(pointers(&refused), [pointer], "{refused}");
     }
     assert_eq!(gateway.admin("GET", ALL, None).await.json()["revision"], 1);
@@ -177,7 +177,7 @@ async fn all_errors_have_pointers() {
 async fn conflicting_resources_return_409() {
     let gateway = gateway();
     let same = json!({"paths": ["/**"], "service": "svc"});
-    problem(
+    assert_problem(
         &gateway
             .admin("PUT", "/api/v1/route/default/twin", Some(same))
             .await,
@@ -191,7 +191,7 @@ async fn conflicting_resources_return_409() {
         }))
         .await;
     let twin = json!({"patterns": ["X.test"]});
-    problem(
+    assert_problem(
         &gateway.admin("PUT", "/api/v1/domain/b/d", Some(twin)).await,
         409,
         "conflict",
@@ -222,16 +222,16 @@ async fn accepts_yaml_bundles_and_returns_400_for_syntax_errors() {
         ("application/yaml", "a: [1, 2\nb: {}"),
         ("application/json", yaml),
     ] {
-        problem(&post(media, text).await, 400, "malformed");
+        assert_problem(&post(media, text).await, 400, "malformed");
     }
     // The default content type of `curl -d`.
     let form = post("application/x-www-form-urlencoded", yaml).await;
-    let form = problem(&form, 400, "malformed");
+    let form = assert_problem(&form, 400, "malformed");
     assert!(form.to_string().contains("application/yaml"), "{form}");
-    problem(&post("application/json", "[]").await, 422, "invalid");
+    assert_problem(&post("application/json", "[]").await, 422, "invalid");
     let head = "POST /api/v1/apply HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
     let broken = [head.as_bytes(), b"\xff\xfe"].concat();
-    problem(&ask(gateway.admin_addr(), broken).await, 400, "malformed");
+    assert_problem(&ask(gateway.admin_addr(), broken).await, 400, "malformed");
 }
 
 #[tokio::test]
@@ -286,8 +286,8 @@ async fn reports_errors_in_texts_types_and_references_together() {
         "/services/0/urls/1",
     ];
     let told = async |bundle: Value| {
-        let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-        let problem = problem(&answer, 422, "invalid");
+        let response = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+        let problem = assert_problem(&response, 422, "invalid");
         let mut all: Vec<(String, String)> = problem["errors"]
             .as_array()
             .unwrap()
@@ -346,19 +346,23 @@ async fn limits_the_size_of_pages() {
             .iter()
             .map(|name| json!({"name": name, "source": source}));
         let bundle = json!({"modules": all.collect::<Vec<_>>()});
-        let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
+        let response = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
     }
     let mut found = Vec::new();
     let mut pages = 0;
     let mut cursor = String::new();
     loop {
-        let answer = gateway
+        let response = gateway
             .admin("GET", &format!("/api/v1/module?{cursor}"), None)
             .await;
-        assert_eq!(answer.header("content-type"), Some("application/json"));
-        assert!(answer.text().len() < 10_000_000, "{}", answer.text().len());
-        let page = answer.json();
+        assert_eq!(response.header("content-type"), Some("application/json"));
+        assert!(
+            response.text().len() < 10_000_000,
+            "{}",
+            response.text().len()
+        );
+        let page = response.json();
         let items = page["items"].as_array().unwrap();
         found.extend(
             items
@@ -380,7 +384,7 @@ async fn reports_errors_in_references_and_plugins_together() {
     let route = json!({"paths": ["/r"], "service": "ghost", "modules": ["nope"],
         "plugins": [{"name": "no-such"}, {"name": "mock", "config": {"statsu": 200}}]});
     let at = "/api/v1/route/default/r";
-    let refused = problem(&gateway.admin("PUT", at, Some(route)).await, 422, "invalid");
+    let refused = assert_problem(&gateway.admin("PUT", at, Some(route)).await, 422, "invalid");
     let mut found = pointers(&refused);
     found.sort_unstable();
     assert_eq!(
@@ -395,7 +399,7 @@ async fn reports_errors_in_references_and_plugins_together() {
     );
     // The plugin that cannot be created may be the one that responds, so only its own error is reported.
     let route = json!({"paths": ["/r"], "plugins": [{"name": "mock", "config": {"statsu": 200}}]});
-    let refused = problem(&gateway.admin("PUT", at, Some(route)).await, 422, "invalid");
+    let refused = assert_problem(&gateway.admin("PUT", at, Some(route)).await, 422, "invalid");
     assert_eq!(
         pointers(&refused),
         ["/plugins/0/config/statsu"],
@@ -406,12 +410,12 @@ async fn reports_errors_in_references_and_plugins_together() {
 #[tokio::test]
 async fn reports_invalid_queries_and_schemas_clearly() {
     let gateway = gateway();
-    let answer = gateway.admin("GET", "/api/v1/route?limit=many", None).await;
-    let refused = problem(&answer, 400, "malformed").to_string();
+    let response = gateway.admin("GET", "/api/v1/route?limit=many", None).await;
+    let refused = assert_problem(&response, 400, "malformed").to_string();
     assert!(refused.contains("the query: limit"), "{refused}");
     let schema = json!({"schema": {"$ref": "https://schemas.test/a.json"}});
     let put = gateway.admin("PUT", "/api/v1/collection/default/c", Some(schema));
-    let refused = problem(&put.await, 422, "invalid").to_string();
+    let refused = assert_problem(&put.await, 422, "invalid").to_string();
     assert!(
         refused.contains("part of the same schema") && !refused.contains("resolve-http"),
         "{refused}"
@@ -429,7 +433,7 @@ async fn rejects_invalid_dry_run_parameters() {
     let changes = json!([{"op": "delete", "kind": "namespace", "key": "shop", "before": {"name": "shop"}, "after": null}]);
     assert_eq!(tried.json(), json!({"revision": 2, "changes": changes}));
     let misspelt = call("POST", "/api/v1/rollback?dryrun=true", back).await;
-    problem(&misspelt, 400, "malformed");
+    assert_problem(&misspelt, 400, "malformed");
     for (method, path) in [
         ("PUT", namespace),
         ("PATCH", namespace),
@@ -442,7 +446,7 @@ async fn rejects_invalid_dry_run_parameters() {
             json!({"tags": ["x"]}),
         )
         .await;
-        problem(&tried, 400, "malformed");
+        assert_problem(&tried, 400, "malformed");
     }
     let listed = gateway.admin("GET", "/api/v1/namespace", None).await;
     assert_eq!(names(&listed), ["default", "shop"]);

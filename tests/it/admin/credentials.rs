@@ -21,20 +21,20 @@ fn gateway(upstream: &TestUpstream) -> TestGateway {
     TestGateway::start(bundle)
 }
 
-async fn ask(gateway: &TestGateway, key: &str) -> Reply {
+async fn get_with_key(gateway: &TestGateway, key: &str) -> Reply {
     call(gateway.addr(), "GET", "/", &[("apikey", key)], None).await
 }
 
 async fn list(gateway: &TestGateway) -> Vec<Value> {
-    let answer = gateway.admin("GET", ANN, None).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()["items"].as_array().unwrap().clone()
+    let response = gateway.admin("GET", ANN, None).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()["items"].as_array().unwrap().clone()
 }
 
 async fn add(gateway: &TestGateway, credential: Value) -> Value {
-    let answer = gateway.admin("POST", ANN, Some(credential)).await;
-    assert_eq!(answer.status, 201, "{}", answer.text());
-    answer.json()
+    let response = gateway.admin("POST", ANN, Some(credential)).await;
+    assert_eq!(response.status, 201, "{}", response.text());
+    response.json()
 }
 
 async fn remove(gateway: &TestGateway, id: &str) -> Reply {
@@ -52,8 +52,8 @@ async fn credentials_are_added_and_removed_one_by_one() {
     assert_eq!((key.len(), &made["expires_at"]), (64, &json!(FAR)));
     assert_eq!(
         [
-            ask(&gateway, "first").await.status,
-            ask(&gateway, key).await.status
+            get_with_key(&gateway, "first").await.status,
+            get_with_key(&gateway, key).await.status
         ],
         [200, 200]
     );
@@ -72,8 +72,8 @@ async fn credentials_are_added_and_removed_one_by_one() {
     assert_eq!(remove(&gateway, id).await.status, 204);
     assert_eq!(
         [
-            ask(&gateway, "first").await.status,
-            ask(&gateway, key).await.status
+            get_with_key(&gateway, "first").await.status,
+            get_with_key(&gateway, key).await.status
         ],
         [200, 401]
     );
@@ -103,18 +103,18 @@ async fn expired_credentials_are_rejected() {
         gateway.admin("PUT", path, Some(body))
     };
     let revision = put(&credentials).await.json()["revision"].clone();
-    let expired = ask(&gateway, "old").await;
+    let expired = get_with_key(&gateway, "old").await;
     assert_eq!(expired.status, 401);
     assert!(
         expired.text().contains("the API key has expired"),
         "{}",
         expired.text()
     );
-    assert_eq!(ask(&gateway, "new").await.status, 200);
+    assert_eq!(get_with_key(&gateway, "new").await.status, 200);
     // The same credentials are not a change, and another expiry is.
     assert_eq!(put(&credentials).await.json()["revision"], revision);
     assert_eq!(put(&json!([{"key": "old"}])).await.status, 200);
-    assert_eq!(ask(&gateway, "old").await.status, 200);
+    assert_eq!(get_with_key(&gateway, "old").await.status, 200);
 }
 
 #[tokio::test]
@@ -126,7 +126,9 @@ async fn concurrent_writers_lose_no_credential() {
     assert_eq!(list(&gateway).await.len(), 9);
     for one in made {
         assert_eq!(
-            ask(&gateway, one["key"].as_str().unwrap()).await.status,
+            get_with_key(&gateway, one["key"].as_str().unwrap())
+                .await
+                .status,
             200
         );
     }
@@ -156,32 +158,32 @@ async fn invalid_and_duplicate_credentials_change_nothing() {
             "/jwt/secret",
         ),
     ] {
-        let answer = gateway.admin("POST", ANN, Some(credential.clone())).await;
-        assert_eq!(answer.status, 422, "{credential}: {}", answer.text());
+        let response = gateway.admin("POST", ANN, Some(credential.clone())).await;
+        assert_eq!(response.status, 422, "{credential}: {}", response.text());
         assert_eq!(
-            answer.json()["errors"][0]["pointer"],
+            response.json()["errors"][0]["pointer"],
             pointer,
             "{}",
-            answer.text()
+            response.text()
         );
-        assert!(!answer.text().contains("hush"), "{}", answer.text());
+        assert!(!response.text().contains("hush"), "{}", response.text());
     }
     let dated = json!({"credentials": [{"key": "x", "expires_at": "tomorrow"}]});
     let path = "/api/v1/consumer/default/ann";
-    let answer = gateway.admin("PUT", path, Some(dated)).await.json();
-    let error = &answer["errors"][0];
+    let response = gateway.admin("PUT", path, Some(dated)).await.json();
+    let error = &response["errors"][0];
     assert_eq!(error["pointer"], "/credentials/0/expires_at");
     assert!(
         error["detail"].as_str().unwrap().contains("RFC 3339"),
         "{error}"
     );
     for key in ["first", "of-bob"] {
-        let answer = gateway.admin("POST", ANN, Some(json!({"key": key}))).await;
+        let response = gateway.admin("POST", ANN, Some(json!({"key": key}))).await;
         assert_eq!(
-            (answer.status, &answer.json()["code"]),
+            (response.status, &response.json()["code"]),
             (409, &json!("conflict"))
         );
-        assert!(!answer.text().contains(key), "{}", answer.text());
+        assert!(!response.text().contains(key), "{}", response.text());
     }
     assert_eq!(list(&gateway).await, before);
 }
@@ -230,13 +232,13 @@ async fn a_rollback_does_not_restore_a_removed_credential() {
         .admin("PUT", "/api/v1/consumer/default/ann", Some(groups))
         .await;
     let body = json!({"to": with_it});
-    let answer = gateway.admin("POST", "/api/v1/rollback", Some(body)).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = gateway.admin("POST", "/api/v1/rollback", Some(body)).await;
+    assert_eq!(response.status, 200, "{}", response.text());
     let leaked = leaked["key"].as_str().unwrap();
     assert_eq!(
         [
-            ask(&gateway, leaked).await.status,
-            ask(&gateway, "first").await.status
+            get_with_key(&gateway, leaked).await.status,
+            get_with_key(&gateway, "first").await.status
         ],
         [401, 200]
     );
@@ -259,8 +261,8 @@ async fn a_write_that_drops_a_credential_says_so() {
         let gateway = gateway(&upstream);
         let listed = list(&gateway).await;
         let id = listed[0]["id"].as_str().unwrap();
-        let answer = gateway.admin(method, path, Some(body.clone())).await;
-        let warnings = answer.json()["warnings"].to_string();
+        let response = gateway.admin(method, path, Some(body.clone())).await;
+        let warnings = response.json()["warnings"].to_string();
         let expected = format!("revokes the credential `{id}` (key)");
         assert!(warnings.contains(&expected), "{method} {path}: {warnings}");
     }
@@ -275,9 +277,9 @@ async fn a_write_that_keeps_all_credentials_revokes_none() {
         json!({"credentials": [{"key": "second"}, {"key": "first"}]}),
     ] {
         let path = "/api/v1/consumer/default/ann";
-        let answer = gateway.admin("PUT", path, Some(body)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        let warnings = answer.json()["warnings"].to_string();
+        let response = gateway.admin("PUT", path, Some(body)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        let warnings = response.json()["warnings"].to_string();
         assert!(!warnings.contains("revokes"), "{warnings}");
     }
 }

@@ -58,9 +58,9 @@ async fn the_page_needs_no_login_but_the_api_does() {
 #[tokio::test]
 async fn admin_allow_covers_the_page() {
     let process = with_key(json!({"allow": ["192.0.2.0/24"]}));
-    let answer = get(process.admin_addr(), "/", &[]).await;
+    let response = get(process.admin_addr(), "/", &[]).await;
     assert_eq!(
-        (answer.status, &answer.json()["code"]),
+        (response.status, &response.json()["code"]),
         (403, &json!("forbidden"))
     );
 }
@@ -89,8 +89,8 @@ async fn browsers_keep_no_file_of_another_release() {
         path.replace("main.ts", "tsconfig.json"),
         path.replace("main.ts", "../mod.rs"),
     ] {
-        let answer = get(admin, &unknown, &[]).await;
-        let found = (answer.status, answer.header("cache-control"));
+        let response = get(admin, &unknown, &[]).await;
+        let found = (response.status, response.header("cache-control"));
         assert_eq!(found, (404, Some("no-store")), "{unknown}");
     }
 }
@@ -102,16 +102,16 @@ async fn compresses_only_for_clients_that_accept_it() {
     let path = script(admin).await;
     let plain = get(admin, &path, &[]).await.text();
     for codings in ["gzip", "br, GZIP;q=0.5"] {
-        let answer = get(admin, &path, &[("Accept-Encoding", codings)]).await;
-        assert_eq!(answer.header("content-encoding"), Some("gzip"));
-        assert_eq!(answer.header("vary"), Some("accept-encoding"));
+        let response = get(admin, &path, &[("Accept-Encoding", codings)]).await;
+        assert_eq!(response.header("content-encoding"), Some("gzip"));
+        assert_eq!(response.header("vary"), Some("accept-encoding"));
         let mut text = String::new();
-        let read = flate2::read::GzDecoder::new(&answer.body[..]).read_to_string(&mut text);
+        let read = flate2::read::GzDecoder::new(&response.body[..]).read_to_string(&mut text);
         assert!(read.is_ok() && text == plain, "{codings}");
     }
     for codings in ["br", "gzip;q=0", "gzip; q=0.0, identity", "gzip;", ";,="] {
-        let answer = get(admin, &path, &[("Accept-Encoding", codings)]).await;
-        assert_eq!(answer.text(), plain, "{codings}");
+        let response = get(admin, &path, &[("Accept-Encoding", codings)]).await;
+        assert_eq!(response.text(), plain, "{codings}");
     }
 }
 
@@ -167,8 +167,8 @@ async fn only_the_dashboard_gets_no_password_prompt() {
     let process = Process::start(json!({"admin": {"auth": auth}}));
     for (asker, scheme) in [("dgate-dashboard", "Form "), ("XMLHttpRequest", "Basic ")] {
         let headers = [("X-Requested-With", asker)];
-        let answer = get(process.admin_addr(), "/api/v1/status", &headers).await;
-        let challenge = answer.header("www-authenticate").unwrap_or_default();
+        let response = get(process.admin_addr(), "/api/v1/status", &headers).await;
+        let challenge = response.header("www-authenticate").unwrap_or_default();
         assert!(challenge.starts_with(scheme), "{challenge}");
     }
 }
@@ -176,13 +176,13 @@ async fn only_the_dashboard_gets_no_password_prompt() {
 #[test]
 fn rejects_a_public_url_without_a_scheme() {
     let file = "version: 1\nadmin: { public_url: ops.example/dgate }\n";
-    let done = Place::new()
+    let output = Place::new()
         .file("dgate.yaml", file)
         .run(&["check", "dgate.yaml"]);
     assert!(
-        done.stderr.contains("an http:// or https:// URL"),
+        output.stderr.contains("an http:// or https:// URL"),
         "{}",
-        done.stderr
+        output.stderr
     );
 }
 

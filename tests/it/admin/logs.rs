@@ -65,8 +65,8 @@ async fn keeps_module_output_independent_of_the_log_settings() {
         "admin": {"listen": admin.to_string()},
         "resources": logging_bundle(),
     });
-    let place = Place::new().file("dgate.yaml", &config.to_string());
-    let process = place.serve_on(proxy, admin);
+    let dir = Place::new().file("dgate.yaml", &config.to_string());
+    let process = dir.serve_on(proxy, admin);
     let id = get(proxy, "/one").await.text();
     let found = lines(admin, "?module=one").await;
     assert_eq!(

@@ -37,13 +37,13 @@ fn gateway() -> TestGateway {
     TestGateway::start(proxy_to("http://127.0.0.1:9"))
 }
 
-fn problem(answer: &Reply, status: u16, code: &str) -> Value {
-    assert_eq!(answer.status, status, "{}", answer.text());
+fn assert_problem(response: &Reply, status: u16, code: &str) -> Value {
+    assert_eq!(response.status, status, "{}", response.text());
     assert_eq!(
-        answer.header("content-type"),
+        response.header("content-type"),
         Some("application/problem+json")
     );
-    let problem = answer.json();
+    let problem = response.json();
     assert_eq!(problem["code"], code, "{problem}");
     assert_eq!(
         (&problem["status"], &problem["type"]),
@@ -64,8 +64,8 @@ fn pointers(problem: &Value) -> Vec<&str> {
         .collect()
 }
 
-fn names(answer: &Reply) -> Vec<String> {
-    let items = answer.json()["items"].as_array().unwrap().clone();
+fn names(response: &Reply) -> Vec<String> {
+    let items = response.json()["items"].as_array().unwrap().clone();
     items
         .iter()
         .map(|i| i["name"].as_str().unwrap().to_owned())
@@ -82,13 +82,13 @@ async fn writing_back_a_read_resource_changes_nothing() {
         assert_eq!(back.header("x-dgate-revision"), Some("1"));
     }
     let other = json!({"name": "other", "urls": ["http://a"]});
-    problem(
+    assert_problem(
         &gateway.admin("PUT", SVC, Some(other)).await,
         422,
         "invalid",
     );
     let other = json!({"namespace": "other"});
-    problem(
+    assert_problem(
         &gateway.admin("PATCH", SVC, Some(other)).await,
         422,
         "invalid",
@@ -125,7 +125,7 @@ async fn resources_can_be_created_read_replaced_patched_and_deleted() {
     let gateway = gateway();
     let path = "/api/v1/service/default/other";
     let call = async |method: &str, body: Option<Value>| gateway.admin(method, path, body).await;
-    problem(&call("GET", None).await, 404, "not_found");
+    assert_problem(&call("GET", None).await, 404, "not_found");
     let created = call("PUT", Some(json!({"urls": ["http://a"], "tags": ["x"]}))).await;
     assert_eq!(created.status, 201);
     assert!(created.header("etag").unwrap().starts_with("\"2-"));
@@ -161,9 +161,9 @@ async fn resources_can_be_created_read_replaced_patched_and_deleted() {
     assert_eq!(call("GET", None).await.json(), patched);
 
     assert_eq!(call("DELETE", None).await.status, 204);
-    problem(&call("GET", None).await, 404, "not_found");
-    problem(&call("DELETE", None).await, 404, "not_found");
-    problem(&call("PATCH", Some(json!({}))).await, 404, "not_found");
+    assert_problem(&call("GET", None).await, 404, "not_found");
+    assert_problem(&call("DELETE", None).await, 404, "not_found");
+    assert_problem(&call("PATCH", Some(json!({}))).await, 404, "not_found");
 }
 
 #[tokio::test]
@@ -174,24 +174,24 @@ async fn conditions_refer_to_the_revision_of_the_resource() {
         call(gateway.admin_addr(), method, SVC, &[header], body).await
     };
     for method in ["PUT", "PATCH", "DELETE"] {
-        problem(
+        assert_problem(
             &ask(method, ("If-Match", "\"7\"")).await,
             412,
             "precondition_failed",
         );
         for none in ["\"x\"", "W/\"1\"", "\"+1\"", "\"01\"", "\"7\", \"8\""] {
-            problem(
+            assert_problem(
                 &ask(method, ("If-Match", none)).await,
                 412,
                 "precondition_failed",
             );
         }
         for malformed in ["1", "", "\"1", "*, \"1\""] {
-            let answer = ask(method, ("If-Match", malformed)).await;
-            problem(&answer, 400, "malformed");
+            let response = ask(method, ("If-Match", malformed)).await;
+            assert_problem(&response, 400, "malformed");
         }
     }
-    problem(
+    assert_problem(
         &ask("PUT", ("If-None-Match", "*")).await,
         412,
         "precondition_failed",
@@ -199,7 +199,7 @@ async fn conditions_refer_to_the_revision_of_the_resource() {
     let changed = ask("PUT", ("If-Match", "\"1\"")).await;
     assert_eq!(changed.status, 200);
     assert!(changed.header("etag").unwrap().starts_with("\"2-"));
-    problem(
+    assert_problem(
         &ask("PUT", ("If-Match", "\"1\"")).await,
         412,
         "precondition_failed",
@@ -211,8 +211,8 @@ async fn conditions_refer_to_the_revision_of_the_resource() {
         for tag in ["\"1\"", "*"] {
             let header = [("If-Match", tag)];
             let body = Some(json!({"urls": ["http://a"]}));
-            let answer = call(gateway.admin_addr(), method, missing, &header, body).await;
-            problem(&answer, 412, "precondition_failed");
+            let response = call(gateway.admin_addr(), method, missing, &header, body).await;
+            assert_problem(&response, 412, "precondition_failed");
         }
     }
 }
@@ -227,8 +227,8 @@ async fn rejects_unreadable_paths() {
         "revision/%ff",
         "schema/%ff",
     ] {
-        let answer = gateway.admin("GET", &format!("/api/v1/{path}"), None).await;
-        problem(&answer, 400, "malformed");
+        let response = gateway.admin("GET", &format!("/api/v1/{path}"), None).await;
+        assert_problem(&response, 400, "malformed");
     }
 }
 
@@ -243,7 +243,7 @@ async fn documents_have_one_address() {
     for method in ["GET", "PUT", "DELETE"] {
         let body = (method == "PUT").then(body).flatten();
         let other = gateway.admin(method, &at("c%2Fa/b"), body).await;
-        problem(&other, 404, "not_found");
+        assert_problem(&other, 404, "not_found");
     }
     assert_eq!(gateway.admin("GET", &at("c/a%2Fb"), None).await.status, 200);
 }
@@ -266,13 +266,16 @@ async fn times_are_utc_and_ttls_of_a_millisecond_or_more() {
         "2090-02-30T00:00:00Z",
     ] {
         let refused = gateway.admin("PUT", document, body(none)).await;
-        let refused = problem(&refused, 422, "invalid");
+        let refused = assert_problem(&refused, 422, "invalid");
         assert_eq!(pointers(&refused), ["/expires_at"], "{refused}");
     }
     let collection = "/api/v1/collection/default/c";
     let ttl = |ttl: &str| Some(json!({"ttl": ttl}));
     let refused = gateway.admin("PUT", collection, ttl("0.4ms")).await;
-    assert_eq!(pointers(&problem(&refused, 422, "invalid")), ["/ttl"]);
+    assert_eq!(
+        pointers(&assert_problem(&refused, 422, "invalid")),
+        ["/ttl"]
+    );
     let least = gateway.admin("PUT", collection, ttl("1ms")).await;
     assert_eq!(least.status, 200, "{}", least.text());
 }
@@ -290,7 +293,7 @@ async fn rejects_integers_above_64_bits() {
         );
         ask(gateway.admin_addr(), head + &body).await
     };
-    let refused = problem(&put("123456789012345678901234567890").await, 422, "invalid");
+    let refused = assert_problem(&put("123456789012345678901234567890").await, 422, "invalid");
     assert_eq!(pointers(&refused), ["/data/n/0"], "{refused}");
     for kept in [
         "18446744073709551615",
@@ -298,10 +301,10 @@ async fn rejects_integers_above_64_bits() {
         "1.5",
         "1e30",
     ] {
-        let answer = put(kept).await;
-        assert!([200, 201].contains(&answer.status), "{}", answer.text());
+        let response = put(kept).await;
+        assert!([200, 201].contains(&response.status), "{}", response.text());
         let kept: Value = serde_json::from_str(kept).unwrap();
-        assert_eq!(answer.json()["data"]["n"][0], kept);
+        assert_eq!(response.json()["data"]["n"][0], kept);
     }
 }
 
@@ -320,8 +323,8 @@ async fn limits_the_number_and_length_of_errors() {
         ("PUT", "/api/v1/document/default/c/a", many),
         ("POST", "/api/v1/apply", json!({"services": services})),
     ] {
-        let answer = gateway.admin(method, path, Some(body)).await;
-        let refused = problem(&answer, 422, "invalid");
+        let response = gateway.admin(method, path, Some(body)).await;
+        let refused = assert_problem(&response, 422, "invalid");
         let errors = refused["errors"].as_array().unwrap();
         assert_eq!(errors.len(), 101, "{path}");
         let last = errors.last().unwrap()["detail"].as_str().unwrap();
@@ -329,7 +332,11 @@ async fn limits_the_number_and_length_of_errors() {
             last.starts_with("and ") && last.ends_with(" more errors"),
             "{last}"
         );
-        assert!(answer.text().len() < 64 * 1024, "{}", answer.text().len());
+        assert!(
+            response.text().len() < 64 * 1024,
+            "{}",
+            response.text().len()
+        );
     }
 }
 
@@ -342,16 +349,16 @@ async fn errors_do_not_repeat_possible_passwords() {
         "http://u:zq x@a",
         "u:zqx@a",
     ] {
-        let answer = gateway
+        let response = gateway
             .admin("PUT", SVC, Some(json!({"urls": [url]})))
             .await;
-        problem(&answer, 422, "invalid");
-        assert!(!answer.text().contains("zq"), "{}", answer.text());
+        assert_problem(&response, 422, "invalid");
+        assert!(!response.text().contains("zq"), "{}", response.text());
     }
     let backup = json!({"passphrase": 123_456_789_012_u64});
-    let answer = gateway.admin("POST", "/api/v1/backup", Some(backup)).await;
-    problem(&answer, 422, "invalid");
-    assert!(!answer.text().contains("123456"), "{}", answer.text());
+    let response = gateway.admin("POST", "/api/v1/backup", Some(backup)).await;
+    assert_problem(&response, 422, "invalid");
+    assert!(!response.text().contains("123456"), "{}", response.text());
 }
 
 #[tokio::test]
@@ -373,7 +380,7 @@ async fn if_match_star_matches_existing_resources() {
         body(),
     )
     .await;
-    problem(&none, 412, "precondition_failed");
+    assert_problem(&none, 412, "precondition_failed");
 }
 
 #[tokio::test]
@@ -408,7 +415,7 @@ async fn lists_are_paged_and_filtered() {
         query = format!("?limit=400&cursor={next}");
     }
     assert_eq!(seen.len(), 1202);
-    problem(&list("?limit=many").await, 400, "malformed");
+    assert_problem(&list("?limit=many").await, 400, "malformed");
 }
 
 #[tokio::test]
@@ -445,7 +452,7 @@ async fn rejects_protocols_that_do_not_match_the_urls() {
     let gateway = gateway();
     for (protocol, url) in [("http2", "http://a"), ("h2c", "https://a")] {
         let body = json!({"urls": [url], "protocol": protocol});
-        let refused = problem(&gateway.admin("PUT", SVC, Some(body)).await, 422, "invalid");
+        let refused = assert_problem(&gateway.admin("PUT", SVC, Some(body)).await, 422, "invalid");
         assert_eq!(pointers(&refused), ["/protocol"], "{refused}");
     }
 }
@@ -472,8 +479,8 @@ async fn rejects_invalid_ports_in_urls() {
         "http://[::1]:70000",
     ] {
         for urls in [json!([url]), json!([{"url": url, "weight": 1}])] {
-            let answer = gateway.admin("PUT", SVC, Some(json!({"urls": urls}))).await;
-            let refused = problem(&answer, 422, "invalid");
+            let response = gateway.admin("PUT", SVC, Some(json!({"urls": urls}))).await;
+            let refused = assert_problem(&response, 422, "invalid");
             assert_eq!(pointers(&refused), ["/urls/0"], "{refused}");
             assert!(
                 refused.to_string().contains("between 1 and 65535"),
@@ -487,12 +494,12 @@ async fn rejects_invalid_ports_in_urls() {
 async fn referenced_resources_are_deleted_only_with_their_namespace() {
     let gateway = gateway();
     let refused = gateway.admin("DELETE", SVC, None).await;
-    let referrers = problem(&refused, 409, "referenced")["referrers"].clone();
+    let referrers = assert_problem(&refused, 409, "referenced")["referrers"].clone();
     assert_eq!(referrers, json!([{"kind": "route", "key": "default/all"}]));
     let namespace = "/api/v1/namespace/default";
     let refused = gateway.admin("DELETE", namespace, None).await;
     assert_eq!(
-        problem(&refused, 409, "referenced")["referrers"]
+        assert_problem(&refused, 409, "referenced")["referrers"]
             .as_array()
             .unwrap()
             .len(),
@@ -520,7 +527,7 @@ async fn unknown_endpoints_return_problem_documents() {
         ("GET", "/unknown", 404, "not_found"),
         ("DELETE", "/api/v1/apply", 405, "method_not_allowed"),
     ] {
-        problem(&gateway.admin(method, path, None).await, status, code);
+        assert_problem(&gateway.admin(method, path, None).await, status, code);
     }
     for path in ["/healthz", "/readyz", "/metrics"] {
         assert_eq!(gateway.admin("GET", path, None).await.status, 200, "{path}");
@@ -535,7 +542,7 @@ async fn unknown_endpoints_return_problem_documents() {
 async fn rejects_requests_of_web_pages() {
     let gateway = gateway();
     let with_origin = [("Origin", "http://evil.test")];
-    let answer = call(
+    let response = call(
         gateway.admin_addr(),
         "PUT",
         SVC,
@@ -543,9 +550,9 @@ async fn rejects_requests_of_web_pages() {
         Some(json!({"urls": ["http://evil"]})),
     )
     .await;
-    problem(&answer, 403, "cross_origin");
+    assert_problem(&response, 403, "cross_origin");
     let rebound = "GET /api/v1/export HTTP/1.1\r\nHost: evil.test\r\n\r\n";
-    problem(
+    assert_problem(
         &ask(gateway.admin_addr(), rebound).await,
         403,
         "cross_origin",
@@ -555,15 +562,15 @@ async fn rejects_requests_of_web_pages() {
         "GET /healthz HTTP/1.1\r\nHost: gate.test\r\n\r\n",
     )
     .await;
-    let named = problem(&named, 403, "cross_origin");
+    let named = assert_problem(&named, 403, "cross_origin");
     assert!(named.to_string().contains("Host"), "{named}");
     for host in ["localhost:9080", "127.0.0.1", "[::1]:9080"] {
-        let answer = ask(
+        let response = ask(
             gateway.admin_addr(),
             format!("GET /healthz HTTP/1.1\r\nHost: {host}\r\n\r\n"),
         )
         .await;
-        assert_eq!(answer.status, 200, "{host}");
+        assert_eq!(response.status, 200, "{host}");
     }
 }
 
@@ -575,7 +582,7 @@ async fn rejects_large_bodies_and_writes_with_watch_only() {
     );
     let admin = process.admin_addr();
     for method in ["PUT", "PATCH", "DELETE"] {
-        problem(
+        assert_problem(
             &call(admin, method, SVC, &[], Some(json!({"urls": ["http://a"]}))).await,
             403,
             "watch_only",
@@ -584,7 +591,7 @@ async fn rejects_large_bodies_and_writes_with_watch_only() {
     let other = json!({"services": [{"name": "svc", "urls": ["http://a"]}]});
     let apply = "/api/v1/apply";
     let refused = call(admin, "POST", apply, &[], Some(other.clone())).await;
-    problem(&refused, 403, "watch_only");
+    assert_problem(&refused, 403, "watch_only");
     assert_eq!(refused.header("x-dgate-revision"), Some("1"));
     // A dry run is not a write.
     let dry = format!("{apply}?dry_run=true");
@@ -600,7 +607,7 @@ async fn rejects_large_bodies_and_writes_with_watch_only() {
     let process = Process::start(json!({"admin": {"max_body": "1KiB"}}));
     let large =
         json!({"services": [{"name": "a", "urls": ["http://a"], "tags": ["x".repeat(2000)]}]});
-    problem(
+    assert_problem(
         &call(
             process.admin_addr(),
             "POST",

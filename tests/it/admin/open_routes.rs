@@ -57,10 +57,10 @@ async fn a_service_in_use_cannot_get_any_spelling_of_the_address() {
         let fields = json!({"urls": [gateway.url(), format!("http://{host}:{port}/api")]});
         assert_eq!(patch(&gateway, SVC, fields).await, Refused, "{host}");
     }
-    let place = Place::new();
+    let dir = Place::new();
     for url in [
         gateway.url(),
-        format!("unix:{}/{port}", place.path().display()),
+        format!("unix:{}/{port}", dir.path().display()),
     ] {
         assert_eq!(patch(&gateway, SVC, json!({"urls": [url]})).await, Accepted);
     }
@@ -232,9 +232,9 @@ fn the_import_warns() {
         "services": [{"name": "admin", "namespace": "default", "urls": [format!("http://{}", port.addr())]}],
         "routes": [{"name": "admin", "namespace": "default", "paths": ["/*"], "methods": ["*"], "service": "admin"}],
     }}});
-    let done = Place::new()
+    let output = Place::new()
         .file("old.json", &old.to_string())
         .run(&["import", "old.json", "--from", "dgate1"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    assert!(done.stderr.contains(WARNING), "{done:?}");
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert!(output.stderr.contains(WARNING), "{output:?}");
 }

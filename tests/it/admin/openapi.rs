@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 #[test]
 fn golden_file_matches_the_code() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/openapi.json");
-    let says = serde_json::to_string_pretty(&openapi()).unwrap() + "\n";
+    let expected = serde_json::to_string_pretty(&openapi()).unwrap() + "\n";
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(&path, says).unwrap();
+        fs::write(&path, expected).unwrap();
         return;
     }
     assert!(
-        fs::read_to_string(&path).unwrap_or_default() == says,
+        fs::read_to_string(&path).unwrap_or_default() == expected,
         "docs/openapi.json is outdated: UPDATE_DOCS=1 cargo test -p dgate-tests openapi"
     );
 }
@@ -116,10 +116,10 @@ async fn all_described_endpoints_exist_with_their_parameters() {
         });
         let path = format!("{path}?{}", query.collect::<Vec<_>>().join("&"));
         let body = operation.get("requestBody").map(|_| json!({"x": 1}));
-        let answer = gateway.admin(&method, &path, body).await;
-        let text = answer.text();
-        assert_ne!(answer.status, 405, "{method} {path}");
-        assert!(answer.status < 500, "{method} {path}: {text}");
+        let response = gateway.admin(&method, &path, body).await;
+        let text = response.text();
+        assert_ne!(response.status, 405, "{method} {path}");
+        assert!(response.status < 500, "{method} {path}: {text}");
         for error in [
             "unknown endpoint",
             "unknown kind",
@@ -138,15 +138,15 @@ async fn the_router_allows_only_the_described_methods() {
     for (_, path, _) in &all {
         let described = all.iter().filter(|(_, other, _)| other == path);
         let described: BTreeSet<_> = described.map(|(method, ..)| method.as_str()).collect();
-        let answer = gateway.admin("OPTIONS", path, None).await;
-        assert_eq!(answer.status, 405, "{path}");
-        let allowed = answer.header("allow").unwrap().split(',');
+        let response = gateway.admin("OPTIONS", path, None).await;
+        assert_eq!(response.status, 405, "{path}");
+        let allowed = response.header("allow").unwrap().split(',');
         let allowed: BTreeSet<_> = allowed.filter(|method| *method != "HEAD").collect();
         assert_eq!(allowed, described, "{path}");
     }
-    let answer = gateway.admin("POST", "/api/v1/rollout/1/stop", None).await;
-    assert_eq!(answer.status, 404);
-    assert!(answer.text().contains("unknown action"));
+    let response = gateway.admin("POST", "/api/v1/rollout/1/stop", None).await;
+    assert_eq!(response.status, 404);
+    assert!(response.text().contains("unknown action"));
 }
 
 #[tokio::test]
@@ -155,14 +155,14 @@ async fn the_router_requires_the_described_access() {
     let auth = json!({"type": "key", "keys": [{"name": "ci", "key": key[0].1}]});
     let process = Process::start(json!({"admin": {"auth": auth, "watch_only": true}}));
     for (method, path, operation) in operations() {
-        let answer = call(process.admin_addr(), &method, &path, &[], None).await;
+        let response = call(process.admin_addr(), &method, &path, &[], None).await;
         let is_public = operation["security"] == json!([]);
-        assert_eq!(answer.status != 401, is_public, "{method} {path}");
+        assert_eq!(response.status != 401, is_public, "{method} {path}");
         assert_eq!(is_public, matches!(&*path, "/healthz" | "/readyz"));
-        let answer = call(process.admin_addr(), &method, &path, &key, None).await;
+        let response = call(process.admin_addr(), &method, &path, &key, None).await;
         let reads = ["/api/v1/explain", "/api/v1/check/"];
         let is_read = method == "GET" || reads.iter().any(|start| path.starts_with(start));
-        assert_eq!(answer.status == 403, !is_read, "{method} {path}");
+        assert_eq!(response.status == 403, !is_read, "{method} {path}");
     }
 }
 
@@ -185,11 +185,11 @@ async fn responses_match_their_schemas() {
     let document = openapi();
     let mut found = Vec::new();
     for (_, path, operation) in operations().iter().filter(|(method, ..)| method == "GET") {
-        let answer = gateway.admin("GET", path, None).await;
-        if answer.header("content-type").unwrap().contains("json") {
-            assert_described(&document, operation, answer.status, &answer.json());
+        let response = gateway.admin("GET", path, None).await;
+        if response.header("content-type").unwrap().contains("json") {
+            assert_described(&document, operation, response.status, &response.json());
         }
-        found.extend((answer.status == 200).then(|| operation["operationId"].clone()));
+        found.extend((response.status == 200).then(|| operation["operationId"].clone()));
     }
     for id in [
         "list_services",

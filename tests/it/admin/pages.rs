@@ -5,7 +5,7 @@ use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
 
-use super::problem;
+use super::assert_problem;
 
 const KEY: &str = "key-of-ci-1234567890";
 
@@ -38,7 +38,7 @@ async fn rejects_writes_of_other_sites() {
             &[("Origin", "https://forum.example")],
             &[("Origin", "null")],
         ] {
-            problem(&write(headers).await, 403, "cross_origin");
+            assert_problem(&write(headers).await, 403, "cross_origin");
         }
         // Commands, and pages of the same origin, also behind a proxy that changes `Host`.
         for headers in [
@@ -53,8 +53,8 @@ async fn rejects_writes_of_other_sites() {
                 ("X-Forwarded-Host", "gate.example"),
             ],
         ] {
-            let answer = write(headers).await;
-            assert!(answer.status < 300, "{headers:?}: {}", answer.text());
+            let response = write(headers).await;
+            assert!(response.status < 300, "{headers:?}: {}", response.text());
         }
         let link = [credential, ("Sec-Fetch-Site", "cross-site")];
         let read = call(admin, "GET", "/api/v1/namespace", &link, None).await;
@@ -74,8 +74,8 @@ async fn without_authentication_rejects_all_requests_of_other_sites() {
     ] {
         for path in ["/api/v1/export", "/metrics", "/openapi.json"] {
             let headers = [("Sec-Fetch-Site", site)];
-            let answer = call(admin, "GET", path, &headers, None).await;
-            assert_eq!(answer.status, status, "{site} {path}");
+            let response = call(admin, "GET", path, &headers, None).await;
+            assert_eq!(response.status, status, "{site} {path}");
         }
     }
 }

@@ -300,15 +300,15 @@ async fn a_rollout_keeps_the_values_and_its_repetition_starts_no_other() {
 fn commands_neither_show_nor_lose_a_client_secret() {
     let gateway = start();
     let admin = format!("http://{}", gateway.admin_addr());
-    let place = Place::new().variable("DGATE_ADMIN_API", &admin);
+    let dir = Place::new().variable("DGATE_ADMIN_API", &admin);
     let run = |line: &str| {
-        let done = place.run(&line.split(' ').collect::<Vec<_>>());
-        assert_eq!(done.code, Some(0), "{line}: {done:?}");
+        let output = dir.run(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(output.code, Some(0), "{line}: {output:?}");
         assert!(
-            !format!("{}{}", done.stdout, done.stderr).contains("hush"),
-            "{line}: {done:?}"
+            !format!("{}{}", output.stdout, output.stderr).contains("hush"),
+            "{line}: {output:?}"
         );
-        done
+        output
     };
     let add = "plugin add route all oidc issuer=http://127.0.0.1:9 client_id=app client_secret=hush-typed";
     run(add);
@@ -320,7 +320,7 @@ fn commands_neither_show_nor_lose_a_client_secret() {
         "undo {}",
         gateway.gateway().control().state().revision()
     ));
-    place.write("export.yaml", &run("export").stdout);
+    dir.write("export.yaml", &run("export").stdout);
     assert!(
         run("check export.yaml")
             .stderr

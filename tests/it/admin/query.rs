@@ -7,8 +7,8 @@ async fn consistent_is_never_ignored() {
     let gateway = gateway();
     for path in [ALL, "/api/v1/route", "/api/v1/export", "/api/v1/revision"] {
         for query in ["consistent=True", "consistent=1", "%63onsistent=FALSE&"] {
-            let answer = gateway.admin("GET", &format!("{path}?{query}"), None).await;
-            assert_eq!(answer.status, 200, "{path}?{query}: {}", answer.text());
+            let response = gateway.admin("GET", &format!("{path}?{query}"), None).await;
+            assert_eq!(response.status, 200, "{path}?{query}: {}", response.text());
         }
         for query in [
             "consistent",
@@ -17,8 +17,8 @@ async fn consistent_is_never_ignored() {
             "consistant=true",
             "consistent=true&consistent=false",
         ] {
-            let answer = gateway.admin("GET", &format!("{path}?{query}"), None).await;
-            let refused = problem(&answer, 400, "malformed").to_string();
+            let response = gateway.admin("GET", &format!("{path}?{query}"), None).await;
+            let refused = assert_problem(&response, 400, "malformed").to_string();
             assert!(refused.contains("consistent"), "{refused}");
         }
     }
@@ -38,11 +38,11 @@ async fn no_spelling_of_dry_run_changes_anything() {
     ] {
         let put = format!("{shop}?{query}");
         let apply = format!("/api/v1/apply?{query}");
-        let answer = gateway.admin("PUT", &put, Some(json!({}))).await;
-        assert_eq!(answer.status, of_put, "{query}");
+        let response = gateway.admin("PUT", &put, Some(json!({}))).await;
+        assert_eq!(response.status, of_put, "{query}");
         let bundle = json!({"namespaces": [{"name": "shop"}]});
-        let answer = gateway.admin("POST", &apply, Some(bundle)).await;
-        assert_eq!(answer.status, of_apply, "{query}");
+        let response = gateway.admin("POST", &apply, Some(bundle)).await;
+        assert_eq!(response.status, of_apply, "{query}");
         assert_eq!(gateway.admin("GET", shop, None).await.status, 404);
     }
 }
@@ -51,13 +51,13 @@ async fn no_spelling_of_dry_run_changes_anything() {
 async fn parameters_of_other_endpoints_are_rejected() {
     let gateway = gateway();
     let path = format!("{ALL}?expected_revision=7");
-    let answer = gateway.admin("PATCH", &path, Some(json!({}))).await;
-    let refused = problem(&answer, 400, "malformed").to_string();
+    let response = gateway.admin("PATCH", &path, Some(json!({}))).await;
+    let refused = assert_problem(&response, 400, "malformed").to_string();
     assert!(refused.contains("expected_revision"), "{refused}");
-    let answer = gateway
+    let response = gateway
         .admin("GET", &format!("{ALL}?_=17&namespace=default"), None)
         .await;
-    assert_eq!(answer.status, 200);
+    assert_eq!(response.status, 200);
     let path = "/api/v1/namespace/default?cascade=True";
     assert_eq!(gateway.admin("DELETE", path, None).await.status, 204);
 }

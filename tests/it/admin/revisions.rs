@@ -1,23 +1,23 @@
 //! Tests of revisions, which record the author, the message and the changes of each commit.
 
-use super::{SVC, gateway, problem};
+use super::{SVC, assert_problem, gateway};
 use dgate::control::{ChangeSet, Options};
 use dgate::resource::Key;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
 async fn read(gateway: &TestGateway, path: &str) -> Value {
-    let answer = gateway
+    let response = gateway
         .admin("GET", &format!("/api/v1/revision{path}"), None)
         .await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()
 }
 
 async fn tag(gateway: &TestGateway, tag: impl Into<Value>) {
     let body = json!({"urls": ["http://a"], "tags": [tag.into()]});
-    let answer = gateway.admin("PUT", SVC, Some(body)).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = gateway.admin("PUT", SVC, Some(body)).await;
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 fn ids(page: &Value) -> Vec<u64> {
@@ -115,10 +115,10 @@ async fn only_committed_changes_create_revisions() {
     assert_eq!(ids(&read(&gateway, "").await), [1]);
     for absent in ["/2", "/0", "/none"] {
         let path = format!("/api/v1/revision{absent}");
-        problem(&gateway.admin("GET", &path, None).await, 404, "not_found");
+        assert_problem(&gateway.admin("GET", &path, None).await, 404, "not_found");
     }
-    let answer = gateway.admin("DELETE", "/api/v1/revision/1", None).await;
-    problem(&answer, 405, "method_not_allowed");
+    let response = gateway.admin("DELETE", "/api/v1/revision/1", None).await;
+    assert_problem(&response, 405, "method_not_allowed");
 }
 
 #[tokio::test]
@@ -143,7 +143,7 @@ async fn keeps_a_thousand_revisions() {
     }
     let kept = ids(&read(&gateway, "?limit=2000").await);
     assert_eq!((kept.len(), kept[0], kept[999]), (1000, 1002, 3));
-    problem(
+    assert_problem(
         &gateway.admin("GET", "/api/v1/revision/2", None).await,
         404,
         "not_found",
@@ -167,19 +167,22 @@ async fn rollback_creates_a_revision_with_the_old_resources() {
         "modules": [{"namespace": "more", "name": "m", "source": "export function requestModifier() {}"}],
         "routes": [{"namespace": "more", "name": "r", "paths": ["/r"], "service": "s", "modules": ["m"]}],
     });
-    let answer = gateway.admin("POST", "/api/v1/apply", Some(more)).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = gateway.admin("POST", "/api/v1/apply", Some(more)).await;
+    assert_eq!(response.status, 200, "{}", response.text());
     tag(&gateway, "changed").await;
     let later = export().await;
-    let answer = gateway
+    let response = gateway
         .admin("DELETE", "/api/v1/route/default/all", None)
         .await;
-    assert_eq!(answer.status, 204, "{}", answer.text());
+    assert_eq!(response.status, 204, "{}", response.text());
 
-    let answer = roll_back(&gateway, json!({"to": 1, "message": "back"})).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    let changes = answer.json()["changes"].as_array().unwrap().clone();
-    assert_eq!((changes.len(), &answer.json()["revision"]), (6, &json!(5)));
+    let response = roll_back(&gateway, json!({"to": 1, "message": "back"})).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    let changes = response.json()["changes"].as_array().unwrap().clone();
+    assert_eq!(
+        (changes.len(), &response.json()["revision"]),
+        (6, &json!(5))
+    );
     assert_eq!(export().await, start);
     let noted = read(&gateway, "/5").await;
     assert_eq!(
@@ -188,23 +191,23 @@ async fn rollback_creates_a_revision_with_the_old_resources() {
     );
 
     // Forward again, which also reverts the rollback.
-    let answer = roll_back(&gateway, json!({"to": 3})).await;
-    assert_eq!(answer.json()["revision"], 6, "{}", answer.text());
+    let response = roll_back(&gateway, json!({"to": 3})).await;
+    assert_eq!(response.json()["revision"], 6, "{}", response.text());
     assert_eq!(export().await, later);
     // A rollback to the current state creates no revision.
-    let answer = roll_back(&gateway, json!({"to": 6})).await;
-    assert_eq!(answer.json(), json!({"revision": 6, "changes": []}));
+    let response = roll_back(&gateway, json!({"to": 6})).await;
+    assert_eq!(response.json(), json!({"revision": 6, "changes": []}));
 }
 
 #[tokio::test]
 async fn reports_impossible_rollbacks_and_changes_nothing() {
     let gateway = gateway();
-    problem(
+    assert_problem(
         &roll_back(&gateway, json!({"to": 9})).await,
         404,
         "not_found",
     );
-    problem(
+    assert_problem(
         &roll_back(&gateway, json!({"to": 0})).await,
         404,
         "not_found",
@@ -214,7 +217,7 @@ async fn reports_impossible_rollbacks_and_changes_nothing() {
         (json!({"message": "x"}), "/to"),
         (json!({"to": 1, "mesage": "x"}), "/mesage"),
     ] {
-        let refused = problem(&roll_back(&gateway, wrong).await, 422, "invalid");
+        let refused = assert_problem(&roll_back(&gateway, wrong).await, 422, "invalid");
         assert_eq!(refused["errors"][0]["pointer"], pointer, "{refused}");
     }
     assert_eq!(ids(&read(&gateway, "").await), [1]);

@@ -54,8 +54,8 @@ fn at_time(name: &str, time: &str) -> String {
 
 #[tokio::test]
 async fn a_scheduled_backup_restores_another_gateway() {
-    let place = Place::new();
-    let directory = place.path().join("new/backups");
+    let dir = Place::new();
+    let directory = dir.path().join("new/backups");
     let process = Process::start(json!({"storage": {"path": "state"}}));
     assert_eq!(status(&process).await.get("backups"), None);
     let namespace = call(
@@ -77,7 +77,7 @@ async fn a_scheduled_backup_restores_another_gateway() {
     );
     let other = Process::start(json!({}));
     let admin = format!("http://{}", other.admin_addr());
-    let client = place
+    let client = dir
         .variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
         .variable("DGATE_ADMIN_API", &admin);
     let restored = client.run(&["apply", "-f", file.to_str().unwrap()]);
@@ -110,8 +110,8 @@ async fn a_scheduled_backup_restores_another_gateway() {
 
 #[tokio::test]
 async fn a_missed_backup_is_made_up_for_and_only_old_ones_of_this_gateway_are_removed() {
-    let place = Place::new();
-    let directory = place.path();
+    let dir = Place::new();
+    let directory = dir.path();
     let process = Process::start(config(directory, RARELY, 2));
     let first_time = recent_backup(&process).await;
     let first = backups_in(directory).remove(0);
@@ -147,8 +147,8 @@ async fn a_missed_backup_is_made_up_for_and_only_old_ones_of_this_gateway_are_re
 
 #[tokio::test]
 async fn a_gateway_that_starts_empty_and_is_restored_keeps_the_backups_of_the_lost_one() {
-    let place = Place::new();
-    let directory = place.path();
+    let dir = Place::new();
+    let directory = dir.path();
     let lost = Process::start(config(directory, RARELY, 1));
     recent_backup(&lost).await;
     lost.kill();
@@ -175,8 +175,8 @@ async fn a_gateway_that_starts_empty_and_is_restored_keeps_the_backups_of_the_lo
 
 #[tokio::test]
 async fn a_failed_backup_is_reported_removes_nothing_and_is_tried_again() {
-    let place = Place::new();
-    let directory = place.path();
+    let dir = Place::new();
+    let directory = dir.path();
     let process = Process::start(config(directory, RARELY, 1));
     recent_backup(&process).await;
     let stopped = process.kill();
@@ -206,8 +206,8 @@ async fn a_failed_backup_is_reported_removes_nothing_and_is_tried_again() {
 
 #[tokio::test]
 async fn a_gateway_without_any_change_makes_no_backup() {
-    let place = Place::new();
-    let mut file = config(place.path(), RARELY, 1);
+    let dir = Place::new();
+    let mut file = config(dir.path(), RARELY, 1);
     file["resources"] = Value::Null;
     let process = Process::start(file);
     poll_until(DEADLINE, "the first turn", async || {
@@ -215,7 +215,7 @@ async fn a_gateway_without_any_change_makes_no_backup() {
     })
     .await;
     assert_eq!(status(&process).await["backups"]["newest_at"], Value::Null);
-    assert!(backups_in(place.path()).is_empty());
+    assert!(backups_in(dir.path()).is_empty());
 }
 
 #[test]

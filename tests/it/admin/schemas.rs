@@ -19,9 +19,9 @@ static BUNDLE: LazyLock<Validator> = LazyLock::new(|| validator(&printed(&["sche
 static CONFIG: LazyLock<Validator> = LazyLock::new(|| validator(&printed(&["schema", "config"])));
 
 fn printed(words: &[&str]) -> Value {
-    let done = Place::new().run(words);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    serde_json::from_str(&done.stdout).unwrap()
+    let output = Place::new().run(words);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    serde_json::from_str(&output.stdout).unwrap()
 }
 
 /// Fails if the schema itself is invalid, or has a reference without a target or an unknown format.
@@ -100,11 +100,11 @@ resources:
 #[test]
 fn an_editor_accepts_what_check_accepts() {
     let module = "export function requestHandler() { return 'hello' }";
-    let place = Place::new().file("hello.js", module);
+    let dir = Place::new().file("hello.js", module);
     for (schema, text) in [(&BUNDLE, BUNDLE_FILE), (&CONFIG, CONFIG_FILE)] {
-        place.write("file.yaml", text);
-        let done = place.run(&["check", "file.yaml"]);
-        assert_eq!(done.code, Some(0), "{done:?}");
+        dir.write("file.yaml", text);
+        let output = dir.run(&["check", "file.yaml"]);
+        assert_eq!(output.code, Some(0), "{output:?}");
         assert_eq!(errors(schema, &yaml(text)), [""; 0]);
     }
 }

@@ -25,13 +25,13 @@ async fn keys_of_services_are_never_returned_and_stay_if_omitted() {
     let secret = key.lines().nth(1).unwrap();
     let gateway = TestGateway::start(proxy_to("http://127.0.0.1:9"));
     let ask = async |method: &str, path: &str, body: Option<Value>| {
-        let answer = gateway.admin(method, path, body).await;
-        let text = answer.text();
+        let response = gateway.admin(method, path, body).await;
+        let text = response.text();
         assert!(
             !text.contains(secret) && !text.contains("\"client_key\":"),
             "{method} {path} tells the key: {text}"
         );
-        answer
+        response
     };
     // Without a stored key, this is rejected. Otherwise, the following checks would prove nothing.
     let other = "/api/v1/service/default/other";
@@ -41,10 +41,10 @@ async fn keys_of_services_are_never_returned_and_stay_if_omitted() {
     let put = ask("PUT", SVC, Some(service(&cert, key.clone().into()))).await;
     assert_eq!(put.status, 200, "{}", put.text());
     for path in [SVC, "/api/v1/service", "/api/v1/export"] {
-        let answer = ask("GET", path, None).await;
-        assert_eq!(answer.status, 200, "{path}");
+        let response = ask("GET", path, None).await;
+        assert_eq!(response.status, 200, "{path}");
         // The certificate is not secret, so the response contains the service with its TLS settings.
-        assert!(answer.text().contains("client_cert"), "{path}");
+        assert!(response.text().contains("client_cert"), "{path}");
     }
 
     let read = ask("GET", SVC, None).await.json();

@@ -1,6 +1,6 @@
 //! Dry runs and messages of all writes, entity tags, writing back what was read, and lists for teams.
 
-use crate::client::{client, does, ends, fails, json_of};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::client::Reply;
 use dgate_tests::gateway::{TestGateway, call};
 use dgate_tests::process::Process;
@@ -48,9 +48,9 @@ fn writes() -> Vec<(&'static str, &'static str, Option<Value>)> {
 }
 
 async fn read(gateway: &TestGateway, path: &str) -> Value {
-    let answer = gateway.admin("GET", &format!("/api/v1/{path}"), None).await;
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    let response = gateway.admin("GET", &format!("/api/v1/{path}"), None).await;
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    response.json()
 }
 
 /// Everything that a write could change, with its counters.
@@ -62,8 +62,8 @@ async fn everything(gateway: &TestGateway) -> Vec<Value> {
     all
 }
 
-fn etag(answer: &Reply) -> String {
-    answer.header("etag").unwrap().to_owned()
+fn etag(response: &Reply) -> String {
+    response.header("etag").unwrap().to_owned()
 }
 
 #[tokio::test]
@@ -125,8 +125,13 @@ async fn a_dry_run_fails_where_the_write_fails() {
     ] {
         for dry_run in [true, false] {
             let path = format!("/api/v1/{path}?dry_run={dry_run}");
-            let answer = call(gateway.admin_addr(), method, &path, headers, body.clone()).await;
-            assert_eq!(answer.status, status, "{method} {path}: {}", answer.text());
+            let response = call(gateway.admin_addr(), method, &path, headers, body.clone()).await;
+            assert_eq!(
+                response.status,
+                status,
+                "{method} {path}: {}",
+                response.text()
+            );
         }
     }
 }
@@ -152,8 +157,8 @@ async fn a_message_has_a_limit_and_other_names_are_ignored() {
         (format!("trace=7&message={}", "a".repeat(4096)), 200),
     ] {
         let path = format!("{SERVICE}?{query}");
-        let answer = gateway.admin("PATCH", &path, Some(json!({}))).await;
-        assert_eq!(answer.status, status, "{query:.20}");
+        let response = gateway.admin("PATCH", &path, Some(json!({}))).await;
+        assert_eq!(response.status, status, "{query:.20}");
     }
 }
 
@@ -165,9 +170,9 @@ async fn rollouts_and_their_actions_can_be_tried() {
         json!({"namespace": "shop", "steps": ["10%", "50%"], "interval": "1h", "changes": changes});
     let post = async |path: &str, body: Option<&Value>| {
         let path = format!("/api/v1/rollout{path}");
-        let answer = gateway.admin("POST", &path, body.cloned()).await;
-        assert!(answer.status < 300, "{path}: {}", answer.text());
-        answer.json()
+        let response = gateway.admin("POST", &path, body.cloned()).await;
+        assert!(response.status < 300, "{path}: {}", response.text());
+        response.json()
     };
     let tried = post("?dry_run=true", Some(&body)).await;
     assert_eq!(tried["changes"][0]["after"]["preserve_host"], true);
@@ -212,9 +217,9 @@ async fn writes_without_a_dry_run_refuse_the_flag() {
                 continue;
             }
             let target = path.replace(['{', '}'], "") + "?dry_run=true";
-            let answer = gateway.admin(&method.to_uppercase(), &target, None).await;
-            assert_eq!(answer.status, 400, "{path}");
-            assert!(answer.text().contains("has no dry_run"), "{path}");
+            let response = gateway.admin(&method.to_uppercase(), &target, None).await;
+            assert_eq!(response.status, 400, "{path}");
+            assert!(response.text().contains("has no dry_run"), "{path}");
             refused.push(path.rsplit('/').next().unwrap());
         }
     }
@@ -238,7 +243,7 @@ async fn writes_without_a_dry_run_refuse_the_flag() {
 #[test]
 fn each_command_can_be_tried_and_takes_a_message() {
     let gateway = Process::start(json!({"resources": shop()}));
-    let place = client(&gateway);
+    let dir = client(&gateway);
     for (at, (command, line)) in [
         ("put service shop/new urls=http://a", "+ service shop/new"),
         ("patch service shop/cart tags=new", "+   - new"),
@@ -256,11 +261,11 @@ fn each_command_can_be_tried_and_takes_a_message() {
     .enumerate()
     {
         let with = |more: &[&'static str]| [&command.split(' ').collect::<Vec<_>>(), more].concat();
-        let tried = does(&place, &with(&["--dry-run", "-q"]));
+        let tried = assert_succeeds(&dir, &with(&["--dry-run", "-q"]));
         let end = format!("this is a dry run, at revision {}\n", at + 1);
         assert!(tried.contains(line) && tried.ends_with(&end), "{tried}");
-        does(&place, &with(&["-m", "- because"]));
-        let newest = &json_of(&place, &["revisions"])[0];
+        assert_succeeds(&dir, &with(&["-m", "- because"]));
+        let newest = &json_output(&dir, &["revisions"])[0];
         assert_eq!(newest["id"], at + 2, "{command}");
         assert_eq!(newest["message"], "- because", "{command}");
     }
@@ -279,9 +284,9 @@ async fn a_read_with_a_known_tag_gets_304() {
         };
         let tag = etag(&gateway.admin("GET", path, None).await);
         for known in [&tag, &format!("W/{tag}"), &format!("\"9\", {tag}"), "*"] {
-            let answer = get(known).await;
+            let response = get(known).await;
             assert_eq!(
-                (answer.status, etag(&answer)),
+                (response.status, etag(&response)),
                 (304, tag.clone()),
                 "{known}"
             );
@@ -312,8 +317,8 @@ async fn without_storage_the_tags_of_an_earlier_run_match_nothing() {
     for path in [SERVICE, DOCUMENT] {
         let send = async |method: &str, name: &str, tag: &str| {
             let body = (method == "PATCH").then(|| json!({}));
-            let answer = call(gateway.admin_addr(), method, path, &[(name, tag)], body).await;
-            answer.status
+            let response = call(gateway.admin_addr(), method, path, &[(name, tag)], body).await;
+            response.status
         };
         let old = etag(&earlier.admin("GET", path, None).await);
         assert_eq!(send("GET", "If-None-Match", &old).await, 200);
@@ -331,8 +336,8 @@ async fn with_storage_the_tag_is_the_revision_or_the_version() {
     let gateway = Process::start(json!({"storage": {}, "resources": shop()}));
     for path in [SERVICE, DOCUMENT] {
         let known = [("If-None-Match", "\"1\"")];
-        let answer = call(gateway.admin_addr(), "GET", path, &known, None).await;
-        assert_eq!((answer.status, &*etag(&answer)), (304, "\"1\""));
+        let response = call(gateway.admin_addr(), "GET", path, &known, None).await;
+        assert_eq!((response.status, &*etag(&response)), (304, "\"1\""));
     }
 }
 
@@ -413,26 +418,26 @@ async fn a_request_cannot_set_read_only_fields() {
 #[test]
 fn output_of_list_can_be_put_back_unchanged() {
     let gateway = Process::start(json!({"resources": shop()}));
-    let place = client(&gateway).variable("HOME", "/root");
+    let dir = client(&gateway).variable("HOME", "/root");
     let mock = r#"plugins:=[{"name": "mock", "config": {"body": "${HOME} $${HOME} ${UNSET}"}}]"#;
-    does(&place, &["put", "route", "shop/help", "paths=/help", mock]);
+    assert_succeeds(&dir, &["put", "route", "shop/help", "paths=/help", mock]);
     for (kind, form) in [
         ("routes", "yaml"),
         ("routes", "json"),
         ("documents", "yaml"),
         ("domains", "yaml"),
     ] {
-        place.write("all", &does(&place, &["list", kind, "-o", form]));
-        let done = does(&place, &["put", kind, "-f", "all"]);
+        dir.write("all", &assert_succeeds(&dir, &["list", kind, "-o", form]));
+        let done = assert_succeeds(&dir, &["put", kind, "-f", "all"]);
         assert_eq!(done, "nothing to change, revision 2\n", "{kind} {form}");
     }
-    place.write("all.yaml", &does(&place, &["export"]));
-    let done = does(&place, &["apply", "-f", "all.yaml"]);
+    dir.write("all.yaml", &assert_succeeds(&dir, &["export"]));
+    let done = assert_succeeds(&dir, &["apply", "-f", "all.yaml"]);
     assert_eq!(done, "nothing to change, revision 2\n");
 
-    let listed = does(&place, &["list", "routes", "-o", "yaml"]);
+    let listed = assert_succeeds(&dir, &["list", "routes", "-o", "yaml"]);
     let put = ["put", "routes", "-f", "all.yaml"];
-    place.write(
+    dir.write(
         "all.yaml",
         &listed.replace("service: cart", "service: none"),
     );
@@ -441,35 +446,38 @@ fn output_of_list_can_be_put_back_unchanged() {
         .position(|line| line.ends_with("service: cart"))
         .unwrap()
         + 1;
-    fails(&place, &put, 78, &[&format!("all.yaml:{line}:"), "`none`"]);
-    place.write("all.yaml", &listed.replace("/help", "/faq"));
-    assert_eq!(does(&place, &put), "~ route shop/help\nrevision 3\n");
-    place.write("all.yaml", "paths: [/a]\n");
-    fails(&place, &put, 2, &["KEY is missing"]);
-    fails(
-        &place,
+    assert_fails(&dir, &put, 78, &[&format!("all.yaml:{line}:"), "`none`"]);
+    dir.write("all.yaml", &listed.replace("/help", "/faq"));
+    assert_eq!(
+        assert_succeeds(&dir, &put),
+        "~ route shop/help\nrevision 3\n"
+    );
+    dir.write("all.yaml", "paths: [/a]\n");
+    assert_fails(&dir, &put, 2, &["KEY is missing"]);
+    assert_fails(
+        &dir,
         &["patch", "route", "-f", "all.yaml"],
         2,
         &["KEY is missing"],
     );
-    ends(place.run(&["put", "route"]), 2);
+    assert_exit_code(dir.run(&["put", "route"]), 2);
 }
 
 #[test]
 fn lists_filter_by_owner() {
     let gateway = Process::start(json!({"resources": shop()}));
     let bundle = json!({"services": [{"namespace": "shop", "name": "orders", "urls": [URL]}]});
-    let place = client(&gateway).file("a.json", &bundle.to_string());
-    does(&place, &["apply", "--owner", "team", "-f", "a.json"]);
-    does(&place, &["put", "service", "shop/by-hand", "urls=http://a"]);
-    does(&place, &["put", "document", "shop/hits/by-hand", "data:=1"]);
+    let dir = client(&gateway).file("a.json", &bundle.to_string());
+    assert_succeeds(&dir, &["apply", "--owner", "team", "-f", "a.json"]);
+    assert_succeeds(&dir, &["put", "service", "shop/by-hand", "urls=http://a"]);
+    assert_succeeds(&dir, &["put", "document", "shop/hits/by-hand", "data:=1"]);
     for (kind, field, owner, wanted) in [
         ("services", "name", "team", "orders"),
         ("services", "name", "config file", "cart"),
         ("services", "name", "none", "by-hand"),
         ("documents", "id", "none", "by-hand"),
     ] {
-        let listed = json_of(&place, &["list", kind, "--owner", owner]);
+        let listed = json_output(&dir, &["list", kind, "--owner", owner]);
         let names: Vec<_> = listed
             .as_array()
             .unwrap()
@@ -478,11 +486,11 @@ fn lists_filter_by_owner() {
             .collect();
         assert_eq!(names, [wanted], "{kind} of {owner}");
     }
-    assert!(does(&place, &["list", "services"]).contains("OWNER"));
-    let done = ends(place.run(&["list", "routes", "--owner", "team"]), 0);
+    assert!(assert_succeeds(&dir, &["list", "services"]).contains("OWNER"));
+    let output = assert_exit_code(dir.run(&["list", "routes", "--owner", "team"]), 0);
     assert!(
-        done.stderr.contains("no routes with the owner `team`"),
-        "{done:?}"
+        output.stderr.contains("no routes with the owner `team`"),
+        "{output:?}"
     );
 }
 
@@ -503,7 +511,7 @@ async fn pages_and_exports_show_only_the_namespaces_of_the_caller() {
     let gateway = Process::start(json!({"admin": admin, "resources": bundle}));
     let get = async |path: &str| {
         let path = format!("/api/v1/{path}");
-        let answer = call(
+        let response = call(
             gateway.admin_addr(),
             "GET",
             &path,
@@ -512,11 +520,11 @@ async fn pages_and_exports_show_only_the_namespaces_of_the_caller() {
         )
         .await;
         assert!(
-            answer.status == 200 && !answer.text().contains("hidden"),
+            response.status == 200 && !response.text().contains("hidden"),
             "{path}: {}",
-            answer.text()
+            response.text()
         );
-        answer.json()
+        response.json()
     };
     for (kind, count) in [("namespace", 3_usize), ("collection", 3), ("document", 4)] {
         for limit in 1..=4 {
@@ -543,12 +551,12 @@ async fn pages_and_exports_show_only_the_namespaces_of_the_caller() {
 
 #[test]
 fn json_after_a_plain_equals_sign_gets_a_hint() {
-    let place = dgate_tests::process::Place::new();
+    let dir = dgate_tests::process::Place::new();
     for (field, hint) in [
         (r#"plugins=[{"name": "mock", "config": {}}]"#, "`plugins:=`"),
         (r#"timeouts={"request": "1s"}"#, "`timeouts:=`"),
     ] {
-        fails(&place, &["put", "route", "a", field], 2, &[hint]);
+        assert_fails(&dir, &["put", "route", "a", field], 2, &[hint]);
     }
 }
 
@@ -611,12 +619,12 @@ fn only_a_real_import_keeps_a_module_from_being_pruned() {
         |name: &str, source: &str| json!({"namespace": "shop", "name": name, "source": source});
     let main = module("main", "import './used.ts'; // import './old';");
     let all = json!({"modules": [main, module("used", "export {}"), module("old", "export {}")]});
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("all.json", &all.to_string())
         .file("main.json", &json!({"modules": [main]}).to_string());
-    does(&place, &["apply", "--owner", "team", "-f", "all.json"]);
-    does(&place, &["apply", "--owner", "team", "-f", "main.json"]);
-    let listed = json_of(&place, &["list", "modules"]);
+    assert_succeeds(&dir, &["apply", "--owner", "team", "-f", "all.json"]);
+    assert_succeeds(&dir, &["apply", "--owner", "team", "-f", "main.json"]);
+    let listed = json_output(&dir, &["list", "modules"]);
     let names = listed.as_array().unwrap().iter().map(|item| &item["name"]);
     assert_eq!(names.collect::<Vec<_>>(), ["main", "used"]);
 }

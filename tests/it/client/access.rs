@@ -18,9 +18,9 @@ fn routes_yaml(routes: &[&str]) -> String {
 /// A gateway that has got these routes as its last revision.
 fn gateway_with(routes: &[&str]) -> (Process, Place) {
     let gateway = Process::start(json!({}));
-    let place = client(&gateway).file("live.yaml", &routes_yaml(routes));
-    does(&place, &["apply", "-f", "live.yaml"]);
-    (gateway, place)
+    let dir = client(&gateway).file("live.yaml", &routes_yaml(routes));
+    assert_succeeds(&dir, &["apply", "-f", "live.yaml"]);
+    (gateway, dir)
 }
 
 /// The cells of the line of a table that contains `text`.
@@ -32,75 +32,81 @@ fn row<'a>(table: &'a str, text: &str) -> Vec<&'a str> {
 }
 
 #[track_caller]
-fn warns(place: &Place, args: &[&str], code: i32) {
-    let done = ends(place.run(args), code);
-    assert!(done.stderr.contains("opens:admin"), "{args:?}: {done:?}");
+fn warns(dir: &Place, args: &[&str], code: i32) {
+    let output = assert_exit_code(dir.run(args), code);
+    assert!(
+        output.stderr.contains("opens:admin"),
+        "{args:?}: {output:?}"
+    );
 }
 
 #[test]
 fn the_table_has_the_checks_and_the_side_doors() {
     let (_gateway, place) = gateway_with(&[SITE, API, ADMIN]);
-    let done = ends(place.run(&["access"]), 0);
+    let output = assert_exit_code(place.run(&["access"]), 0);
     let login = "login: key-auth, acl (staff)";
     assert_eq!(
-        row(&done.stdout, "default/admin")[1..],
+        row(&output.stdout, "default/admin")[1..],
         ["all", "/admin/**", "all", "service app", login]
     );
-    assert_eq!(row(&done.stdout, "default/site")[5], "everyone, around api");
-    assert!(done.stderr.contains("opens:api"), "{done:?}");
-    ends(place.run(&["access", "--exit-code", "-o", "yaml"]), 3);
-    let other = place.run(&["access", "--exit-code", "--namespace", "shop"]);
-    assert!(ends(other, 1).stderr.contains("`shop`"));
     assert_eq!(
-        json_of(&place, &["access"]),
-        json_of(&place, &["access", "live.yaml"])
+        row(&output.stdout, "default/site")[5],
+        "everyone, around api"
+    );
+    assert!(output.stderr.contains("opens:api"), "{output:?}");
+    assert_exit_code(place.run(&["access", "--exit-code", "-o", "yaml"]), 3);
+    let other = place.run(&["access", "--exit-code", "--namespace", "shop"]);
+    assert!(assert_exit_code(other, 1).stderr.contains("`shop`"));
+    assert_eq!(
+        json_output(&place, &["access"]),
+        json_output(&place, &["access", "live.yaml"])
     );
 }
 
 #[test]
 fn lists_and_explanations_show_the_access() {
     let (_gateway, place) = gateway_with(&[SITE, API]);
-    let table = does(&place, &["list", "routes"]);
+    let table = assert_succeeds(&place, &["list", "routes"]);
     assert!(row(&table, "/api").contains(&"login"), "{table}");
     assert!(row(&table, "/**").contains(&"everyone, around api"));
-    let listed = json_of(&place, &["list", "routes"]);
-    assert_eq!(listed[0], json_of(&place, &["get", "route", "api"]));
-    assert!(does(&place, &["explain", "/api"]).contains("─ access login\n"));
+    let listed = json_output(&place, &["list", "routes"]);
+    assert_eq!(listed[0], json_output(&place, &["get", "route", "api"]));
+    assert!(assert_succeeds(&place, &["explain", "/api"]).contains("─ access login\n"));
 }
 
 #[test]
 fn side_doors_alone_do_not_fail_the_status() {
     let (_gateway, place) = gateway_with(&[SITE, API]);
-    let text = does(&place, &["status", "--exit-code"]);
+    let text = assert_succeeds(&place, &["status", "--exit-code"]);
     assert!(
         text.starts_with("1 problem: 1 authentication bypass"),
         "{text}"
     );
     let redirect = ["patterns=a.test", "redirect_https=true"];
-    does(&place, &[&["put", "domain", "a"], &redirect[..]].concat());
-    ends(place.run(&["status", "--exit-code"]), 3);
+    assert_succeeds(&place, &[&["put", "domain", "a"], &redirect[..]].concat());
+    assert_exit_code(place.run(&["status", "--exit-code"]), 3);
 }
 
 #[test]
 fn check_prints_the_position_of_the_open_route() {
     let text = routes_yaml(&[API, SITE]);
     let indented = text.replace('\n', "\n  ");
-    let place = Place::new().file("a.yaml", &text).file(
+    let dir = Place::new().file("a.yaml", &text).file(
         "config.yaml",
         &format!("version: 1\nresources:\n  {indented}"),
     );
     for (file, line) in [("a.yaml", 4), ("config.yaml", 6)] {
-        let verdict = json_of(&place, &["check", file]);
+        let verdict = json_output(&dir, &["check", file]);
         let warning = &verdict["warnings"][0];
         assert_eq!(warning["line"], line, "{verdict}");
         assert!(warning["detail"].as_str().unwrap().contains("opens:api"));
-        ends(place.run(&["access", file, "--exit-code"]), 3);
+        assert_exit_code(dir.run(&["access", file, "--exit-code"]), 3);
     }
 }
 
 #[test]
 fn files_are_examined_together_with_overlays_and_global_plugins() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("all/a.yaml", &routes_yaml(&[API]))
         .file("all/b.yaml", &format!("routes: [{SITE}]"))
         .file("fix.yaml", "routes: [{ name: api, paths: ['/api/**'] }]")
@@ -115,29 +121,26 @@ fn files_are_examined_together_with_overlays_and_global_plugins() {
         (&["all", "--namespace", "shop"], 1),
         (&["config.yaml", "all"], 0),
     ] {
-        ends(
-            place.run(&[&["access", "--exit-code"], files].concat()),
-            code,
-        );
+        assert_exit_code(dir.run(&[&["access", "--exit-code"], files].concat()), code);
     }
-    let items = json_of(&place, &["access", "config.yaml", "all"]);
+    let items = json_output(&dir, &["access", "config.yaml", "all"]);
     assert_eq!(items[1]["access"], "login");
-    let alone = place.run(&["check", "all"]).stderr;
+    let alone = dir.run(&["check", "all"]).stderr;
     assert!(alone.contains("b.yaml:1:"), "{alone}");
-    let configured = place.run(&["check", "config.yaml", "all"]).stderr;
+    let configured = dir.run(&["check", "config.yaml", "all"]).stderr;
     assert!(!configured.contains("opens:"), "{configured}");
 }
 
 #[test]
 fn invalid_files_give_no_table() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("a.yaml", &format!("routes: [{SITE}]"))
         .file("one.yaml", "version: 1\nproxy: {}")
         .file("two.yaml", "version: 1\nproxy: {}");
-    fails(&place, &["access", "a.yaml"], 78, &["a.yaml:1:", "`app`"]);
-    fails(&place, &["access", "none.yaml"], 78, &["none.yaml"]);
+    assert_fails(&dir, &["access", "a.yaml"], 78, &["a.yaml:1:", "`app`"]);
+    assert_fails(&dir, &["access", "none.yaml"], 78, &["none.yaml"]);
     let both = ["access", "one.yaml", "two.yaml"];
-    fails(&place, &both, 78, &["one gateway at a time"]);
+    assert_fails(&dir, &both, 78, &["one gateway at a time"]);
 }
 
 #[test]
@@ -158,8 +161,8 @@ fn a_diff_fails_for_an_opening_until_it_is_intended() {
     }
     let intended = OPEN_ADMIN.replace(" }", ", tags: ['opens:admin'] }");
     place.write("a.yaml", &routes_yaml(&[&intended]));
-    does(&place, &diff);
-    ends(place.run(&[&diff[..], &["--exit-code"]].concat()), 3);
+    assert_succeeds(&place, &diff);
+    assert_exit_code(place.run(&[&diff[..], &["--exit-code"]].concat()), 3);
 }
 
 #[test]
@@ -171,8 +174,8 @@ fn the_diff_of_a_reload_fails_for_an_opening() {
         }})
     };
     let gateway = Process::start(config(json!(["key-auth"])));
-    let place = client(&gateway).file("next.yaml", &config(json!([])).to_string());
-    warns(&place, &["diff", "-c", "next.yaml", "--fail-on-open"], 4);
+    let dir = client(&gateway).file("next.yaml", &config(json!([])).to_string());
+    warns(&dir, &["diff", "-c", "next.yaml", "--fail-on-open"], 4);
 }
 
 #[test]
@@ -180,7 +183,7 @@ fn every_change_warns_in_its_dry_run_and_when_it_is_made() {
     let (_gateway, place) = gateway_with(&[SITE]);
     place.write("closed.yaml", &routes_yaml(&[SITE, ADMIN]));
     place.write("open.yaml", &routes_yaml(&[SITE, OPEN_ADMIN]));
-    let first = json_of(&place, &["status"])["revision"].to_string();
+    let first = json_output(&place, &["status"])["revision"].to_string();
     let commands: [&[&str]; 8] = [
         &["undo"],
         &["rollback", &first],
@@ -192,51 +195,48 @@ fn every_change_warns_in_its_dry_run_and_when_it_is_made() {
         &["rollout", "start", "-f", "open.yaml"],
     ];
     for command in commands {
-        let closed = json_of(&place, &["apply", "-f", "closed.yaml"])["revision"].to_string();
+        let closed = json_output(&place, &["apply", "-f", "closed.yaml"])["revision"].to_string();
         let mut command = command.to_vec();
         if command == ["undo"] {
             command.push(&closed);
         }
         // With `acl` alone, every request would be rejected.
         if command[0] == "plugin" {
-            does(&place, &["plugin", "remove", "route", "admin", "acl"]);
+            assert_succeeds(&place, &["plugin", "remove", "route", "admin", "acl"]);
         }
         warns(&place, &[&command[..], &["--dry-run"]].concat(), 0);
         warns(&place, &[&command[..], &["--quiet"]].concat(), 0);
     }
-    does(&place, &["rollout", "abort"]);
+    assert_succeeds(&place, &["rollout", "abort"]);
     warns(&place, &["apply", "-f", "open.yaml", "--rollout"], 0);
 }
 
 #[test]
 fn the_deployment_of_a_worker_warns() {
-    let (_gateway, place) = gateway_with(&[ADMIN]);
-    let place = place
+    let (_gateway, dir) = gateway_with(&[ADMIN]);
+    let dir = dir
         .file("wrangler.toml", "name = 'shop'\nmain = 'shop.js'\n")
         .file(
             "shop.js",
             "export default { fetch: () => new Response('') };",
         );
-    does(&place, &["deploy", "--route", "shop.test/cart/*"]);
+    assert_succeeds(&dir, &["deploy", "--route", "shop.test/cart/*"]);
     let protect = ["service:=null", "modules=shop"];
-    does(
-        &place,
-        &[&["patch", "route", "admin"], &protect[..]].concat(),
-    );
-    warns(&place, &["deploy", "--route", "shop.test", "--dry-run"], 0);
-    warns(&place, &["deploy", "--route", "shop.test"], 0);
+    assert_succeeds(&dir, &[&["patch", "route", "admin"], &protect[..]].concat());
+    warns(&dir, &["deploy", "--route", "shop.test", "--dry-run"], 0);
+    warns(&dir, &["deploy", "--route", "shop.test"], 0);
 }
 
 #[test]
 fn a_restored_backup_warns() {
-    let (_gateway, place) = gateway_with(&[OPEN_ADMIN]);
-    let place = place
+    let (_gateway, dir) = gateway_with(&[OPEN_ADMIN]);
+    let dir = dir
         .variable("DGATE_BACKUP_PASSPHRASE", "a long enough passphrase")
         .file("closed.yaml", &routes_yaml(&[ADMIN]));
-    does(&place, &["export", "--with-secrets", "backup"]);
-    does(&place, &["apply", "-f", "closed.yaml"]);
-    warns(&place, &["diff", "-f", "backup", "--fail-on-open"], 4);
-    warns(&place, &["apply", "-f", "backup"], 0);
+    assert_succeeds(&dir, &["export", "--with-secrets", "backup"]);
+    assert_succeeds(&dir, &["apply", "-f", "closed.yaml"]);
+    warns(&dir, &["diff", "-f", "backup", "--fail-on-open"], 4);
+    warns(&dir, &["apply", "-f", "backup"], 0);
 }
 
 #[test]
@@ -254,16 +254,16 @@ fn an_older_gateway_lists_its_routes_and_gives_no_all_clear() {
             .body(body.to_string());
         async move { response.unwrap() }
     });
-    let place = Place::new()
+    let dir = Place::new()
         .file("a.yaml", SERVICE)
         .variable("DGATE_ADMIN_API", &server.url());
-    let table = does(&place, &["list", "routes"]);
+    let table = assert_succeeds(&dir, &["list", "routes"]);
     assert!(
         table.contains("site") && !table.contains("ACCESS"),
         "{table}"
     );
-    does(&place, &["diff", "-f", "a.yaml"]);
+    assert_succeeds(&dir, &["diff", "-f", "a.yaml"]);
     let diff = ["diff", "-f", "a.yaml", "--fail-on-open"];
-    fails(&place, &diff, 1, &["--fail-on-open", "before 3.2.0"]);
-    fails(&place, &["access", "--exit-code"], 1, &["before 3.2.0"]);
+    assert_fails(&dir, &diff, 1, &["--fail-on-open", "before 3.2.0"]);
+    assert_fails(&dir, &["access", "--exit-code"], 1, &["before 3.2.0"]);
 }

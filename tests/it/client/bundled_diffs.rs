@@ -8,23 +8,23 @@ fn bundled(code: &str, map: &str) -> String {
     format!("{code}\n{MAP}{}\n", map.repeat(5000))
 }
 
-fn declare(place: &Place, source: &str) {
+fn declare(dir: &Place, source: &str) {
     let modules = json!({"modules": [{"name": "app", "type": "javascript", "source": source}]});
-    place.write("app.json", &modules.to_string());
+    dir.write("app.json", &modules.to_string());
 }
 
 /// The diff between two sources, which the revision shows too.
 fn diff(before: &str, after: &str) -> String {
     let gateway = Process::start(json!({}));
-    let place = client(&gateway);
-    declare(&place, before);
-    does(&place, &["apply", "-f", "app.json"]);
-    declare(&place, after);
-    let shown = does(&place, &["diff", "-f", "app.json"]);
-    let complete = json_of(&place, &["diff", "-f", "app.json"]);
+    let dir = client(&gateway);
+    declare(&dir, before);
+    assert_succeeds(&dir, &["apply", "-f", "app.json"]);
+    declare(&dir, after);
+    let shown = assert_succeeds(&dir, &["diff", "-f", "app.json"]);
+    let complete = json_output(&dir, &["diff", "-f", "app.json"]);
     assert_eq!(complete["changes"][0]["after"]["source"], after);
-    does(&place, &["apply", "-f", "app.json"]);
-    let revision = does(&place, &["revisions", "2"]);
+    assert_succeeds(&dir, &["apply", "-f", "app.json"]);
+    let revision = assert_succeeds(&dir, &["revisions", "2"]);
     assert!(revision.ends_with(&shown), "{revision}");
     shown
 }

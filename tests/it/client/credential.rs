@@ -5,24 +5,24 @@ use super::*;
 #[test]
 fn credentials_are_added_listed_and_removed() {
     let gateway = gateway();
-    let place = client(&gateway).file("password.txt", "open sesame");
-    does(&place, &["put", "consumer", "ann"]);
-    let list = || json_of(&place, &["credential", "list", "ann"]);
+    let dir = client(&gateway).file("password.txt", "open sesame");
+    assert_succeeds(&dir, &["put", "consumer", "ann"]);
+    let list = || json_output(&dir, &["credential", "list", "ann"]);
     assert_eq!(list(), json!([]));
 
     // Only the key is on stdout, so that it can go into a file.
     for quiet in [&[][..], &["--quiet"]] {
-        let key = does(&place, &[&["credential", "add", "ann"][..], quiet].concat());
+        let key = assert_succeeds(&dir, &[&["credential", "add", "ann"][..], quiet].concat());
         assert_eq!((key.len(), key.ends_with('\n')), (65, true), "{key}");
     }
     let password = ["basic.username=ann", "basic.password=@password.txt"];
-    let added = does(
-        &place,
+    let added = assert_succeeds(
+        &dir,
         &[&["credential", "add", "default/ann"][..], &password].concat(),
     );
     assert_eq!(added, "added credential ann to consumer default/ann\n");
     let until = "expires_at=2099-12-31T00:00:00Z";
-    let made = json_of(&place, &["credential", "add", "ann", until]);
+    let made = json_output(&dir, &["credential", "add", "ann", until]);
     assert!(
         made["key"].is_string() && made["expires_at"].is_string(),
         "{made}"
@@ -30,32 +30,27 @@ fn credentials_are_added_listed_and_removed() {
 
     assert_eq!(list().as_array().map(Vec::len), Some(4));
     let id = made["id"].as_str().unwrap();
-    let table = does(&place, &["credential", "list", "ann"]);
+    let table = assert_succeeds(&dir, &["credential", "list", "ann"]);
     assert!(
         table.contains(id) && table.contains("2099-12-31"),
         "{table}"
     );
 
-    let gone = does(&place, &["credential", "remove", "ann", id]);
+    let gone = assert_succeeds(&dir, &["credential", "remove", "ann", id]);
     assert_eq!(
         gone,
         format!("removed credential {id} from consumer default/ann\n")
     );
     let remove = ["credential", "remove", "ann", id];
-    fails(
-        &place,
-        &remove,
-        1,
-        &[id, "dgate credential list default/ann"],
-    );
-    fails(
-        &place,
+    assert_fails(&dir, &remove, 1, &[id, "dgate credential list default/ann"]);
+    assert_fails(
+        &dir,
         &["credential", "add", "eve"],
         1,
         &["default/eve", "does not exist"],
     );
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["credential", "add", "ann", "kee=x"],
         78,
         &["did you mean `key`"],
@@ -65,9 +60,9 @@ fn credentials_are_added_listed_and_removed() {
 #[test]
 fn a_key_from_a_file_has_no_final_line_breaks() {
     let gateway = gateway();
-    let place = client(&gateway).file("key.txt", "0123456789abcdef\r\n\n");
-    does(&place, &["put", "consumer", "ann"]);
-    let added = json_of(&place, &["credential", "add", "ann", "key=@key.txt"]);
+    let dir = client(&gateway).file("key.txt", "0123456789abcdef\r\n\n");
+    assert_succeeds(&dir, &["put", "consumer", "ann"]);
+    let added = json_output(&dir, &["credential", "add", "ann", "key=@key.txt"]);
     // The id is the start of the key's SHA-256.
     assert_eq!(added["id"], "9f9f5111f7b2");
 }
@@ -75,25 +70,25 @@ fn a_key_from_a_file_has_no_final_line_breaks() {
 #[test]
 fn errors_escape_control_characters() {
     let gateway = gateway();
-    let done = client(&gateway).run(&["credential", "add", "a\x1b[2Jb"]);
-    assert!(done.stderr.contains("a\\u{1b}[2Jb"), "{done:?}");
-    assert!(!done.stderr.contains('\x1b'), "{done:?}");
+    let output = client(&gateway).run(&["credential", "add", "a\x1b[2Jb"]);
+    assert!(output.stderr.contains("a\\u{1b}[2Jb"), "{output:?}");
+    assert!(!output.stderr.contains('\x1b'), "{output:?}");
 }
 
 #[test]
 fn a_new_key_comes_with_the_name_of_its_header() {
     let gateway = gateway();
-    let place = client(&gateway);
-    does(&place, &["put", "consumer", "ann"]);
-    let done = place.run(&["credential", "add", "ann"]);
-    assert!(done.stderr.contains("`apikey: KEY`"), "{done:?}");
+    let dir = client(&gateway);
+    assert_succeeds(&dir, &["put", "consumer", "ann"]);
+    let output = dir.run(&["credential", "add", "ann"]);
+    assert!(output.stderr.contains("`apikey: KEY`"), "{output:?}");
 }
 
 #[test]
 fn a_password_that_nobody_would_type_gets_a_warning_without_its_text() {
     let gateway = gateway();
-    let place = client(&gateway);
-    does(&place, &["put", "consumer", "ann"]);
+    let dir = client(&gateway);
+    assert_succeeds(&dir, &["put", "consumer", "ann"]);
     let hash = "$apr1$abcdefgh$0123456789abcdefghijkl";
     for (user, password, says) in [
         ("a", hash.to_owned(), "`basic.password_hash`"),
@@ -102,7 +97,7 @@ fn a_password_that_nobody_would_type_gets_a_warning_without_its_text() {
     ] {
         let credentials = json!([{"basic": {"username": user, "password": password}}]);
         let bundle = json!({"consumers": [{"name": "bob", "credentials": credentials}]});
-        place.write("a.json", &bundle.to_string());
+        dir.write("a.json", &bundle.to_string());
         let username = format!("basic.username={user}");
         let field = format!("basic.password={password}");
         let list = format!("credentials:={credentials}");
@@ -111,10 +106,10 @@ fn a_password_that_nobody_would_type_gets_a_warning_without_its_text() {
             &["put", "consumer", "eve", &list, "--dry-run"],
             &["check", "a.json"],
         ] {
-            let said = place.run(command).stderr;
+            let message = dir.run(command).stderr;
             assert!(
-                said.contains(says) && !said.contains(&password),
-                "{command:?}: {said}"
+                message.contains(says) && !message.contains(&password),
+                "{command:?}: {message}"
             );
         }
     }
@@ -123,10 +118,10 @@ fn a_password_that_nobody_would_type_gets_a_warning_without_its_text() {
 #[test]
 fn a_final_blank_in_a_file_is_kept_with_a_warning() {
     let gateway = gateway();
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("key.txt", "0123456789abcdefghi \n")
         .file("word.txt", "sesame \n");
-    does(&place, &["put", "consumer", "ann"]);
+    assert_succeeds(&dir, &["put", "consumer", "ann"]);
     for (fields, name) in [
         (&["key=@key.txt"][..], "key"),
         (
@@ -138,11 +133,11 @@ fn a_final_blank_in_a_file_is_kept_with_a_warning() {
             "basic.username",
         ),
     ] {
-        let done = place.run(&[&["credential", "add", "ann"][..], fields].concat());
+        let output = dir.run(&[&["credential", "add", "ann"][..], fields].concat());
         let warning = format!("`{name}` ends with a blank");
-        assert!(done.stderr.contains(&warning), "{done:?}");
+        assert!(output.stderr.contains(&warning), "{output:?}");
     }
     // The id is the start of the SHA-256 of the key with its blank.
-    let listed = json_of(&place, &["credential", "list", "ann"]).to_string();
+    let listed = json_output(&dir, &["credential", "list", "ann"]).to_string();
     assert!(listed.contains("d01998d6b5c4"), "{listed}");
 }

@@ -187,10 +187,13 @@ fn every_failure_has_an_exit_code_and_a_reason() {
         ("svc rm x", 1, "does not exist"),
         ("-a ops svc ls", 2, "no password"),
     ] {
-        let done = script.run(line);
-        let is_clean = done.stdout.is_empty() && !done.stderr.contains("hidden");
-        assert!(is_clean && done.stderr.contains(says), "{line}: {done:?}");
-        assert_eq!(done.code, Some(code), "{line}: {done:?}");
+        let output = script.run(line);
+        let is_clean = output.stdout.is_empty() && !output.stderr.contains("hidden");
+        assert!(
+            is_clean && output.stderr.contains(says),
+            "{line}: {output:?}"
+        );
+        assert_eq!(output.code, Some(code), "{line}: {output:?}");
     }
     assert_eq!(script.column("svc ls", "name"), json!(["s"]));
 }
@@ -286,15 +289,15 @@ fn a_route_with_the_name_of_a_part_is_left_alone() {
     script.json("svc mk name=s urls=http://127.0.0.1:9");
     script.json("rt mk name=r.part2 service=s paths=/own");
     let split = "service=s paths=/a/*,/b/c/* stripPath=true";
-    let done = script.run(&format!("rt mk name=r {split}"));
+    let output = script.run(&format!("rt mk name=r {split}"));
     assert!(
-        done.code != Some(0) && done.stderr.contains("rename"),
-        "{done:?}"
+        output.code != Some(0) && output.stderr.contains("rename"),
+        "{output:?}"
     );
     script.json("rt mk name=r service=s paths=/a");
     script.json("rt rm r");
     assert_eq!(script.column("rt ls", "name"), json!(["r.part2"]));
-    let done = script.run(&format!("rt mk name=q {split}"));
-    assert!(done.stderr.contains("became 2 routes"), "{done:?}");
+    let output = script.run(&format!("rt mk name=q {split}"));
+    assert!(output.stderr.contains("became 2 routes"), "{output:?}");
     assert!(!script.run("--help").stdout.contains("table"));
 }

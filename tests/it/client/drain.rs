@@ -30,7 +30,7 @@ async fn waits_for_streaming_responses_and_websockets_and_can_be_undone() {
         let gateway = gateway_with(
             json!([{"url": busy.url(), "weight": 3}, {"url": spare.url(), "backup": true}]),
         );
-        let place = client(&gateway);
+        let dir = client(&gateway);
         let mut open = Conn::open(gateway.addr()).await;
         open.send(format!(
             "GET / HTTP/1.1\r\nhost: a.test\r\n{request_headers}\r\n"
@@ -39,10 +39,8 @@ async fn waits_for_streaming_responses_and_websockets_and_can_be_undone() {
         open.read_head().await;
 
         let address = busy.addr().to_string();
-        let timed_out = ends(
-            place.run(&["drain", "svc", &address, "--timeout", "1ms"]),
-            1,
-        );
+        let timed_out =
+            assert_exit_code(dir.run(&["drain", "svc", &address, "--timeout", "1ms"]), 1);
         assert!(timed_out.stdout.contains("dgate undo 2"), "{timed_out:?}");
         assert!(
             timed_out.stderr.contains("1 request in flight"),
@@ -52,14 +50,14 @@ async fn waits_for_streaming_responses_and_websockets_and_can_be_undone() {
         assert_eq!(spare.requests().len(), 1);
 
         open.reset();
-        let drained = json_of(&place, &["drain", "svc", &busy.url()]);
+        let drained = json_output(&dir, &["drain", "svc", &busy.url()]);
         assert_eq!(
             drained,
             json!({"service": "default/svc", "url": busy.url(), "revision": 2, "undo": null})
         );
-        does(&place, &["undo", "2"]);
+        assert_succeeds(&dir, &["undo", "2"]);
         assert_eq!(
-            json_of(&place, &["get", "service", "svc"])["urls"][0]["weight"],
+            json_output(&dir, &["get", "service", "svc"])["urls"][0]["weight"],
             3
         );
     }
@@ -70,38 +68,30 @@ fn warns_about_remaining_traffic_and_keeps_the_last_endpoint() {
     let upstreams = [TestUpstream::echo(), TestUpstream::echo()];
     let [first, second] = upstreams.each_ref().map(TestUpstream::url);
     let gateway = gateway_with(json!([first, second]));
-    let place = client(&gateway);
-    does(
-        &place,
+    let dir = client(&gateway);
+    assert_succeeds(
+        &dir,
         &["patch", "service", "svc", "load_balancer.sticky=at"],
     );
-    does(
-        &place,
-        &["put", "service", "other", &format!("urls={first}")],
-    );
-    fails(&place, &["drain", "svc", "typo:1"], 1, &[&first, &second]);
-    fails(
-        &place,
-        &["drain", "typo", &first],
-        1,
-        &["dgate list service"],
-    );
-    assert!(does(&place, &["drain", "svc", &second, "--dry-run"]).contains("dry run"));
+    assert_succeeds(&dir, &["put", "service", "other", &format!("urls={first}")]);
+    assert_fails(&dir, &["drain", "svc", "typo:1"], 1, &[&first, &second]);
+    assert_fails(&dir, &["drain", "typo", &first], 1, &["dgate list service"]);
+    assert!(assert_succeeds(&dir, &["drain", "svc", &second, "--dry-run"]).contains("dry run"));
 
-    let said = ends(place.run(&["drain", "svc", &first]), 0).stderr;
-    assert!(said.contains("sticky sessions continue"), "{said}");
+    let message = assert_exit_code(dir.run(&["drain", "svc", &first]), 0).stderr;
+    assert!(message.contains("sticky sessions continue"), "{message}");
     assert!(
-        said.contains(&format!("{first}: default/other\n")),
-        "{said}"
+        message.contains(&format!("{first}: default/other\n")),
+        "{message}"
     );
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["drain", "svc", &second],
         1,
         &["all endpoints would have weight 0"],
     );
 
     let all_zero = format!("urls:={}", json!([{"url": first, "weight": 0}]));
-    let said = ends(place.run(&["patch", "service", "svc", &all_zero]), 0).stderr;
-    assert!(said.contains("all endpoints have weight 0"), "{said}");
+    let message = assert_exit_code(dir.run(&["patch", "service", "svc", &all_zero]), 0).stderr;
+    assert!(message.contains("all endpoints have weight 0"), "{message}");
 }

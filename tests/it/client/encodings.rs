@@ -30,21 +30,24 @@ fn forms(text: &str) -> Vec<Vec<u8>> {
     ["\n", "\r\n", "\r"].into_iter().flat_map(with).collect()
 }
 
-fn save(place: &Place, name: &str, bytes: &[u8]) {
-    std::fs::write(place.path().join(name), bytes).unwrap();
+fn save(dir: &Place, name: &str, bytes: &[u8]) {
+    std::fs::write(dir.path().join(name), bytes).unwrap();
 }
 
 #[test]
 fn all_forms_of_a_bundle_have_the_same_resources_and_warnings() {
     let gateway = gateway();
-    let place = client(&gateway).file("a.yaml", BUNDLE);
-    does(&place, &["apply", "-f", "a.yaml"]);
-    let checked = ends(place.run(&["check", "a.yaml"]), 0).stderr;
+    let dir = client(&gateway).file("a.yaml", BUNDLE);
+    assert_succeeds(&dir, &["apply", "-f", "a.yaml"]);
+    let checked = assert_exit_code(dir.run(&["check", "a.yaml"]), 0).stderr;
     assert!(checked.contains("did you mean `{id}`"), "{checked}");
     for form in forms(BUNDLE) {
-        save(&place, "a.yaml", &form);
-        assert_eq!(ends(place.run(&["check", "a.yaml"]), 0).stderr, checked);
-        does(&place, &["diff", "-f", "a.yaml", "--exit-code"]);
+        save(&dir, "a.yaml", &form);
+        assert_eq!(
+            assert_exit_code(dir.run(&["check", "a.yaml"]), 0).stderr,
+            checked
+        );
+        assert_succeeds(&dir, &["diff", "-f", "a.yaml", "--exit-code"]);
     }
 }
 
@@ -55,11 +58,11 @@ fn errors_have_the_same_position_in_all_forms() {
         ("a.toml", "version = 1\n[proxy]\nlistne = 1\n", "a.toml:3:1"),
         ("a.json", "{\"version\": 1,\n\"proxi\": 1}\n", "a.json:2:1"),
     ] {
-        let place = Place::new();
+        let dir = Place::new();
         for form in forms(text) {
-            save(&place, name, &form);
-            let said = ends(place.run(&["check", name]), 78).stderr;
-            assert!(said.starts_with(position), "{said}");
+            save(&dir, name, &form);
+            let message = assert_exit_code(dir.run(&["check", name]), 78).stderr;
+            assert!(message.starts_with(position), "{message}");
         }
     }
 }
@@ -67,16 +70,16 @@ fn errors_have_the_same_position_in_all_forms() {
 #[test]
 fn other_encodings_are_named() {
     let gateway = gateway();
-    let place = client(&gateway);
+    let dir = client(&gateway);
     for (bytes, cause) in [
         (&b"a: 1\nb: gr\xfc\xdf\n"[..], "not UTF-8"),
         (&b"\xff\xfe\0\0a\0\0\0"[..], "is UTF-32"),
         (&b"\xff\xfea\0:\0 "[..], "starts as UTF-16"),
     ] {
-        save(&place, "a.yaml", bytes);
-        let says = ["a.yaml", cause, "save the file as UTF-8"];
-        fails(&place, &["apply", "-f", "a.yaml"], 78, &says);
-        fails(&place, &["put", "secret", "s", "data=@a.yaml"], 1, &says);
+        save(&dir, "a.yaml", bytes);
+        let expected = ["a.yaml", cause, "save the file as UTF-8"];
+        assert_fails(&dir, &["apply", "-f", "a.yaml"], 78, &expected);
+        assert_fails(&dir, &["put", "secret", "s", "data=@a.yaml"], 1, &expected);
     }
 }
 
@@ -101,8 +104,9 @@ fn syntax_errors_name_what_a_copy_has_brought_along() {
         ),
         ("a.yaml", "version: 1\nl\0o\0g\0:\0", "UTF-16"),
     ] {
-        let said = ends(Place::new().file(name, text).run(&["check", name]), 78).stderr;
-        assert!(said.contains(cause), "{said}");
+        let message =
+            assert_exit_code(Place::new().file(name, text).run(&["check", name]), 78).stderr;
+        assert!(message.contains(cause), "{message}");
     }
 }
 
@@ -114,8 +118,13 @@ async fn the_admin_api_reads_bodies_like_files() {
             "PUT /api/v1/namespace/shop HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
             form.len()
         );
-        let answer = ask(gateway.admin_addr(), [head.as_bytes(), &form[..]].concat()).await;
-        assert_eq!(answer.json()["tags"], json!(["grüß"]), "{}", answer.text());
+        let response = ask(gateway.admin_addr(), [head.as_bytes(), &form[..]].concat()).await;
+        assert_eq!(
+            response.json()["tags"],
+            json!(["grüß"]),
+            "{}",
+            response.text()
+        );
     }
 }
 
@@ -125,12 +134,12 @@ async fn keys_from_files_work_in_all_forms() {
         "consumers": [{"name": "ann"}],
         "routes": [{"name": "all", "paths": ["/**"], "plugins": [{"name": "key-auth"}, {"name": "mock"}]}],
     }}));
-    let place = client(&gateway);
+    let dir = client(&gateway);
     for (at, end) in ["", "\n", "\r\n"].into_iter().enumerate() {
         for form in 0..encodings("").len() {
             let key = format!("a-key-that-is-long-enough-{at}-{form}");
-            save(&place, "key", &encodings(&format!("{key}{end}"))[form]);
-            does(&place, &["credential", "add", "ann", "key=@key"]);
+            save(&dir, "key", &encodings(&format!("{key}{end}"))[form]);
+            assert_succeeds(&dir, &["credential", "add", "ann", "key=@key"]);
             let request = format!("GET / HTTP/1.1\r\nHost: h\r\napikey: {key}\r\n\r\n");
             assert_eq!(ask(gateway.addr(), request).await.status, 200, "{key}");
         }
@@ -144,14 +153,14 @@ async fn secrets_lose_their_mark_and_keep_their_line_ends() {
         "secrets": [{"name": "s", "data": "old"}],
         "routes": [{"name": "all", "paths": ["/**"], "plugins": [mock]}],
     }}));
-    let place = client(&gateway);
+    let dir = client(&gateway);
     for (at, form) in encodings("one\r\ntwo\r\n").iter().enumerate() {
-        place.write("s", &format!("token{at}\r\n"));
+        dir.write("s", &format!("token{at}\r\n"));
         let put = ["put", "secret", "s", "data=@s"];
-        let said = ends(place.run(&put), 0).stderr;
-        assert!(said.contains("ends with a line break"), "{said}");
-        save(&place, "s", form);
-        assert_eq!(ends(place.run(&put), 0).stderr, "");
+        let message = assert_exit_code(dir.run(&put), 0).stderr;
+        assert!(message.contains("ends with a line break"), "{message}");
+        save(&dir, "s", form);
+        assert_eq!(assert_exit_code(dir.run(&put), 0).stderr, "");
         assert_eq!(get(gateway.addr(), "/").await.text(), "one\r\ntwo\r\n");
     }
 }
@@ -159,21 +168,24 @@ async fn secrets_lose_their_mark_and_keep_their_line_ends() {
 #[test]
 fn backups_and_passphrases_work_in_utf16() {
     let gateway = gateway();
-    let place = client(&gateway).file("phrase", "a long passphrase\n");
+    let dir = client(&gateway).file("phrase", "a long passphrase\n");
     let phrase = ["--passphrase-file", "phrase"];
     let export = [&["export", "--with-secrets", "-"][..], &phrase[..]].concat();
     let diff = [&["diff", "-f", "backup", "--exit-code"][..], &phrase[..]].concat();
-    let backup = format!("\u{feff}{}\r\n", does(&place, &export).trim());
-    save(&place, "backup", &utf16(&backup, u16::to_le_bytes));
+    let backup = format!("\u{feff}{}\r\n", assert_succeeds(&dir, &export).trim());
+    save(&dir, "backup", &utf16(&backup, u16::to_le_bytes));
     let marked = "\u{feff}a long passphrase\r\n";
-    save(&place, "phrase", &utf16(marked, u16::to_le_bytes));
-    does(&place, &diff);
+    save(&dir, "phrase", &utf16(marked, u16::to_le_bytes));
+    assert_succeeds(&dir, &diff);
 
     // Older releases encrypted with the mark.
     let older = client(&gateway).variable("DGATE_BACKUP_PASSPHRASE", marked.trim_end());
-    place.write("backup", &does(&older, &["export", "--with-secrets", "-"]));
-    place.write("phrase", marked);
-    does(&place, &diff);
+    dir.write(
+        "backup",
+        &assert_succeeds(&older, &["export", "--with-secrets", "-"]),
+    );
+    dir.write("phrase", marked);
+    assert_succeeds(&dir, &diff);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests of applying Admin API exports, in which strings are not expanded as variables.
 
-use super::{client, does, gateway};
+use super::{assert_succeeds, client, gateway};
 use dgate_tests::client::get;
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Place, Process};
@@ -18,7 +18,7 @@ fn with_texts() -> Value {
 }
 
 async fn post(gateway: &Process, bundle: Value) {
-    let answer = call(
+    let response = call(
         gateway.admin_addr(),
         "POST",
         "/api/v1/apply",
@@ -26,7 +26,7 @@ async fn post(gateway: &Process, bundle: Value) {
         Some(bundle),
     )
     .await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 async fn export(gateway: &Process, format: &str) -> String {
@@ -34,7 +34,7 @@ async fn export(gateway: &Process, format: &str) -> String {
     get(gateway.admin_addr(), &path).await.text()
 }
 
-fn place(gateway: &Process) -> Place {
+fn prepare_dir(gateway: &Process) -> Place {
     client(gateway).variable("NAME", "replaced")
 }
 
@@ -48,13 +48,16 @@ async fn every_export_is_applied_as_it_is_and_a_second_time_without_a_change() {
         ("api.json", json.clone()),
         ("api.yaml", export(&source, "yaml").await),
         ("pretty.json", reformatted),
-        ("command.yaml", does(&place(&source), &["export"])),
+        (
+            "command.yaml",
+            assert_succeeds(&prepare_dir(&source), &["export"]),
+        ),
     ] {
         let target = gateway();
-        let place = place(&target).file(file, &text);
-        does(&place, &["apply", "-f", file]);
+        let dir = prepare_dir(&target).file(file, &text);
+        assert_succeeds(&dir, &["apply", "-f", file]);
         assert_eq!(export(&target, "json").await, json, "{file}");
-        let again = does(&place, &["apply", "-f", file]);
+        let again = assert_succeeds(&dir, &["apply", "-f", file]);
         assert!(again.starts_with("nothing to change"), "{file}: {again}");
     }
     post(&source, serde_json::from_str(&json).unwrap()).await;
@@ -71,10 +74,10 @@ async fn other_bundles_keep_their_variables_beside_an_export() {
     // An older `dgate export` escapes the mark with all other texts.
     let escaped_mark = "x-dgate-export: $${NAME} is plain text here\n";
     let stream = [note("before"), exported, note("after") + escaped_mark].join("---\n");
-    let place = place(&gateway)
+    let dir = prepare_dir(&gateway)
         .file("stream.yaml", &stream)
         .file("own.yaml", &note("beside"));
-    does(&place, &["apply", "-f", "stream.yaml", "own.yaml"]);
+    assert_succeeds(&dir, &["apply", "-f", "stream.yaml", "own.yaml"]);
     for id in ["before", "after", "beside"] {
         let path = format!("/api/v1/document/default/notes/{id}");
         let stored = get(gateway.admin_addr(), &path).await.json();
@@ -95,7 +98,7 @@ async fn a_streamed_export_keeps_the_text_of_its_last_document() {
     }
     let last = json!({"collection": "notes", "id": "last", "data": TEXTS});
     post(&gateway, json!({"documents": [last]})).await;
-    let place = place(&gateway).file("large.json", &export(&gateway, "json").await);
-    let applied = does(&place, &["apply", "-f", "large.json"]);
+    let dir = prepare_dir(&gateway).file("large.json", &export(&gateway, "json").await);
+    let applied = assert_succeeds(&dir, &["apply", "-f", "large.json"]);
     assert!(applied.starts_with("nothing to change"), "{applied}");
 }

@@ -11,15 +11,18 @@ use std::process::Stdio;
 async fn an_empty_gateway_becomes_a_proxy_with_two_commands() {
     let upstream = TestUpstream::echo();
     let gateway = Process::start(json!({}));
-    let place = client(&gateway);
-    let spaces = json_of(&place, &["list", "namespaces"]);
+    let dir = client(&gateway);
+    let spaces = json_output(&dir, &["list", "namespaces"]);
     assert_eq!(
         (&spaces[0]["name"], spaces[1].is_null()),
         (&json!("default"), true)
     );
     let urls = format!("urls=http://{}", upstream.addr());
     let created = "created service default/orders, revision 1\n";
-    assert_eq!(does(&place, &["put", "service", "orders", &urls]), created);
+    assert_eq!(
+        assert_succeeds(&dir, &["put", "service", "orders", &urls]),
+        created
+    );
     let route = [
         "put",
         "route",
@@ -28,14 +31,14 @@ async fn an_empty_gateway_becomes_a_proxy_with_two_commands() {
         "service=orders",
         "methods=GET,POST",
     ];
-    does(&place, &route);
+    assert_succeeds(&dir, &route);
     assert_eq!(get(gateway.addr(), "/orders/7").await.status, 200);
     assert_eq!(get(gateway.addr(), "/other").await.status, 404);
     // An export has the same content as a configuration file.
-    place.write("state.yaml", &does(&place, &["export"]));
+    dir.write("state.yaml", &assert_succeeds(&dir, &["export"]));
     let same = "nothing to change, revision 2\n";
     assert_eq!(
-        does(&place, &["apply", "--prune", "-f", "state.yaml"]),
+        assert_succeeds(&dir, &["apply", "--prune", "-f", "state.yaml"]),
         same
     );
 }
@@ -56,68 +59,75 @@ fn commands_end_quietly_if_their_output_is_closed() {
     ] {
         let mut child = place.spawn(args, Stdio::piped());
         drop(child.stdout.take());
-        let mut said = String::new();
+        let mut message = String::new();
         child
             .stderr
             .take()
             .unwrap()
-            .read_to_string(&mut said)
+            .read_to_string(&mut message)
             .unwrap();
         let ended = child.wait().unwrap();
-        assert_eq!((ended.code(), said.as_str()), (Some(code), ""), "{args:?}");
+        assert_eq!(
+            (ended.code(), message.as_str()),
+            (Some(code), ""),
+            "{args:?}"
+        );
     }
 }
 
 #[test]
 fn messages_may_start_with_a_hyphen_but_not_be_missing() {
     let gateway = gateway();
-    let place = client(&gateway).file("a.yaml", "namespaces: [{ name: shop }]\n");
+    let dir = client(&gateway).file("a.yaml", "namespaces: [{ name: shop }]\n");
     let message = "- orders move\n- mails stay";
-    does(&place, &["apply", "-f", "a.yaml", "-m", message]);
-    does(&place, &["rollback", "1", "--message", "-1"]);
-    let all = json_of(&place, &["revisions"]);
+    assert_succeeds(&dir, &["apply", "-f", "a.yaml", "-m", message]);
+    assert_succeeds(&dir, &["rollback", "1", "--message", "-1"]);
+    let all = json_output(&dir, &["revisions"]);
     assert_eq!(
         (&all[0]["message"], &all[1]["message"]),
         (&json!("-1"), &json!(message))
     );
     for forgotten in ["--dry-run", "-q"] {
-        let done = ends(place.run(&["apply", "-f", "a.yaml", "-m", forgotten]), 2);
+        let output = assert_exit_code(dir.run(&["apply", "-f", "a.yaml", "-m", forgotten]), 2);
         assert!(
-            done.stderr.contains("a value is required for '--message"),
-            "{done:?}"
+            output.stderr.contains("a value is required for '--message"),
+            "{output:?}"
         );
     }
     // The same applies to a key.
-    does(&place, &["list", "ns", "--key", "-abc"]);
+    assert_succeeds(&dir, &["list", "ns", "--key", "-abc"]);
 }
 
 #[test]
 fn output_of_get_can_be_put_back_unchanged() {
     let gateway = gateway();
-    let place = client(&gateway).variable("HOME", "/root");
+    let dir = client(&gateway).variable("HOME", "/root");
     let text = "set ${HOME} first, $${HOME} and ${UNSET}";
     let plugin = json!([{"name": "mock", "config": {"body": text}}]);
     let plugins = format!("plugins:={plugin}");
-    does(&place, &["put", "route", "help", "paths=/help", &plugins]);
+    assert_succeeds(&dir, &["put", "route", "help", "paths=/help", &plugins]);
     for form in ["table", "yaml", "json"] {
-        place.write("help", &does(&place, &["get", "route", "help", "-o", form]));
-        let done = ends(place.run(&["put", "route", "help", "-f", "help"]), 0);
+        dir.write(
+            "help",
+            &assert_succeeds(&dir, &["get", "route", "help", "-o", form]),
+        );
+        let output = assert_exit_code(dir.run(&["put", "route", "help", "-f", "help"]), 0);
         assert_eq!(
-            done.stdout,
+            output.stdout,
             "nothing to change: route default/help, revision 2\n"
         );
         assert!(
-            done.stderr.contains("`${NAME}` in it stays as it is"),
-            "{done:?}"
+            output.stderr.contains("`${NAME}` in it stays as it is"),
+            "{output:?}"
         );
     }
     // In a file written by a user, this is a variable.
-    place.write(
+    dir.write(
         "help.yaml",
         "paths: [/help]\nplugins: [{ name: mock, config: { body: \"${HOME}\" } }]\n",
     );
-    does(&place, &["put", "route", "help", "-f", "help.yaml"]);
-    let shown = json_of(&place, &["get", "route", "help"]);
+    assert_succeeds(&dir, &["put", "route", "help", "-f", "help.yaml"]);
+    let shown = json_output(&dir, &["get", "route", "help"]);
     assert_eq!(shown["plugins"][0]["config"]["body"], "/root");
 }
 
@@ -125,19 +135,19 @@ fn output_of_get_can_be_put_back_unchanged() {
 async fn hints_lead_to_a_single_page_application_in_one_command() {
     let gateway = Process::start(json!({}));
     gateway.place().write("index.html", "app");
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let hint = "'paths=/**' plugins.files.root=FOLDER";
-    assert!(does(&place, &["get", "plugin", "files"]).contains(hint));
-    fails(&place, &["put", "route", "web", "paths=/**"], 78, &[hint]);
-    fails(
-        &place,
+    assert!(assert_succeeds(&dir, &["get", "plugin", "files"]).contains(hint));
+    assert_fails(&dir, &["put", "route", "web", "paths=/**"], 78, &[hint]);
+    assert_fails(
+        &dir,
         &["plugin", "add", "route", "web", "files", "root=."],
         1,
         &[hint],
     );
     let put = "put route web paths=/** plugins=request-id,files plugins.files.root=. plugins.files.fallback=/index.html \
                plugins.rate-limit.limit=50";
-    does(&place, &put.split(' ').collect::<Vec<_>>());
+    assert_succeeds(&dir, &put.split(' ').collect::<Vec<_>>());
     assert_eq!(get(gateway.addr(), "/orders/7").await.text(), "app");
     let plugins = json!([
         {"name": "request-id"},
@@ -145,16 +155,16 @@ async fn hints_lead_to_a_single_page_application_in_one_command() {
         {"name": "rate-limit", "config": {"limit": 50}},
     ]);
     assert_eq!(
-        json_of(&place, &["get", "route", "web"])["plugins"],
+        json_output(&dir, &["get", "route", "web"])["plugins"],
         plugins
     );
     // A patch would replace the other plugins.
-    ends(
-        place.run(&["patch", "route", "web", "plugins.files.root=b"]),
+    assert_exit_code(
+        dir.run(&["patch", "route", "web", "plugins.files.root=b"]),
         78,
     );
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["put", "route", "web", "plugins.file.root=."],
         1,
         &["did you mean `files`"],
@@ -185,23 +195,23 @@ async fn a_request_without_a_key_learns_where_to_put_it() {
 #[test]
 fn check_and_serve_say_how_an_export_becomes_a_configuration() {
     let gateway = gateway();
-    let export = does(&client(&gateway), &["export"]);
-    let place = Place::new().file("dgate.yaml", &export);
+    let export = assert_succeeds(&client(&gateway), &["export"]);
+    let dir = Place::new().file("dgate.yaml", &export);
     for (command, code) in [(&["check", "dgate.yaml"][..], 0), (&["serve"], 78)] {
-        let said = ends(place.run(command), code).stderr;
+        let message = assert_exit_code(dir.run(command), code).stderr;
         assert!(
-            said.contains("`resources:`") && said.contains("dgate apply -f FILE"),
-            "{said}"
+            message.contains("`resources:`") && message.contains("dgate apply -f FILE"),
+            "{message}"
         );
-        assert!(!said.contains("dgate check"), "{said}");
+        assert!(!message.contains("dgate check"), "{message}");
     }
     let indented = export.replace('\n', "\n  ");
-    place.write(
+    dir.write(
         "dgate.yaml",
         &format!("version: 1\nresources:\n  {indented}"),
     );
     assert_eq!(
-        ends(place.run(&["check", "dgate.yaml"]), 0).stderr,
+        assert_exit_code(dir.run(&["check", "dgate.yaml"]), 0).stderr,
         "dgate.yaml: ok\n"
     );
 }

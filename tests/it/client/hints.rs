@@ -6,13 +6,13 @@ use super::*;
 
 /// Runs a command that must succeed. Returns its stderr.
 #[track_caller]
-fn notes(place: &Place, args: &[&str]) -> String {
-    ends(place.run(args), 0).stderr
+fn notes(dir: &Place, args: &[&str]) -> String {
+    assert_exit_code(dir.run(args), 0).stderr
 }
 
 fn check(bundle: &Value) -> String {
-    let place = Place::new().file("a.json", &bundle.to_string());
-    notes(&place, &["check", "a.json"])
+    let dir = Place::new().file("a.json", &bundle.to_string());
+    notes(&dir, &["check", "a.json"])
 }
 
 fn bundle_with_route_field(field: &str, value: Value) -> Value {
@@ -23,7 +23,7 @@ fn bundle_with_route_field(field: &str, value: Value) -> Value {
 
 #[test]
 fn a_common_mistake_in_the_arguments_gets_one_tip() {
-    let place = Place::new();
+    let dir = Place::new();
     for (line, tip) in [
         ("run", "`dgate serve`"),
         ("start --config a.yaml", "`dgate serve`"),
@@ -82,17 +82,17 @@ fn a_common_mistake_in_the_arguments_gets_one_tip() {
         ("module list", "dgate list modules"),
     ] {
         let args: Vec<_> = line.split(' ').collect();
-        let said = ends(place.run(&args), 2).stderr;
-        assert!(said.contains(tip), "{line}: {said}");
-        assert_eq!(said.matches("tip:").count(), 1, "{line}: {said}");
+        let message = assert_exit_code(dir.run(&args), 2).stderr;
+        assert!(message.contains(tip), "{line}: {message}");
+        assert_eq!(message.matches("tip:").count(), 1, "{line}: {message}");
     }
 }
 
 #[test]
 fn aliases_do_the_same_as_their_commands() {
     let gateway = gateway();
-    let place = client(&gateway);
-    let run = |line: &str| does(&place, &line.split(' ').collect::<Vec<_>>());
+    let dir = client(&gateway);
+    let run = |line: &str| assert_succeeds(&dir, &line.split(' ').collect::<Vec<_>>());
     for (alias, command) in [
         ("get routes -o json", "list routes -o json"),
         ("ls routes --format json", "list routes -o json"),
@@ -107,9 +107,9 @@ fn aliases_do_the_same_as_their_commands() {
 #[test]
 fn a_missing_name_or_module_prefix_is_explained() {
     let gateway = gateway();
-    let place = client(&gateway);
-    does(
-        &place,
+    let dir = client(&gateway);
+    assert_succeeds(
+        &dir,
         &[
             "put",
             "module",
@@ -117,14 +117,14 @@ fn a_missing_name_or_module_prefix_is_explained() {
             "source=export function requestModifier() {}",
         ],
     );
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["plugin", "add", "route", "all", "tenant"],
         1,
         &["`module/tenant`"],
     );
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["put", "route", "paths=/c"],
         2,
         &["put route NAME paths="],
@@ -162,8 +162,11 @@ fn unlikely_values_get_a_warning() {
         (service("https://a.test/,https://b.test"), "is one endpoint"),
         (service("https://[::1]8443"), "and port 443"),
     ] {
-        let said = check(&bundle);
-        assert!(said.contains("warning") && said.contains(says), "{said}");
+        let message = check(&bundle);
+        assert!(
+            message.contains("warning") && message.contains(says),
+            "{message}"
+        );
     }
     for bundle in [
         path("/my files/a-b,c"),
@@ -172,8 +175,8 @@ fn unlikely_values_get_a_warning() {
         bundle_with_route_field("methods", json!(["PURGE", "PROPFIND", "QUERY"])),
         service("https://a.test"),
     ] {
-        let said = check(&bundle);
-        assert!(!said.contains("warning"), "{said}");
+        let message = check(&bundle);
+        assert!(!message.contains("warning"), "{message}");
     }
 }
 
@@ -186,8 +189,8 @@ fn a_domain_that_needs_https_gets_a_warning_without_a_listener() {
         "patterns=a.test",
         "redirect_https=true",
     ];
-    let said = notes(&client(&gateway()), &put);
-    assert!(said.contains("no HTTPS listener"), "{said}");
+    let message = notes(&client(&gateway()), &put);
+    assert!(message.contains("no HTTPS listener"), "{message}");
     for proxy in [
         json!({"tls": {"listen": "127.0.0.1:0", "self_signed": true}}),
         json!({"trusted_proxies": ["10.0.0.0/8"]}),
@@ -214,46 +217,48 @@ fn the_log_names_the_https_listener_and_its_missing_certificate() {
 fn a_file_that_hides_the_default_storage_gets_a_warning() {
     let stored = Process::start(json!({"storage": {}}));
     assert!(!stored.output().contains("is not used"));
-    let place = stored.kill();
+    let dir = stored.kill();
     let file = "version: 1\nproxy: { listen: '127.0.0.1:0' }\nadmin: { listen: '127.0.0.1:0' }\nlog: { format: json }\n";
-    place.write("dgate.yaml", file);
-    assert!(notes(&place, &["check", "dgate.yaml"]).contains(".dgate is not used"));
-    let gateway = place.serve(&[]);
+    dir.write("dgate.yaml", file);
+    assert!(notes(&dir, &["check", "dgate.yaml"]).contains(".dgate is not used"));
+    let gateway = dir.serve(&[]);
     gateway.wait_for_line(".dgate is not used");
-    let place = gateway.kill();
-    place.write("dgate.yaml", &format!("{file}storage: {{ path: other }}\n"));
-    place.serve(&[]).wait_for_line(".dgate is not used");
+    let dir = gateway.kill();
+    dir.write("dgate.yaml", &format!("{file}storage: {{ path: other }}\n"));
+    dir.serve(&[]).wait_for_line(".dgate is not used");
 }
 
 #[test]
 fn hints_lead_from_a_login_plugin_to_a_first_user() {
     let gateway = gateway();
-    let place = client(&gateway);
-    assert!(does(&place, &["get", "plugin", "basic-auth"]).contains("dgate credential add"));
-    let said = notes(&place, &["plugin", "add", "route", "all", "basic-auth"]);
-    assert!(said.contains("`dgate put consumer NAME`"), "{said}");
-    let says = ["`dgate put consumer ann`"];
-    fails(&place, &["credential", "add", "ann"], 1, &says);
-    does(&place, &["put", "consumer", "ann"]);
+    let dir = client(&gateway);
+    assert!(
+        assert_succeeds(&dir, &["get", "plugin", "basic-auth"]).contains("dgate credential add")
+    );
+    let message = notes(&dir, &["plugin", "add", "route", "all", "basic-auth"]);
+    assert!(message.contains("`dgate put consumer NAME`"), "{message}");
+    let expected = ["`dgate put consumer ann`"];
+    assert_fails(&dir, &["credential", "add", "ann"], 1, &expected);
+    assert_succeeds(&dir, &["put", "consumer", "ann"]);
     let add = ["plugin", "add", "route", "all", "key-auth"];
-    let said = notes(&place, &add);
-    assert!(!said.contains("consumer"), "{said}");
+    let message = notes(&dir, &add);
+    assert!(!message.contains("consumer"), "{message}");
 }
 
 #[test]
 fn hints_name_the_command_that_creates_what_is_missing() {
     let gateway = gateway();
-    let place = client(&gateway);
-    does(&place, &["put", "namespace", "shop"]);
+    let dir = client(&gateway);
+    assert_succeeds(&dir, &["put", "namespace", "shop"]);
     let put = ["put", "route", "shop/r", "paths=/a", "modules=m"];
-    fails(&place, &put, 78, &["dgate put module shop/m source=@FILE"]);
+    assert_fails(&dir, &put, 78, &["dgate put module shop/m source=@FILE"]);
     let add = ["plugin", "add", "route", "all", "mock", "body=${secret:s}"];
-    fails(&place, &add, 78, &["dgate put secret s data=@FILE"]);
+    assert_fails(&dir, &add, 78, &["dgate put secret s data=@FILE"]);
     let mock = r#"plugins:=[{"name": "mock"}]"#;
-    let said = notes(&place, &["put", "route", "shop/r", "paths=/a", mock]);
-    assert!(said.contains("dgate put domain shop/NAME"), "{said}");
-    let says = ["hint: `dgate healthcheck`"];
-    fails(&place, &["cluster", "status"], 1, &says);
+    let message = notes(&dir, &["put", "route", "shop/r", "paths=/a", mock]);
+    assert!(message.contains("dgate put domain shop/NAME"), "{message}");
+    let expected = ["hint: `dgate healthcheck`"];
+    assert_fails(&dir, &["cluster", "status"], 1, &expected);
 }
 
 #[test]
@@ -261,23 +266,18 @@ fn a_refusal_names_the_needed_role_and_mentions_changes_only_for_writes() {
     let key = "the-key-of-a-viewer-0123456789abcdef";
     let viewer = json!({"name": "guest", "key": key, "role": "viewer", "namespaces": ["shop"]});
     let gateway = Process::start(json!({"admin": {"auth": {"type": "key", "keys": [viewer]}}}));
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .variable("DGATE_ADMIN_KEY", key)
         .variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["backup", "file"],
         1,
         &["the role `admin`", "hint: admin.auth"],
     );
-    fails(
-        &place,
-        &["get", "route", "blog/a"],
-        1,
-        &["hint: admin.auth"],
-    );
-    fails(
-        &place,
+    assert_fails(&dir, &["get", "route", "blog/a"], 1, &["hint: admin.auth"]);
+    assert_fails(
+        &dir,
         &["delete", "route", "shop/a"],
         1,
         &["`editor`", "hint: nothing was changed"],
@@ -287,34 +287,39 @@ fn a_refusal_names_the_needed_role_and_mentions_changes_only_for_writes() {
 #[test]
 fn a_conflict_with_a_backup_names_prune() {
     let gateway = gateway();
-    let place = client(&gateway).variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
-    does(&place, &["backup", "file"]);
-    does(&place, &["delete", "route", "all"]);
-    does(
-        &place,
+    let dir = client(&gateway).variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    assert_succeeds(&dir, &["backup", "file"]);
+    assert_succeeds(&dir, &["delete", "route", "all"]);
+    assert_succeeds(
+        &dir,
         &["put", "route", "renamed", "paths=/**", "service=svc"],
     );
-    fails(&place, &["restore", "file"], 78, &["add --prune"]);
-    assert!(does(&place, &["restore", "file", "--prune"]).contains("- route default/renamed"));
+    assert_fails(&dir, &["restore", "file"], 78, &["add --prune"]);
+    assert!(
+        assert_succeeds(&dir, &["restore", "file", "--prune"]).contains("- route default/renamed")
+    );
 }
 
 #[test]
 fn a_field_name_of_another_gateway_suggests_the_equivalent() {
     let mut bundle = bundle_with_route_field("upstream", json!("api"));
     bundle["services"] = json!([{"name": "api", "targets": ["http://127.0.0.1:9"]}]);
-    let place = Place::new().file("a.json", &bundle.to_string());
-    let said = ends(place.run(&["check", "a.json"]), 78).stderr;
+    let dir = Place::new().file("a.json", &bundle.to_string());
+    let message = assert_exit_code(dir.run(&["check", "a.json"]), 78).stderr;
     assert!(
-        said.contains("`upstream`, did you mean `service`?"),
-        "{said}"
+        message.contains("`upstream`, did you mean `service`?"),
+        "{message}"
     );
-    assert!(said.contains("`targets`, did you mean `urls`?"), "{said}");
+    assert!(
+        message.contains("`targets`, did you mean `urls`?"),
+        "{message}"
+    );
 }
 
 #[test]
 fn a_rejected_write_gets_the_hint_for_its_kind_of_error() {
     let gateway = gateway();
-    let place = client(&gateway);
+    let dir = client(&gateway);
     for (line, hint) in [
         ("put route r paths=/r", "`service=NAME`"),
         ("patch service svc timeouts=5s", "`map.field=value`"),
@@ -326,6 +331,6 @@ fn a_rejected_write_gets_the_hint_for_its_kind_of_error() {
         ("put consumer shop/ann", "`dgate put namespace"),
     ] {
         let args: Vec<_> = line.split(' ').collect();
-        fails(&place, &args, 78, &[hint]);
+        assert_fails(&dir, &args, 78, &[hint]);
     }
 }

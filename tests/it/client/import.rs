@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 /// The output and the notes for a file.
 #[track_caller]
 fn import_file(name: &str, text: &str, flags: &[&str]) -> (Value, String) {
-    let place = Place::new().file(name, text).variable("PORT", "1234");
-    let done = place.run(&[&["import", name], flags].concat());
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let dir = Place::new().file(name, text).variable("PORT", "1234");
+    let output = dir.run(&[&["import", name], flags].concat());
+    assert_eq!(output.code, Some(0), "{output:?}");
     (
-        parse(&done.stdout, Format::Yaml).unwrap().to_json(),
-        done.stderr,
+        parse(&output.stdout, Format::Yaml).unwrap().to_json(),
+        output.stderr,
     )
 }
 
@@ -130,10 +130,13 @@ fn unknown_fields_are_named_as_they_were_written() {
 #[test]
 fn names_that_become_equal_are_reported() {
     let old = "version: v1\nproxy: {init_resources: {namespaces: [{name: Shop}, {name: shop}]}}";
-    let done = Place::new().file("a.yaml", old).run(&["import", "a.yaml"]);
-    assert!(done.code == Some(78) && !done.stdout.is_empty(), "{done:?}");
+    let output = Place::new().file("a.yaml", old).run(&["import", "a.yaml"]);
+    assert!(
+        output.code == Some(78) && !output.stdout.is_empty(),
+        "{output:?}"
+    );
     for part in ["lower case", "does not pass `dgate check`", "\n  line "] {
-        assert!(done.stderr.contains(part), "{done:?}");
+        assert!(output.stderr.contains(part), "{output:?}");
     }
 }
 
@@ -173,18 +176,18 @@ fn other_input_is_an_error_without_output() {
         "version: v1\nproxy: {init_resources: [1]}",
         "version: v1\nproxy: {init_resources: {routes: [{methods: []}]}}",
     ] {
-        let done = Place::new().file("a.yaml", text).run(&["import", "a.yaml"]);
+        let output = Place::new().file("a.yaml", text).run(&["import", "a.yaml"]);
         assert_eq!(
-            (done.code, &*done.stdout),
+            (output.code, &*output.stdout),
             (Some(78), ""),
-            "{text}: {done:?}"
+            "{text}: {output:?}"
         );
     }
 }
 
 #[test]
 fn old_files_are_refused_in_one_line() {
-    let place = Place::new()
+    let dir = Place::new()
         .file(
             "config.dgate.yaml",
             "version: v1\ndebug: true\nproxy: {port: 0}\n",
@@ -196,16 +199,16 @@ fn old_files_are_refused_in_one_line() {
         &["serve", "-c", "config.dgate.yaml"],
         &["serve"],
     ] {
-        let done = place.run(args);
+        let output = dir.run(args);
         assert_eq!(
-            (done.code, done.stderr.lines().count()),
+            (output.code, output.stderr.lines().count()),
             (Some(78), 1),
-            "{done:?}"
+            "{output:?}"
         );
-        assert!(done.stderr.contains("dgate import"), "{done:?}");
+        assert!(output.stderr.contains("dgate import"), "{output:?}");
     }
-    place.write(".dgate/note", "");
-    let running = place.variable("DGATE_LOG__FORMAT", "json").serve(&[]);
+    dir.write(".dgate/note", "");
+    let running = dir.variable("DGATE_LOG__FORMAT", "json").serve(&[]);
     running.wait_for_line("dgate import");
 }
 
@@ -244,9 +247,9 @@ fn a_running_gateway_gives_all_pages_and_no_secrets() {
     let old = TestUpstream::with(async |request| {
         http::Response::new(version_1(request.path()).to_string())
     });
-    let done = Place::new().run(&["import", &old.url(), "--auth", "a:b"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    let new = parse(&done.stdout, Format::Yaml).unwrap().to_json();
+    let output = Place::new().run(&["import", &old.url(), "--auth", "a:b"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    let new = parse(&output.stdout, Format::Yaml).unwrap().to_json();
     assert_eq!(new["documents"].as_array().unwrap().len(), 1001);
     assert_eq!(
         (&new["documents"][0]["data"], &new["secrets"]),
@@ -258,7 +261,7 @@ fn a_running_gateway_gives_all_pages_and_no_secrets() {
         json!({"namespace": "shop", "name": "notes"})
     );
     for note in ["secret shop/token", "collection shop/diary: its documents"] {
-        assert!(done.stderr.contains(note), "{}", done.stderr);
+        assert!(output.stderr.contains(note), "{}", output.stderr);
     }
     let requests = old.requests();
     assert!(
@@ -286,11 +289,14 @@ fn errors_of_a_gateway_show_no_credentials() {
             (old.url(), cause),
             (format!("http://a:hush@{}", old.addr()), "invalid URL"),
         ] {
-            let done = Place::new().run(&["import", &url, "--auth", "a:hush"]);
-            assert!(done.code != Some(0) && done.stdout.is_empty(), "{done:?}");
+            let output = Place::new().run(&["import", &url, "--auth", "a:hush"]);
             assert!(
-                done.stderr.contains(cause) && !done.stderr.contains("hush"),
-                "{done:?}"
+                output.code != Some(0) && output.stdout.is_empty(),
+                "{output:?}"
+            );
+            assert!(
+                output.stderr.contains(cause) && !output.stderr.contains("hush"),
+                "{output:?}"
             );
         }
         assert_eq!(old.requests().len(), 1);

@@ -7,10 +7,9 @@ use dgate_tests::upstream::TestUpstream;
 /// Imports a file, in which `@UP@` is the address of the upstream, and serves the output.
 pub(super) fn serve_imported(text: &str, options: &[&str], upstream: &TestUpstream) -> Process {
     let text = text.replace("@UP@", &upstream.addr().to_string());
-    let place = Place::new().file("source.yaml", &text);
-    let output = super::does(&place, &[&["import", "source.yaml"], options].concat());
-    place
-        .file("dgate.yaml", &output.replace(":8443", "127.0.0.1:0"))
+    let dir = Place::new().file("source.yaml", &text);
+    let output = super::assert_succeeds(&dir, &[&["import", "source.yaml"], options].concat());
+    dir.file("dgate.yaml", &output.replace(":8443", "127.0.0.1:0"))
         .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
         .variable("DGATE_PROXY__TRUSTED_PROXIES", "127.0.0.1")
         .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
@@ -283,31 +282,31 @@ consumers:
 fn a_closed_route_with_a_login_gets_no_warning() {
     let file = "_format_version: '3.0'
 services: [{url: 'http://app', routes: [{paths: [/]}], plugins: [{name: key-auth}, {name: own}]}]";
-    let place = Place::new().file("kong.yml", file);
-    let done = super::ends(place.run(&["import", "kong.yml"]), 0);
-    assert!(done.stdout.contains("returns 500"), "{done:?}");
-    assert!(!done.stderr.contains("warning"), "{done:?}");
+    let dir = Place::new().file("kong.yml", file);
+    let output = super::assert_exit_code(dir.run(&["import", "kong.yml"]), 0);
+    assert!(output.stdout.contains("returns 500"), "{output:?}");
+    assert!(!output.stderr.contains("warning"), "{output:?}");
 }
 
 #[test]
 fn a_file_with_broken_yaml_is_recognized_and_gets_its_line() {
-    let place = Place::new().file(
+    let dir = Place::new().file(
         "kong.yml",
         "_format_version: '3.0'\nservices:\n  - a: b: c\n",
     );
-    let done = super::ends(place.run(&["import", "kong.yml"]), 78);
+    let output = super::assert_exit_code(dir.run(&["import", "kong.yml"]), 78);
     assert!(
-        done.stdout.is_empty() && done.stderr.contains("kong.yml:3:"),
-        "{done:?}"
+        output.stdout.is_empty() && output.stderr.contains("kong.yml:3:"),
+        "{output:?}"
     );
 }
 
 #[test]
 fn an_option_for_another_source_is_an_error() {
-    let place = Place::new().file("kong.yml", "_format_version: '3.0'\n");
+    let dir = Place::new().file("kong.yml", "_format_version: '3.0'\n");
     for option in ["--validate-bodies", "--upstream=http://app", "--key=k"] {
-        let done = super::ends(place.run(&["import", "kong.yml", option]), 78);
-        assert!(done.stderr.contains("apply only to"), "{done:?}");
+        let output = super::assert_exit_code(dir.run(&["import", "kong.yml", option]), 78);
+        assert!(output.stderr.contains("apply only to"), "{output:?}");
     }
 }
 

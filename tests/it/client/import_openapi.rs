@@ -1,8 +1,8 @@
 //! Tests of `dgate import` for OpenAPI documents. Each test serves the output and sends requests to it.
 
-use super::does;
+use super::assert_succeeds;
 use super::import_kong::serve_imported;
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 use dgate_tests::client::ask;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Place;
@@ -84,7 +84,7 @@ async fn referenced_files_are_embedded_and_diffs_list_operations() {
       {document_file: api.yaml, base_path: /mock, mock: true, publish: /mock/api.json}}]}]";
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(json!({}));
-    let place = Place::new()
+    let dir = Place::new()
         .variable(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
@@ -93,8 +93,8 @@ async fn referenced_files_are_embedded_and_diffs_list_operations() {
         .file("parts/a.yaml", item)
         .file("types.yaml", types)
         .file("mock.yaml", bundle);
-    let imported = does(
-        &place,
+    let imported = assert_succeeds(
+        &dir,
         &[
             "import",
             "api.yaml",
@@ -103,9 +103,9 @@ async fn referenced_files_are_embedded_and_diffs_list_operations() {
             &upstream.url(),
         ],
     );
-    let place = place.file("imported.yaml", &imported);
-    does(&place, &["apply", "-f", "imported.yaml", "-f", "mock.yaml"]);
-    responds(
+    let dir = dir.file("imported.yaml", &imported);
+    assert_succeeds(&dir, &["apply", "-f", "imported.yaml", "-f", "mock.yaml"]);
+    assert_responses(
         &gateway,
         json!([
             ["GET /a?n=1", 200],
@@ -121,12 +121,12 @@ async fn referenced_files_are_embedded_and_diffs_list_operations() {
             .contains("Unused")
     );
 
-    let exported = does(&place, &["export"]);
-    let place = place
+    let exported = assert_succeeds(&dir, &["export"]);
+    let dir = dir
         .file("exported.yaml", &exported)
         .file("types.yaml", "Count: {type: string}");
-    assert_eq!(does(&place, &["diff", "-f", "exported.yaml"]), "");
-    let diff = does(&place, &["diff", "-f", "mock.yaml"]);
+    assert_eq!(assert_succeeds(&dir, &["diff", "-f", "exported.yaml"]), "");
+    let diff = assert_succeeds(&dir, &["diff", "-f", "mock.yaml"]);
     let added: String = diff
         .lines()
         .filter(|line| line.starts_with("    +"))
@@ -140,8 +140,8 @@ async fn referenced_files_are_embedded_and_diffs_list_operations() {
 #[test]
 fn route_names_do_not_depend_on_the_order_of_operations() {
     let routes = |paths: &str| {
-        let place = Place::new().file("api.yaml", &format!("openapi: 3.1.0\npaths: {{{paths}}}"));
-        let output = does(&place, &["import", "api.yaml", "--upstream", "http://app"]);
+        let dir = Place::new().file("api.yaml", &format!("openapi: 3.1.0\npaths: {{{paths}}}"));
+        let output = assert_succeeds(&dir, &["import", "api.yaml", "--upstream", "http://app"]);
         let mut lines = Vec::from_iter(
             output
                 .lines()

@@ -18,7 +18,7 @@ async fn failed_and_slow_requests_outlive_other_traffic_and_gaps_are_reported() 
             ]},
         ],
     }}));
-    let place = client(&gateway);
+    let dir = client(&gateway);
     assert_eq!(get(gateway.addr(), "/pay").await.status, 502);
     assert_eq!(get(gateway.addr(), "/slow").await.status, 200);
     let mut busy = Conn::open(gateway.addr()).await;
@@ -27,18 +27,18 @@ async fn failed_and_slow_requests_outlive_other_traffic_and_gaps_are_reported() 
             .await;
         busy.read_response().await;
     }
-    let failures = ends(place.run(&["logs", "--status", "5xx", "--since", "1h"]), 0);
+    let failures = assert_exit_code(dir.run(&["logs", "--status", "5xx", "--since", "1h"]), 0);
     assert!(failures.stdout.contains("/pay 502"), "{failures:?}");
     assert!(
         failures.stderr.contains("when the gateway started"),
         "{failures:?}"
     );
-    let slow = does(&place, &["logs", "--min-latency", "1s"]);
+    let slow = assert_succeeds(&dir, &["logs", "--min-latency", "1s"]);
     assert!(slow.contains("/slow 200"), "{slow}");
-    let evicted = ends(place.run(&["logs", "--request-id", "old"]), 0);
+    let evicted = assert_exit_code(dir.run(&["logs", "--request-id", "old"]), 0);
     assert!(evicted.stderr.contains("may be missing"), "{evicted:?}");
-    let warnings = does(
-        &place,
+    let warnings = assert_succeeds(
+        &dir,
         &["logs", "--service", "svc", "--level", "WARN", "--tail", "9"],
     );
     assert!(
@@ -47,13 +47,13 @@ async fn failed_and_slow_requests_outlive_other_traffic_and_gaps_are_reported() 
     );
 
     // The retained requests are older than the evicted ones, so they are not ranked.
-    let top = json_of(&place, &["logs", "--top", "path"]);
+    let top = json_output(&dir, &["logs", "--top", "path"]);
     let [first, second] = &top["items"].as_array().unwrap()[..] else {
         panic!("{top}")
     };
     assert_eq!([&first["value"], &second["value"]], ["/ok", "/missing"]);
     assert_eq!(second["client_errors"], second["requests"]);
-    let top = json_of(&place, &["logs", "--top", "client", "--status", "5xx"]);
+    let top = json_output(&dir, &["logs", "--top", "client", "--status", "5xx"]);
     assert_eq!(top["items"][0]["value"], "127.0.0.1");
     assert_eq!(top["items"][0]["server_errors"], 1);
 }
@@ -80,7 +80,7 @@ async fn a_malformed_request_gets_its_cause_without_header_values() {
     ] {
         let reply = ask(gateway.addr(), format!("{head}\r\nHost: a.test\r\n\r\n")).await;
         assert_eq!(reply.status, 400);
-        let logged = does(&client(&gateway), &["logs", "--status", "400", "-n", "1"]);
+        let logged = assert_succeeds(&client(&gateway), &["logs", "--status", "400", "-n", "1"]);
         for text in [String::from_utf8_lossy(&reply.body).into_owned(), logged] {
             assert!(text.contains(cause) && !text.contains("private"), "{text}");
         }
@@ -101,7 +101,7 @@ async fn the_log_says_who_closed_a_websocket() {
         peer.close().await
     });
     let gateway = Process::start(json!({"resources": proxy_to(upstream.url())}));
-    let place = client(&gateway);
+    let dir = client(&gateway);
     for (case, closed_by, code) in [
         ("error", "upstream", 1011),
         ("crash", "upstream", 1006),
@@ -128,7 +128,7 @@ async fn the_log_says_who_closed_a_websocket() {
         drop(socket);
         let mut log = String::new();
         poll_until(DEADLINE, "the end is logged", async || {
-            log = does(&place, &["logs", "--request-id", case, "--service", "svc"]);
+            log = assert_succeeds(&dir, &["logs", "--request-id", case, "--service", "svc"]);
             log.contains("websocket closed")
         })
         .await;
@@ -171,9 +171,9 @@ async fn a_flood_of_module_logs_does_not_hide_failures_from_the_ranking() {
     for _ in 0..12 {
         get(gateway.addr(), "/").await;
     }
-    let place = client(&gateway);
-    let evicted = ends(place.run(&["logs", "--request-id", "old"]), 0);
+    let dir = client(&gateway);
+    let evicted = assert_exit_code(dir.run(&["logs", "--request-id", "old"]), 0);
     assert!(evicted.stderr.contains("may be missing"), "{evicted:?}");
-    let top = json_of(&place, &["logs", "--top", "path", "--status", "5xx"]);
+    let top = json_output(&dir, &["logs", "--top", "path", "--status", "5xx"]);
     assert_eq!(top["requests"], 1);
 }

@@ -12,12 +12,12 @@ async fn prints_logs_oldest_first_and_filters_them() {
     for path in ["/first", "/second"] {
         get(gateway.addr(), path).await;
     }
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let mut paths = Vec::new();
     // An access record is written after the response has ended.
     poll_until(PROCESS_TIMEOUT, "both lines", async || {
-        let text = does(
-            &place,
+        let text = assert_succeeds(
+            &dir,
             &["logs", "-n", "500", "--level", "info", "-o", "json"],
         );
         let lines = text
@@ -31,17 +31,17 @@ async fn prints_logs_oldest_first_and_filters_them() {
     })
     .await;
     assert_eq!(paths, ["/first", "/second"]);
-    let text = does(&place, &["logs", "--route", "all"]);
+    let text = assert_succeeds(&dir, &["logs", "--route", "all"]);
     assert!(
         text.contains("/first 502 ") && text.contains("route=all"),
         "{text}"
     );
-    assert_eq!(does(&place, &["logs", "--route", "none"]), "");
+    assert_eq!(assert_succeeds(&dir, &["logs", "--route", "none"]), "");
 }
 
 /// Follows the log until the first line has arrived.
-fn follow(place: &Place) -> (Child, BufReader<ChildStdout>) {
-    let mut child = place.spawn(&["logs", "-f", "-n", "1", "-o", "json"], Stdio::piped());
+fn follow(dir: &Place) -> (Child, BufReader<ChildStdout>) {
+    let mut child = dir.spawn(&["logs", "-f", "-n", "1", "-o", "json"], Stdio::piped());
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut line = String::new();
     stdout.read_line(&mut line).unwrap();
@@ -62,13 +62,13 @@ fn interrupt(child: &mut Child) -> Option<i32> {
 async fn follows_until_ctrl_c_or_until_the_output_is_closed() {
     let gateway = gateway();
     get(gateway.addr(), "/first").await;
-    let place = client(&gateway);
+    let dir = client(&gateway);
     poll_until(PROCESS_TIMEOUT, "the line", async || {
-        !does(&place, &["logs"]).is_empty()
+        !assert_succeeds(&dir, &["logs"]).is_empty()
     })
     .await;
 
-    let (mut child, mut stdout) = follow(&place);
+    let (mut child, mut stdout) = follow(&dir);
     get(gateway.addr(), "/second").await;
     let mut line = String::new();
     while !line.contains("/second") {
@@ -78,10 +78,10 @@ async fn follows_until_ctrl_c_or_until_the_output_is_closed() {
     assert_eq!(interrupt(&mut child), Some(0));
 
     // Ctrl-C is handled from the first line on.
-    let (mut child, _stdout) = follow(&place);
+    let (mut child, _stdout) = follow(&dir);
     assert_eq!(interrupt(&mut child), Some(0));
 
-    let (mut child, stdout) = follow(&place);
+    let (mut child, stdout) = follow(&dir);
     drop(stdout);
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }

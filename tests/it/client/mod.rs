@@ -49,31 +49,37 @@ pub(crate) fn client(gateway: &Process) -> Place {
 
 /// Asserts a command's exit code and returns its output.
 #[track_caller]
-pub(crate) fn ends(done: CommandOutput, code: i32) -> CommandOutput {
-    assert_eq!(done.code, Some(code), "{}\n{}", done.stdout, done.stderr);
-    done
+pub(crate) fn assert_exit_code(output: CommandOutput, code: i32) -> CommandOutput {
+    assert_eq!(
+        output.code,
+        Some(code),
+        "{}\n{}",
+        output.stdout,
+        output.stderr
+    );
+    output
 }
 
 /// Runs a command that must succeed. Returns its stdout.
 #[track_caller]
-pub(crate) fn does(place: &Place, args: &[&str]) -> String {
-    ends(place.run(args), 0).stdout
+pub(crate) fn assert_succeeds(dir: &Place, args: &[&str]) -> String {
+    assert_exit_code(dir.run(args), 0).stdout
 }
 
-/// Like [`does`], for JSON output.
+/// Like [`assert_succeeds`], for JSON output.
 #[track_caller]
-pub(crate) fn json_of(place: &Place, args: &[&str]) -> Value {
-    let text = does(place, &[args, &["-o", "json"]].concat());
+pub(crate) fn json_output(dir: &Place, args: &[&str]) -> Value {
+    let text = assert_succeeds(dir, &[args, &["-o", "json"]].concat());
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{e}: {text}"))
 }
 
 /// Runs a command that must fail, with empty stdout, and an error and a hint on stderr.
 #[track_caller]
-pub(crate) fn fails(place: &Place, args: &[&str], code: i32, says: &[&str]) {
-    let done = ends(place.run(args), code);
-    let complains = done.stderr.starts_with("dgate: ") && done.stderr.contains("\nhint: ");
-    assert!(done.stdout.is_empty() && complains, "{done:?}");
-    for word in says {
-        assert!(done.stderr.contains(word), "{word}: {done:?}");
+pub(crate) fn assert_fails(dir: &Place, args: &[&str], code: i32, expected: &[&str]) {
+    let output = assert_exit_code(dir.run(args), code);
+    let complains = output.stderr.starts_with("dgate: ") && output.stderr.contains("\nhint: ");
+    assert!(output.stdout.is_empty() && complains, "{output:?}");
+    for word in expected {
+        assert!(output.stderr.contains(word), "{word}: {output:?}");
     }
 }

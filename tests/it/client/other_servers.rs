@@ -26,7 +26,7 @@ const COMMANDS: [&[&str]; 9] = [
     &["export"],
 ];
 
-fn place(server: &TestUpstream) -> Place {
+fn prepare_dir(server: &TestUpstream) -> Place {
     Place::new()
         .file("a.yaml", "namespaces: [{ name: shop }]\n")
         .variable("DGATE_ADMIN_API", &server.url())
@@ -41,10 +41,20 @@ fn recognises_login_pages_of_other_servers() {
     ] {
         let server = answers(StatusCode::OK, media, body);
         for args in COMMANDS {
-            fails(&place(&server), args, 1, &["not from a gateway", "--admin"]);
+            assert_fails(
+                &prepare_dir(&server),
+                args,
+                1,
+                &["not from a gateway", "--admin"],
+            );
         }
-        fails(&place(&server), &["logs", "-f"], 1, &["not from a gateway"]);
-        fails(&place(&server), &["healthcheck"], 1, &["--admin"]);
+        assert_fails(
+            &prepare_dir(&server),
+            &["logs", "-f"],
+            1,
+            &["not from a gateway"],
+        );
+        assert_fails(&prepare_dir(&server), &["healthcheck"], 1, &["--admin"]);
     }
 }
 
@@ -57,13 +67,13 @@ fn reports_changes_with_unknown_result() {
     ] {
         let server = answers(status, "text/html", "<html>sorry</html>");
         for args in &COMMANDS[..5] {
-            let done = ends(place(&server).run(args), 1);
-            let may = done
+            let output = assert_exit_code(prepare_dir(&server).run(args), 1);
+            let may = output
                 .stderr
                 .contains("the change may have been applied anyway");
             assert!(
-                may && !done.stderr.contains("nothing was changed"),
-                "{args:?}: {done:?}"
+                may && !output.stderr.contains("nothing was changed"),
+                "{args:?}: {output:?}"
             );
         }
     }
@@ -79,20 +89,20 @@ fn other_release(path: &'static str, body: Value) -> (TestUpstream, Place) {
             .body(body.to_string());
         async move { response.unwrap() }
     });
-    let place = place(&server).variable("DGATE_ADMIN_API", &format!("{}/gate", server.url()));
-    (server, place)
+    let dir = prepare_dir(&server).variable("DGATE_ADMIN_API", &format!("{}/gate", server.url()));
+    (server, dir)
 }
 
 #[test]
 fn healthcheck_follows_the_path_of_the_address() {
     let (_server, place) = other_release("/readyz", json!({"ready": true, "checks": {}}));
-    does(&place, &["healthcheck"]);
+    assert_succeeds(&place, &["healthcheck"]);
 }
 
 #[test]
 fn apply_needs_one_endpoint_and_no_parameters() {
     let (_server, place) = other_release("/api/v1/apply", json!({"revision": 1, "changes": []}));
-    assert!(does(&place, &["apply", "-f", "a.yaml"]).contains("revision 1"));
+    assert!(assert_succeeds(&place, &["apply", "-f", "a.yaml"]).contains("revision 1"));
 }
 
 #[test]
@@ -103,6 +113,6 @@ fn json_output_keeps_unknown_fields() {
         "namespaces": [{"name": "shop", "requests": 7, "errors": 0, "latency": latency, "later": 2}],
     });
     let (_server, place) = other_release("/api/v1/stats", stats.clone());
-    assert_eq!(json_of(&place, &["stats"]), stats);
-    assert!(does(&place, &["stats"]).starts_with("NAMESPACE"));
+    assert_eq!(json_output(&place, &["stats"]), stats);
+    assert!(assert_succeeds(&place, &["stats"]).starts_with("NAMESPACE"));
 }

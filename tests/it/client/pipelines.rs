@@ -1,7 +1,7 @@
 //! Tests of the command line in pipelines: `--owner`, `--expect`, `--wait`, failures as JSON, older gateways, and the
 //! repository in the manual.
 
-use crate::client::{client, does, ends, fails, json_of};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate::config::{Format, parse};
 use dgate_tests::client::ask;
 use dgate_tests::process::{CommandOutput, Place, Process, Reserved, binary};
@@ -20,9 +20,10 @@ fn words(line: &str) -> Vec<&str> {
 
 /// Runs a command that must fail with `-o json`. Returns the only value on stdout.
 #[track_caller]
-fn failure(place: &Place, line: &str, code: i32) -> Value {
-    let done = ends(place.run(&words(&format!("{line} -o json"))), code);
-    serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{line}: {error}: {done:?}"))
+fn failure(dir: &Place, line: &str, code: i32) -> Value {
+    let output = assert_exit_code(dir.run(&words(&format!("{line} -o json"))), code);
+    serde_json::from_str(&output.stdout)
+        .unwrap_or_else(|error| panic!("{line}: {error}: {output:?}"))
 }
 
 fn service(tag: &str) -> String {
@@ -41,8 +42,8 @@ fn server(
         }
         std::future::ready(response.body(body).unwrap())
     });
-    let place = Place::new().variable("DGATE_ADMIN_API", &server.url());
-    (server, place.file("a.yaml", &service("new")))
+    let dir = Place::new().variable("DGATE_ADMIN_API", &server.url());
+    (server, dir.file("a.yaml", &service("new")))
 }
 
 /// The commands that take `--dry-run` and `-m`.
@@ -74,13 +75,13 @@ const STORED: &str = r#"{"name": "s", "revision": 1, "plugins": [{"name": "cors"
 fn failures_are_json_with_the_same_exit_code_and_stderr() {
     let gateway = Process::start(json!({}));
     let text = "routes:\n- {name: r, paths: [/r],\n   service: ghost}\n";
-    let place = client(&gateway).file("a:1: b.yaml", text);
+    let dir = client(&gateway).file("a:1: b.yaml", text);
     for command in [&["check"][..], &["diff", "-f"], &["apply", "-f"]] {
         let args = [command, &["a:1: b.yaml"]].concat();
-        let plain = ends(place.run(&args), 78);
-        let done = ends(place.run(&[&args[..], &["-o", "json"]].concat()), 78);
-        assert_eq!((&*plain.stdout, &plain.stderr), ("", &done.stderr));
-        let json: Value = serde_json::from_str(&done.stdout).unwrap();
+        let plain = assert_exit_code(dir.run(&args), 78);
+        let output = assert_exit_code(dir.run(&[&args[..], &["-o", "json"]].concat()), 78);
+        assert_eq!((&*plain.stdout, &plain.stderr), ("", &output.stderr));
+        let json: Value = serde_json::from_str(&output.stdout).unwrap();
         let [error] = &json["errors"].as_array().unwrap()[..] else {
             panic!("{json}");
         };
@@ -102,7 +103,7 @@ fn failures_are_json_with_the_same_exit_code_and_stderr() {
         ("check", 2, "usage"),
         (&gone, 1, "unreachable"),
     ] {
-        let json = failure(&place, line, exit);
+        let json = failure(&dir, line, exit);
         assert_eq!(json["code"], code, "{line}: {json}");
         assert!(json["detail"].is_string() && json["errors"].is_array());
     }
@@ -147,7 +148,7 @@ fn every_message_can_start_with_a_hyphen() {
         assert!(sent.contains("- moved"), "{line}: {sent}");
     }
     // The message was forgotten.
-    ends(place.run(&words("delete service s -m --dry-run")), 2);
+    assert_exit_code(place.run(&words("delete service s -m --dry-run")), 2);
 }
 
 #[test]
@@ -162,7 +163,7 @@ fn an_older_gateway_gets_no_write_whose_options_it_would_ignore() {
         let json = failure(&place, &format!("{line} --dry-run"), 1);
         assert_eq!(json["code"], "unsupported", "{line}");
     }
-    fails(&place, &words("delete service s -m why"), 1, &["older"]);
+    assert_fails(&place, &words("delete service s -m why"), 1, &["older"]);
     assert!(server.requests().iter().all(|one| one.method == "GET"));
     for option in ["--owner a", "--expect 1"] {
         let json = failure(&place, &format!("apply -f a.yaml {option}"), 78);
@@ -173,43 +174,43 @@ fn an_older_gateway_gets_no_write_whose_options_it_would_ignore() {
 #[test]
 fn expect_ignores_other_changes_and_stops_a_stale_review() {
     let gateway = Process::start(json!({}));
-    let place = client(&gateway).file("a.yaml", &service("reviewed"));
-    let reviewed = json_of(&place, &words("diff -f a.yaml"))["revision"].clone();
+    let dir = client(&gateway).file("a.yaml", &service("reviewed"));
+    let reviewed = json_output(&dir, &words("diff -f a.yaml"))["revision"].clone();
     let apply = format!("apply -f a.yaml --expect {reviewed}");
-    does(&place, &words("put namespace other"));
-    does(&place, &words(&apply));
+    assert_succeeds(&dir, &words("put namespace other"));
+    assert_succeeds(&dir, &words(&apply));
     // A repeated job is harmless, until somebody has changed what it created.
-    assert!(does(&place, &words(&apply)).starts_with("nothing to change"));
-    does(&place, &words("patch service s tags=by-hand"));
-    fails(&place, &words(&apply), 1, &["default/s", "--expect"]);
-    assert_eq!(failure(&place, &apply, 1)["code"], "revision_mismatch");
+    assert!(assert_succeeds(&dir, &words(&apply)).starts_with("nothing to change"));
+    assert_succeeds(&dir, &words("patch service s tags=by-hand"));
+    assert_fails(&dir, &words(&apply), 1, &["default/s", "--expect"]);
+    assert_eq!(failure(&dir, &apply, 1)["code"], "revision_mismatch");
     // The number comes from another gateway.
-    let foreign = failure(&place, "apply -f a.yaml --expect 999", 1);
+    let foreign = failure(&dir, "apply -f a.yaml --expect 999", 1);
     assert_eq!(foreign["code"], "revision_mismatch");
-    let stored = json_of(&place, &words("get service s"));
+    let stored = json_output(&dir, &words("get service s"));
     assert_eq!(stored["tags"], json!(["by-hand"]));
 }
 
 #[test]
 fn an_empty_file_or_folder_deletes_nothing_of_an_owner() {
     let gateway = Process::start(json!({}));
-    let place = client(&gateway).file("a.yaml", &service("a"));
-    let place = place.file("empty.yaml", "\n").file("docs/README.md", "");
-    does(&place, &words("apply -f a.yaml --owner a"));
+    let dir = client(&gateway).file("a.yaml", &service("a"));
+    let dir = dir.file("empty.yaml", "\n").file("docs/README.md", "");
+    assert_succeeds(&dir, &words("apply -f a.yaml --owner a"));
     for input in ["empty.yaml", "docs"] {
-        let done = place.run(&["apply", "-f", input, "--owner", "a", "--take"]);
+        let output = dir.run(&["apply", "-f", input, "--owner", "a", "--take"]);
         assert!(
-            done.code != Some(0) && done.stderr.contains(input),
-            "{done:?}"
+            output.code != Some(0) && output.stderr.contains(input),
+            "{output:?}"
         );
     }
-    does(&place, &words("get service s"));
+    assert_succeeds(&dir, &words("get service s"));
 }
 
 #[test]
 fn files_in_parts_keep_the_resources_and_counters_of_their_owner() {
     let gateway = Process::start(json!({"admin": {"max_body": "16KiB"}, "storage": {}}));
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let write = |services: &[&str], tag: &str| {
         let service = |name| json!({"name": name, "urls": ["http://127.0.0.1:9"], "tags": [tag]});
         let document =
@@ -219,27 +220,31 @@ fn files_in_parts_keep_the_resources_and_counters_of_their_owner() {
             "services": services.iter().map(service).collect::<Value>(),
             "documents": (0..40).map(document).collect::<Value>(),
         });
-        place.write("a.json", &bundle.to_string());
+        dir.write("a.json", &bundle.to_string());
     };
-    let apply = |more: &str| place.run(&words(&format!("apply -f a.json --owner a {more}")));
-    let count = |line: &str| json_of(&place, &words(line)).as_array().unwrap().len();
+    let apply = |more: &str| dir.run(&words(&format!("apply -f a.json --owner a {more}")));
+    let count = |line: &str| json_output(&dir, &words(line)).as_array().unwrap().len();
     write(&["kept", "dropped"], "one");
-    assert!(ends(apply("-q"), 0).stderr.contains("in batches"));
-    does(&place, &words("put document c/30 data:=7"));
+    assert!(
+        assert_exit_code(apply("-q"), 0)
+            .stderr
+            .contains("in batches")
+    );
+    assert_succeeds(&dir, &words("put document c/30 data:=7"));
 
     write(&["kept"], "two");
-    let diff = json_of(&place, &words("diff -f a.json --owner a"));
+    let diff = json_output(&dir, &words("diff -f a.json --owner a"));
     assert_eq!(diff["changes"].as_array().unwrap().len(), 2, "{diff}");
     let expect = format!("--expect {}", diff["revision"]);
-    let done = ends(apply(&expect), 0);
-    assert!(!done.stderr.contains("warning"), "{done:?}");
+    let output = assert_exit_code(apply(&expect), 0);
+    assert!(!output.stderr.contains("warning"), "{output:?}");
     assert_eq!(count("list services --owner a"), 1);
     assert_eq!((count("list services"), count("list documents")), (1, 40));
-    assert_eq!(json_of(&place, &words("get document c/30"))["data"], 7);
+    assert_eq!(json_output(&dir, &words("get document c/30"))["data"], 7);
 
     write(&["kept"], "three");
     assert!(
-        ends(apply(&expect), 1)
+        assert_exit_code(apply(&expect), 1)
             .stderr
             .contains("nothing was changed")
     );
@@ -261,7 +266,7 @@ fn wait_outlasts_a_load_balancer_without_gateway_and_an_election() {
             _ => (200, json!({"nodes": [node(9), node(8)]}).to_string()),
         }
     });
-    does(&place, &words("apply -f a.yaml --wait 20s"));
+    assert_succeeds(&place, &words("apply -f a.yaml --wait 20s"));
     let requests = server.requests();
     let methods: Vec<_> = requests.iter().map(|one| one.method.as_str()).collect();
     assert_eq!(methods, ["GET", "GET", "GET", "POST", "GET", "GET"]);
@@ -272,9 +277,9 @@ async fn wait_ends_if_nothing_listens_or_the_server_hangs() {
     let closed = Reserved::any();
     let silent = RawUpstream::silent();
     for address in [closed.addr(), silent.addr()] {
-        let place = Place::new().file("a.yaml", &service("a"));
+        let dir = Place::new().file("a.yaml", &service("a"));
         let line = format!("apply -f a.yaml --wait 100ms --admin {address}");
-        let json = failure(&place, &line, 1);
+        let json = failure(&dir, &line, 1);
         assert_eq!(json["code"], "timeout");
         assert!(json["hint"].as_str().unwrap().starts_with("nothing was"));
     }
@@ -289,25 +294,22 @@ fn wait_names_the_node_that_lacks_a_change() {
     };
     let first = node(1);
     let second = node(2);
-    let place = client(&first).file("a.yaml", &service("one"));
-    does(&place, &words("apply -f a.yaml --wait 20s"));
-    does(
-        &place,
-        &words(&format!("cluster add 2 {}", ports[1].addr())),
-    );
-    place.write("a.yaml", &service("two"));
-    does(&place, &words("apply -f a.yaml --wait 20s"));
-    let stored = json_of(&client(&second), &words("get service s"));
+    let dir = client(&first).file("a.yaml", &service("one"));
+    assert_succeeds(&dir, &words("apply -f a.yaml --wait 20s"));
+    assert_succeeds(&dir, &words(&format!("cluster add 2 {}", ports[1].addr())));
+    dir.write("a.yaml", &service("two"));
+    assert_succeeds(&dir, &words("apply -f a.yaml --wait 20s"));
+    let stored = json_output(&client(&second), &words("get service s"));
     assert_eq!(stored["tags"], json!(["two"]));
 
     drop(second);
-    place.write("a.yaml", &service("three"));
-    let json = failure(&place, "apply -f a.yaml --wait 100ms", 1);
+    dir.write("a.yaml", &service("three"));
+    let json = failure(&dir, "apply -f a.yaml --wait 100ms", 1);
     assert_eq!(
         (&json["code"], &json["nodes"]),
         (&json!("timeout"), &json!([2]))
     );
-    let stored = json_of(&place, &words("get service s"));
+    let stored = json_output(&dir, &words("get service s"));
     assert_eq!(json["revision"], stored["revision"]);
 }
 
@@ -317,25 +319,25 @@ fn rollout_commands_can_be_tried() {
         "services": [{"name": "s", "urls": ["http://127.0.0.1:9"]}],
         "routes": [{"name": "r", "paths": ["/**"], "service": "s"}],
     }}));
-    let place = client(&gateway).file("a.yaml", &service("new"));
-    let tried = does(&place, &words("rollout start -f a.yaml --dry-run"));
+    let dir = client(&gateway).file("a.yaml", &service("new"));
+    let tried = assert_succeeds(&dir, &words("rollout start -f a.yaml --dry-run"));
     assert!(tried.contains("~ service default/s"), "{tried}");
-    assert_eq!(json_of(&place, &words("rollout list")), json!([]));
-    does(
-        &place,
+    assert_eq!(json_output(&dir, &words("rollout list")), json!([]));
+    assert_succeeds(
+        &dir,
         &words("rollout start -f a.yaml --steps 10%,hold -m started"),
     );
     for action in ["pause", "next", "promote", "abort"] {
-        let tried = does(&place, &["rollout", action, "--dry-run"]);
+        let tried = assert_succeeds(&dir, &["rollout", action, "--dry-run"]);
         assert!(tried.contains("this is a dry run"), "{action}: {tried}");
-        let rollout = json_of(&place, &words("rollout status"));
+        let rollout = json_output(&dir, &words("rollout status"));
         assert_eq!(
             json!([rollout["status"], rollout["step"]]),
             json!(["running", 0])
         );
     }
-    does(&place, &words("rollout promote -m approved"));
-    assert_eq!(json_of(&place, &["revisions"])[0]["message"], "approved");
+    assert_succeeds(&dir, &words("rollout promote -m approved"));
+    assert_eq!(json_output(&dir, &["revisions"])[0]["message"], "approved");
 }
 
 /// The first code block of the page after a text.
@@ -388,7 +390,7 @@ impl Runner {
             let Some(script) = step["run"].as_str().filter(|_| runs) else {
                 continue;
             };
-            let done = Command::new("bash")
+            let output = Command::new("bash")
                 .args(["-eo", "pipefail", "-c", script])
                 .current_dir(self.repository.path())
                 .env_clear()
@@ -403,9 +405,9 @@ impl Runner {
                 .env("GITHUB_STEP_SUMMARY", temp.path().join("summary"))
                 .output()
                 .unwrap();
-            all.stdout += &String::from_utf8_lossy(&done.stdout);
-            all.stderr += &String::from_utf8_lossy(&done.stderr);
-            all.code = all.code.max(done.status.code());
+            all.stdout += &String::from_utf8_lossy(&output.stdout);
+            all.stderr += &String::from_utf8_lossy(&output.stderr);
+            all.code = all.code.max(output.status.code());
         }
         if let Some(revision) = read("output").trim().strip_prefix("revision=") {
             self.context
@@ -464,11 +466,11 @@ async fn the_repository_in_the_manual_works_when_copied() {
     };
 
     assert!(
-        ends(runner.job("review"), 0)
+        assert_exit_code(runner.job("review"), 0)
             .stdout
             .contains("+ route shop/orders")
     );
-    ends(runner.job("deploy"), 0);
+    assert_exit_code(runner.job("deploy"), 0);
     let request = "GET /orders/7 HTTP/1.1\r\nHost: shop.example.com\r\n\r\n";
     assert_eq!(ask(gateway.addr(), request).await.status, 200);
     assert_eq!(
@@ -478,23 +480,27 @@ async fn the_repository_in_the_manual_works_when_copied() {
     assert_eq!(orders.requests()[0].header("x-version"), Some("1"));
     let by_hand = client(&gateway).variable("DGATE_ADMIN_KEY", deployer);
     assert_eq!(
-        json_of(&by_hand, &["revisions"])[0]["message"],
+        json_output(&by_hand, &["revisions"])[0]["message"],
         "- orders $(move)"
     );
     assert!(
-        ends(runner.job("review"), 0)
+        assert_exit_code(runner.job("review"), 0)
             .stderr
             .contains("nothing would change")
     );
 
     // Somebody changes the gateway between the review and the approval.
-    does(&by_hand, &words("patch service shop/orders tags=urgent"));
-    assert!(ends(runner.job("deploy"), 1).stderr.contains("shop/orders"));
+    assert_succeeds(&by_hand, &words("patch service shop/orders tags=urgent"));
+    assert!(
+        assert_exit_code(runner.job("deploy"), 1)
+            .stderr
+            .contains("shop/orders")
+    );
 
     // GitHub sets a secret that does not exist to an empty text.
     runner.context.insert("secrets.ORDERS_TOKEN", String::new());
     assert!(
-        ends(runner.job("deploy"), 78)
+        assert_exit_code(runner.job("deploy"), 78)
             .stderr
             .contains("ORDERS_TOKEN")
     );
@@ -503,10 +509,10 @@ async fn the_repository_in_the_manual_works_when_copied() {
     runner
         .context
         .insert("secrets.DGATE_VIEWER_KEY", String::new());
-    ends(runner.job("review"), 0);
+    assert_exit_code(runner.job("review"), 0);
     let wrong = block("`gateway/shop.yaml`").replace("service: orders", "service: ghost");
     runner.repository.write("gateway/shop.yaml", &wrong);
-    let marks = ends(runner.job("review"), 78).stdout;
+    let marks = assert_exit_code(runner.job("review"), 78).stdout;
     assert!(
         marks.starts_with("::error file=gateway/shop.yaml,line=16,col=14::"),
         "{marks}"

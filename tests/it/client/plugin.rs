@@ -3,27 +3,27 @@
 use super::*;
 
 /// The plugins of route `all` with their configuration.
-fn plugins(place: &Place) -> Value {
-    json_of(place, &["get", "route", "all"])["plugins"].clone()
+fn plugins(dir: &Place) -> Value {
+    json_output(dir, &["get", "route", "all"])["plugins"].clone()
 }
 
 #[test]
 fn lists_plugins_and_shows_their_fields() {
     let gateway = gateway();
-    let place = client(&gateway);
-    let table = does(&place, &["list", "plugins"]);
+    let dir = client(&gateway);
+    let table = assert_succeeds(&dir, &["list", "plugins"]);
     assert!(
         table.starts_with("NAME ") && table.contains("\nrate-limit "),
         "{table}"
     );
-    let all = json_of(&place, &["list", "plugin"]);
-    let one = json_of(&place, &["get", "plugin", "rate-limit"]);
+    let all = json_output(&dir, &["list", "plugin"]);
+    let one = json_output(&dir, &["get", "plugin", "rate-limit"]);
     assert!(all.as_array().unwrap().contains(&one), "{one}");
     assert_eq!(one["schema"]["required"], json!(["limit"]));
-    let text = does(&place, &["get", "plugins", "rate-limit"]);
+    let text = assert_succeeds(&dir, &["get", "plugins", "rate-limit"]);
     assert!(text.contains("\nlimit (number, required)\n"), "{text}");
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["get", "plugin", "rate-limt"],
         1,
         &["did you mean `rate-limit`?"],
@@ -33,8 +33,9 @@ fn lists_plugins_and_shows_their_fields() {
 #[test]
 fn adds_changes_and_removes_a_plugin_without_changing_others() {
     let gateway = gateway();
-    let place = client(&gateway);
-    let add = |more: &[&str]| does(&place, &[&["plugin", "add", "route", "all"], more].concat());
+    let dir = client(&gateway);
+    let add =
+        |more: &[&str]| assert_succeeds(&dir, &[&["plugin", "add", "route", "all"], more].concat());
     let added = "added plugin rate-limit to route default/all, revision 2\n";
     assert_eq!(add(&["rate-limit", "limit=100", "window=1s"]), added);
     assert_eq!(
@@ -51,14 +52,14 @@ fn adds_changes_and_removes_a_plugin_without_changing_others() {
         json!({"name": "cors", "config": {"allow_origins": ["https://a.test", "https://b.test"]}});
     let limit = |config: Value| json!({"name": "rate-limit", "config": config});
     assert_eq!(
-        plugins(&place),
+        plugins(&dir),
         json!([cors, limit(json!({"limit": 100, "window": "1s"}))])
     );
 
     let again = ["plugin", "add", "route", "all", "rate-limit", "limit=5"];
-    fails(&place, &again, 1, &["already exists", "`dgate plugin set`"]);
-    does(
-        &place,
+    assert_fails(&dir, &again, 1, &["already exists", "`dgate plugin set`"]);
+    assert_succeeds(
+        &dir,
         &[
             "plugin",
             "set",
@@ -69,18 +70,18 @@ fn adds_changes_and_removes_a_plugin_without_changing_others() {
             "window:=null",
         ],
     );
-    assert_eq!(plugins(&place), json!([cors, limit(json!({"limit": 5}))]));
-    does(&place, &["plugin", "remove", "route", "all", "cors"]);
-    assert_eq!(plugins(&place), json!([limit(json!({"limit": 5}))]));
-    fails(
-        &place,
+    assert_eq!(plugins(&dir), json!([cors, limit(json!({"limit": 5}))]));
+    assert_succeeds(&dir, &["plugin", "remove", "route", "all", "cors"]);
+    assert_eq!(plugins(&dir), json!([limit(json!({"limit": 5}))]));
+    assert_fails(
+        &dir,
         &["plugin", "remove", "route", "all", "cors"],
         1,
         &["has no plugin `cors`"],
     );
 
-    does(
-        &place,
+    assert_succeeds(
+        &dir,
         &[
             "plugin",
             "add",
@@ -90,7 +91,7 @@ fn adds_changes_and_removes_a_plugin_without_changing_others() {
             "timeout=1s",
         ],
     );
-    does(&place, &["plugin", "add", "ns", "default", "request-id"]);
+    assert_succeeds(&dir, &["plugin", "add", "ns", "default", "request-id"]);
     for (args, code, says) in [
         (
             ["route", "all", "mock", "staus=200"],
@@ -113,8 +114,8 @@ fn adds_changes_and_removes_a_plugin_without_changing_others() {
             "secrets have no plugins",
         ),
     ] {
-        fails(
-            &place,
+        assert_fails(
+            &dir,
             &[&["plugin", "add"][..], &args].concat(),
             code,
             &[says],
@@ -125,7 +126,7 @@ fn adds_changes_and_removes_a_plugin_without_changing_others() {
 #[test]
 fn keeps_all_concurrently_added_plugins() {
     let gateway = gateway();
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let names = [
         "request-id",
         "request-timeout",
@@ -140,16 +141,16 @@ fn keeps_all_concurrently_added_plugins() {
     ];
     std::thread::scope(|scope| {
         for (name, config) in names.iter().zip(configs) {
-            let place = &place;
+            let dir = &dir;
             scope.spawn(move || {
-                does(
-                    place,
+                assert_succeeds(
+                    dir,
                     &[&["plugin", "add", "route", "all", name], config].concat(),
                 )
             });
         }
     });
-    let plugins = plugins(&place);
+    let plugins = plugins(&dir);
     let mut found: Vec<_> = plugins
         .as_array()
         .unwrap()

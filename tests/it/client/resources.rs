@@ -6,7 +6,7 @@ use rcgen::{CertificateParams, KeyPair};
 #[test]
 fn puts_shows_lists_and_deletes_a_resource() {
     let gateway = gateway();
-    let place = client(&gateway).file("more.yaml", "protocol: http1\ntags: [file]\n");
+    let dir = client(&gateway).file("more.yaml", "protocol: http1\ntags: [file]\n");
     let fields = [
         "urls:=[\"http://127.0.0.1:9\"]",
         "timeouts.request=5s",
@@ -14,29 +14,29 @@ fn puts_shows_lists_and_deletes_a_resource() {
     ];
     let put = [&["put", "svc", "made"][..], &fields, &["-f", "more.yaml"]].concat();
     assert_eq!(
-        does(&place, &put),
+        assert_succeeds(&dir, &put),
         "created service default/made, revision 2\n"
     );
     let same = "nothing to change: service default/made, revision 2\n";
-    assert_eq!(does(&place, &put), same);
-    let shown = json_of(&place, &["get", "services", "default/made"]);
+    assert_eq!(assert_succeeds(&dir, &put), same);
+    let shown = json_output(&dir, &["get", "services", "default/made"]);
     assert_eq!(shown["timeouts"], json!({"request": "5s"}));
     assert_eq!(
         (&shown["protocol"], &shown["tags"]),
         (&json!("http1"), &json!(["cli"]))
     );
-    let text = does(&place, &["get", "service", "made"]);
+    let text = assert_succeeds(&dir, &["get", "service", "made"]);
     assert!(
         text.starts_with("namespace: default\nname: made\n"),
         "{text}"
     );
 
-    let listed = json_of(
-        &place,
+    let listed = json_output(
+        &dir,
         &["list", "service", "--tag", "cli", "--namespace", "default"],
     );
     assert_eq!(listed.as_array().map(Vec::len), Some(1));
-    let table = does(&place, &["list", "svc"]);
+    let table = assert_succeeds(&dir, &["list", "svc"]);
     let words: Vec<_> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(
         words,
@@ -52,18 +52,21 @@ fn puts_shows_lists_and_deletes_a_resource() {
     );
     assert!(table.contains("made") && !table.contains('\x1b'), "{table}");
 
-    assert_eq!(does(&place, &["delete", "service", "made", "--quiet"]), "");
-    fails(
-        &place,
+    assert_eq!(
+        assert_succeeds(&dir, &["delete", "service", "made", "--quiet"]),
+        ""
+    );
+    assert_fails(
+        &dir,
         &["get", "service", "made"],
         1,
         &["get service default/made: ", "does not exist"],
     );
-    fails(&place, &["delete", "service", "svc"], 1, &["default/all"]);
-    does(&place, &["delete", "ns", "default", "--cascade"]);
-    let done = ends(place.run(&["list", "rt"]), 0);
+    assert_fails(&dir, &["delete", "service", "svc"], 1, &["default/all"]);
+    assert_succeeds(&dir, &["delete", "ns", "default", "--cascade"]);
+    let output = assert_exit_code(dir.run(&["list", "rt"]), 0);
     assert_eq!(
-        (done.stdout.as_str(), done.stderr.as_str()),
+        (output.stdout.as_str(), output.stderr.as_str()),
         ("", "dgate: there are no routes\n")
     );
 }
@@ -72,26 +75,26 @@ fn puts_shows_lists_and_deletes_a_resource() {
 fn patch_keeps_other_fields_and_put_reports_removed_ones() {
     let gateway = gateway();
     let source = "export const requestHandler = () => 'x';\n";
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("m.ts", source)
         .file("n.ts", &format!("{source}\n"));
     let net = "permissions.net:=[\"a.example\"]";
-    does(
-        &place,
+    assert_succeeds(
+        &dir,
         &["put", "mod", "m", "source=@m.ts", net, "tags:=[\"t\"]"],
     );
     let patch = ["patch", "mod", "m", "source=@n.ts", "tags:=null"];
     let updated = "updated module default/m, revision 3\n";
-    assert_eq!(does(&place, &patch), updated);
-    let shown = json_of(&place, &["get", "mod", "m"]);
+    assert_eq!(assert_succeeds(&dir, &patch), updated);
+    let shown = json_output(&dir, &["get", "mod", "m"]);
     assert_eq!(shown["permissions"], json!({"net": ["a.example"]}));
     assert_eq!(shown["source"], format!("{source}\n"));
     assert_eq!(shown.get("tags"), None);
-    let done = ends(place.run(&["put", "mod", "m", "source=@m.ts"]), 0);
+    let output = assert_exit_code(dir.run(&["put", "mod", "m", "source=@m.ts"]), 0);
     let told = "dgate: removed: permissions (use dgate patch to change only some fields)\n";
-    assert!(done.stderr.starts_with(told), "{done:?}");
+    assert!(output.stderr.starts_with(told), "{output:?}");
     let ghost = ["patch", "mod", "ghost", "source=@m.ts"];
-    fails(&place, &ghost, 1, &["does not exist", "`dgate put`"]);
+    assert_fails(&dir, &ghost, 1, &["does not exist", "`dgate put`"]);
 }
 
 #[test]
@@ -100,9 +103,9 @@ fn list_follows_all_pages() {
     let services: Vec<_> = (0..1005)
         .map(|n| json!({"name": format!("s{n}"), "urls": ["http://127.0.0.1:9"]}))
         .collect();
-    let place = client(&gateway).file("many.json", &json!({"services": services}).to_string());
-    does(&place, &["apply", "-q", "-f", "many.json"]);
-    let count = |args: &[&str]| json_of(&place, args).as_array().map(Vec::len);
+    let dir = client(&gateway).file("many.json", &json!({"services": services}).to_string());
+    assert_succeeds(&dir, &["apply", "-q", "-f", "many.json"]);
+    let count = |args: &[&str]| json_output(&dir, args).as_array().map(Vec::len);
     assert_eq!(count(&["list", "service"]), Some(1006));
     assert_eq!(count(&["list", "service", "--limit", "1002"]), Some(1002));
     assert_eq!(count(&["list", "service", "--limit", "3"]), Some(3));
@@ -112,23 +115,23 @@ fn list_follows_all_pages() {
 #[test]
 fn reports_invalid_fields_with_positions() {
     let gateway = gateway();
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("bad.yaml", "urls:\n  - http://127.0.0.1:9\nnmae: x\n")
         .file("m.yaml", "source_file: m.ts\n")
         .file("m.ts", "export function requestHandler() { return 'x' }\n");
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["put", "svc", "x", "-f", "bad.yaml"],
         78,
         &["bad.yaml:3:7: unknown field `nmae`"],
     );
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["put", "svc", "x", "urls=y"],
         78,
         &["(at /urls/0)", "hint: nothing was changed"],
     );
-    does(&place, &["put", "mod", "m", "-f", "m.yaml"]);
+    assert_succeeds(&dir, &["put", "mod", "m", "-f", "m.yaml"]);
     let mistakes = [
         (
             &["put", "svc", "x", "urls:=http://a"][..],
@@ -154,9 +157,9 @@ fn reports_invalid_fields_with_positions() {
         ),
     ];
     for (args, code, says) in mistakes {
-        fails(&place, args, code, &[says]);
+        assert_fails(&dir, args, code, &[says]);
     }
-    let source = json_of(&place, &["get", "mod", "m"])["source"].clone();
+    let source = json_output(&dir, &["get", "mod", "m"])["source"].clone();
     assert!(
         source.as_str().is_some_and(|s| s.contains("return 'x'")),
         "{source}"
@@ -165,7 +168,7 @@ fn reports_invalid_fields_with_positions() {
 
 #[test]
 fn wrong_usage_exits_with_2() {
-    let place = Place::new();
+    let dir = Place::new();
     for args in [
         &["list", "servcie"][..],
         &["list", "service", "-o", "xml"],
@@ -177,15 +180,15 @@ fn wrong_usage_exits_with_2() {
         &["list", "service", "--admin", "http://127.0.0.1:99999"],
         &["list", "service", "--auth", "no-colon"],
     ] {
-        let done = ends(place.run(args), 2);
+        let output = assert_exit_code(dir.run(args), 2);
         assert!(
-            done.stdout.is_empty() && !done.stderr.is_empty(),
-            "{args:?}: {done:?}"
+            output.stdout.is_empty() && !output.stderr.is_empty(),
+            "{args:?}: {output:?}"
         );
     }
     for (kind, meant) in [("servcie", "'service'"), ("rutes", "'routes'")] {
-        let done = place.run(&["list", kind]);
-        assert!(done.stderr.contains(meant), "{done:?}");
+        let output = dir.run(&["list", kind]);
+        assert!(output.stderr.contains(meant), "{output:?}");
     }
 }
 
@@ -199,10 +202,10 @@ fn reports_unreachable_gateways() {
         &["healthcheck"],
         &["logs", "-f"],
     ] {
-        let place = Place::new()
+        let dir = Place::new()
             .file("a.yaml", "{}")
             .variable("DGATE_ADMIN_API", address);
-        fails(&place, args, 1, &[address, "--admin"]);
+        assert_fails(&dir, args, 1, &[address, "--admin"]);
     }
 }
 
@@ -229,48 +232,48 @@ fn trusts_private_authorities_with_ca_cert() {
         .file("key.pem", &key.serialize_pem())
         .serve(&[]);
     let address = format!("https://{}", front.addr());
-    let place = Place::new()
+    let dir = Place::new()
         .file("ca.pem", &cert)
         .file("none.pem", "nothing");
     let list = ["list", "service", "--admin", &address, "--ca-cert"];
     let with = |file| [&list[..], &[file]].concat();
-    assert!(does(&place, &with("ca.pem")).contains("svc"));
-    fails(&place, &list[..4], 1, &[&address, "--ca-cert"]);
-    fails(
-        &place,
+    assert!(assert_succeeds(&dir, &with("ca.pem")).contains("svc"));
+    assert_fails(&dir, &list[..4], 1, &[&address, "--ca-cert"]);
+    assert_fails(
+        &dir,
         &with("none.pem"),
         1,
         &["none.pem: it contains no PEM certificate"],
     );
-    fails(&place, &with("absent.pem"), 1, &["absent.pem: "]);
+    assert_fails(&dir, &with("absent.pem"), 1, &["absent.pem: "]);
 }
 
 #[test]
 fn reports_missing_resources_and_unchanged_ones() {
     let gateway = gateway();
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let api = format!("http://{}/api/v1", gateway.admin_addr());
-    assert!(does(&place, &["list", "svc", "--admin", &api]).contains("svc"));
+    assert!(assert_succeeds(&dir, &["list", "svc", "--admin", &api]).contains("svc"));
     let same = "nothing to change, revision 1\n";
-    assert_eq!(does(&place, &["rollback", "1"]), same);
+    assert_eq!(assert_succeeds(&dir, &["rollback", "1"]), same);
     let ghost = ["namespace `ghost` does not exist"];
-    fails(&place, &["export", "--namespace", "ghost"], 1, &ghost);
+    assert_fails(&dir, &["export", "--namespace", "ghost"], 1, &ghost);
 
-    does(&place, &["put", "col", "links"]);
+    assert_succeeds(&dir, &["put", "col", "links"]);
     for id in 0..12 {
         let key = format!("links/{id}");
-        does(&place, &["put", "doc", &key, "data:=1", "-q"]);
+        assert_succeeds(&dir, &["put", "doc", &key, "data:=1", "-q"]);
     }
     let held = ["does not change documents and secrets", "and more"];
-    fails(&place, &["rollback", "1"], 1, &held);
-    fails(
-        &place,
+    assert_fails(&dir, &["rollback", "1"], 1, &held);
+    assert_fails(
+        &dir,
         &["delete", "col", "links"],
         1,
         &["and more", "--cascade"],
     );
-    does(&place, &["delete", "col", "links", "--cascade"]);
-    assert_eq!(does(&place, &["list", "doc", "-q"]), "");
+    assert_succeeds(&dir, &["delete", "col", "links", "--cascade"]);
+    assert_eq!(assert_succeeds(&dir, &["list", "doc", "-q"]), "");
 }
 
 /// A certificate like those of `openssl req -x509` (CA:TRUE), or without that mark.
@@ -305,22 +308,17 @@ fn reports_rejected_certificates_with_a_hint() {
             .file("k.pem", &key)
             .file("dgate.json", &config.to_string())
             .serve(&[]);
-        let place = Place::new().file("ca.pem", trusted.unwrap_or(&cert));
+        let dir = Place::new().file("ca.pem", trusted.unwrap_or(&cert));
         let address = gateway.admin_addr();
         let https = format!("https://{address}");
         let args = ["list", "ns", "--ca-cert", "ca.pem", "--admin"];
-        fails(&place, &[&args[..], &[&https]].concat(), 1, &[says]);
+        assert_fails(&dir, &[&args[..], &[&https]].concat(), 1, &[says]);
         let http = format!("http://{address}");
-        fails(
-            &place,
-            &[&args[..], &[&http]].concat(),
-            1,
-            &["try https://"],
-        );
+        assert_fails(&dir, &[&args[..], &[&http]].concat(), 1, &["try https://"]);
     }
     let plain = gateway();
     let https = format!("https://{}", plain.admin_addr());
-    fails(
+    assert_fails(
         &Place::new(),
         &["list", "ns", "--admin", &https],
         1,

@@ -14,9 +14,9 @@ fn words(command: &str) -> Vec<&str> {
 #[test]
 fn each_change_is_live_only_after_its_rollout() {
     let gateway = gateway();
-    let place = client(&gateway);
-    let printed = does(&place, &words("get service svc"));
-    place.write("svc.yaml", &printed.replace("old", "edited"));
+    let dir = client(&gateway);
+    let printed = assert_succeeds(&dir, &words("get service svc"));
+    dir.write("svc.yaml", &printed.replace("old", "edited"));
     for (command, text, is_added) in [
         ("put service -f svc.yaml", "edited", true),
         (
@@ -30,29 +30,29 @@ fn each_change_is_live_only_after_its_rollout() {
         ("plugin remove route new rate-limit", "rate-limit", false),
         ("delete route new", "/new", false),
     ] {
-        let rollout = json_of(
-            &place,
+        let rollout = json_output(
+            &dir,
             &words(&format!("{command} --rollout --steps 5% -m why")),
         );
         assert_eq!(rollout["share"], "5%", "{command}");
         assert_eq!(rollout["message"], "why", "{command}");
         assert_ne!(
-            does(&place, &["export"]).contains(text),
+            assert_succeeds(&dir, &["export"]).contains(text),
             is_added,
             "{command}"
         );
-        does(&place, &words("rollout promote"));
+        assert_succeeds(&dir, &words("rollout promote"));
         assert_eq!(
-            does(&place, &["export"]).contains(text),
+            assert_succeeds(&dir, &["export"]).contains(text),
             is_added,
             "{command}"
         );
     }
     assert_eq!(
-        json_of(&place, &words("get service svc"))["tags"],
+        json_output(&dir, &words("get service svc"))["tags"],
         json!(["edited"])
     );
-    let revisions = does(&place, &["revisions"]);
+    let revisions = assert_succeeds(&dir, &["revisions"]);
     assert!(
         revisions.contains("delete route default/new"),
         "{revisions}"
@@ -66,8 +66,8 @@ fn each_change_is_live_only_after_its_rollout() {
 #[test]
 fn what_cannot_be_rolled_out_changes_nothing() {
     let gateway = gateway();
-    let place = client(&gateway);
-    let before = does(&place, &["export"]);
+    let dir = client(&gateway);
+    let before = assert_succeeds(&dir, &["export"]);
     for (command, code, says) in [
         ("put consumer ann --rollout", 2, "without --rollout"),
         (
@@ -95,33 +95,33 @@ fn what_cannot_be_rolled_out_changes_nothing() {
         ("patch route nope priority=1 --rollout", 1, "does not exist"),
         ("delete service svc --rollout", 1, "default/all"),
     ] {
-        fails(&place, &words(command), code, &[says]);
+        assert_fails(&dir, &words(command), code, &[says]);
     }
     assert!(
-        does(&place, &words("patch route all service=svc --rollout"))
+        assert_succeeds(&dir, &words("patch route all service=svc --rollout"))
             .starts_with("nothing to change")
     );
     assert!(
-        does(&place, &words("delete route all --rollout --dry-run"))
+        assert_succeeds(&dir, &words("delete route all --rollout --dry-run"))
             .starts_with("- route default/all")
     );
-    assert_eq!(json_of(&place, &words("rollout list")), json!([]));
+    assert_eq!(json_output(&dir, &words("rollout list")), json!([]));
 
-    does(&place, &words("patch route all priority=1 --rollout"));
-    fails(
-        &place,
+    assert_succeeds(&dir, &words("patch route all priority=1 --rollout"));
+    assert_fails(
+        &dir,
         &words("delete route all --rollout"),
         1,
         &["dgate rollout abort"],
     );
-    assert_eq!(does(&place, &["export"]), before);
+    assert_eq!(assert_succeeds(&dir, &["export"]), before);
 }
 
 #[test]
 fn a_patch_does_not_revert_a_write_that_came_before_its_start() {
     let gateway = gateway();
     let command = words("patch route all priority=1 --rollout");
-    let rollout = json_of(&client(&gateway), &command);
+    let rollout = json_output(&client(&gateway), &command);
     let revision = Arc::new(AtomicU64::new(1));
     let busy_gateway = TestUpstream::with(move |request| {
         let body = if request.path().starts_with("/api/v1/rollout") {
@@ -134,8 +134,8 @@ fn a_patch_does_not_revert_a_write_that_came_before_its_start() {
             .body(body.to_string());
         async move { response.unwrap() }
     });
-    let place = Place::new().variable("DGATE_ADMIN_API", &busy_gateway.url());
-    fails(&place, &command, 1, &["rollout 1 was aborted", "repeat"]);
+    let dir = Place::new().variable("DGATE_ADMIN_API", &busy_gateway.url());
+    assert_fails(&dir, &command, 1, &["rollout 1 was aborted", "repeat"]);
 }
 
 #[tokio::test]

@@ -30,8 +30,8 @@ fn with_keys(mut config: Value) -> Value {
     config
 }
 
-fn start(place: Place, config: &Value) -> Process {
-    place.file("dgate.yaml", &config.to_string()).serve(&[])
+fn start(dir: Place, config: &Value) -> Process {
+    dir.file("dgate.yaml", &config.to_string()).serve(&[])
 }
 
 /// Replaces the gateway's file without a reload, and returns its path.
@@ -45,13 +45,13 @@ fn save(gateway: &Process, config: &Value) -> String {
         .to_string()
 }
 
-fn setting(place: &Place, name: &str) -> Value {
-    json_of(place, &["settings", name])["items"][0].take()
+fn setting(dir: &Place, name: &str) -> Value {
+    json_output(dir, &["settings", name])["items"][0].take()
 }
 
 /// The detail of a notice. Notices must not fail `--exit-code`.
-fn notice(place: &Place, code: &str) -> Option<String> {
-    let status = json_of(place, &["status", "--exit-code"]);
+fn notice(dir: &Place, code: &str) -> Option<String> {
+    let status = json_output(dir, &["status", "--exit-code"]);
     assert_eq!(status["health"], "ok");
     let notices = status["notices"].as_array().unwrap();
     let found = notices.iter().find(|notice| notice["code"] == code)?;
@@ -74,13 +74,13 @@ fn lists_each_setting_with_its_source_and_without_secrets() {
     config["proxy"]["plugins"] = json!([{"name": "oidc", "config": {
         "issuer": "http://127.0.0.1:9", "client_id": "app", "client_secret": "hush-client", "emails": ["*@example.com"],
     }}]);
-    let place = Place::new()
+    let dir = Place::new()
         .file("token", "hush-token")
         .variable("DGATE_TOKEN_FILE", "token")
         .variable("VIA", "edge")
         .variable("DGATE_PROXY__LIMITS", r#"{"max_headers": 50}"#);
-    let gateway = start(place, &config);
-    let place = client(&gateway).variable("DGATE_ADMIN_KEY", ADMIN_KEY);
+    let gateway = start(dir, &config);
+    let dir = client(&gateway).variable("DGATE_ADMIN_KEY", ADMIN_KEY);
     for (name, source, value) in [
         ("proxy.expose_module_errors", "file", json!(false)),
         ("proxy.strict_requests", "default", json!(false)),
@@ -92,60 +92,63 @@ fn lists_each_setting_with_its_source_and_without_secrets() {
             json!({"x-token": "<hidden>"}),
         ),
     ] {
-        let found = setting(&place, name);
+        let found = setting(&dir, name);
         assert_eq!(
             (&found["source"], &found["value"]),
             (&json!(source), &value),
             "{name}"
         );
     }
-    assert_eq!(setting(&place, "proxy.limits.max_uri")["source"], "default");
+    assert_eq!(setting(&dir, "proxy.limits.max_uri")["source"], "default");
     assert_mentions(
-        &does(&place, &["settings"]),
+        &assert_succeeds(&dir, &["settings"]),
         &["dgate.yaml", "environment (VIA)", "oidc"],
     );
-    let all = json_of(&place, &["settings"]).to_string();
+    let all = json_output(&dir, &["settings"]).to_string();
     assert!(!all.contains("hush"), "{all}");
-    fails(&place, &["settings", "proxy.lisen"], 1, &["`proxy.listen`"]);
-    fails(&place, &["settings", "--key", VIEWER_KEY], 1, &["`admin`"]);
+    assert_fails(&dir, &["settings", "proxy.lisen"], 1, &["`proxy.listen`"]);
+    assert_fails(&dir, &["settings", "--key", VIEWER_KEY], 1, &["`admin`"]);
 }
 
 #[test]
 fn an_edit_is_reported_until_it_is_reloaded_and_then_until_the_restart() {
     let gateway = start(Place::new(), &config());
-    let place = client(&gateway);
+    let dir = client(&gateway);
     save(&gateway, &config());
-    assert_eq!(notice(&place, "file_changed"), None);
+    assert_eq!(notice(&dir, "file_changed"), None);
 
     let mut public = config();
     public["proxy"]["plugins"] = json!([]);
     save(&gateway, &public);
-    assert_mentions(&ends(place.run(&["reload"]), 0).stderr, &["default/all"]);
+    assert_mentions(
+        &assert_exit_code(dir.run(&["reload"]), 0).stderr,
+        &["default/all"],
+    );
 
     let mut edited = config();
     edited["proxy"]["via"] = "edge".into();
     edited["storage"] = json!({});
     save(&gateway, &edited);
-    assert_mentions(&notice(&place, "file_changed").unwrap(), &["dgate reload"]);
+    assert_mentions(&notice(&dir, "file_changed").unwrap(), &["dgate reload"]);
     for _ in 0..2 {
         assert_mentions(
-            &ends(place.run(&["reload"]), 0).stderr,
+            &assert_exit_code(dir.run(&["reload"]), 0).stderr,
             &["storage has changed"],
         );
     }
-    assert_eq!(notice(&place, "file_changed"), None);
-    assert_mentions(&notice(&place, "restart_pending").unwrap(), &["`storage`"]);
-    assert_eq!(setting(&place, "proxy.via")["value"], "edge");
-    assert_eq!(setting(&place, "storage")["value"], Value::Null);
+    assert_eq!(notice(&dir, "file_changed"), None);
+    assert_mentions(&notice(&dir, "restart_pending").unwrap(), &["`storage`"]);
+    assert_eq!(setting(&dir, "proxy.via")["value"], "edge");
+    assert_eq!(setting(&dir, "storage")["value"], Value::Null);
 
     edited["proxy"]["vai"] = 1.into();
     save(&gateway, &edited);
-    fails(&place, &["reload"], 78, &["dgate.yaml:1:", "`vai`"]);
-    assert_eq!(setting(&place, "proxy.via")["value"], "edge");
+    assert_fails(&dir, &["reload"], 78, &["dgate.yaml:1:", "`vai`"]);
+    assert_eq!(setting(&dir, "proxy.via")["value"], "edge");
 
     save(&gateway, &config());
-    does(&place, &["reload"]);
-    assert_eq!(notice(&place, "restart_pending"), None);
+    assert_succeeds(&dir, &["reload"]);
+    assert_eq!(notice(&dir, "restart_pending"), None);
 }
 
 #[test]
@@ -154,42 +157,45 @@ fn drift_is_reported_across_restarts_until_the_file_is_applied() {
     config["storage"] = json!({});
     let admin = |gateway: &Process| client(gateway).variable("DGATE_ADMIN_KEY", ADMIN_KEY);
     let gateway = start(Place::new(), &config);
-    let place = admin(&gateway);
-    assert_eq!(notice(&place, "drift"), None);
-    let patched = ends(
-        place.run(&["patch", "route", "all", r#"plugins:=["compress"]"#]),
+    let dir = admin(&gateway);
+    assert_eq!(notice(&dir, "drift"), None);
+    let patched = assert_exit_code(
+        dir.run(&["patch", "route", "all", r#"plugins:=["compress"]"#]),
         0,
     );
     assert_mentions(&patched.stderr, &["removes from `plugins`: request-id ("]);
     assert!(!patched.stderr.contains("temporary"), "{patched:?}");
     assert_mentions(
-        &notice(&place, "drift").unwrap(),
+        &notice(&dir, "drift").unwrap(),
         &["default/all", "`plugins`"],
     );
     let team = client(&gateway).variable("DGATE_ADMIN_KEY", TEAM_KEY);
     assert_eq!(notice(&team, "drift"), None);
 
     let gateway = gateway.kill().serve(&[]);
-    let place = admin(&gateway);
+    let dir = admin(&gateway);
     let file = save(&gateway, &config);
     assert_mentions(
         &gateway.wait_for_line("differ from the configuration file"),
         &["default/all"],
     );
-    assert_mentions(&does(&place, &["status"]), &["notice:", "default/all"]);
     assert_mentions(
-        &ends(place.run(&["diff", "-c", &file]), 0).stderr,
+        &assert_succeeds(&dir, &["status"]),
+        &["notice:", "default/all"],
+    );
+    assert_mentions(
+        &assert_exit_code(dir.run(&["diff", "-c", &file]), 0).stderr,
         &["default/all", "`plugins`"],
     );
-    does(&place, &["delete", "route", "all"]);
-    assert_mentions(&notice(&place, "drift").unwrap(), &["was deleted"]);
+    assert_succeeds(&dir, &["delete", "route", "all"]);
+    assert_mentions(&notice(&dir, "drift").unwrap(), &["was deleted"]);
 
-    let applied = ends(place.run(&["apply", "-f", &file]), 0);
+    let applied = assert_exit_code(dir.run(&["apply", "-f", &file]), 0);
     assert_mentions(
         &applied.stderr,
         &["skipped", "proxy.plugins", "admin.auth", "storage"],
     );
-    assert_eq!(notice(&place, "drift"), None);
+    assert_eq!(notice(&dir, "drift"), None);
 }
 
 #[test]
@@ -197,11 +203,11 @@ fn a_gateway_without_storage_reports_temporary_writes_and_unused_data() {
     let mut stored = config();
     stored["storage"] = json!({});
     let gateway = start(start(Place::new(), &stored).kill(), &config());
-    let place = client(&gateway);
-    assert_mentions(&notice(&place, "storage_off").unwrap(), &["storage: {}"]);
-    assert_mentions(&notice(&place, "storage_unused").unwrap(), &[".dgate"]);
+    let dir = client(&gateway);
+    assert_mentions(&notice(&dir, "storage_off").unwrap(), &["storage: {}"]);
+    assert_mentions(&notice(&dir, "storage_unused").unwrap(), &[".dgate"]);
     std::fs::remove_dir_all(gateway.place().path().join(".dgate")).unwrap();
-    assert_eq!(notice(&place, "storage_unused"), None);
+    assert_eq!(notice(&dir, "storage_unused"), None);
     for (line, warnings) in [
         ("put consumer ann --dry-run", 0),
         ("put consumer ann", 1),
@@ -211,11 +217,11 @@ fn a_gateway_without_storage_reports_temporary_writes_and_unused_data() {
         ("delete consumer ann", 1),
     ] {
         let args: Vec<_> = line.split(' ').collect();
-        let said = ends(place.run(&args), 0).stderr;
+        let message = assert_exit_code(dir.run(&args), 0).stderr;
         assert_eq!(
-            said.matches("temporary").count(),
+            message.matches("temporary").count(),
             warnings,
-            "{line}: {said}"
+            "{line}: {message}"
         );
     }
 }
@@ -229,7 +235,7 @@ async fn diff_compares_settings_and_access_with_the_overrides_of_the_gateway() {
         .variable("DGATE_PROXY__VIA", "edge")
         .variable("LIMIT", "7319");
     let gateway = start(variables, &config);
-    let place = client(&gateway).variable("LIMIT", "7319");
+    let dir = client(&gateway).variable("LIMIT", "7319");
     let diff = |config: &Value, options: &[&str]| {
         let file = save(&gateway, config);
         let args = [
@@ -240,29 +246,29 @@ async fn diff_compares_settings_and_access_with_the_overrides_of_the_gateway() {
             "--fail-on-open",
             "--key",
         ];
-        place.run(&[&args[..], options].concat())
+        dir.run(&[&args[..], options].concat())
     };
     config["proxy"]["via"] = "overridden".into();
-    ends(diff(&config, &[ADMIN_KEY]), 0);
+    assert_exit_code(diff(&config, &[ADMIN_KEY]), 0);
 
     config["admin"]["auth"]["keys"][2]["key"] = "hush-another-key-of-the-team".into();
-    let shown = ends(diff(&config, &[ADMIN_KEY]), 3).stdout;
+    let shown = assert_exit_code(diff(&config, &[ADMIN_KEY]), 3).stdout;
     assert!(
         shown.contains("admin.auth.keys") && !shown.contains("hush"),
         "{shown}"
     );
-    ends(diff(&config, &[VIEWER_KEY]), 0);
+    assert_exit_code(diff(&config, &[VIEWER_KEY]), 0);
 
     config["proxy"]["plugins"] = json!([]);
     config["node"] = json!({"id": 2});
-    let done = ends(diff(&config, &[ADMIN_KEY]), 4);
+    let output = assert_exit_code(diff(&config, &[ADMIN_KEY]), 4);
     assert_mentions(
-        &done.stdout,
+        &output.stdout,
         &["proxy.plugins", "7319", "node.id (needs a restart)"],
     );
-    assert_mentions(&done.stderr, &["default/all"]);
+    assert_mentions(&output.stderr, &["default/all"]);
     for options in [&[VIEWER_KEY][..], &[ADMIN_KEY, "--hide-variables"][..]] {
-        let shown = ends(diff(&config, options), 4).stdout;
+        let shown = assert_exit_code(diff(&config, options), 4).stdout;
         assert!(
             shown.contains("proxy.plugins") && !shown.contains("7319"),
             "{shown}"
@@ -281,7 +287,7 @@ fn diff_fails_only_for_settings_that_weaken_access_control() {
     config["proxy"]["strict_requests"] = true.into();
     config["admin"]["allow"] = json!(["127.0.0.0/8"]);
     let gateway = start(Place::new(), &config);
-    let place = client(&gateway).variable("DGATE_ADMIN_KEY", VIEWER_KEY);
+    let dir = client(&gateway).variable("DGATE_ADMIN_KEY", VIEWER_KEY);
     for (section, name, value, code) in [
         ("proxy", "trusted_proxies", json!(["10.0.0.0/8"]), 4),
         (
@@ -301,12 +307,13 @@ fn diff_fails_only_for_settings_that_weaken_access_control() {
         let mut edited = config.clone();
         edited[section][name] = value;
         let file = save(&gateway, &edited);
-        let done = ends(place.run(&["diff", "-c", &file, "--fail-on-open"]), code);
+        let output = assert_exit_code(dir.run(&["diff", "-c", &file, "--fail-on-open"]), code);
         assert_eq!(
-            done.stderr
+            output
+                .stderr
                 .contains(&format!("the change to `{section}.{name}")),
             code == 4,
-            "{done:?}"
+            "{output:?}"
         );
     }
 }
@@ -318,17 +325,17 @@ async fn restore_names_missing_global_plugins_before_it_publishes_routes() {
     };
     let old = start(Place::new(), &config());
     let backup = old.place().path().join("a.backup").display().to_string();
-    does(&with_passphrase(&old), &["backup", &backup]);
+    assert_succeeds(&with_passphrase(&old), &["backup", &backup]);
 
     let mut config = config();
     config["resources"].take();
     config["storage"] = json!({});
     config["proxy"]["plugins"] = json!([]);
     let new = start(Place::new(), &config);
-    let place = with_passphrase(&new);
+    let dir = with_passphrase(&new);
     let restore = ["restore", &backup, "--fail-on-open"];
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &restore,
         1,
         &["may be public", "name: key-auth", "`dgate reload`"],
@@ -337,9 +344,9 @@ async fn restore_names_missing_global_plugins_before_it_publishes_routes() {
 
     config["proxy"]["plugins"] = json!(["key-auth"]);
     save(&new, &config);
-    does(&place, &["reload"]);
-    let said = ends(place.run(&restore), 0).stderr;
-    assert!(!said.contains("settings"), "{said}");
+    assert_succeeds(&dir, &["reload"]);
+    let message = assert_exit_code(dir.run(&restore), 0).stderr;
+    assert!(!message.contains("settings"), "{message}");
     assert_eq!(call(new.addr(), "GET", "/", &[], None).await.status, 401);
 }
 
@@ -351,15 +358,15 @@ fn restore_reports_reordered_plugins_and_never_suggests_a_mask_as_a_secret() {
     let mut new_config = config();
     new_config["proxy"]["plugins"] = json!(["request-id", "key-auth"]);
     let new = start(Place::new(), &new_config);
-    let place = client(&old).variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
-    does(&place, &["backup", "a.backup", "--key", ADMIN_KEY]);
+    let dir = client(&old).variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    assert_succeeds(&dir, &["backup", "a.backup", "--key", ADMIN_KEY]);
     let target = format!("http://{}", new.admin_addr());
-    let said = ends(place.run(&["restore", "a.backup", "--admin", &target]), 0).stderr;
-    let (_, snippet) = said.split_once("put these in").unwrap();
-    assert_mentions(&said, &["reordered", "${SECRET_3}"]);
-    assert!(!snippet.contains("version:"), "{said}");
+    let message = assert_exit_code(dir.run(&["restore", "a.backup", "--admin", &target]), 0).stderr;
+    let (_, snippet) = message.split_once("put these in").unwrap();
+    assert_mentions(&message, &["reordered", "${SECRET_3}"]);
+    assert!(!snippet.contains("version:"), "{message}");
     assert!(
-        !snippet.contains("<hidden>") && !said.contains("hush"),
-        "{said}"
+        !snippet.contains("<hidden>") && !message.contains("hush"),
+        "{message}"
     );
 }

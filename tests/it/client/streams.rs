@@ -11,35 +11,35 @@ streams: [{ name: db, ports: [5432], service: db, idle_timeout: 60m }]
 /// A gateway with the stream and the service `db`, and a folder with their file.
 fn with_stream() -> (Process, Place) {
     let gateway = gateway();
-    let place = client(&gateway).file("db.yaml", BUNDLE);
-    does(&place, &["apply", "-f", "db.yaml"]);
-    (gateway, place)
+    let dir = client(&gateway).file("db.yaml", BUNDLE);
+    assert_succeeds(&dir, &["apply", "-f", "db.yaml"]);
+    (gateway, dir)
 }
 
-fn streams(place: &Place) -> Vec<Value> {
-    let exported = json_of(place, &["export"]);
+fn streams(dir: &Place) -> Vec<Value> {
+    let exported = json_output(dir, &["export"]);
     exported["streams"].as_array().cloned().unwrap_or_default()
 }
 
 #[test]
 fn a_stream_is_listed_compared_deleted_and_brought_back() {
     let (_gateway, place) = with_stream();
-    assert!(does(&place, &["list", "streams"]).contains("5432"));
-    let stored = json_of(&place, &["get", "stream", "db"]);
+    assert!(assert_succeeds(&place, &["list", "streams"]).contains("5432"));
+    let stored = json_output(&place, &["get", "stream", "db"]);
     assert_eq!(stored["idle_timeout"], "60m");
-    does(&place, &["diff", "-f", "db.yaml", "--exit-code"]);
+    assert_succeeds(&place, &["diff", "-f", "db.yaml", "--exit-code"]);
     place.write("db.yaml", &BUNDLE.replace("5432", "5433"));
-    assert!(does(&place, &["diff", "-f", "db.yaml"]).contains("5433"));
+    assert!(assert_succeeds(&place, &["diff", "-f", "db.yaml"]).contains("5433"));
 
-    fails(
+    assert_fails(
         &place,
         &["delete", "service", "db"],
         1,
         &["stream", "default/db"],
     );
-    does(&place, &["delete", "stream", "db"]);
-    does(&place, &["delete", "service", "db"]);
-    does(&place, &["rollback", &stored["revision"].to_string()]);
+    assert_succeeds(&place, &["delete", "stream", "db"]);
+    assert_succeeds(&place, &["delete", "service", "db"]);
+    assert_succeeds(&place, &["rollback", &stored["revision"].to_string()]);
     assert_eq!(streams(&place)[0]["ports"], json!([5432]));
 }
 
@@ -47,28 +47,28 @@ fn a_stream_is_listed_compared_deleted_and_brought_back() {
 fn an_owner_prunes_a_stream_together_with_its_service() {
     let gateway = gateway();
     let kept = "collections: [{ name: kept }]";
-    let place = client(&gateway).file("db.yaml", &format!("{BUNDLE}{kept}"));
+    let dir = client(&gateway).file("db.yaml", &format!("{BUNDLE}{kept}"));
     let apply = ["apply", "-f", "db.yaml", "--owner", "data"];
-    does(&place, &apply);
-    assert_eq!(json_of(&place, &["get", "stream", "db"])["owner"], "data");
-    place.write("db.yaml", kept);
-    does(&place, &apply);
-    assert_eq!(streams(&place), [Value::Null; 0]);
+    assert_succeeds(&dir, &apply);
+    assert_eq!(json_output(&dir, &["get", "stream", "db"])["owner"], "data");
+    dir.write("db.yaml", kept);
+    assert_succeeds(&dir, &apply);
+    assert_eq!(streams(&dir), [Value::Null; 0]);
 }
 
 #[test]
 fn a_backup_restores_streams() {
-    let (_gateway, place) = with_stream();
+    let (_gateway, dir) = with_stream();
     let passphrase = "six words that nobody would guess";
-    let place = place.variable("DGATE_BACKUP_PASSPHRASE", passphrase);
-    let backup = does(&place, &["export", "--with-secrets", "-"]);
+    let dir = dir.variable("DGATE_BACKUP_PASSPHRASE", passphrase);
+    let backup = assert_succeeds(&dir, &["export", "--with-secrets", "-"]);
     let other = Process::start(json!({}));
     let restored = client(&other)
         .file("backup", &backup)
         .variable("DGATE_BACKUP_PASSPHRASE", passphrase);
-    does(&restored, &["apply", "-f", "backup"]);
+    assert_succeeds(&restored, &["apply", "-f", "backup"]);
     assert_eq!(streams(&restored).len(), 1);
-    assert_eq!(streams(&restored), streams(&place));
+    assert_eq!(streams(&restored), streams(&dir));
 }
 
 #[test]
@@ -86,10 +86,10 @@ fn a_stream_that_cannot_work_is_refused() {
         (&["ports:=[1]", "idle_timeout=0s"], "`none`"),
     ] {
         let put = [&["put", "stream", "bad", "service=db"], fields].concat();
-        let done = place.run(&put);
+        let output = place.run(&put);
         assert!(
-            done.code != Some(0) && done.stderr.contains(says),
-            "{done:?}"
+            output.code != Some(0) && output.stderr.contains(says),
+            "{output:?}"
         );
     }
     assert_eq!(streams(&place).len(), 1);
@@ -106,14 +106,14 @@ fn a_rollout_changes_neither_a_stream_nor_its_service() {
     ] {
         place.write("next.yaml", &file);
         let start = ["rollout", "start", "-f", "next.yaml"];
-        fails(&place, &start, 78, &[named, "two versions"]);
+        assert_fails(&place, &start, 78, &[named, "two versions"]);
     }
 
     // The files of a pipeline have everything, so these changes are for everyone at once.
     let changed = BUNDLE.replace("5432", "5433").replace(":9'", ":10'");
     place.write("next.yaml", &changed);
-    does(&place, &["apply", "-f", "next.yaml", "--rollout"]);
-    does(&place, &["diff", "-f", "next.yaml", "--exit-code"]);
+    assert_succeeds(&place, &["apply", "-f", "next.yaml", "--rollout"]);
+    assert_succeeds(&place, &["diff", "-f", "next.yaml", "--exit-code"]);
 }
 
 #[test]
@@ -122,11 +122,11 @@ fn a_port_without_a_listener_gets_a_warning_with_the_real_ones() {
     let open = reserved.addr().port();
     let mut config = json!({"version": 1, "proxy": {"streams": {"listen": reserved.addr()}}});
     let gateway = Process::start(config.clone());
-    let place = client(&gateway).file("db.yaml", BUNDLE);
+    let dir = client(&gateway).file("db.yaml", BUNDLE);
     let warning = format!("on port 5432, only on {open}");
-    let applied = ends(place.run(&["apply", "-f", "db.yaml"]), 0);
+    let applied = assert_exit_code(dir.run(&["apply", "-f", "db.yaml"]), 0);
     assert!(applied.stderr.contains(&warning), "{applied:?}");
-    let status = json_of(&place, &["status"]);
+    let status = json_output(&dir, &["status"]);
     assert!(
         status["problems"].to_string().contains(&warning),
         "{status}"
@@ -135,16 +135,16 @@ fn a_port_without_a_listener_gets_a_warning_with_the_real_ones() {
         json!({"role": "stream", "address": reserved.addr(), "tls": false, "protocols": ["tcp"]});
     assert_eq!(status["listeners"][1], listener);
 
-    place.write("db.yaml", &BUNDLE.replace("5432", &open.to_string()));
-    let applied = ends(place.run(&["apply", "-f", "db.yaml"]), 0);
+    dir.write("db.yaml", &BUNDLE.replace("5432", &open.to_string()));
+    let applied = assert_exit_code(dir.run(&["apply", "-f", "db.yaml"]), 0);
     assert!(!applied.stderr.contains("listener"), "{applied:?}");
 
     config["resources"] = json!({
         "services": [{"name": "db", "urls": ["tcp://127.0.0.1:9"]}],
         "streams": [{"name": "db", "ports": [5432], "service": "db"}],
     });
-    place.write("dgate.yaml", &config.to_string());
-    let checked = ends(place.run(&["check", "dgate.yaml"]), 0);
+    dir.write("dgate.yaml", &config.to_string());
+    let checked = assert_exit_code(dir.run(&["check", "dgate.yaml"]), 0);
     assert!(checked.stderr.contains(&warning), "{checked:?}");
 }
 

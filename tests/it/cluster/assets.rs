@@ -35,7 +35,7 @@ async fn a_new_node_gets_the_assets_with_their_history() {
     serves(&second, "new").await;
 
     let target = json!({"to": route["revision"]});
-    let undone = insist(&second, "POST", "rollback", Some(target)).await;
+    let undone = call_with_retry(&second, "POST", "rollback", Some(target)).await;
     assert_eq!(undone.status, 200, "{}", undone.text());
     serves(&first, "old").await;
     let second = second.kill().serve(&[]);

@@ -20,12 +20,12 @@ async fn nodes_add_up_their_costs_and_remember_them() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let address = free_address();
     let second = node(2, &address, json!({}));
-    members(&first, "add", json!({"id": 2, "address": address})).await;
+    change_membership(&first, "add", json!({"id": 2, "address": address})).await;
     let budget = json!({"count": "cost", "limit": 0.001, "window": "30d", "by": "global", "scope": "cluster"});
     let mut bundle = proxy_to(provider.url());
     bundle["routes"][0]["plugins"] =
         json!([token_usage(), {"name": "rate-limit", "config": budget}]);
-    let applied = insist(&second, "POST", "apply", Some(bundle)).await;
+    let applied = call_with_retry(&second, "POST", "apply", Some(bundle)).await;
     assert_eq!(applied.status, 200, "{}", applied.text());
 
     for node in [&second, &first] {
@@ -40,7 +40,7 @@ async fn nodes_add_up_their_costs_and_remember_them() {
     let refuses = async || chat(&second, "POST", "0").await.status == 429;
     poll_until(3 * DEADLINE, "the sum after a crash", refuses).await;
     for node in [&first, &second] {
-        let listed = insist(node, "GET", "budgets", None).await.json();
+        let listed = call_with_retry(node, "GET", "budgets", None).await.json();
         let spent = listed["items"][0]["spent"].as_f64().unwrap();
         assert!((0.0011..0.0013).contains(&spent), "{listed}");
     }
@@ -52,10 +52,10 @@ async fn nodes_share_quotas_and_resets_and_a_restart_costs_nothing() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let address = free_address();
     let mut second = node(2, &address, json!({}));
-    members(&first, "add", json!({"id": 2, "address": address})).await;
+    change_membership(&first, "add", json!({"id": 2, "address": address})).await;
     for long in long_limits(40) {
         assert_eq!(
-            insist(&second, "POST", "apply", Some(paid_api(long)))
+            call_with_retry(&second, "POST", "apply", Some(paid_api(long)))
                 .await
                 .status,
             200
@@ -63,7 +63,7 @@ async fn nodes_share_quotas_and_resets_and_a_restart_costs_nothing() {
         expect_remaining(second.admin_addr(), 40.0).await;
         expect(second.addr(), &[200; 17]).await;
         second = restart(second);
-        ready(&second).await;
+        wait_until_ready(&second).await;
         expect_remaining(first.admin_addr(), 23.0).await;
         expect(first.addr(), &[200; 23]).await;
         expect_remaining(second.admin_addr(), 0.0).await;
@@ -74,11 +74,11 @@ async fn nodes_share_quotas_and_resets_and_a_restart_costs_nothing() {
     }
     expect_usage(first.admin_addr(), "", 41).await;
 
-    insist(&first, "POST", "apply", Some(window_before_node_limit())).await;
+    call_with_retry(&first, "POST", "apply", Some(window_before_node_limit())).await;
     expect_returned_token(&second, &first).await;
 
     // The leader also saves its last charges, although it hands over its role first.
-    insist(&first, "POST", "apply", Some(paid_api(monthly(50)))).await;
+    call_with_retry(&first, "POST", "apply", Some(paid_api(monthly(50)))).await;
     expect_remaining(first.admin_addr(), 49.0).await;
     expect(first.addr(), &[200; 3]).await;
     let first = restart(first);
@@ -90,15 +90,15 @@ async fn an_export_without_a_quorum_fails_unless_stale_totals_are_allowed() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let address = free_address();
     let second = node(2, &address, json!({}));
-    members(&first, "add", json!({"id": 2, "address": address})).await;
-    insist(&first, "POST", "apply", Some(paid_api(monthly(5)))).await;
+    change_membership(&first, "add", json!({"id": 2, "address": address})).await;
+    call_with_retry(&first, "POST", "apply", Some(paid_api(monthly(5)))).await;
     expect(first.addr(), &[200; 2]).await;
     expect_usage(second.admin_addr(), "", 2).await;
-    let place = first.kill();
+    let dir = first.kill();
     let admin = format!("http://{}", second.admin_addr());
-    let failed = place.run(&["usage", "--admin", &admin]);
+    let failed = dir.run(&["usage", "--admin", &admin]);
     assert_eq!((failed.code, failed.stdout.as_str()), (Some(1), ""));
-    let stale = place.run(&["usage", "--admin", &admin, "-o", "csv", "--allow-stale"]);
+    let stale = dir.run(&["usage", "--admin", &admin, "-o", "csv", "--allow-stale"]);
     assert!(stale.stdout.ends_with(",2,5\n"), "{}", stale.stdout);
     assert!(stale.stderr.contains("no quorum"), "{}", stale.stderr);
 }

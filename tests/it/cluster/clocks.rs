@@ -18,8 +18,8 @@ async fn cluster_with_clocks(shifts: [i64; 3]) -> Vec<Process> {
         nodes.push(configured(place_with_clock(seconds), id, &address, settings).serve(&[]));
     }
     for (node, seconds) in nodes.iter().zip(shifts) {
-        ready(node).await;
-        has_voters(node, 3).await;
+        wait_until_ready(node).await;
+        wait_for_voters(node, 3).await;
         has_offset(node, seconds).await;
     }
     nodes
@@ -79,19 +79,19 @@ async fn a_node_that_restarts_an_hour_ahead_deletes_nothing_while_another_one_is
     let mut nodes = cluster_with_clocks([0, 0, 0]).await;
     create_expiring(&nodes[0]).await;
     nodes.remove(2).kill();
-    let place = nodes.remove(1).kill();
-    shift_clock(&place, HOUR);
-    let fast = place.serve(&[]);
-    ready(&fast).await;
+    let dir = nodes.remove(1).kill();
+    shift_clock(&dir, HOUR);
+    let fast = dir.serve(&[]);
+    wait_until_ready(&fast).await;
     lead(&fast, 2).await;
     nothing_has_expired(&fast).await;
     nothing_has_expired(&nodes[0]).await;
 
     // The wrong time leaves no trace that keeps the node from working with the right one.
     let during = put_session(&fast, "during").await;
-    let place = fast.kill();
-    shift_clock(&place, 0);
-    let corrected = place.serve(&[]);
+    let dir = fast.kill();
+    shift_clock(&dir, 0);
+    let corrected = dir.serve(&[]);
     nothing_has_expired(&corrected).await;
     let after = put_session(&corrected, "after").await;
     assert!(during[..19] <= after[..19], "{during} {after}");

@@ -12,15 +12,18 @@ async fn increments_on_all_nodes_count_once() {
     let path = "document/default/hits/all/increment";
     let body = || Some(json!({"field": "n", "by": 2, "ttl": "1h"}));
     let answers = join_all((0..20).map(|n| nodes[n % 2].call_api("POST", path, body()))).await;
-    let value = |answer: &Reply| {
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.json()["value"].as_i64().unwrap()
+    let value = |response: &Reply| {
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()["value"].as_i64().unwrap()
     };
     let mut values: Vec<_> = answers.iter().map(value).collect();
     values.sort_unstable();
     assert_eq!(values, Vec::from_iter((2..=40).step_by(2)));
     let path = "document/default/hits/all?consistent=true";
-    let stored = insist(&second, "GET", path, None).await.json();
+    let stored = call_with_retry(&second, "GET", path, None).await.json();
     assert_eq!(stored["data"], json!({"n": 40}));
-    assert_eq!(stored, insist(&first, "GET", path, None).await.json());
+    assert_eq!(
+        stored,
+        call_with_retry(&first, "GET", path, None).await.json()
+    );
 }

@@ -9,9 +9,9 @@ const PROBLEM: &str = "runs with an older copy of its storage";
 async fn three_nodes(place: impl Fn(usize) -> Place) -> [Process; 3] {
     let mut nodes = [0, 1, 2].map(|at| place(at).serve(&[]));
     for node in &nodes {
-        ready(node).await;
+        wait_until_ready(node).await;
     }
-    has_voters(&nodes[0], 3).await;
+    wait_for_voters(&nodes[0], 3).await;
     if get(nodes[2].admin_addr(), "/readyz").await.json()["cluster"]["role"] == "leader" {
         nodes.swap(0, 2);
     }
@@ -26,17 +26,17 @@ fn with_long_times(mut settings: Value) -> Value {
 
 /// Restarts a node without the namespace `forgotten`, which it has acknowledged.
 async fn reset(node: Process) -> Process {
-    let place = node.kill();
-    let data = place.path().join("data");
-    let copy = place.path().join("copy");
+    let dir = node.kill();
+    let data = dir.path().join("data");
+    let copy = dir.path().join("copy");
     let copied = Command::new("cp").arg("-a").args([&data, &copy]).status();
     assert!(copied.unwrap().success());
-    let node = place.serve(&[]);
+    let node = dir.serve(&[]);
     change(&node, "namespace/forgotten", json!({})).await;
     change(&node, "namespace/later", json!({})).await;
-    let place = without_volume(node.kill());
+    let dir = without_volume(node.kill());
     std::fs::rename(copy, data).unwrap();
-    place.serve(&[])
+    dir.serve(&[])
 }
 
 async fn has_caught_up(node: &Process) {
@@ -47,8 +47,8 @@ async fn has_caught_up(node: &Process) {
             == 200
     })
     .await;
-    ready(node).await;
-    has_voters(node, 3).await;
+    wait_until_ready(node).await;
+    wait_for_voters(node, 3).await;
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn a_reset_node_counts_as_missing_until_it_is_replaced() {
     })
     .await;
     let third = reset(third).await;
-    not_ready(&third, PROBLEM).await;
+    wait_until_not_ready(&third, PROBLEM).await;
     for node in [&first, &second] {
         poll_until(DEADLINE, "the missing voter", async || {
             let status = node.call_api("GET", "status", None).await.json();
@@ -89,8 +89,8 @@ async fn a_reset_node_counts_as_missing_until_it_is_replaced() {
     assert!(refused.text().contains(PROBLEM), "{}", refused.text());
 
     let third = without_volume(third.kill()).serve(&[]);
-    members(&first, "remove", json!({"id": id})).await;
-    members(
+    change_membership(&first, "remove", json!({"id": id})).await;
+    change_membership(
         &first,
         "add",
         json!({"id": id, "address": missing["address"]}),
@@ -127,9 +127,9 @@ async fn a_reset_node_can_be_recovered_if_no_other_one_is_left() {
     .await;
     drop(first);
     let second = second.kill().serve(&[]);
-    not_ready(&second, PROBLEM).await;
-    let place = second.kill();
-    let done = place.run(&["cluster", "recover", "--yes"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    change(&place.serve(&[]), "namespace/after", json!({})).await;
+    wait_until_not_ready(&second, PROBLEM).await;
+    let dir = second.kill();
+    let output = dir.run(&["cluster", "recover", "--yes"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    change(&dir.serve(&[]), "namespace/after", json!({})).await;
 }

@@ -26,10 +26,10 @@ async fn drain_waits_for_other_nodes_and_does_not_take_a_silent_node_as_idle() {
     open.send("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
     open.read_head().await;
 
-    let place = crate::client::client(&first);
+    let dir = crate::client::client(&first);
     let drain = |timeout: &str, code| {
-        crate::client::ends(
-            place.run(&["drain", "shop", &busy.url(), "--timeout", timeout]),
+        crate::client::assert_exit_code(
+            dir.run(&["drain", "shop", &busy.url(), "--timeout", timeout]),
             code,
         )
         .stderr
@@ -43,6 +43,6 @@ async fn drain_waits_for_other_nodes_and_does_not_take_a_silent_node_as_idle() {
     open.reset();
     drain("1m", 0);
     second.kill();
-    let said = drain("1ms", 1);
-    assert!(said.contains("node 2: it does not respond"), "{said}");
+    let message = drain("1ms", 1);
+    assert!(message.contains("node 2: it does not respond"), "{message}");
 }

@@ -49,7 +49,7 @@ fn stays_linearizable_through_kills_pauses_and_partitions() {
         certificates.run(&["cluster", "cert", "init", "certs"]).code,
         Some(0)
     );
-    let place = |id: usize| {
+    let dir = |id: usize| {
         let own = host(id);
         assert_eq!(
             certificates
@@ -64,11 +64,11 @@ fn stays_linearizable_through_kills_pauses_and_partitions() {
         more["tls"] = json!({"ca_cert_file": file("ca.pem"), "cert_file": cert, "key_file": key});
         configured(Place::new(), id as u64, &format!("{own}:9090"), more)
     };
-    Load::run(nodes, place, |load| {
+    Load::run(nodes, dir, |load| {
         repeat(load, "DGATE_KILLS", |leader, _| {
-            let place = leader.detach().kill();
+            let dir = leader.detach().kill();
             let gap = load.next_write();
-            leader.start(place);
+            leader.start(dir);
             gap
         });
         repeat(load, "DGATE_PAUSES", |leader, _| {
@@ -115,7 +115,7 @@ fn a_rolling_upgrade_loses_no_request_and_no_write() {
 /// Restarts three nodes in turn under load. They begin with the `previous` binary, if there is one.
 fn replace_each_node(previous: Option<std::path::PathBuf>) {
     let addresses = three_addresses();
-    let place = |id: usize| {
+    let dir = |id: usize| {
         configured(
             Place::new().release(previous.clone()),
             id as u64,
@@ -123,7 +123,7 @@ fn replace_each_node(previous: Option<std::path::PathBuf>) {
             settings(id, &addresses[0]),
         )
     };
-    Load::run(Default::default(), place, |load| {
+    Load::run(Default::default(), dir, |load| {
         let leader = load.leader().id - 1;
         for at in [leader + 2, leader, leader + 1] {
             let node = &load.nodes[at % 3];

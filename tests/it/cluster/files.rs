@@ -9,16 +9,16 @@ fn routes(text: &str) -> Value {
 }
 
 /// Changes the configuration file.
-fn edit(place: &Place, change: impl FnOnce(&mut Value)) {
-    let text = std::fs::read_to_string(place.path().join("dgate.yaml")).unwrap();
+fn edit(dir: &Place, change: impl FnOnce(&mut Value)) {
+    let text = std::fs::read_to_string(dir.path().join("dgate.yaml")).unwrap();
     let mut config = serde_json::from_str(&text).unwrap();
     change(&mut config);
-    place.write("dgate.yaml", &config.to_string());
+    dir.write("dgate.yaml", &config.to_string());
 }
 
 /// Gives a node a file with these resources, and waits until it has applied them.
 async fn declare(process: &Process, resources: Value) {
-    insist(process, "GET", "namespace?consistent=true", None).await;
+    call_with_retry(process, "GET", "namespace?consistent=true", None).await;
     edit(process.place(), |config| config["resources"] = resources);
     let reloads = || {
         process
@@ -32,7 +32,7 @@ async fn declare(process: &Process, resources: Value) {
 }
 
 async fn served(process: &Process) -> String {
-    insist(process, "GET", "namespace?consistent=true", None).await;
+    call_with_retry(process, "GET", "namespace?consistent=true", None).await;
     get(process.addr(), "/").await.text()
 }
 
@@ -42,7 +42,7 @@ async fn an_owner_takes_a_route_from_the_file_and_deletes_it_by_changes() {
     let path = "apply?owner=k8s&part=changes";
     let refused = second.call_api("POST", path, Some(routes("owner"))).await;
     assert_eq!(refused.json()["errors"][0]["pointer"], "/routes/0");
-    insist(
+    call_with_retry(
         &second,
         "POST",
         &format!("{path}&take=true"),
@@ -50,10 +50,10 @@ async fn an_owner_takes_a_route_from_the_file_and_deletes_it_by_changes() {
     )
     .await;
     let secret = json!({"secrets": [{"name": "s", "data": "a"}]});
-    insist(&second, "POST", path, Some(secret)).await;
+    call_with_retry(&second, "POST", path, Some(secret)).await;
     assert_eq!(served(&first).await, "owner");
     let deletion = json!({"x-delete": [{"kind": "route", "key": "default/r"}]});
-    insist(&second, "POST", path, Some(deletion)).await;
+    call_with_retry(&second, "POST", path, Some(deletion)).await;
     for node in [&first, &second] {
         assert!(served(node).await.contains("no_route"));
         assert_eq!(
@@ -102,7 +102,7 @@ async fn an_old_file_does_not_restore_a_rotated_key() {
     let ann = |key: &str, group: &str| json!({"consumers": [{"name": "ann", "groups": [group], "credentials": [{"key": key}]}]});
     let (a, b) = pair(ann("the-old-key-of-ann", "silver")).await;
     declare(&a, ann("the-new-key-of-ann", "silver")).await;
-    let id = async |node| {
+    let id = async |node: &Process| {
         let listed = node
             .call_api("GET", "consumer/default/ann/credential", None)
             .await;
@@ -119,7 +119,7 @@ async fn an_old_file_does_not_restore_a_rotated_key() {
 async fn a_new_node_does_not_restore_what_the_admin_api_has_deleted() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     declare(&first, routes("v1")).await;
-    insist(&first, "DELETE", "route/default/r", None).await;
+    call_with_retry(&first, "DELETE", "route/default/r", None).await;
     let second = learner(&first, &free_address()).await;
     declare(&second, routes("v1")).await;
     assert_eq!(
@@ -132,7 +132,7 @@ async fn a_new_node_does_not_restore_what_the_admin_api_has_deleted() {
 async fn a_resource_that_returns_to_the_file_is_written() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     declare(&first, routes("v1")).await;
-    insist(&first, "DELETE", "route/default/r", None).await;
+    call_with_retry(&first, "DELETE", "route/default/r", None).await;
     declare(&first, json!({})).await;
     declare(&first, routes("v1")).await;
     assert_eq!(served(&first).await, "v1");
@@ -161,7 +161,7 @@ fn version(n: u32) -> Value {
 
 /// Everything is as [`version`] `n` declares it.
 async fn assert_version(node: &Process, n: u32) {
-    let route = insist(node, "GET", "route/default/r?consistent=true", None).await;
+    let route = call_with_retry(node, "GET", "route/default/r?consistent=true", None).await;
     assert_eq!(route.json()["tags"], json!([format!("v{n}")]));
     let key = format!("key-number-{n}-of-ann");
     let served = call(node.addr(), "GET", "/", &[("apikey", &key)], None).await;
@@ -211,12 +211,12 @@ async fn a_node_that_has_missed_deployments_undoes_none_of_them() {
     // The file of the late node adds the consumer `odd` in one case, and removes it in the other.
     for start in [1, 2] {
         let (a, b) = pair(version(start)).await;
-        let place = b.kill();
+        let dir = b.kill();
         declare(&a, version(start + 1)).await;
         declare(&a, version(start + 2)).await;
         // It starts with the state of its old file.
-        edit(&place, |config| config["resources"] = version(start + 1));
-        let b = place.serve(&[]);
+        edit(&dir, |config| config["resources"] = version(start + 1));
+        let b = dir.serve(&[]);
         b.wait_for_line(WARNING);
         assert_version(&b, start + 2).await;
     }
@@ -270,7 +270,7 @@ async fn an_old_file_does_not_restore_a_collection_for_its_documents() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let flags = json!({"collections": [{"name": "flags"}], "documents": [{"collection": "flags", "id": "n", "data": 1}]});
     declare(&first, flags.clone()).await;
-    insist(
+    call_with_retry(
         &first,
         "DELETE",
         "collection/default/flags?cascade=true",
@@ -287,24 +287,24 @@ async fn an_old_file_does_not_restore_a_collection_for_its_documents() {
 
 #[test]
 fn a_new_node_does_not_start_with_an_unknown_global_plugin() {
-    let place = configured(Place::new(), 2, &free_address(), json!({}));
-    edit(&place, |config| {
+    let dir = configured(Place::new(), 2, &free_address(), json!({}));
+    edit(&dir, |config| {
         config["proxy"]["plugins"] = json!([{"name": "ghost"}])
     });
-    assert_eq!(place.run(&["serve"]).code, Some(78));
+    assert_eq!(dir.run(&["serve"]).code, Some(78));
 }
 
 #[tokio::test]
 async fn a_global_plugin_can_use_a_secret_of_the_same_file() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     declare(&first, routes("v1")).await;
-    let place = first.kill();
-    edit(&place, |config| {
+    let dir = first.kill();
+    edit(&dir, |config| {
         let header = json!({"add": {"headers": {"x-word": "${secret:word}"}}});
         config["proxy"]["plugins"] = json!([{"name": "response-transform", "config": header}]);
         config["resources"]["secrets"] = json!([{"name": "word", "data": "hush"}]);
     });
-    let first = place.serve(&[]);
+    let first = dir.serve(&[]);
     poll_until(DEADLINE, "the secret", async || {
         get(first.addr(), "/").await.header("x-word") == Some("hush")
     })
@@ -315,11 +315,11 @@ async fn a_global_plugin_can_use_a_secret_of_the_same_file() {
 
 #[tokio::test]
 async fn reports_invalid_resources() {
-    let place = configured(Place::new(), 1, &free_address(), json!({"bootstrap": true}));
+    let dir = configured(Place::new(), 1, &free_address(), json!({"bootstrap": true}));
     let invalid = json!({"routes": [{"name": "r", "paths": ["/"], "service": "ghost"}]});
-    edit(&place, |config| config["resources"] = invalid);
-    assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(78));
-    let file = place.path().join("dgate.yaml");
+    edit(&dir, |config| config["resources"] = invalid);
+    assert_eq!(dir.run(&["check", "dgate.yaml"]).code, Some(78));
+    let file = dir.path().join("dgate.yaml");
     let built = dgate::DGate::builder().config_file(file).build().await;
     assert!(
         built
@@ -327,7 +327,7 @@ async fn reports_invalid_resources() {
             .to_string()
             .contains("take part in a cluster")
     );
-    let first = place.serve(&[]);
+    let first = dir.serve(&[]);
     poll_until(DEADLINE, "the error", async || {
         get(first.admin_addr(), "/readyz")
             .await
@@ -347,8 +347,9 @@ async fn every_node_knows_the_owners_and_no_file_changes_what_was_taken() {
         json!({"routes": [mock_route_at("r", "/", text)], "collections": [{"name": "c"}], "documents": documents})
     };
     let run = async |node: &Process, files: Value| {
-        let answer = insist(node, "POST", "apply?owner=web&take=true", Some(files)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
+        let response =
+            call_with_retry(node, "POST", "apply?owner=web&take=true", Some(files)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
     };
     run(&first, files("v1", &["a", "b"])).await;
     change(&first, "document/default/c/a", json!({"data": 7})).await;
@@ -373,6 +374,6 @@ async fn every_node_knows_the_owners_and_no_file_changes_what_was_taken() {
     );
 
     run(&second, json!({})).await;
-    let gone = insist(&first, "GET", "route/default/r?consistent=true", None).await;
+    let gone = call_with_retry(&first, "GET", "route/default/r?consistent=true", None).await;
     assert_eq!(gone.status, 404);
 }

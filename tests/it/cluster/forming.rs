@@ -3,12 +3,12 @@
 use super::*;
 
 /// The file of a node without `node.id`, with a route that responds with "shop".
-fn with_route(place: Place, cluster: Value) -> Place {
+fn with_route(dir: Place, cluster: Value) -> Place {
     let route = json!({"name": "r", "paths": ["/"], "plugins": [{"name": "mock", "config": {"body": "shop"}}]});
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"}, "cluster": cluster,
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"},
         "resources": {"routes": [route]}});
-    place.file("dgate.yaml", &config.to_string())
+    dir.file("dgate.yaml", &config.to_string())
 }
 
 fn sharing(addresses: &[String], at: usize) -> Place {
@@ -37,10 +37,10 @@ async fn nodes_with_one_file_form_one_cluster_and_replace_a_lost_volume() {
         let mut nodes: Vec<Process> = Vec::new();
         for at in order {
             for early in &nodes {
-                not_ready(early, "every seed must respond").await;
-                let answer = get(early.addr(), "/").await;
+                wait_until_not_ready(early, "every seed must respond").await;
+                let response = get(early.addr(), "/").await;
                 assert_eq!(
-                    (answer.status, &answer.json()["code"]),
+                    (response.status, &response.json()["code"]),
                     (503, &json!("not_ready"))
                 );
                 assert_eq!(early.call_api("GET", "export", None).await.status, 503);
@@ -49,20 +49,20 @@ async fn nodes_with_one_file_form_one_cluster_and_replace_a_lost_volume() {
         }
         // In every other round, the volume is lost while the cluster forms.
         if seed % 2 == 0 {
-            has_voters(&nodes[0], 3).await;
+            wait_for_voters(&nodes[0], 3).await;
         } else {
             tokio::time::sleep(std::time::Duration::from_millis(below(600))).await;
         }
         let lost = nodes.swap_remove(below(3) as usize);
         nodes.push(without_volume(lost.kill()).serve(&[]));
         for node in &nodes {
-            ready(node).await;
+            wait_until_ready(node).await;
             assert_eq!(get(node.addr(), "/").await.text(), "shop", "seed {seed}");
-            has_voters(node, 3).await;
+            wait_for_voters(node, 3).await;
         }
         change(&nodes[2], "namespace/shared", json!({})).await;
         for node in &nodes {
-            let read = insist(node, "GET", "namespace/shared?consistent=true", None).await;
+            let read = call_with_retry(node, "GET", "namespace/shared?consistent=true", None).await;
             assert_eq!(read.status, 200, "seed {seed}");
         }
     }
@@ -87,12 +87,12 @@ async fn nodes_share_a_certificate_for_the_name_of_their_seeds() {
         let cluster = json!({"listen": listen, "tls": tls, "seeds": seeds, "expect": 2});
         with_route(Place::new(), cluster).serve(&[])
     });
-    has_voters(&nodes[0], 2).await;
+    wait_for_voters(&nodes[0], 2).await;
 
     let status = nodes[1].call_api("GET", "cluster", None).await.json();
     assert!(status["nodes"][0]["host"].is_string(), "{status}");
     let id = json!({"id": status["nodes"][0]["id"]});
-    let refused = insist(&nodes[0], "POST", "cluster/demote", Some(id)).await;
+    let refused = call_with_retry(&nodes[0], "POST", "cluster/demote", Some(id)).await;
     assert!(
         refused.text().contains("chooses its voters"),
         "{}",
@@ -122,11 +122,11 @@ fn expect_needs_seeds_and_excludes_bootstrap() {
             "exclude each other",
         ),
     ] {
-        let done =
+        let output =
             configured(Place::new(), 1, "127.0.0.1:1", cluster).run(&["check", "dgate.yaml"]);
         assert!(
-            done.code == Some(78) && done.stderr.contains(message),
-            "{done:?}"
+            output.code == Some(78) && output.stderr.contains(message),
+            "{output:?}"
         );
     }
 }
@@ -140,7 +140,7 @@ async fn two_clusters() -> (Place, Process) {
     let older = older.kill();
     let cluster = json!({"listen": new, "secret": SECRET, "seeds": [old], "bootstrap": true});
     let younger = with_route(Place::new(), cluster).serve(&[]);
-    ready(&younger).await;
+    wait_until_ready(&younger).await;
     (older, younger)
 }
 
@@ -148,8 +148,8 @@ async fn two_clusters() -> (Place, Process) {
 async fn a_second_cluster_that_has_only_its_file_joins_the_older_one() {
     let (older, younger) = two_clusters().await;
     let older = older.serve(&[]);
-    has_voters(&older, 2).await;
-    ready(&younger).await;
+    wait_for_voters(&older, 2).await;
+    wait_until_ready(&younger).await;
     assert_eq!(
         younger.call_api("GET", "namespace/old", None).await.status,
         200
@@ -167,8 +167,8 @@ async fn a_second_cluster_that_has_accepted_a_write_keeps_it_and_is_not_ready() 
     // This member has no seed that leads to the older cluster.
     let member = learner(&younger, &free_address()).await;
     let older = older.serve(&[]);
-    not_ready(&younger, "an older one answers").await;
-    not_ready(&member, "an older one answers").await;
+    wait_until_not_ready(&younger, "an older one answers").await;
+    wait_until_not_ready(&member, "an older one answers").await;
     assert_eq!(
         younger
             .call_api("GET", "namespace/young", None)
@@ -183,7 +183,7 @@ async fn a_second_cluster_that_has_accepted_a_write_keeps_it_and_is_not_ready() 
             .status,
         503
     );
-    ready(&older).await;
+    wait_until_ready(&older).await;
     let younger = younger.kill().serve(&[]);
     assert!(!is_ready(&younger).await);
 }
@@ -194,11 +194,11 @@ async fn a_removed_id_returns_only_with_an_empty_storage() {
     let first = node(1, &seed, json!({"bootstrap": true}));
     let address = free_address();
     let old = learner(&first, &address).await.kill();
-    members(&first, "remove", json!({"id": 2})).await;
+    change_membership(&first, "remove", json!({"id": 2})).await;
     let old = old.serve(&[]);
-    not_ready(&old, "was removed").await;
+    wait_until_not_ready(&old, "was removed").await;
     let add = json!({"id": 2, "address": address});
-    let refused = insist(&first, "POST", "cluster/add", Some(add.clone())).await;
+    let refused = call_with_retry(&first, "POST", "cluster/add", Some(add.clone())).await;
     assert!(
         refused.text().contains("still has its data"),
         "{}",
@@ -207,13 +207,13 @@ async fn a_removed_id_returns_only_with_an_empty_storage() {
 
     let old = old.kill();
     let new = node(2, &address, json!({"seeds": [seed]}));
-    not_ready(&new, "dgate cluster add").await;
-    members(&first, "add", add).await;
-    has_voters(&first, 2).await;
-    ready(&new).await;
+    wait_until_not_ready(&new, "dgate cluster add").await;
+    change_membership(&first, "add", add).await;
+    wait_for_voters(&first, 2).await;
+    wait_until_ready(&new).await;
     // The old storage does not count as the new member.
     let old = configured(old, 2, &free_address(), json!({})).serve(&[]);
-    not_ready(&old, "was removed").await;
+    wait_until_not_ready(&old, "was removed").await;
 }
 
 #[tokio::test]
@@ -224,7 +224,7 @@ async fn nodes_find_each_other_by_one_seed_after_all_addresses_have_changed() {
         configured(place, at as u64 + 1, &addresses[at], more).serve(&[])
     };
     let nodes = [0, 1, 2].map(|at| file(Place::new(), at, &addresses));
-    has_voters(&nodes[2], 3).await;
+    wait_for_voters(&nodes[2], 3).await;
     let places = nodes.map(Process::kill);
     addresses.rotate_left(1);
     addresses[1] = free_address();

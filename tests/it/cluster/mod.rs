@@ -56,7 +56,7 @@ fn node(id: u64, address: &str, more: Value) -> Process {
     configured(Place::new(), id, address, more).serve(&[])
 }
 
-fn configured(place: Place, id: u64, address: &str, more: Value) -> Place {
+fn configured(dir: Place, id: u64, address: &str, more: Value) -> Place {
     let mut cluster = json!({"listen": address});
     if more["tls"].is_null() {
         cluster["secret"] = SECRET.into();
@@ -66,7 +66,7 @@ fn configured(place: Place, id: u64, address: &str, more: Value) -> Place {
     }
     let config = json!({"version": 1, "node": {"id": id}, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}, "cluster": cluster});
-    place.file("dgate.yaml", &config.to_string())
+    dir.file("dgate.yaml", &config.to_string())
 }
 
 /// The ids of the nodes with this role, as a node reports them.
@@ -80,7 +80,12 @@ async fn with_role(process: &Process, role: &str) -> Vec<u64> {
 }
 
 /// Calls the Admin API, retrying on 503 because an election may be in progress.
-async fn insist(process: &Process, method: &str, path: &str, body: Option<Value>) -> Reply {
+async fn call_with_retry(
+    process: &Process,
+    method: &str,
+    path: &str,
+    body: Option<Value>,
+) -> Reply {
     let mut last = None;
     poll_until(2 * DEADLINE, path, async || {
         last.insert(process.call_api(method, path, body.clone()).await)
@@ -92,21 +97,21 @@ async fn insist(process: &Process, method: &str, path: &str, body: Option<Value>
 }
 
 async fn change(process: &Process, path: &str, body: Value) {
-    let answer = insist(process, "PUT", path, Some(body)).await;
+    let response = call_with_retry(process, "PUT", path, Some(body)).await;
     assert!(
-        [200, 201].contains(&answer.status),
+        [200, 201].contains(&response.status),
         "{path}: {}",
-        answer.text()
+        response.text()
     );
 }
 
 /// Retries a membership change until it is applied.
-async fn members(process: &Process, change: &str, body: Value) {
+async fn change_membership(process: &Process, change: &str, body: Value) {
     poll_until(2 * DEADLINE, change, async || {
-        let answer = process
+        let response = process
             .call_api("POST", &format!("cluster/{change}"), Some(body.clone()))
             .await;
-        answer.status == 200 || answer.text().contains("already, at")
+        response.status == 200 || response.text().contains("already, at")
     })
     .await;
 }
@@ -115,21 +120,21 @@ async fn is_ready(process: &Process) -> bool {
     get(process.admin_addr(), "/readyz").await.status == 200
 }
 
-async fn ready(process: &Process) {
+async fn wait_until_ready(process: &Process) {
     poll_until(3 * DEADLINE, "readiness", async || is_ready(process).await).await;
 }
 
 /// Waits until a node is not ready for this reason.
-async fn not_ready(process: &Process, reason: &str) {
+async fn wait_until_not_ready(process: &Process, reason: &str) {
     poll_until(2 * DEADLINE, reason, async || {
-        let answer = get(process.admin_addr(), "/readyz").await;
-        answer.status == 503 && answer.text().contains(reason)
+        let response = get(process.admin_addr(), "/readyz").await;
+        response.status == 503 && response.text().contains(reason)
     })
     .await;
 }
 
 /// Waits until a node lists this many voters, and no other members.
-async fn has_voters(process: &Process, count: usize) {
+async fn wait_for_voters(process: &Process, count: usize) {
     poll_until(3 * DEADLINE, "the voters", async || {
         let status = process.call_api("GET", "cluster", None).await.json();
         let nodes = status["nodes"].as_array().unwrap();
@@ -141,15 +146,15 @@ async fn has_voters(process: &Process, count: usize) {
     .await;
 }
 
-fn without_volume(place: Place) -> Place {
-    std::fs::remove_dir_all(place.path().join("data")).unwrap();
-    place
+fn without_volume(dir: Place) -> Place {
+    std::fs::remove_dir_all(dir.path().join("data")).unwrap();
+    dir
 }
 
 /// Adds node 2 as a learner, so that the first node leads throughout.
 async fn learner(first: &Process, address: &str) -> Process {
     let second = node(2, address, json!({}));
-    members(first, "add", json!({"id": 2, "address": address})).await;
+    change_membership(first, "add", json!({"id": 2, "address": address})).await;
     poll_until(DEADLINE, "the state", async || {
         second
             .call_api("GET", "namespace?consistent=true", None)
@@ -158,7 +163,7 @@ async fn learner(first: &Process, address: &str) -> Process {
             == 200
     })
     .await;
-    ready(&second).await;
+    wait_until_ready(&second).await;
     second
 }
 
@@ -193,7 +198,7 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
         .await;
     }
     let invalid = json!({"paths": ["/"], "service": "ghost"});
-    let refused = insist(&third, "PUT", "route/default/bad", Some(invalid)).await;
+    let refused = call_with_retry(&third, "PUT", "route/default/bad", Some(invalid)).await;
     assert_eq!(refused.status, 422, "{}", refused.text());
     assert_eq!(refused.json()["errors"][0]["pointer"], "/service");
 
@@ -209,7 +214,7 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
         .position(|(id, _)| Some(*id) == leader)
         .unwrap();
     let (_, gone) = nodes.remove(at);
-    let place = gone.kill();
+    let dir = gone.kill();
     change(&nodes[0].1, "namespace/after", json!({"tags": ["x"]})).await;
     poll_until(DEADLINE, "the lost voter in the status", async || {
         let status = nodes[0].1.call_api("GET", "status", None).await.json();
@@ -218,10 +223,13 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     .await;
     // A read with `consistent` sees it on the other node.
     let path = "namespace/after?consistent=true";
-    assert_eq!(insist(&nodes[1].1, "GET", path, None).await.status, 200);
+    assert_eq!(
+        call_with_retry(&nodes[1].1, "GET", path, None).await.status,
+        200
+    );
 
     // The old leader rejoins as a follower and catches up.
-    let back = place.serve(&[]);
+    let back = dir.serve(&[]);
     poll_until(DEADLINE, "the missed change", async || {
         back.call_api("GET", "namespace/after", None).await.status == 200
     })
@@ -230,12 +238,12 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     // Without a quorum, traffic continues and changes are rejected.
     drop(nodes);
     poll_until(DEADLINE, "no quorum", async || {
-        let answer = back
+        let response = back
             .call_api("PUT", "namespace/late", Some(json!({})))
             .await;
-        answer.status == 503
-            && answer.json()["code"] == "no_quorum"
-            && answer.header("retry-after").is_some()
+        response.status == 503
+            && response.json()["code"] == "no_quorum"
+            && response.header("retry-after").is_some()
     })
     .await;
     assert_eq!(get(back.addr(), "/").await.text(), "hush");
@@ -292,8 +300,8 @@ async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
     let path = "consumer/default/alice/credential";
     let listed = first.call_api("GET", path, None).await.json();
     let revoked = format!("{path}/{}", listed["items"][0]["id"].as_str().unwrap());
-    insist(&first, "DELETE", &revoked, None).await;
-    insist(&first, "DELETE", "consumer/default/alice", None).await;
+    call_with_retry(&first, "DELETE", &revoked, None).await;
+    call_with_retry(&first, "DELETE", "consumer/default/alice", None).await;
     change(&first, "module/default/m", json!({"source": source("new")})).await;
     // After a restart, the snapshot contains all of this.
     let first = first.kill().serve(&[]);
@@ -319,7 +327,7 @@ async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
         assert!(metrics.text().contains(line), "{line}");
     }
 
-    let back = insist(&second, "POST", "rollback", Some(json!({"to": 2}))).await;
+    let back = call_with_retry(&second, "POST", "rollback", Some(json!({"to": 2}))).await;
     assert_eq!(back.status, 200, "{}", back.text());
     assert_eq!(
         second
@@ -342,7 +350,7 @@ async fn hashes_agree_after_a_restart_before_the_first_change() {
     assert!(first.place().path().join("data/snapshot.backup").exists());
     let keys = json!({"credentials": [{"key": "the-first-key-of-alice"}]});
     change(&second, "consumer/default/alice", keys).await;
-    insist(&first, "GET", "namespace?consistent=true", None).await;
+    call_with_retry(&first, "GET", "namespace?consistent=true", None).await;
     let history = first.call_api("GET", "revision", None).await;
     assert_eq!(
         second.call_api("GET", "revision", None).await.json(),
@@ -371,7 +379,7 @@ async fn a_storage_can_move_but_no_other_storage_takes_its_place() {
     }
     let moved = configured(place, 2, &free_address(), json!({})).serve(&[]);
     assert_eq!(
-        insist(&moved, "GET", "namespace/later?consistent=true", None)
+        call_with_retry(&moved, "GET", "namespace/later?consistent=true", None)
             .await
             .status,
         200
@@ -382,15 +390,15 @@ async fn a_storage_can_move_but_no_other_storage_takes_its_place() {
 async fn a_removed_leader_says_so_and_keeps_its_state() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     change(&first, "namespace/kept", json!({})).await;
-    let refused = insist(&first, "POST", "cluster/remove", Some(json!({"id": 1}))).await;
+    let refused = call_with_retry(&first, "POST", "cluster/remove", Some(json!({"id": 1}))).await;
     assert!(
         refused.text().contains("the only voter"),
         "{}",
         refused.text()
     );
     let second = learner(&first, &free_address()).await;
-    members(&first, "promote", json!({"id": 2})).await;
-    members(&second, "remove", json!({"id": 1})).await;
+    change_membership(&first, "promote", json!({"id": 2})).await;
+    change_membership(&second, "remove", json!({"id": 1})).await;
     first.wait_for_line("this node was removed from the cluster");
     assert_eq!(
         first.call_api("GET", "namespace/kept", None).await.status,
@@ -417,8 +425,8 @@ async fn changes_from_outside_the_cluster_are_neither_replaced_nor_mixed_in() {
     ] {
         let alone = place.file("dgate.yaml", &config.to_string()).serve(&[]);
         change(&alone, "namespace/own", json!({})).await;
-        let done = configured(alone.kill(), 2, &address, json!({})).run(&["serve"]);
-        assert!(done.stderr.contains(message), "{done:?}");
+        let output = configured(alone.kill(), 2, &address, json!({})).run(&["serve"]);
+        assert!(output.stderr.contains(message), "{output:?}");
     }
 }
 
@@ -427,7 +435,9 @@ async fn every_node_accepts_a_debug_token() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let second = learner(&first, &free_address()).await;
     for (issuer, other) in [(&first, &second), (&second, &first)] {
-        let created = insist(issuer, "POST", "explain/token", None).await.json();
+        let created = call_with_retry(issuer, "POST", "explain/token", None)
+            .await
+            .json();
         let token = created["token"].as_str().unwrap();
         let reply = call(other.addr(), "GET", "/", &[("x-dgate-debug", token)], None).await;
         assert!(reply.header("server-timing").is_some(), "{created}");
@@ -445,7 +455,7 @@ async fn nodes_share_a_rate_limit_for_each_key() {
     );
     let address = free_address();
     let second = node(2, &address, json!({"election_timeout": times}));
-    members(&first, "add", json!({"id": 2, "address": address})).await;
+    change_membership(&first, "add", json!({"id": 2, "address": address})).await;
     let limit = json!({"limit": 40, "window": "24h", "by": "header:x-key", "scope": "cluster"});
     let plugins = json!([{"name": "rate-limit", "config": limit}, {"name": "mock", "config": {"body": "ok"}}]);
     change(
@@ -467,24 +477,24 @@ async fn nodes_share_a_rate_limit_for_each_key() {
 
 #[test]
 fn certificates_are_created_without_openssl() {
-    let place = Place::new();
+    let dir = Place::new();
     for args in [
         &["init", "certs"][..],
         &["node", "certs", "127.0.0.1", "node-1.test"],
     ] {
         let args: Vec<&str> = ["cluster", "cert"].iter().chain(args).copied().collect();
-        let done = place.run(&args);
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = dir.run(&args);
+        assert_eq!(output.code, Some(0), "{output:?}");
     }
     // Nothing is replaced that other nodes rely on.
-    let again = place.run(&["cluster", "cert", "init", "certs"]);
+    let again = dir.run(&["cluster", "cert", "init", "certs"]);
     assert_eq!(again.code, Some(1), "{again:?}");
     let config = "version: 1\nstorage: {}\ncluster:\n  listen: 0.0.0.0:9090\n  advertise: 127.0.0.1:9090\n  tls: \
                   {ca_cert_file: certs/ca.pem, cert_file: certs/node-127.0.0.1.pem, key_file: certs/node-127.0.0.1.key}\n";
-    place.write("dgate.yaml", config);
-    assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(0));
-    place.write("dgate.yaml", "version: 1\nstorage: {}\ncluster: {listen: '0.0.0.0:9090', advertise: 'a:1', secret: 'a secret of some length'}\n");
-    let refused = place.run(&["check", "dgate.yaml"]);
+    dir.write("dgate.yaml", config);
+    assert_eq!(dir.run(&["check", "dgate.yaml"]).code, Some(0));
+    dir.write("dgate.yaml", "version: 1\nstorage: {}\ncluster: {listen: '0.0.0.0:9090', advertise: 'a:1', secret: 'a secret of some length'}\n");
+    let refused = dir.run(&["check", "dgate.yaml"]);
     assert_eq!(refused.code, Some(78), "{refused:?}");
     assert!(
         refused.stderr.contains("cluster.tls") || refused.stdout.contains("cluster.tls"),

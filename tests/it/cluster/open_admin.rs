@@ -1,6 +1,6 @@
 //! A node whose Admin API has no authentication: the warning, and routes to an address that the others do not know.
 
-use super::{change, free_address, insist, learner, node};
+use super::{call_with_retry, change, free_address, learner, node};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
 use dgate_tests::process::Process;
@@ -13,11 +13,11 @@ async fn a_write_is_refused_for_all_nodes_or_applied_by_all() {
     let second = learner(&first, &free_address()).await;
     let route_to = |node: &Process| Some(proxy_to(format!("http://{}", node.admin_addr())));
     for (asked, target) in [(&first, &first), (&second, &first), (&second, &second)] {
-        let reply = insist(asked, "POST", "apply", route_to(target)).await;
+        let reply = call_with_retry(asked, "POST", "apply", route_to(target)).await;
         assert_eq!(reply.status, 422, "{}", reply.text());
     }
     assert_eq!(
-        insist(&first, "POST", "apply", route_to(&second))
+        call_with_retry(&first, "POST", "apply", route_to(&second))
             .await
             .status,
         200
@@ -46,8 +46,8 @@ fn require_key(node: &Process) {
 fn succeeds(node: &Process, command: &[&str], with_warning: bool) -> bool {
     let admin = format!("--admin=http://{}", node.admin_addr());
     let args = [command, &["--exit-code", "--key", KEY, &admin]].concat();
-    let done = node.place().run(&args);
-    done.code == Some(0) && done.stdout.contains("no authentication on node 2") == with_warning
+    let output = node.place().run(&args);
+    output.code == Some(0) && output.stdout.contains("no authentication on node 2") == with_warning
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! A node loses power while it installs a snapshot. It must start with either the old or the new state, without any help
 //! from the leader.
 
-use super::{change, configured, free_address, members, node};
+use super::{change, change_membership, configured, free_address, node};
 use crate::store::power_loss::assert_headers_follow_syncs;
 use crate::store::power_loss::disk::{Disk, Loss, Recorder, cut_times};
 use dgate_tests::client::{DEADLINE, get, poll_until};
@@ -63,16 +63,16 @@ async fn a_snapshot_is_installed_completely_or_not_at_all() {
     };
     let recorder = Recorder::new();
     let start_recorded = || {
-        let mut place = learner_on(&recorder.folder());
+        let mut dir = learner_on(&recorder.folder());
         for (name, value) in recorder.variables() {
-            place = place.variable(name, &value);
+            dir = dir.variable(name, &value);
         }
-        place.serve(&[])
+        dir.serve(&[])
     };
     change(&leader, "collection/default/c", json!({})).await;
     write_version(&leader, "old").await;
     let learner = start_recorded();
-    members(&leader, "add", json!({"id": 2, "address": address})).await;
+    change_membership(&leader, "add", json!({"id": 2, "address": address})).await;
     stop_at_version(learner, "old").await;
     write_version(&leader, "new").await;
     poll_until(4 * DEADLINE, "a short log", async || {

@@ -30,9 +30,9 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
         )
     };
     let [first, second, third] = [0, 1, 2].map(start);
-    has_voters(&third, 3).await;
+    wait_for_voters(&third, 3).await;
     // A node that has never been ready cannot become ready without a majority.
-    ready(&third).await;
+    wait_until_ready(&third).await;
     change(&third, "collection/default/notes", json!({})).await;
     shows(
         &third,
@@ -73,7 +73,7 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     shows(&third, &lost).await;
     third.wait_for_line("the cluster has lost its majority");
     assert_eq!(status_code(&third), Some(3));
-    ready(&third).await;
+    wait_until_ready(&third).await;
 
     let third = third.kill();
     let asked = third.run(&["cluster", "recover"]);
@@ -87,12 +87,12 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     }
     // Repeating it does no harm.
     for _ in 0..2 {
-        let done = third.run(&["cluster", "recover", "--yes"]);
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = third.run(&["cluster", "recover", "--yes"]);
+        assert_eq!(output.code, Some(0), "{output:?}");
     }
     let third = third.serve(&[]);
-    has_voters(&third, 1).await;
-    let last = insist(
+    wait_for_voters(&third, 1).await;
+    let last = call_with_retry(
         &third,
         "GET",
         "document/default/notes/last?consistent=true",
@@ -108,11 +108,11 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
 
     // An old storage cannot mix with the recovered cluster, and an empty one joins under its old id.
     let second = second.serve(&[]);
-    not_ready(&second, "the cluster was recovered").await;
+    wait_until_not_ready(&second, "the cluster was recovered").await;
     // Nor do they go on as a second cluster when they have a majority.
     let first = first.serve(&[]);
     for old in [&first, &second] {
-        not_ready(old, "the cluster was recovered").await;
+        wait_until_not_ready(old, "the cluster was recovered").await;
         assert_eq!(
             old.call_api("PUT", "namespace/beside", Some(json!({})))
                 .await
@@ -121,8 +121,8 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
         );
     }
     let first = without_volume(first.kill()).serve(&[]);
-    has_voters(&third, 2).await;
-    ready(&first).await;
+    wait_for_voters(&third, 2).await;
+    wait_until_ready(&first).await;
     assert_eq!(
         first.call_api("GET", "namespace/after", None).await.status,
         200
@@ -131,15 +131,12 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
 
 #[test]
 fn a_storage_without_a_cluster_cannot_be_recovered() {
-    let place = configured(Place::new(), 1, &free_address(), json!({}));
-    let missing = place.run(&["cluster", "recover", "--yes"]);
+    let dir = configured(Place::new(), 1, &free_address(), json!({}));
+    let missing = dir.run(&["cluster", "recover", "--yes"]);
     assert!(
-        missing.code == Some(1) && !place.path().join("data").exists(),
+        missing.code == Some(1) && !dir.path().join("data").exists(),
         "{missing:?}"
     );
-    let empty = place
-        .serve(&[])
-        .kill()
-        .run(&["cluster", "recover", "--yes"]);
+    let empty = dir.serve(&[]).kill().run(&["cluster", "recover", "--yes"]);
     assert!(empty.stderr.contains("no state of a cluster"), "{empty:?}");
 }

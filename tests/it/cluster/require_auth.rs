@@ -26,6 +26,6 @@ async fn every_node_enforces_it_including_after_a_restart() {
     let second = learner(&first, &free_address()).await;
     assert_enforced(&second).await;
     let second = second.kill().serve(&[]);
-    ready(&second).await;
+    wait_until_ready(&second).await;
     assert_enforced(&second).await;
 }

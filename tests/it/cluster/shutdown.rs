@@ -19,7 +19,7 @@ const SOURCE: &str = "
 async fn the_last_node_finishes_its_runs_without_waiting_for_a_majority() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let second = learner(&first, &free_address()).await;
-    members(&first, "promote", json!({"id": 2})).await;
+    change_membership(&first, "promote", json!({"id": 2})).await;
     change(&first, "collection/default/notes", json!({})).await;
     let module = json!({"source": SOURCE, "schedule": ["* * * * * *"], "limits": {"cpu": "5s", "wall": "10m"}});
     change(&first, "module/default/job", module).await;
@@ -57,7 +57,7 @@ async fn a_deployment_does_not_wait_for_a_stopped_learner() {
     assert!(listed.stdout.contains("2   stopped"), "{listed:?}");
 
     let second = second.kill().serve(&[]);
-    ready(&second).await;
+    wait_until_ready(&second).await;
     assert_eq!(with_role(&first, "learner").await, [2]);
     assert_eq!(
         second.call_api("GET", "namespace/shop", None).await.status,

@@ -1,6 +1,6 @@
 //! `dgate status` reports a node that lacks the disk space for a snapshot, and the space that it needs.
 
-use super::{change, configured, free_address, members};
+use super::{change, change_membership, configured, free_address};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::disk::Disk;
 use dgate_tests::process::{Place, Process};
@@ -9,8 +9,8 @@ use std::fs::File;
 
 fn node_on(disk: &Disk, id: u64, address: &str, settings: Value) -> Process {
     let path = disk.path().join("data");
-    let place = Place::new().variable("DGATE_STORAGE__PATH", path.to_str().unwrap());
-    configured(place, id, address, settings).serve(&[])
+    let dir = Place::new().variable("DGATE_STORAGE__PATH", path.to_str().unwrap());
+    configured(dir, id, address, settings).serve(&[])
 }
 
 fn leave_free(disk: &Disk, mebibytes: u64) {
@@ -79,7 +79,7 @@ async fn the_status_names_the_space_that_a_snapshot_needs() {
     let address = free_address();
     let learner = node_on(&learner_disk, 2, &address, json!({}));
     leave_free(&learner_disk, 14);
-    members(&leader, "add", json!({"id": 2, "address": address})).await;
+    change_membership(&leader, "add", json!({"id": 2, "address": address})).await;
 
     // The whole encrypted file and the reserve, although each attempt fails after the first MiB.
     for node in [&learner, &leader] {
@@ -102,7 +102,7 @@ async fn the_status_reports_a_received_snapshot_that_does_not_fit_into_the_datab
     let learner = node_on(&learner_disk, 2, &address, json!({}));
     // Just enough for the encrypted file and the reserve.
     leave_free(&learner_disk, 34);
-    members(&leader, "add", json!({"id": 2, "address": address})).await;
+    change_membership(&leader, "add", json!({"id": 2, "address": address})).await;
     for node in [&learner, &leader] {
         assert!(needed_space(node, "continuing to install").await >= 8);
     }

@@ -30,6 +30,6 @@ async fn every_node_accepts_a_sticky_cookie_also_after_a_restart() {
     let second = learner(&first, &free_address()).await;
     assert_stays(&second).await;
     let second = second.kill().serve(&[]);
-    ready(&second).await;
+    wait_until_ready(&second).await;
     assert_stays(&second).await;
 }

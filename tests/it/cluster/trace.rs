@@ -9,7 +9,7 @@ async fn a_trace_covers_three_nodes_and_names_one_that_is_down() {
     let first = node(1, &addresses[0], json!({"bootstrap": true}));
     let second = node(2, &addresses[1], json!({"seeds": [addresses[0]]}));
     let third = node(3, &addresses[2], json!({"seeds": [addresses[0]]}));
-    has_voters(&second, 3).await;
+    wait_for_voters(&second, 3).await;
     let mut tracing = Tracing::start(&second, &["-n", "100", "--path", "/wanted"]);
     for (id, process) in [(1, &first), (2, &second), (3, &third)] {
         get(process.addr(), "/other").await;

@@ -3,7 +3,7 @@
 use dgate_tests::client::Conn;
 use serde_json::json;
 
-use super::{change, free_address, insist, learner, node};
+use super::{call_with_retry, change, free_address, learner, node};
 
 #[tokio::test]
 async fn another_node_undoes_a_new_revision_and_overwrites_no_concurrent_write() {
@@ -14,12 +14,12 @@ async fn another_node_undoes_a_new_revision_and_overwrites_no_concurrent_write()
     let second = learner(&first, &free_address()).await;
     let mut last = 0;
     for round in 0..8 {
-        let bad = insist(&first, "PUT", path, Some(tagged(format!("bad{round}")))).await;
+        let bad = call_with_retry(&first, "PUT", path, Some(tagged(format!("bad{round}")))).await;
         let undo = json!({"undo": bad.json()["revision"]});
         let newer = tagged(format!("newer{round}"));
         let (undone, written) = tokio::join!(
-            insist(&second, "POST", "rollback", Some(undo)),
-            insist(&first, "PUT", path, Some(newer.clone())),
+            call_with_retry(&second, "POST", "rollback", Some(undo)),
+            call_with_retry(&first, "PUT", path, Some(newer.clone())),
         );
         assert!([200, 409].contains(&undone.status), "{}", undone.text());
         let stored = second

@@ -1,6 +1,6 @@
 //! Tests of the namespace `default`, which every new gateway has.
 
-use super::{again, ask, stored};
+use super::{expect_status, serve_again, start_persistent};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::{TestGateway, call, call_api};
 use dgate_tests::process::Process;
@@ -16,23 +16,26 @@ fn service() -> Option<Value> {
 async fn namespace_default_exists_until_it_is_deleted() {
     let process = Process::start(json!({"storage": {"path": "data"}}));
     let admin = process.admin_addr();
-    let listed = ask(admin, "GET", "namespace", None, 200).await;
+    let listed = expect_status(admin, "GET", "namespace", None, 200).await;
     assert_eq!(
         (&listed["revision"], &listed["items"][0]["name"]),
         (&json!(0), &json!("default"))
     );
     // It may be created again as long as there are no changes.
-    let process = again(process.kill());
+    let process = serve_again(process.kill());
     let admin = process.admin_addr();
-    ask(admin, "PUT", "service/default/s", service(), 201).await;
+    expect_status(admin, "PUT", "service/default/s", service(), 201).await;
     assert_eq!(
-        ask(admin, "GET", "revision/1", None, 200).await["change_count"],
+        expect_status(admin, "GET", "revision/1", None, 200).await["change_count"],
         1
     );
-    let process = again(process.kill());
+    let process = serve_again(process.kill());
     let admin = process.admin_addr();
-    assert_eq!(ask(admin, "GET", DEFAULT, None, 200).await["revision"], 1);
-    ask(
+    assert_eq!(
+        expect_status(admin, "GET", DEFAULT, None, 200).await["revision"],
+        1
+    );
+    expect_status(
         admin,
         "DELETE",
         &format!("{DEFAULT}?cascade=true"),
@@ -40,12 +43,12 @@ async fn namespace_default_exists_until_it_is_deleted() {
         204,
     )
     .await;
-    let process = again(process.kill());
+    let process = serve_again(process.kill());
     let admin = process.admin_addr();
-    ask(admin, "GET", DEFAULT, None, 404).await;
-    ask(admin, "PUT", "service/default/s", service(), 422).await;
-    ask(admin, "PUT", DEFAULT, Some(json!({})), 201).await;
-    ask(admin, "PUT", "service/default/s", service(), 201).await;
+    expect_status(admin, "GET", DEFAULT, None, 404).await;
+    expect_status(admin, "PUT", "service/default/s", service(), 422).await;
+    expect_status(admin, "PUT", DEFAULT, Some(json!({})), 201).await;
+    expect_status(admin, "PUT", "service/default/s", service(), 201).await;
 }
 
 #[tokio::test]
@@ -77,10 +80,10 @@ async fn removing_namespace_default_from_the_file_empties_it() {
     let plugin = json!([{"name": "mock", "config": {"body": "closed"}}]);
     let service = |name: &str| json!([{"name": name, "urls": ["http://127.0.0.1:9"]}]);
     let namespace = json!([{"name": "default", "plugins": plugin}]);
-    let process = stored(json!({"namespaces": namespace, "services": service("old")}));
+    let process = start_persistent(json!({"namespaces": namespace, "services": service("old")}));
     let admin = process.admin_addr();
     assert_eq!(
-        ask(admin, "GET", DEFAULT, None, 200).await["plugins"],
+        expect_status(admin, "GET", DEFAULT, None, 200).await["plugins"],
         plugin
     );
     // The file may still use the namespace.
@@ -94,8 +97,10 @@ async fn removing_namespace_default_from_the_file_empties_it() {
     })
     .await;
     assert_eq!(
-        ask(admin, "GET", DEFAULT, None, 200).await.get("plugins"),
+        expect_status(admin, "GET", DEFAULT, None, 200)
+            .await
+            .get("plugins"),
         None
     );
-    ask(admin, "GET", "service/default/old", None, 404).await;
+    expect_status(admin, "GET", "service/default/old", None, 404).await;
 }

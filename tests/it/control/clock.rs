@@ -1,6 +1,6 @@
 //! A single gateway whose system clock is wrong. A preloaded library shifts the clock of the process.
 
-use super::{again, ask};
+use super::{expect_status, serve_again};
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Place, Process};
@@ -38,17 +38,17 @@ const KEY: &str = "a-key-that-expires-0123456789";
 
 /// A directory whose processes have a clock that is this many seconds ahead.
 pub(crate) fn place_with_clock(seconds: i64) -> Place {
-    let place = Place::new().file("clock.c", LIBRARY);
+    let dir = Place::new().file("clock.c", LIBRARY);
     let mut cc = Command::new("cc");
     cc.args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"]);
-    assert!(cc.current_dir(place.path()).status().unwrap().success());
-    shift_clock(&place, seconds);
-    place.variable("LD_PRELOAD", "./clock.so")
+    assert!(cc.current_dir(dir.path()).status().unwrap().success());
+    shift_clock(&dir, seconds);
+    dir.variable("LD_PRELOAD", "./clock.so")
 }
 
-pub(crate) fn shift_clock(place: &Place, seconds: i64) {
-    place.write("shift.new", &seconds.to_string());
-    std::fs::rename(place.path().join("shift.new"), place.path().join("shift")).unwrap();
+pub(crate) fn shift_clock(dir: &Place, seconds: i64) {
+    dir.write("shift.new", &seconds.to_string());
+    std::fs::rename(dir.path().join("shift.new"), dir.path().join("shift")).unwrap();
 }
 
 /// Waits until the system clock of a gateway is this many seconds ahead of the time that it uses.
@@ -68,13 +68,13 @@ async fn api(gateway: &Process, method: &str, path: &str, body: Value) -> Value 
     let mut last = None;
     // A cluster may be in an election.
     poll_until(DEADLINE, &path, async || {
-        let answer = call(gateway.admin_addr(), method, &path, &[], body.clone()).await;
-        last.insert(answer).status != 503
+        let response = call(gateway.admin_addr(), method, &path, &[], body.clone()).await;
+        last.insert(response).status != 503
     })
     .await;
-    let answer = last.unwrap();
-    assert!(answer.status < 300, "{path}: {}", answer.text());
-    answer.json()
+    let response = last.unwrap();
+    assert!(response.status < 300, "{path}: {}", response.text());
+    response.json()
 }
 
 /// Writes a document that lives for 30 minutes. Returns when it expires.
@@ -136,7 +136,7 @@ pub(crate) async fn take_lock(gateway: &Process, name: &str) -> String {
 fn gateway() -> Process {
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
-    again(place_with_clock(0).file("dgate.yaml", &config.to_string()))
+    serve_again(place_with_clock(0).file("dgate.yaml", &config.to_string()))
 }
 
 #[tokio::test]
@@ -170,17 +170,17 @@ async fn a_start_with_a_clock_that_is_ahead_deletes_no_documents() {
     put_session(&gateway, "first").await;
     // The second start must not trust the time of the first one.
     for _ in 0..2 {
-        let place = gateway.kill();
-        shift_clock(&place, HOUR);
-        gateway = again(place);
+        let dir = gateway.kill();
+        shift_clock(&dir, HOUR);
+        gateway = serve_again(dir);
         put_session(&gateway, "another").await;
     }
     shift_clock(gateway.place(), 0);
     let path = "document/default/sessions/first";
-    ask(gateway.admin_addr(), "GET", path, None, 200).await;
+    expect_status(gateway.admin_addr(), "GET", path, None, 200).await;
     put_session(&gateway, "after").await;
-    let gateway = again(gateway.kill());
-    ask(gateway.admin_addr(), "GET", path, None, 200).await;
+    let gateway = serve_again(gateway.kill());
+    expect_status(gateway.admin_addr(), "GET", path, None, 200).await;
 }
 
 #[tokio::test]

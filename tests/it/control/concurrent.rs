@@ -27,9 +27,14 @@ async fn all_put(
         let path = path.to_owned();
         let sent = body(writer);
         tokio::spawn(async move {
-            let answer = call(admin, "PUT", &path, &[], Some(sent.clone())).await;
-            assert!(answer.status < 300, "{} {}", answer.status, answer.text());
-            (sent, answer)
+            let response = call(admin, "PUT", &path, &[], Some(sent.clone())).await;
+            assert!(
+                response.status < 300,
+                "{} {}",
+                response.status,
+                response.text()
+            );
+            (sent, response)
         })
     });
     let mut answers = Vec::new();
@@ -103,7 +108,7 @@ async fn acknowledges_documents_that_expire_immediately() {
     assert_eq!(made.status, 201, "{}", made.text());
     for _ in 0..ROUNDS {
         let path = "/api/v1/document/default/short/d";
-        let answer = call(admin, "PUT", path, &[], Some(json!({"data": 1}))).await;
-        assert!(answer.status < 300, "{}", answer.text());
+        let response = call(admin, "PUT", path, &[], Some(json!({"data": 1}))).await;
+        assert!(response.status < 300, "{}", response.text());
     }
 }

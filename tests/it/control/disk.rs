@@ -12,7 +12,7 @@ use dgate_tests::process::{PROCESS_TIMEOUT, Process};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
-use super::{ask, stored};
+use super::{expect_status, start_persistent};
 
 fn on(disk: &Disk, bundle: Value) -> Process {
     let path = disk.path().join("data");
@@ -28,7 +28,7 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
     bundle["collections"] = json!([{"name": "col"}]);
     let process = on(&disk, bundle);
     let admin = process.admin_addr();
-    ask(
+    expect_status(
         admin,
         "PUT",
         "document/default/col/kept",
@@ -44,7 +44,7 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
         ("PUT", "service/default/more", json!({"urls": ["http://a"]})),
         ("POST", "apply", json!({"namespaces": [{"name": "more"}]})),
     ] {
-        let refused = ask(admin, method, path, Some(body), 507).await;
+        let refused = expect_status(admin, method, path, Some(body), 507).await;
         assert_eq!(refused["code"], "storage_full", "{refused}");
         assert!(
             refused["detail"]
@@ -62,11 +62,11 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
         );
     }
     assert_eq!(get(process.addr(), "/x").await.status, 200);
-    ask(admin, "GET", "document/default/col/kept", None, 200).await;
-    ask(admin, "GET", "service/default/more", None, 404).await;
+    expect_status(admin, "GET", "document/default/col/kept", None, 200).await;
+    expect_status(admin, "GET", "service/default/more", None, 404).await;
     drop(file);
     fs::remove_file(&hog).unwrap();
-    ask(
+    expect_status(
         admin,
         "PUT",
         "document/default/col/more",
@@ -74,7 +74,7 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
         201,
     )
     .await;
-    ask(
+    expect_status(
         admin,
         "PUT",
         "service/default/more",
@@ -87,18 +87,18 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_failed_sync_is_in_the_log_and_the_metrics() {
-    let place = dgate_tests::process::Place::new();
+    let dir = dgate_tests::process::Place::new();
     // Syncs fail while the file `broken` exists.
     let source = "#include <errno.h>\n#include <unistd.h>\n\
                   int fdatasync(int fd) { if (access(\"broken\", F_OK)) return fsync(fd); errno = EIO; return -1; }";
-    place.write("disk.c", source);
+    dir.write("disk.c", source);
     let mut cc = Command::new("cc");
     cc.args(["-shared", "-fPIC", "-o", "disk.so", "disk.c"]);
-    assert!(cc.current_dir(place.path()).status().unwrap().success());
+    assert!(cc.current_dir(dir.path()).status().unwrap().success());
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
-    let place = place.file("dgate.yaml", &config.to_string());
-    let process = place.variable("LD_PRELOAD", "./disk.so").serve(&[]);
+    let dir = dir.file("dgate.yaml", &config.to_string());
+    let process = dir.variable("LD_PRELOAD", "./disk.so").serve(&[]);
     let admin = process.admin_addr();
     let metric = async |name: &str| -> f64 {
         let text = get(admin, "/metrics").await.text();
@@ -106,7 +106,7 @@ async fn a_failed_sync_is_in_the_log_and_the_metrics() {
         let value = text.lines().find_map(|line| line.strip_prefix(&prefix));
         value.unwrap().parse().unwrap()
     };
-    ask(admin, "PUT", "namespace/a", Some(json!({})), 201).await;
+    expect_status(admin, "PUT", "namespace/a", Some(json!({})), 201).await;
     for name in [
         "writable",
         "size_bytes",
@@ -118,9 +118,9 @@ async fn a_failed_sync_is_in_the_log_and_the_metrics() {
     assert_eq!(metric("failed").await, 0.0);
 
     process.place().write("broken", "");
-    ask(admin, "PUT", "namespace/b", Some(json!({})), 503).await;
+    expect_status(admin, "PUT", "namespace/b", Some(json!({})), 503).await;
     fs::remove_file(process.place().path().join("broken")).unwrap();
-    ask(admin, "PUT", "namespace/c", Some(json!({})), 503).await;
+    expect_status(admin, "PUT", "namespace/c", Some(json!({})), 503).await;
     assert_eq!(
         (metric("failed").await, metric("writable").await),
         (1.0, 0.0)
@@ -134,10 +134,10 @@ async fn a_failed_sync_is_in_the_log_and_the_metrics() {
 
 #[tokio::test]
 async fn does_not_serve_damaged_storage() {
-    let mut process = stored(json!({"namespaces": [{"name": "default"}]}));
+    let mut process = start_persistent(json!({"namespaces": [{"name": "default"}]}));
     for n in 0..20 {
         let service = json!({"urls": ["http://a"], "tags": ["x".repeat(500)]});
-        ask(
+        expect_status(
             process.admin_addr(),
             "PUT",
             &format!("service/default/s{n}"),
@@ -148,10 +148,10 @@ async fn does_not_serve_damaged_storage() {
     }
     process.signal("TERM");
     assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
-    let place = process.kill();
+    let dir = process.kill();
     // Flips a bit in each block of the largest file.
     let mut largest = (0, Default::default());
-    let mut left = vec![place.path().join("data")];
+    let mut left = vec![dir.path().join("data")];
     while let Some(path) = left.pop() {
         if path.is_dir() {
             left.extend(
@@ -171,13 +171,13 @@ async fn does_not_serve_damaged_storage() {
     bytes[at] ^= 1;
     fs::write(&largest.1, bytes).unwrap();
     for _ in 0..2 {
-        let done = place.run(&["serve"]);
-        assert_eq!(done.code, Some(1), "{}", done.stderr);
-        assert!(done.stderr.contains("is damaged"), "{}", done.stderr);
+        let output = dir.run(&["serve"]);
+        assert_eq!(output.code, Some(1), "{}", output.stderr);
+        assert!(output.stderr.contains("is damaged"), "{}", output.stderr);
         assert!(
-            done.stderr.contains("moved to") && done.stderr.contains("dgate restore"),
+            output.stderr.contains("moved to") && output.stderr.contains("dgate restore"),
             "{}",
-            done.stderr
+            output.stderr
         );
     }
 }
@@ -186,35 +186,35 @@ async fn does_not_serve_damaged_storage() {
 async fn reports_a_wrong_key() {
     let bundle =
         json!({"namespaces": [{"name": "default"}], "secrets": [{"name": "s", "data": "hush"}]});
-    let process = stored(bundle);
-    ask(process.admin_addr(), "GET", "secret/default/s", None, 200).await;
-    let place = process.kill();
-    let key = place.path().join("data/secret.key");
+    let process = start_persistent(bundle);
+    expect_status(process.admin_addr(), "GET", "secret/default/s", None, 200).await;
+    let dir = process.kill();
+    let key = dir.path().join("data/secret.key");
     let good = fs::read(&key).unwrap();
     // If the key is missing, no new one is created.
     fs::remove_file(&key).unwrap();
-    let done = place.run(&["serve"]);
-    assert_eq!(done.code, Some(1), "{}", done.stderr);
+    let output = dir.run(&["serve"]);
+    assert_eq!(output.code, Some(1), "{}", output.stderr);
     let words = ["secret.key is missing", "put it back"];
     assert!(
-        words.iter().all(|t| done.stderr.contains(t)),
+        words.iter().all(|t| output.stderr.contains(t)),
         "{}",
-        done.stderr
+        output.stderr
     );
     assert!(!key.exists());
     // With another key.
     fs::write(&key, "0".repeat(64)).unwrap();
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
-    let done = place.run(&["serve"]);
-    assert_eq!(done.code, Some(1), "{}", done.stderr);
+    let output = dir.run(&["serve"]);
+    assert_eq!(output.code, Some(1), "{}", output.stderr);
     assert!(
-        done.stderr.contains("cannot be read") && done.stderr.contains("restore the missing"),
+        output.stderr.contains("cannot be read") && output.stderr.contains("restore the missing"),
         "{}",
-        done.stderr
+        output.stderr
     );
-    assert!(!done.stderr.contains("hush"), "{}", done.stderr);
+    assert!(!output.stderr.contains("hush"), "{}", output.stderr);
     fs::write(&key, good).unwrap();
-    let process = super::again(place);
+    let process = super::serve_again(dir);
     assert_eq!(
         call_api(process.admin_addr(), "GET", "secret/default/s", None)
             .await

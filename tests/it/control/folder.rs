@@ -8,13 +8,13 @@ use std::process::Command;
 use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use serde_json::json;
 
-use super::{again, ask, stored};
+use super::{expect_status, serve_again, start_persistent};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().mode() & 0o7777
 }
 
-fn place() -> Place {
+fn prepare_dir() -> Place {
     let config = json!({
         "version": 1, "log": {"format": "json"}, "storage": {"path": "data"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"},
@@ -35,11 +35,11 @@ fn ended(mut process: Process) -> Place {
 
 #[test]
 fn removes_permissions_of_others_but_not_of_the_group() {
-    let place = place();
-    let data = place.path().join("data");
+    let dir = prepare_dir();
+    let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, Permissions::from_mode(0o2775)).unwrap();
-    let process = place.serve(&[]);
+    let process = dir.serve(&[]);
     let data = process.place().path().join("data");
     assert_eq!(mode(&data), 0o2770);
     assert_eq!(mode(&data.join("state")) & 0o007, 0);
@@ -47,8 +47,8 @@ fn removes_permissions_of_others_but_not_of_the_group() {
 
 #[test]
 fn allows_access_of_a_group_as_in_kubernetes() {
-    let place = ended(place().serve(&[]));
-    let mut paths = vec![place.path().join("data")];
+    let dir = ended(prepare_dir().serve(&[]));
+    let mut paths = vec![dir.path().join("data")];
     while let Some(path) = paths.pop() {
         let folder = path.is_dir();
         let group = if folder { 0o2070 } else { 0o060 };
@@ -57,26 +57,26 @@ fn allows_access_of_a_group_as_in_kubernetes() {
             paths.extend(fs::read_dir(&path).unwrap().map(|e| e.unwrap().path()));
         }
     }
-    let process = again(place);
+    let process = serve_again(dir);
     let key = process.place().path().join("data/secret.key");
     assert_eq!(mode(&key), 0o660);
     // The new key has the same permissions as the old one.
-    let done = process.place().run(&["storage", "rotate-key"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let output = process.place().run(&["storage", "rotate-key"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(mode(&key), 0o660);
 }
 
 #[tokio::test]
 async fn excludes_all_files_from_git() {
-    let process = stored(json!({"namespaces": [{"name": "default"}]}));
+    let process = start_persistent(json!({"namespaces": [{"name": "default"}]}));
     let secret = Some(json!({"data": "pk-live"}));
-    ask(process.admin_addr(), "PUT", "secret/default/s", secret, 201).await;
+    expect_status(process.admin_addr(), "PUT", "secret/default/s", secret, 201).await;
     let git = |args: &[&str]| {
         let folder = process.place().path();
-        let done = Command::new("git").args(args).current_dir(folder).output();
-        let done = done.expect("git is installed");
-        assert!(done.status.success(), "{done:?}");
-        String::from_utf8(done.stdout).unwrap()
+        let output = Command::new("git").args(args).current_dir(folder).output();
+        let output = output.expect("git is installed");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
     };
     // The file of a cluster.
     process.place().write("data/snapshot", "");
@@ -88,19 +88,19 @@ async fn excludes_all_files_from_git() {
 #[test]
 #[ignore = "needs root to change the owner of files"]
 fn files_created_by_root_belong_to_the_owner_of_the_folder() {
-    let place = place();
-    let data = place.path().join("data");
+    let dir = prepare_dir();
+    let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     chown(&data, Some(65534), Some(65534)).unwrap();
-    let place = ended(place.serve(&[]));
+    let dir = ended(dir.serve(&[]));
     for args in [
         &["storage", "rotate-key"][..],
         &["storage", "rotate-key", "--finish"],
     ] {
-        let done = place.run(args);
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = dir.run(args);
+        assert_eq!(output.code, Some(0), "{output:?}");
     }
-    let mut paths = vec![place.path().join("data")];
+    let mut paths = vec![dir.path().join("data")];
     while let Some(path) = paths.pop() {
         assert_eq!(
             fs::metadata(&path).unwrap().uid(),
@@ -117,8 +117,8 @@ fn files_created_by_root_belong_to_the_owner_of_the_folder() {
 #[test]
 #[ignore = "needs root to change the owner of files"]
 fn root_leaves_the_files_in_a_shared_volume_to_their_owner() {
-    let place = ended(place().serve(&[]));
-    let data = place.path().join("data");
+    let dir = ended(prepare_dir().serve(&[]));
+    let data = dir.path().join("data");
     let given = Command::new("chown")
         .args(["-R", "65534:65534"])
         .arg(&data)
@@ -130,8 +130,8 @@ fn root_leaves_the_files_in_a_shared_volume_to_their_owner() {
         &["storage", "rotate-key"][..],
         &["storage", "rotate-key", "--finish"],
     ] {
-        let done = place.run(args);
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = dir.run(args);
+        assert_eq!(output.code, Some(0), "{output:?}");
     }
     assert_eq!(mode(&data), 0o777);
     for name in ["lock", "secret.key", "state", "state/db"] {

@@ -19,7 +19,7 @@ fn peak_mib(gateway: &Process) -> u64 {
 
 #[tokio::test]
 async fn a_large_change_and_the_next_start_take_little_memory() {
-    let gateway = stored(json!({}));
+    let gateway = start_persistent(json!({}));
     let empty = peak_mib(&gateway);
     let plugins = json!(["request-id", "csrf", "key-auth", "mock"]);
     let routes = (0..ROUTES).map(|n| route(&format!("r{n}"), json!({"plugins": plugins})));
@@ -28,7 +28,7 @@ async fn a_large_change_and_the_next_start_take_little_memory() {
     );
     let bundle =
         json!({"routes": Value::from_iter(routes), "consumers": Value::from_iter(consumers)});
-    ask(
+    expect_status(
         gateway.admin_addr(),
         "POST",
         "apply",
@@ -38,7 +38,7 @@ async fn a_large_change_and_the_next_start_take_little_memory() {
     .await;
     let of_change = peak_mib(&gateway) - empty;
 
-    let gateway = again(gateway.kill());
+    let gateway = serve_again(gateway.kill());
     let of_start = peak_mib(&gateway) - empty;
     assert!(
         of_change < 36 && of_start < 21,
@@ -49,7 +49,7 @@ async fn a_large_change_and_the_next_start_take_little_memory() {
         200
     );
     assert_eq!(status(&gateway, "/r499", "wrong").await, 401);
-    let repeated = ask(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
+    let repeated = expect_status(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
     assert_eq!(repeated["changes"], json!([]));
 }
 
@@ -58,7 +58,7 @@ async fn routes_with_equal_plugins_have_their_own_limits() {
     let limit =
         json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h", "by": "consumer"}});
     let plugins = json!(["key-auth", limit, "mock"]);
-    let gateway = stored(json!({
+    let gateway = start_persistent(json!({
         "routes": [route("a", json!({"plugins": plugins})), route("b", json!({"plugins": plugins}))],
         "consumers": [{"name": "ann", "credentials": [{"key": "key-of-ann"}]}],
     }));
@@ -76,14 +76,14 @@ async fn routes_with_equal_plugins_have_the_secrets_of_their_namespace_and_their
     let plugins = json!([{"name": "mock", "config": {"body": "${secret:x}"}}]);
     let mut in_shop = route("a", json!({"plugins": plugins}));
     in_shop["namespace"] = "shop".into();
-    let gateway = stored(json!({}));
+    let gateway = start_persistent(json!({}));
     let bundle = json!({
         "namespaces": [{"name": "shop"}],
         "domains": [{"namespace": "shop", "name": "d", "patterns": ["shop.test"]}],
         "secrets": [{"name": "x", "data": "other.test"}, {"namespace": "shop", "name": "x", "data": "shop.test"}],
         "routes": [route("a", json!({"plugins": plugins})), in_shop],
     });
-    ask(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
+    expect_status(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
     for host in ["other.test", "shop.test"] {
         let request = format!("GET /a HTTP/1.1\r\nHost: {host}\r\n\r\n");
         let reply = dgate_tests::client::ask(gateway.addr(), request).await;

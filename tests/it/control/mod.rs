@@ -31,11 +31,11 @@ use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
 
 /// A gateway process that stores its state in `data` of its directory.
-fn stored(bundle: Value) -> Process {
+fn start_persistent(bundle: Value) -> Process {
     configured(bundle, json!({}))
 }
 
-/// Like [`stored`], with further fields of `storage`.
+/// Like [`start_persistent`], with further fields of `storage`.
 fn configured(bundle: Value, storage: Value) -> Process {
     let mut config = json!({"storage": {"path": "data"}, "proxy": {"workers": 1}});
     for (name, value) in storage.as_object().unwrap() {
@@ -46,28 +46,33 @@ fn configured(bundle: Value, storage: Value) -> Process {
 }
 
 /// Starts the next process in the same directory.
-fn again(place: Place) -> Process {
-    place.serve(&[])
+fn serve_again(dir: Place) -> Process {
+    dir.serve(&[])
 }
 
 /// Calls the Admin API, asserts the status, and returns the JSON body.
-async fn ask(
+async fn expect_status(
     admin: SocketAddr,
     method: &str,
     path: &str,
     body: Option<Value>,
     status: u16,
 ) -> Value {
-    let answer = call_api(admin, method, path, body).await;
-    assert_eq!(answer.status, status, "{method} {path}: {}", answer.text());
-    match answer.text().as_str() {
+    let response = call_api(admin, method, path, body).await;
+    assert_eq!(
+        response.status,
+        status,
+        "{method} {path}: {}",
+        response.text()
+    );
+    match response.text().as_str() {
         "" => Value::Null,
-        _ => answer.json(),
+        _ => response.json(),
     }
 }
 
 async fn state_hash(admin: SocketAddr) -> String {
-    let newest = ask(admin, "GET", "revision?limit=1", None, 200).await;
+    let newest = expect_status(admin, "GET", "revision?limit=1", None, 200).await;
     newest["items"][0]["state_hash"]
         .as_str()
         .unwrap()

@@ -6,7 +6,7 @@ use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::PROCESS_TIMEOUT;
 use serde_json::{Value, json};
 
-use super::{again, ask, configured, state_hash, stored};
+use super::{configured, expect_status, serve_again, start_persistent, state_hash};
 
 const TELLS: &str = r#"
 import { get } from "dgate/secrets";
@@ -32,7 +32,7 @@ fn persisted_bundle() -> Value {
 
 #[tokio::test]
 async fn everything_exists_after_a_restart() {
-    let mut process = stored(persisted_bundle());
+    let mut process = start_persistent(persisted_bundle());
     let admin = process.admin_addr();
     for n in 0..3 {
         let told = get(process.addr(), "/m").await;
@@ -44,8 +44,8 @@ async fn everything_exists_after_a_restart() {
         );
     }
     let changed = json!({"urls": ["http://127.0.0.1:9"], "tags": ["changed"]});
-    ask(admin, "PUT", "service/default/svc", Some(changed), 200).await;
-    ask(admin, "DELETE", "consumer/default/c", None, 204).await;
+    expect_status(admin, "PUT", "service/default/svc", Some(changed), 200).await;
+    expect_status(admin, "DELETE", "consumer/default/c", None, 204).await;
     let kinds = [
         "namespace",
         "service",
@@ -64,7 +64,7 @@ async fn everything_exists_after_a_restart() {
     let read = async |admin| {
         let mut all = Vec::new();
         for kind in kinds {
-            all.push(ask(admin, "GET", kind, None, 200).await);
+            all.push(expect_status(admin, "GET", kind, None, 200).await);
         }
         all
     };
@@ -78,14 +78,14 @@ async fn everything_exists_after_a_restart() {
     );
 
     // The configuration file is unchanged, so changes through the Admin API stay.
-    let process = again(process.kill());
+    let process = serve_again(process.kill());
     let after = read(process.admin_addr()).await;
     for (kind, (before, after)) in kinds.iter().zip(before.iter().zip(&after)) {
         assert_eq!(before, after, "{kind}");
     }
     let told = get(process.addr(), "/m").await;
     assert_eq!(told.json(), json!({"token": "hush", "n": 3}));
-    let version = ask(
+    let version = expect_status(
         process.admin_addr(),
         "GET",
         "document/default/hits/all",
@@ -97,7 +97,7 @@ async fn everything_exists_after_a_restart() {
         (&version["version"], &version["data"]["n"]),
         (&json!(4), &json!(4))
     );
-    ask(
+    expect_status(
         process.admin_addr(),
         "POST",
         "rollback",
@@ -105,17 +105,18 @@ async fn everything_exists_after_a_restart() {
         200,
     )
     .await;
-    ask(process.admin_addr(), "GET", "consumer/default/c", None, 200).await;
+    expect_status(process.admin_addr(), "GET", "consumer/default/c", None, 200).await;
 }
 
 #[tokio::test]
 async fn acknowledged_changes_survive_an_immediate_kill() {
-    let mut process =
-        stored(json!({"namespaces": [{"name": "default"}], "collections": [{"name": "col"}]}));
+    let mut process = start_persistent(
+        json!({"namespaces": [{"name": "default"}], "collections": [{"name": "col"}]}),
+    );
     for n in 1..=5 {
         let admin = process.admin_addr();
         let service = json!({"urls": ["http://127.0.0.1:9"], "tags": [n.to_string()]});
-        ask(
+        expect_status(
             admin,
             "PUT",
             "service/default/s",
@@ -123,12 +124,12 @@ async fn acknowledged_changes_survive_an_immediate_kill() {
             if n == 1 { 201 } else { 200 },
         )
         .await;
-        process = again(process.kill());
+        process = serve_again(process.kill());
         let admin = process.admin_addr();
-        let found = ask(admin, "GET", "service/default/s", None, 200).await;
+        let found = expect_status(admin, "GET", "service/default/s", None, 200).await;
         assert_eq!(found["tags"], json!([n.to_string()]));
         let document = json!({"data": {"n": n}});
-        ask(
+        expect_status(
             admin,
             "PUT",
             "document/default/col/d",
@@ -136,8 +137,8 @@ async fn acknowledged_changes_survive_an_immediate_kill() {
             if n == 1 { 201 } else { 200 },
         )
         .await;
-        process = again(process.kill());
-        let found = ask(
+        process = serve_again(process.kill());
+        let found = expect_status(
             process.admin_addr(),
             "GET",
             "document/default/col/d",
@@ -151,11 +152,11 @@ async fn acknowledged_changes_survive_an_immediate_kill() {
         );
         let both = json!({"services": [{"name": "b", "urls": ["http://127.0.0.1:9"], "tags": [n.to_string()]}],
             "documents": [{"collection": "col", "id": "b", "data": n}]});
-        ask(process.admin_addr(), "POST", "apply", Some(both), 200).await;
-        process = again(process.kill());
+        expect_status(process.admin_addr(), "POST", "apply", Some(both), 200).await;
+        process = serve_again(process.kill());
         let admin = process.admin_addr();
-        let service = ask(admin, "GET", "service/default/b", None, 200).await;
-        let document = ask(admin, "GET", "document/default/col/b", None, 200).await;
+        let service = expect_status(admin, "GET", "service/default/b", None, 200).await;
+        let document = expect_status(admin, "GET", "document/default/col/b", None, 200).await;
         assert_eq!(
             (&service["tags"], &document["data"]),
             (&json!([n.to_string()]), &json!(n))
@@ -170,8 +171,8 @@ async fn an_export_creates_the_same_state_in_another_gateway() {
     for kind in ["secrets", "consumers"] {
         bundle.as_object_mut().unwrap().remove(kind);
     }
-    let from = stored(bundle);
-    ask(
+    let from = start_persistent(bundle);
+    expect_status(
         from.admin_addr(),
         "PUT",
         "document/default/hits/x",
@@ -179,7 +180,7 @@ async fn an_export_creates_the_same_state_in_another_gateway() {
         201,
     )
     .await;
-    let export = ask(from.admin_addr(), "GET", "export", None, 200).await;
+    let export = expect_status(from.admin_addr(), "GET", "export", None, 200).await;
     let to = TestGateway::start(json!({}));
     to.apply(export.clone()).await;
     assert_eq!(
@@ -187,7 +188,7 @@ async fn an_export_creates_the_same_state_in_another_gateway() {
         state_hash(to.admin_addr()).await
     );
     assert_eq!(
-        ask(to.admin_addr(), "GET", "export", None, 200).await,
+        expect_status(to.admin_addr(), "GET", "export", None, 200).await,
         export
     );
     assert_eq!(export["documents"].as_array().unwrap().len(), 2);
@@ -202,10 +203,10 @@ async fn keeps_the_configured_number_of_revisions() {
         for n in 0..5 {
             let service = json!({"urls": ["http://127.0.0.1:9"], "tags": [format!("{round}.{n}")]});
             let status = if (round, n) == (0, 0) { 201 } else { 200 };
-            ask(admin, "PUT", "service/default/s", Some(service), status).await;
+            expect_status(admin, "PUT", "service/default/s", Some(service), status).await;
         }
         let newest = 6 + 5 * round;
-        let page = ask(admin, "GET", "revision", None, 200).await;
+        let page = expect_status(admin, "GET", "revision", None, 200).await;
         let ids: Vec<_> = page["items"]
             .as_array()
             .unwrap()
@@ -213,8 +214,8 @@ async fn keeps_the_configured_number_of_revisions() {
             .map(|r| r["id"].clone())
             .collect();
         assert_eq!(ids, [newest, newest - 1, newest - 2].map(Value::from));
-        ask(admin, "GET", &format!("revision/{}", newest - 3), None, 404).await;
-        ask(
+        expect_status(admin, "GET", &format!("revision/{}", newest - 3), None, 404).await;
+        expect_status(
             admin,
             "POST",
             "rollback",
@@ -222,11 +223,11 @@ async fn keeps_the_configured_number_of_revisions() {
             404,
         )
         .await;
-        process = again(process.kill());
+        process = serve_again(process.kill());
     }
     let admin = process.admin_addr();
-    ask(admin, "POST", "rollback", Some(json!({"to": 9})), 200).await;
-    let back = ask(admin, "GET", "service/default/s", None, 200).await;
+    expect_status(admin, "POST", "rollback", Some(json!({"to": 9})), 200).await;
+    let back = expect_status(admin, "GET", "service/default/s", None, 200).await;
     assert_eq!(
         (&back["tags"], &back["revision"]),
         (&json!(["1.2"]), &json!(12))
@@ -235,7 +236,7 @@ async fn keeps_the_configured_number_of_revisions() {
 
 #[tokio::test]
 async fn revoked_keys_stay_revoked_if_the_next_file_is_invalid() {
-    let mut process = stored(json!({
+    let mut process = start_persistent(json!({
         "namespaces": [{"name": "default"}],
         "consumers": [{"name": "guest"}, {"name": "ann", "credentials": [{"key": "leaked"}]}],
         "routes": [{"name": "r", "paths": ["/**"], "plugins": [
@@ -244,7 +245,7 @@ async fn revoked_keys_stay_revoked_if_the_next_file_is_invalid() {
     }));
     for name in ["guest", "ann"] {
         let path = format!("consumer/default/{name}");
-        ask(process.admin_addr(), "DELETE", &path, None, 204).await;
+        expect_status(process.admin_addr(), "DELETE", &path, None, 204).await;
     }
     process.signal("TERM");
     assert_eq!(
@@ -253,27 +254,27 @@ async fn revoked_keys_stay_revoked_if_the_next_file_is_invalid() {
         "{}",
         process.output()
     );
-    let place = process.kill();
-    let file = place.path().join("dgate.yaml");
+    let dir = process.kill();
+    let file = dir.path().join("dgate.yaml");
     let mut config: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     config["proxy"]["plugins"] = json!([{"name": "basic-auth", "config": {"anonymous": "guest"}}]);
-    place.write("dgate.yaml", &config.to_string());
-    let done = place.run(&["serve"]);
-    assert_eq!(done.code, Some(78), "{done:?}");
+    dir.write("dgate.yaml", &config.to_string());
+    let output = dir.run(&["serve"]);
+    assert_eq!(output.code, Some(78), "{output:?}");
     for part in ["proxy.plugins", "basic-auth", "`guest` does not exist"] {
-        assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+        assert!(output.stderr.contains(part), "{part} in {}", output.stderr);
     }
 }
 
 #[tokio::test]
 async fn demo_does_not_change_the_storage() {
-    let mut process = stored(json!({
+    let mut process = start_persistent(json!({
         "namespaces": [{"name": "default"}],
         "routes": [{"name": "shop", "paths": ["/shop"], "plugins": [
             {"name": "mock", "config": {"body": "the shop"}},
         ]}],
     }));
-    ask(
+    expect_status(
         process.admin_addr(),
         "PUT",
         "namespace/kept",
@@ -286,11 +287,11 @@ async fn demo_does_not_change_the_storage() {
     let mut demo = process.kill().serve(&["--demo"]);
     demo.wait_for_line("the storage is not used");
     assert_eq!(get(demo.addr(), "/users/7").await.status, 200);
-    ask(demo.admin_addr(), "GET", "namespace/kept", None, 404).await;
+    expect_status(demo.admin_addr(), "GET", "namespace/kept", None, 404).await;
     demo.signal("TERM");
     assert_eq!(demo.wait(PROCESS_TIMEOUT), Some(0));
-    let process = again(demo.kill());
+    let process = serve_again(demo.kill());
     assert_eq!(get(process.addr(), "/shop").await.text(), "the shop");
-    ask(process.admin_addr(), "GET", "namespace/kept", None, 200).await;
-    ask(process.admin_addr(), "GET", "namespace/demo", None, 404).await;
+    expect_status(process.admin_addr(), "GET", "namespace/kept", None, 200).await;
+    expect_status(process.admin_addr(), "GET", "namespace/demo", None, 404).await;
 }

@@ -5,7 +5,7 @@ use dgate_tests::client::get;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
-use super::{ask, pointers, stored};
+use super::{expect_status, pointers, start_persistent};
 
 /// A value with this number of levels, including the innermost one.
 fn nested(levels: usize) -> Value {
@@ -58,27 +58,27 @@ async fn restores_data_with_the_maximum_depth() {
             "/schema",
         ),
     ] {
-        let refused = ask(admin, "PUT", path, Some(bad), 422).await;
+        let refused = expect_status(admin, "PUT", path, Some(bad), 422).await;
         assert_eq!(pointers(&refused), [pointer]);
         let detail = refused["errors"][0]["detail"].as_str().unwrap();
         assert!(detail.contains("nests deeper than 56 levels"), "{detail}");
-        ask(admin, "PUT", path, Some(good), 201).await;
+        expect_status(admin, "PUT", path, Some(good), 201).await;
     }
     let bundle = json!({"documents": [{"collection": "col", "id": "x", "data": deep}]});
-    let refused = ask(admin, "POST", "apply", Some(bundle), 422).await;
+    let refused = expect_status(admin, "POST", "apply", Some(bundle), 422).await;
     assert_eq!(pointers(&refused), ["/documents/0/data"]);
     let told = get(gateway.addr(), "/m?levels=57").await.json();
     assert_eq!(told["code"], "invalid", "{told}");
     let told = get(gateway.addr(), "/m?levels=56").await.json();
     assert_eq!(told["code"], "ok", "{told}");
 
-    let export = ask(admin, "GET", "export", None, 200).await;
-    let again = ask(admin, "POST", "apply", Some(export.clone()), 200).await;
+    let export = expect_status(admin, "GET", "export", None, 200).await;
+    let again = expect_status(admin, "POST", "apply", Some(export.clone()), 200).await;
     assert_eq!(again["changes"], json!([]));
     // A configuration file adds one more level.
-    let file = stored(export.clone());
+    let file = start_persistent(export.clone());
     assert_eq!(
-        ask(file.admin_addr(), "GET", "export", None, 200).await,
+        expect_status(file.admin_addr(), "GET", "export", None, 200).await,
         export
     );
 }
@@ -92,20 +92,23 @@ async fn restores_documents_older_than_the_schema() {
     }));
     let admin = from.admin_addr();
     let schema = json!({"schema": {"type": "object"}});
-    ask(admin, "PUT", "collection/default/col", Some(schema), 200).await;
-    let export = ask(admin, "GET", "export", None, 200).await;
+    expect_status(admin, "PUT", "collection/default/col", Some(schema), 200).await;
+    let export = expect_status(admin, "GET", "export", None, 200).await;
     // In its own gateway, the export changes nothing.
-    let again = ask(admin, "POST", "apply", Some(export.clone()), 200).await;
+    let again = expect_status(admin, "POST", "apply", Some(export.clone()), 200).await;
     assert_eq!(again["changes"], json!([]));
     // In another gateway, documents are validated unless this is a restore.
     let to = TestGateway::start(json!({}));
     let admin = to.admin_addr();
-    let refused = ask(admin, "POST", "apply", Some(export.clone()), 422).await;
+    let refused = expect_status(admin, "POST", "apply", Some(export.clone()), 422).await;
     assert_eq!(pointers(&refused), ["/documents/0/data"]);
     let path = "apply?bypass_document_validation=true";
-    ask(admin, "POST", path, Some(export.clone()), 200).await;
-    assert_eq!(ask(admin, "GET", "export", None, 200).await, export);
+    expect_status(admin, "POST", path, Some(export.clone()), 200).await;
+    assert_eq!(
+        expect_status(admin, "GET", "export", None, 200).await,
+        export
+    );
     // Size and depth are always limited, independent of the schema.
     let deep = json!({"documents": [{"collection": "col", "id": "deep", "data": nested(57)}]});
-    ask(admin, "POST", path, Some(deep), 422).await;
+    expect_status(admin, "POST", path, Some(deep), 422).await;
 }

@@ -9,7 +9,7 @@ use dgate_tests::upstream::TestUpstream;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 
-use super::{again, ask, stored};
+use super::{expect_status, serve_again, start_persistent};
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -51,9 +51,12 @@ fn stamp(text: &str) -> Value {
 }
 
 async fn stamps(gateway: &TestGateway) -> Vec<String> {
-    let answer = get(gateway.addr(), "/x").await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.headers_named("x-stamp").map(str::to_owned).collect()
+    let response = get(gateway.addr(), "/x").await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response
+        .headers_named("x-stamp")
+        .map(str::to_owned)
+        .collect()
 }
 
 #[tokio::test]
@@ -73,7 +76,7 @@ async fn changed_secrets_apply_to_the_next_request() {
         stamps(&gateway).await,
         ["r-two", "s-onetwo", "n-one", "g-one"]
     );
-    ask(
+    expect_status(
         admin,
         "PUT",
         "secret/default/a",
@@ -82,7 +85,7 @@ async fn changed_secrets_apply_to_the_next_request() {
     )
     .await;
     assert_eq!(stamps(&gateway).await, ["r-two", "s-1two", "n-1", "g-1"]);
-    ask(
+    expect_status(
         admin,
         "PATCH",
         "secret/default/b",
@@ -92,7 +95,7 @@ async fn changed_secrets_apply_to_the_next_request() {
     .await;
     assert_eq!(stamps(&gateway).await, ["r-2", "s-12", "n-1", "g-1"]);
     // Without `data`, the stored value stays.
-    ask(
+    expect_status(
         admin,
         "PUT",
         "secret/default/b",
@@ -104,10 +107,10 @@ async fn changed_secrets_apply_to_the_next_request() {
 
     // Now only the configuration file refers to the secret.
     let none = json!({"plugins": []});
-    ask(admin, "PATCH", "namespace/default", Some(none), 200).await;
+    expect_status(admin, "PATCH", "namespace/default", Some(none), 200).await;
     let service = json!({"plugins": stamp("s-${secret:b}")});
-    ask(admin, "PATCH", "service/default/svc", Some(service), 200).await;
-    let refused = ask(admin, "DELETE", "secret/default/a", None, 409).await;
+    expect_status(admin, "PATCH", "service/default/svc", Some(service), 200).await;
+    let refused = expect_status(admin, "DELETE", "secret/default/a", None, 409).await;
     let global = json!({"kind": "configuration", "key": "proxy.plugins"});
     assert_eq!(refused["referrers"], json!([global]), "{refused}");
     let detail = refused["detail"].as_str().unwrap();
@@ -116,7 +119,7 @@ async fn changed_secrets_apply_to_the_next_request() {
         "{detail}"
     );
 
-    let refused = ask(admin, "DELETE", "secret/default/b", None, 409).await;
+    let refused = expect_status(admin, "DELETE", "secret/default/b", None, 409).await;
     let mut by: Vec<_> = refused["referrers"]
         .as_array()
         .unwrap()
@@ -125,7 +128,7 @@ async fn changed_secrets_apply_to_the_next_request() {
         .collect();
     by.sort_unstable();
     assert_eq!(by, ["route", "service"]);
-    let refused = ask(
+    let refused = expect_status(
         admin,
         "PUT",
         "route/default/all",
@@ -136,7 +139,7 @@ async fn changed_secrets_apply_to_the_next_request() {
     .await;
     assert_eq!(refused["errors"][0]["pointer"], "/plugins/0/config/text");
     assert_eq!(stamps(&gateway).await, ["r-2", "s-2", "g-1"]);
-    let refused = ask(
+    let refused = expect_status(
         admin,
         "PUT",
         "secret/default/new",
@@ -155,7 +158,7 @@ async fn reports_errors_in_secrets_without_their_values() {
     let gateway = stamping(bundle, json!({"proxy": {"workers": 1}}));
     let admin = gateway.admin_addr();
     // Values that are too long for the schema, rejected by the plugin, quoted, and with a common prefix.
-    ask(
+    expect_status(
         admin,
         "PUT",
         "secret/default/t",
@@ -215,19 +218,19 @@ async fn errors_contain_no_part_of_a_secret() {
             "/services/0/tls".to_owned(),
         ),
     ] {
-        let refused = ask(admin, "POST", "apply?dry_run=true", Some(bundle), 422).await;
+        let refused = expect_status(admin, "POST", "apply?dry_run=true", Some(bundle), 422).await;
         assert!(!refused.to_string().contains("hush"), "{refused}");
         let found = super::pointers(&refused)[0].to_owned();
         assert!(found.starts_with(&pointer), "{refused}");
     }
     for (kind, field) in [("secrets", "data"), ("domains", "key")] {
         let bundle = json!({kind: [{"name": "x", field: 12_345_678}]});
-        let refused = ask(admin, "POST", "apply", Some(bundle), 422).await;
+        let refused = expect_status(admin, "POST", "apply", Some(bundle), 422).await;
         assert!(!refused.to_string().contains("12345678"), "{refused}");
     }
     // Errors beside a secret are still reported.
     let config = json!({"allow_origins": ["${secret:long}"], "max_age": "soon"});
-    let refused = ask(admin, "POST", "apply", Some(plugin("cors", config)), 422).await;
+    let refused = expect_status(admin, "POST", "apply", Some(plugin("cors", config)), 422).await;
     assert!(refused.to_string().contains("soon"), "{refused}");
 }
 
@@ -239,7 +242,7 @@ async fn tls_keys_of_services_may_be_secrets() {
     let gateway = TestGateway::start(json!({"namespaces": [{"name": "default"}]}));
     let admin = gateway.admin_addr();
     let service = json!({"urls": ["https://127.0.0.1:9"], "tls": {"client_cert": cert, "client_key": "${secret:key}"}});
-    ask(
+    expect_status(
         admin,
         "PUT",
         "service/default/s",
@@ -247,7 +250,7 @@ async fn tls_keys_of_services_may_be_secrets() {
         422,
     )
     .await;
-    ask(
+    expect_status(
         admin,
         "PUT",
         "secret/default/key",
@@ -255,8 +258,8 @@ async fn tls_keys_of_services_may_be_secrets() {
         201,
     )
     .await;
-    ask(admin, "PUT", "service/default/s", Some(service), 201).await;
-    let refused = ask(admin, "DELETE", "secret/default/key", None, 409).await;
+    expect_status(admin, "PUT", "service/default/s", Some(service), 201).await;
+    let refused = expect_status(admin, "DELETE", "secret/default/key", None, 409).await;
     assert_eq!(
         refused["referrers"],
         json!([{"kind": "service", "key": "default/s"}])
@@ -284,7 +287,7 @@ async fn tls_keys_of_services_may_be_secrets() {
     };
     let before = route();
     let data = json!({"data": format!("Renewed\n{}", key.serialize_pem())});
-    ask(admin, "PUT", "secret/default/key", Some(data), 200).await;
+    expect_status(admin, "PUT", "secret/default/key", Some(data), 200).await;
     assert!(!std::sync::Arc::ptr_eq(&before, &route()));
 }
 
@@ -294,7 +297,7 @@ async fn checks_unused_plugins_and_reports_errors_once() {
     let admin = gateway.admin_addr();
     let wrong = json!({"namespaces": [{"name": "n", "plugins": stamp("a b")}],
         "services": [{"namespace": "n", "name": "s", "urls": ["http://a"], "plugins": [{"name": "none"}]}]});
-    let refused = ask(admin, "POST", "apply", Some(wrong.clone()), 422).await;
+    let refused = expect_status(admin, "POST", "apply", Some(wrong.clone()), 422).await;
     let found = [
         "/namespaces/0/plugins/0/config",
         "/services/0/plugins/0/name",
@@ -303,7 +306,7 @@ async fn checks_unused_plugins_and_reports_errors_once() {
     let mut with_routes = wrong;
     let route = |name: &str| json!({"namespace": "n", "name": name, "paths": [format!("/{name}")], "service": "s"});
     with_routes["routes"] = json!([route("a"), route("b")]);
-    let refused = ask(admin, "POST", "apply", Some(with_routes), 422).await;
+    let refused = expect_status(admin, "POST", "apply", Some(with_routes), 422).await;
     assert_eq!(super::pointers(&refused), found);
 }
 
@@ -360,7 +363,7 @@ fn assert_nowhere(texts: &[String], dir: &Path) {
 async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
     let (texts, bundle) = sensitive();
     // Only through the Admin API, because the configuration file would contain the texts.
-    let process = stored(json!({"namespaces": [{"name": "default"}]}));
+    let process = start_persistent(json!({"namespaces": [{"name": "default"}]}));
     let admin = process.admin_addr();
     let mut answers = Vec::new();
     answers.push(call_api(admin, "POST", "apply", Some(bundle.clone())).await);
@@ -373,7 +376,7 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
         answers.push(call_api(admin, "GET", kind, None).await);
         answers.push(call_api(admin, "PATCH", kind, Some(json!({"tags": ["x"]}))).await);
     }
-    ask(
+    expect_status(
         admin,
         "PUT",
         "secret/default/s",
@@ -381,8 +384,8 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
         200,
     )
     .await;
-    ask(admin, "DELETE", "consumer/default/c", None, 204).await;
-    ask(admin, "DELETE", "domain/default/d", None, 204).await;
+    expect_status(admin, "DELETE", "consumer/default/c", None, 204).await;
+    expect_status(admin, "DELETE", "domain/default/d", None, 204).await;
     // Errors beside sensitive fields.
     let mut wrong = bundle;
     wrong["secrets"][0]["tags"] = json!(1);
@@ -403,7 +406,7 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
     ] {
         answers.push(call_api(admin, "GET", path, None).await);
     }
-    let process = again(process.kill());
+    let process = serve_again(process.kill());
     let admin = process.admin_addr();
     answers.push(call_api(admin, "POST", "rollback", Some(json!({"to": 2}))).await);
     assert_eq!(
@@ -431,7 +434,7 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
     // The domain has its key again; otherwise its certificate would not compile. The credentials are restored too,
     // because the hash of the state includes them. The secret keeps its value from before the rollback.
     let hash = super::state_hash(admin).await;
-    ask(
+    expect_status(
         admin,
         "PUT",
         "secret/default/s",
@@ -439,10 +442,10 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
         200,
     )
     .await;
-    let then = ask(admin, "GET", "revision/2", None, 200).await;
+    let then = expect_status(admin, "GET", "revision/2", None, 200).await;
     let now = super::state_hash(admin).await;
     assert_ne!(hash, now);
-    let tags = ask(admin, "GET", "secret/default/s", None, 200).await;
+    let tags = expect_status(admin, "GET", "secret/default/s", None, 200).await;
     assert!(tags.get("tags").is_none(), "{tags}");
     assert_eq!(now, then["state_hash"].as_str().unwrap());
 }

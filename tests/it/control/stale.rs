@@ -13,7 +13,7 @@ use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
-use super::ask;
+use super::expect_status;
 use crate::control::change_set;
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -212,16 +212,16 @@ async fn readyz_reports_the_active_revision_and_the_reason() {
     let second = TestGateway::serving(DGate::builder().loaded(config()));
     let ready = second.admin("GET", "/readyz", None).await;
     assert_eq!((ready.status, &ready.json()["ready"]), (200, &json!(true)));
-    let says = ready.json()["checks"]["configuration"]
+    let detail = ready.json()["checks"]["configuration"]
         .as_str()
         .unwrap()
         .to_owned();
     assert!(
-        says.contains("revision 1 serves") && says.contains("passing"),
-        "{says}"
+        detail.contains("revision 1 serves") && detail.contains("passing"),
+        "{detail}"
     );
     assert_eq!(get(second.addr(), "/x").await.status, 200);
-    ask(
+    expect_status(
         second.admin_addr(),
         "POST",
         "rollback",
@@ -352,8 +352,8 @@ async fn older_revisions_use_the_current_credentials() {
     assert_eq!((stale.serving, stale.newest), (1, 3));
     for (key, status) in [("leaked", 401), ("old", 401), ("new", 200), ("newest", 200)] {
         let request = format!("GET / HTTP/1.1\r\nHost: a\r\napikey: {key}\r\n\r\n");
-        let answer = dgate_tests::client::ask(second.addr(), request).await;
-        assert_eq!(answer.status, status, "{key}");
+        let response = dgate_tests::client::ask(second.addr(), request).await;
+        assert_eq!(response.status, status, "{key}");
     }
 }
 

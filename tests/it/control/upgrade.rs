@@ -2,7 +2,7 @@
 //! The namespace `declared` is from the configuration file, the namespace `shop` from the Admin API. A key in the file
 //! was rotated over the Admin API.
 
-use super::ask;
+use super::expect_status;
 use dgate_tests::client;
 use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
@@ -22,18 +22,18 @@ fn declared() -> Value {
     })
 }
 
-fn place(resources: &Value) -> Place {
-    let place = Place::new();
+fn prepare_dir(resources: &Value) -> Place {
+    let dir = Place::new();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/data/format-1.tar.gz");
     let tar = Command::new("tar")
         .args(["-xzf", archive, "-C"])
-        .arg(place.path())
+        .arg(dir.path())
         .status();
     assert!(tar.unwrap().success());
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}, "resources": resources});
-    place.write("dgate.yaml", &config.to_string());
-    place
+    dir.write("dgate.yaml", &config.to_string());
+    dir
 }
 
 /// Everything that must survive an upgrade: resources, documents, history, secrets and credentials.
@@ -41,16 +41,16 @@ async fn whole(process: &Process) -> Value {
     let admin = process.admin_addr();
     let who = "GET /who HTTP/1.1\r\nHost: shop.test\r\napikey: key-of-ann-0123456789\r\nConnection: close\r\n\r\n";
     json!({
-        "export": ask(admin, "GET", "export", None, 200).await,
-        "revisions": ask(admin, "GET", "revision?limit=1000", None, 200).await["items"],
-        "early": ask(admin, "GET", "revision/7", None, 200).await,
+        "export": expect_status(admin, "GET", "export", None, 200).await,
+        "revisions": expect_status(admin, "GET", "revision?limit=1000", None, 200).await["items"],
+        "early": expect_status(admin, "GET", "revision/7", None, 200).await,
         "who": client::ask(process.addr(), who).await.json(),
     })
 }
 
 #[tokio::test]
 async fn migrates_format_1_completely() {
-    let process = place(&declared()).serve(&[]);
+    let process = prepare_dir(&declared()).serve(&[]);
     let found = whole(&process).await;
     assert_eq!(
         found["who"],
@@ -65,7 +65,7 @@ async fn migrates_format_1_completely() {
     let mut edited = declared();
     edited["consumers"][0]["groups"] = json!(["gold"]);
     edited["routes"] = json!([]);
-    let process = place(&edited).serve(&[]);
+    let process = prepare_dir(&edited).serve(&[]);
     let after = whole(&process).await;
     assert_eq!(after["export"]["routes"], found["export"]["routes"]);
     assert_eq!(after["export"]["consumers"][0]["groups"], json!(["gold"]));
@@ -76,27 +76,27 @@ async fn migrates_format_1_completely() {
     );
     // The second change is compared with the first one.
     edited["modules"] = json!([]);
-    let place = process.kill();
+    let dir = process.kill();
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}, "resources": edited});
-    place.write("dgate.yaml", &config.to_string());
-    let process = place.serve(&[]);
+    dir.write("dgate.yaml", &config.to_string());
+    let process = dir.serve(&[]);
     let admin = process.admin_addr();
     // The route was kept, and needs this module.
-    ask(admin, "GET", "module/declared/greet", None, 200).await;
-    ask(admin, "GET", "route/declared/greet", None, 200).await;
+    expect_status(admin, "GET", "module/declared/greet", None, 200).await;
+    expect_status(admin, "GET", "route/declared/greet", None, 200).await;
 }
 
 #[tokio::test]
 async fn survives_a_kill_at_any_time_during_the_migration() {
-    let expected = whole(&place(&declared()).serve(&[])).await;
+    let expected = whole(&prepare_dir(&declared()).serve(&[])).await;
     // One kill is at a random point in each tenth of the time that a start takes on this machine.
     let begun = Instant::now();
-    drop(place(&declared()).serve(&[]));
+    drop(prepare_dir(&declared()).serve(&[]));
     let start = begun.elapsed();
     for n in 0..12 {
         let percent = n * 10 + (RandomState::new().hash_one(n) % 10) as u32;
-        let process = place(&declared()).begin(&[]);
+        let process = prepare_dir(&declared()).begin(&[]);
         std::thread::sleep(
             start
                 .mul_f64(f64::from(percent) / 100.0)

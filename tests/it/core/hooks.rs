@@ -343,9 +343,9 @@ async fn fetch_upstream_layer_inside_a_retry_layer_runs_per_attempt() {
             },
         ))
         .service(nowhere());
-    let answer = stack.oneshot(Request::new(Body::empty())).await.unwrap();
+    let response = stack.oneshot(Request::new(Body::empty())).await.unwrap();
     assert_eq!(
-        answer.into_body().collect().await.unwrap().to_bytes(),
+        response.into_body().collect().await.unwrap().to_bytes(),
         "good"
     );
 }
@@ -374,8 +374,8 @@ async fn replaced_requests_keep_their_exchange() {
         .service(Pipeline::handler(|ctx: Exchange| async move {
             ctx.id().to_owned()
         }));
-    let answer = stack.oneshot(Request::new(Body::empty())).await.unwrap();
-    let id = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = stack.oneshot(Request::new(Body::empty())).await.unwrap();
+    let id = response.into_body().collect().await.unwrap().to_bytes();
     assert_eq!(*seen.lock().unwrap(), [id.clone(), id]);
 }
 
@@ -515,10 +515,10 @@ async fn the_hook_runs_only_for_undecided_requests() {
         ("panic", Err(ErrorKind::Internal)),
     ] {
         let request = http::Request::get("/").header("x-case", case);
-        let answer = stack.clone().oneshot(request.body(Body::empty()).unwrap());
-        let answer = answer.await.map_err(|error| Error::classify(error).kind());
+        let reply = stack.clone().oneshot(request.body(Body::empty()).unwrap());
+        let reply = reply.await.map_err(|error| Error::classify(error).kind());
         let by = |res: &Response| Some(res.headers().get("x-by")?.to_str().unwrap().to_owned());
-        let found = answer.map(|res| (res.status().as_u16(), by(&res)));
+        let found = reply.map(|res| (res.status().as_u16(), by(&res)));
         let expected = expected.map(|(status, by)| (status, by.map(str::to_owned)));
         assert_eq!(found, expected, "{case}");
     }

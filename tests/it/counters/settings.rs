@@ -42,11 +42,11 @@ fn errors_say_what_to_do_and_hide_the_password() {
         ),
         ("'redis://:hunter2@localhost'", "expected a map"),
     ] {
-        let place = Place::new().file("dgate.yaml", &format!("version: 1\ncounters: {section}\n"));
-        let done = place.run(&["check", "dgate.yaml"]);
-        assert_ne!(done.code, Some(0), "{section}");
-        assert!(done.stderr.contains(expected), "{done:?}");
-        assert!(!done.stderr.contains("hunter2"), "{done:?}");
+        let dir = Place::new().file("dgate.yaml", &format!("version: 1\ncounters: {section}\n"));
+        let output = dir.run(&["check", "dgate.yaml"]);
+        assert_ne!(output.code, Some(0), "{section}");
+        assert!(output.stderr.contains(expected), "{output:?}");
+        assert!(!output.stderr.contains("hunter2"), "{output:?}");
     }
 }
 

@@ -47,14 +47,14 @@ struct Entry {
 
 #[test]
 fn the_reference_has_each_command_and_option() {
-    let place = Place::new();
-    let mut shared = Help::read(&place, &["list"]).groups;
+    let dir = Place::new();
+    let mut shared = Help::read(&dir, &["list"]).groups;
     shared.retain(|group| SHARED.contains(&group.heading.as_str()));
     assert_eq!(shared.len(), SHARED.len());
 
     let mut commands = String::new();
-    for name in Help::read(&place, &[]).subcommands() {
-        describe(&place, &[name], &shared, &mut commands);
+    for name in Help::read(&dir, &[]).subcommands() {
+        describe(&dir, &[name], &shared, &mut commands);
     }
     for expected in ["### dgate rollout start", "`--bypass-document-validation`"] {
         assert!(commands.contains(expected), "{expected} was not found");
@@ -69,8 +69,8 @@ fn the_reference_has_each_command_and_option() {
 }
 
 /// Writes the section of a command, and those of its subcommands.
-fn describe(place: &Place, command: &[&str], shared: &[Group], page: &mut String) {
-    let help = Help::read(place, command);
+fn describe(dir: &Place, command: &[&str], shared: &[Group], page: &mut String) {
+    let help = Help::read(dir, command);
     writeln!(page, "### dgate {}\n", command.join(" ")).unwrap();
     writeln!(page, "```text\n{}\n```\n", help.usage.join("\n")).unwrap();
     for (index, paragraph) in help.about.iter().enumerate() {
@@ -99,7 +99,7 @@ fn describe(place: &Place, command: &[&str], shared: &[Group], page: &mut String
     }
 
     for name in help.subcommands() {
-        describe(place, &[command, &[name]].concat(), shared, page);
+        describe(dir, &[command, &[name]].concat(), shared, page);
     }
 }
 
@@ -152,10 +152,10 @@ fn escape(text: &str) -> String {
 }
 
 impl Help {
-    fn read(place: &Place, command: &[&str]) -> Self {
-        let done = place.run(&[command, &["--help"]].concat());
-        assert_eq!(done.code, Some(0), "{done:?}");
-        let (about, rest) = done.stdout.split_once("\nUsage: ").unwrap();
+    fn read(dir: &Place, command: &[&str]) -> Self {
+        let output = dir.run(&[command, &["--help"]].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+        let (about, rest) = output.stdout.split_once("\nUsage: ").unwrap();
         let (usage, groups) = rest.split_once("\n\n").unwrap();
 
         let groups = groups.split("\nExamples:").next().unwrap();

@@ -116,13 +116,13 @@ fn the_example_for_a_public_gateway_is_valid() {
     let (_, example) = section.split_once("```yaml\n").unwrap();
     let (example, _) = example.split_once("```").unwrap();
     let made = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
-    let done = Place::new()
+    let output = Place::new()
         .file("dgate.yaml", example)
         .file("shop.pem", &made.cert.pem())
         .file("shop.key", &made.signing_key.serialize_pem())
         .run(&["check", "dgate.yaml"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    assert!(!done.stderr.contains("warning"), "{done:?}");
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert!(!output.stderr.contains("warning"), "{output:?}");
 }
 
 /// Compares the generated parts of a page, or updates them.

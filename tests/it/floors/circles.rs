@@ -5,7 +5,7 @@
 
 use super::crates::{Package, product_packages};
 use super::paths::{paths_in, words};
-use super::{Found, Tree, assert_none};
+use super::{Resolution, Tree, assert_none};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The lines in which one sibling uses another one.
@@ -56,7 +56,7 @@ impl Tree {
         for (from, module) in self.modules.iter().filter(|(at, _)| self.is_product(at)) {
             for (path, line) in paths_in(&module.code) {
                 let target = self.absolute(from, &path).map(|to| self.resolve(&to, 0));
-                let Some(Found::In(to)) = target else {
+                let Some(Resolution::In(to)) = target else {
                     continue;
                 };
                 // Without a difference, one of the two modules contains the other.

@@ -1,7 +1,7 @@
 //! Checks the workspace's package conventions that Cargo cannot enforce.
 
 use super::paths::{blanked, without_tests};
-use super::{assert_none, inside, root, sources, text_of};
+use super::{assert_none, relative_path, root, sources, text_of};
 use std::fs;
 
 /// A library of the product.
@@ -17,7 +17,7 @@ impl Package {
         let paths = sources(&root().join(&self.folder).join("src"));
         paths
             .into_iter()
-            .map(|path| (inside(&path, &root()), text_of(&path)))
+            .map(|path| (relative_path(&path, &root()), text_of(&path)))
     }
 
     /// Whether the table `[lib]` of its manifest has this line.
@@ -50,7 +50,7 @@ pub(super) fn product_packages() -> Vec<Package> {
     }
     folders.retain(|folder| folder.join("Cargo.toml").exists());
     let packages = folders.iter().map(|folder| Package {
-        folder: inside(folder, &root()),
+        folder: relative_path(folder, &root()),
         manifest: text_of(&folder.join("Cargo.toml")),
     });
     packages.collect()

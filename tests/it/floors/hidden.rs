@@ -4,7 +4,7 @@
 //! If a plugin has an item of its own with such a name, rename one of the two.
 
 use super::paths::{blanked, is_word, use_tree, without_tests, words};
-use super::{Module, assert_none, inside, root, sources, text_of};
+use super::{Module, assert_none, relative_path, root, sources, text_of};
 
 const ATTRIBUTE: &str = "#[doc(hidden)]";
 
@@ -37,7 +37,7 @@ fn plugins_use_no_hidden_item() {
     let mut found = Vec::new();
     for path in sources(&root().join("plugins")) {
         for item in uses_in(&text_of(&path), &hidden) {
-            let file = inside(&path, &root());
+            let file = relative_path(&path, &root());
             found.push(format!(
                 "{file} uses the hidden {item:?} of dgate-core: make it public and document it"
             ));

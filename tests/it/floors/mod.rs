@@ -55,7 +55,7 @@ fn all_files_have_a_description() {
             if !text_of(&path).starts_with("//!") {
                 silent.push(format!(
                     "{} does not start with `//!`",
-                    inside(&path, &root())
+                    relative_path(&path, &root())
                 ));
             }
         }
@@ -88,7 +88,7 @@ impl Tree {
         let top = root().join(folder);
         let files = sources(&top).into_iter().map(|path| {
             let text = text_of(&path);
-            (inside(&path, &top), text)
+            (relative_path(&path, &top), text)
         });
         let tree = Self::new(folder, name, floors, files);
         assert!(tree.modules.contains_key(&[][..]), "no lib.rs in {folder}");
@@ -153,9 +153,9 @@ impl Tree {
             return Some(format!("`{shown}`: core does not know what surrounds it"));
         }
         let target = match self.resolve(&self.absolute(from, path)?, 0) {
-            Found::In(target) => target,
-            Found::Elsewhere => return None,
-            Found::Nowhere => {
+            Resolution::In(target) => target,
+            Resolution::Elsewhere => return None,
+            Resolution::Nowhere => {
                 return Some(format!(
                     "`{shown}` names the root; name the module it comes from"
                 ));
@@ -190,14 +190,14 @@ impl Tree {
         Some(base.iter().chain(rest).cloned().collect())
     }
 
-    fn resolve(&self, path: &[String], depth: usize) -> Found {
+    fn resolve(&self, path: &[String], depth: usize) -> Resolution {
         let mut at = 0;
         while at < path.len() && self.modules.contains_key(&path[..=at]) {
             at += 1;
         }
         let here = path[..at].to_vec();
         let Some(module) = self.modules.get(&here) else {
-            return Found::Nowhere;
+            return Resolution::Nowhere;
         };
         if let Some(handed_on) = path.get(at).and_then(|name| module.names.get(name))
             && depth < 8
@@ -208,22 +208,22 @@ impl Tree {
             } else {
                 match self.absolute(&here, handed_on) {
                     Some(path) => path,
-                    None => return Found::Elsewhere,
+                    None => return Resolution::Elsewhere,
                 }
             };
             return self.resolve(&[&inside[..], &path[at + 1..]].concat(), depth + 1);
         }
         if !here.is_empty() {
-            Found::In(here)
+            Resolution::In(here)
         } else if module.opens_another_crate && at < path.len() {
-            Found::Elsewhere
+            Resolution::Elsewhere
         } else {
-            Found::Nowhere
+            Resolution::Nowhere
         }
     }
 }
 
-enum Found {
+enum Resolution {
     In(Vec<String>),
     Elsewhere,
     Nowhere,
@@ -287,7 +287,7 @@ fn text_of(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-fn inside(path: &Path, folder: &Path) -> String {
+fn relative_path(path: &Path, folder: &Path) -> String {
     path.strip_prefix(folder)
         .unwrap_or(path)
         .display()

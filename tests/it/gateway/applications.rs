@@ -39,7 +39,7 @@ async fn upload(addr: SocketAddr, length: usize, chunked: bool) -> Reply {
 }
 
 /// An upstream that responds with the status in `X-Status`, and with the header in `X-Reply`.
-fn obedient() -> TestUpstream {
+fn header_driven_upstream() -> TestUpstream {
     TestUpstream::with(|req| async move {
         let mut response =
             http::Response::builder().status(req.header("x-status").unwrap_or("200"));
@@ -52,7 +52,7 @@ fn obedient() -> TestUpstream {
 
 #[tokio::test]
 async fn streamed_and_buffered_bodies_have_separate_limits() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let reads = json!({"modules": ["reads"]});
     let reads_more = json!({"modules": ["reads"], "max_body": "11MiB"});
     let transforms =
@@ -86,10 +86,10 @@ async fn streamed_and_buffered_bodies_have_separate_limits() {
         ]);
         let gateway = TestGateway::configured(bundle, json!({"proxy": {"limits": limits}}));
         for chunked in [false, true] {
-            let answer = upload(gateway.addr(), length, chunked).await;
-            let case = format!("{limits} {route} {chunked}: {}", answer.text());
-            assert_eq!(answer.status, refused_by.map_or(200, |_| 413), "{case}");
-            assert!(answer.text().contains(refused_by.unwrap_or("")), "{case}");
+            let response = upload(gateway.addr(), length, chunked).await;
+            let case = format!("{limits} {route} {chunked}: {}", response.text());
+            assert_eq!(response.status, refused_by.map_or(200, |_| 413), "{case}");
+            assert!(response.text().contains(refused_by.unwrap_or("")), "{case}");
         }
     }
 }
@@ -103,7 +103,7 @@ fn routes_keep_max_body_none() {
 
 #[tokio::test]
 async fn the_log_names_the_setting_that_helps() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let resources = proxy_with(upstream.url(), json!({}), json!({"max_body": 100}));
     let process = Process::start(json!({"resources": resources}));
     for (origin, status) in [("other", 400), ("shop", 404), ("shop", 403), ("shop", 400)] {
@@ -196,7 +196,7 @@ async fn a_request_id_does_not_choose_the_backend_of_a_split() {
 
 #[tokio::test]
 async fn urls_of_the_endpoint_become_those_of_the_client() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let start = |service: Value| {
         TestGateway::start(proxy_with(
             format!("{}/base", upstream.url()),
@@ -240,7 +240,7 @@ async fn urls_of_the_endpoint_become_those_of_the_client() {
 
 #[tokio::test]
 async fn a_client_of_https_stays_on_https_for_its_own_host() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let start = |service: Value| {
         let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
         TestGateway::configured(proxy_with(upstream.url(), service, below_app()), config)
@@ -281,7 +281,7 @@ async fn only_trusted_proxies_change_address_and_prefix() {
         (json!([]), "http://shop.test", "/app"),
         (json!(["127.0.0.1"]), "https://edge.test", "/outer/app"),
     ] {
-        let upstream = obedient();
+        let upstream = header_driven_upstream();
         let config = json!({"proxy": {"trusted_proxies": trusted}});
         let gateway =
             TestGateway::configured(proxy_with(upstream.url(), json!({}), below_app()), config);
@@ -290,9 +290,9 @@ async fn only_trusted_proxies_change_address_and_prefix() {
              X-Reply: location: {}/a\r\n",
             upstream.url()
         );
-        let answer = visit(gateway.addr(), &lines).await;
+        let response = visit(gateway.addr(), &lines).await;
         assert_eq!(
-            answer.header("location"),
+            response.header("location"),
             Some(&*format!("{origin}{prefix}/a"))
         );
         assert_eq!(
@@ -304,7 +304,7 @@ async fn only_trusted_proxies_change_address_and_prefix() {
 
 #[tokio::test]
 async fn redirects_keep_the_port_that_a_trusted_proxy_reports() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
     for (port, expected) in [
@@ -315,27 +315,27 @@ async fn redirects_keep_the_port_that_a_trusted_proxy_reports() {
             "X-Forwarded-Proto: https\r\nX-Forwarded-Port: {port}\r\nX-Reply: location: {}/a\r\n",
             upstream.url()
         );
-        let answer = visit(gateway.addr(), &lines).await;
-        assert_eq!(answer.header("location"), Some(expected));
+        let response = visit(gateway.addr(), &lines).await;
+        assert_eq!(response.header("location"), Some(expected));
     }
 }
 
 #[tokio::test]
 async fn redirects_do_not_use_an_invalid_forwarded_host() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
     let sent = format!("{}/other.test/", upstream.url());
     for host in ["", ", shop.test", "shop.test@other.test", "shop.test/a?"] {
         let lines = format!("X-Forwarded-Host: {host}\r\nX-Reply: location: {sent}\r\n");
-        let answer = visit(gateway.addr(), &lines).await;
-        assert_eq!(answer.header("location"), Some(&*sent), "{host}");
+        let response = visit(gateway.addr(), &lines).await;
+        assert_eq!(response.header("location"), Some(&*sent), "{host}");
     }
 }
 
 #[tokio::test]
 async fn the_prefix_of_a_plugin_stays() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let mut route = below_app();
     let config = json!({"add": {"headers": {"X-Forwarded-Prefix": "/own"}}});
     route["plugins"] = json!([{"name": "request-transform", "config": config}]);
@@ -349,7 +349,7 @@ async fn the_prefix_of_a_plugin_stays() {
 
 #[tokio::test]
 async fn loops_are_detected_without_via() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let hidden = |url: String| proxy_with(url, json!({"hide_dgate_headers": true}), json!({}));
     let gateway =
         TestGateway::configured(hidden(upstream.url()), json!({"proxy": {"via": "edge"}}));
@@ -363,7 +363,7 @@ async fn loops_are_detected_without_via() {
 
 #[tokio::test]
 async fn h2c_urls_use_http2() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let gateway = TestGateway::start(proxy_to(format!("h2c://{}", upstream.addr())));
     assert_eq!(upload(gateway.addr(), 10, false).await.status, 200);
     assert_eq!(upstream.requests()[0].version, http::Version::HTTP_2);
@@ -380,15 +380,19 @@ async fn the_error_for_an_http2_upstream_names_the_protocol() {
             conn.hold().await
         });
         let gateway = TestGateway::start(proxy_to(upstream.url()));
-        let answer = get(gateway.addr(), "/").await;
-        assert_eq!(answer.status, 502);
-        assert!(answer.text().contains("protocol: h2c"), "{}", answer.text());
+        let response = get(gateway.addr(), "/").await;
+        assert_eq!(response.status, 502);
+        assert!(
+            response.text().contains("protocol: h2c"),
+            "{}",
+            response.text()
+        );
     }
 }
 
 #[tokio::test]
 async fn http2_clients_may_send_frames_of_one_mebibyte() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
@@ -412,8 +416,8 @@ async fn header_names_can_be_in_title_case() {
     });
     let config = json!({"proxy": {"header_case": "title", "workers": 1}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
-    let is_title = |answer: &Reply| {
-        answer
+    let is_title = |response: &Reply| {
+        response
             .headers
             .iter()
             .any(|(name, _)| name == "Content-Length")
@@ -426,9 +430,9 @@ async fn header_names_can_be_in_title_case() {
                 json!({}),
             ))
             .await;
-        let answer = visit(gateway.addr(), "X-API-KEY: 1\r\n").await;
-        assert!(answer.text().contains(line), "{}", answer.text());
-        assert!(is_title(&answer));
+        let response = visit(gateway.addr(), "X-API-KEY: 1\r\n").await;
+        assert!(response.text().contains(line), "{}", response.text());
+        assert!(is_title(&response));
     }
     assert!(is_title(&visit(gateway.addr(), "no header\r\n").await));
 }

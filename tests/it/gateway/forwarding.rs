@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 /// Sends a GET request with these headers after `Host: shop.test`. Returns the request that the upstream got.
 async fn seen(gateway: &TestGateway, upstream: &TestUpstream, headers: &str) -> RecordedRequest {
     let head = format!("GET /x HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n");
-    let answer = ask(gateway.addr(), head).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = ask(gateway.addr(), head).await;
+    assert_eq!(response.status, 200, "{}", response.text());
     upstream.requests().pop().unwrap()
 }
 
@@ -294,9 +294,9 @@ async fn via_lists_this_hop_last() {
 async fn request_loops_are_a_508() {
     let gateway = TestGateway::start(json!({}));
     gateway.apply(proxy_to(gateway.url())).await;
-    let answer = ask(gateway.addr(), "GET /round HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let response = ask(gateway.addr(), "GET /round HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(
-        (answer.status, answer.json()["code"].clone()),
+        (response.status, response.json()["code"].clone()),
         (508, "loop_detected".into())
     );
 }
@@ -352,18 +352,18 @@ async fn removes_hop_by_hop_headers_in_both_directions() {
          Set-Cookie: a=1; Path=/\r\nSet-Cookie: b=2, 3\r\nContent-Length: 1\r\n\r\nh",
     );
     let gateway = TestGateway::start(proxy_to(upstream.url()));
-    let answer = ask(
+    let response = ask(
         gateway.addr(),
         "GET / HTTP/1.1\r\nHost: h\r\nConnection: keep-alive, X-Secret-Hop\r\nX-Secret-Hop: 1\r\nKeep-Alive: timeout=5\r\n\
          TE: gzip\r\nProxy-Connection: keep-alive\r\nX-Kept: 2\r\nX-Empty:\r\n\r\n",
     )
     .await;
     for name in ["x-private", "keep-alive"] {
-        assert_eq!(answer.header(name), None, "{name}");
+        assert_eq!(response.header(name), None, "{name}");
     }
-    assert_eq!(answer.header("x-public"), Some("2"));
+    assert_eq!(response.header("x-public"), Some("2"));
     assert_eq!(
-        answer.headers_named("set-cookie").collect::<Vec<_>>(),
+        response.headers_named("set-cookie").collect::<Vec<_>>(),
         ["a=1; Path=/", "b=2, 3"]
     );
     let sent = String::from_utf8(upstream.received(0))
@@ -401,12 +401,12 @@ async fn sends_the_host_of_the_service_or_the_original_one() {
     ] {
         // An absolute target has the same meaning as Host.
         for target in [path.to_owned(), format!("http://shop.test:8443{path}")] {
-            let answer = ask(
+            let response = ask(
                 gateway.addr(),
                 format!("GET {target} HTTP/1.1\r\nHost: shop.test:8443\r\n\r\n"),
             )
             .await;
-            assert_eq!(answer.status, 200, "{target}");
+            assert_eq!(response.status, 200, "{target}");
             let seen = upstream.requests().pop().unwrap();
             assert_eq!(
                 (all(&seen, "host"), seen.path()),
@@ -434,13 +434,13 @@ async fn adds_response_headers_to_every_response() {
         json!({"proxy": {"response_headers": {"X-Edge": "edge-1"}}}),
     );
     for (path, status) in [("/x", 200), ("/dead", 502)] {
-        let answer = ask(
+        let response = ask(
             gateway.addr(),
             format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"),
         )
         .await;
         assert_eq!(
-            (answer.status, answer.header("x-edge")),
+            (response.status, response.header("x-edge")),
             (status, Some("edge-1")),
             "{path}"
         );
@@ -485,18 +485,18 @@ async fn problem_documents_reveal_no_internal_details() {
         ("/dead", 502, "upstream_connect_failed"),
         ("/none", 404, "no_route"),
     ] {
-        let answer = ask(
+        let response = ask(
             gateway.addr(),
             format!("GET {path} HTTP/1.1\r\nHost: h\r\nX-Request-Id: abc-1\r\n\r\n"),
         )
         .await;
-        let problem = answer.json();
+        let problem = response.json();
         assert_eq!(
-            answer.header("content-type"),
+            response.header("content-type"),
             Some("application/problem+json")
         );
         assert_eq!(
-            (answer.status, &problem["status"]),
+            (response.status, &problem["status"]),
             (status, &status.into())
         );
         assert_eq!(
@@ -505,7 +505,7 @@ async fn problem_documents_reveal_no_internal_details() {
         );
         assert_eq!(problem["type"], format!("urn:dgate:error:{code}"));
         assert!(
-            problem["title"].is_string() && !answer.text().contains("127.0.0.1"),
+            problem["title"].is_string() && !response.text().contains("127.0.0.1"),
             "{problem}"
         );
         let head = ask(
@@ -523,9 +523,9 @@ async fn slow_upstreams_are_a_504() {
     let mut bundle = proxy_to(upstream.url());
     bundle["services"][0]["timeouts"] = json!({"request": "200ms"});
     let gateway = TestGateway::start(bundle);
-    let answer: Reply = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let response: Reply = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(
-        (answer.status, answer.json()["code"].clone()),
+        (response.status, response.json()["code"].clone()),
         (504, "upstream_timeout".into())
     );
 }
@@ -536,9 +536,9 @@ async fn unsupported_transfer_codings_are_a_502() {
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n",
     );
     let gateway = TestGateway::start(proxy_to(upstream.url()));
-    let answer = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    assert_eq!(answer.status, 502, "{}", answer.text());
-    assert_eq!(answer.json()["code"], "upstream_protocol");
+    let response = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(response.status, 502, "{}", response.text());
+    assert_eq!(response.json()["code"], "upstream_protocol");
 }
 
 #[tokio::test]
@@ -549,22 +549,28 @@ async fn ignores_content_length_of_chunked_responses() {
              a\r\n0123456789\r\n0\r\n\r\n"
         ));
         let gateway = TestGateway::start(proxy_to(upstream.url()));
-        let answer = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
-        assert_eq!((answer.status, answer.text().as_str()), (200, "0123456789"));
+        let response = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+        assert_eq!(
+            (response.status, response.text().as_str()),
+            (200, "0123456789")
+        );
     }
 }
 
 #[tokio::test]
 async fn global_headers_keep_cookies_of_the_application() {
     let upstream = TestUpstream::with(|_| async {
-        let answer = http::Response::builder().header("set-cookie", "session=7");
-        answer.header("server", "app").body(String::new()).unwrap()
+        let response = http::Response::builder().header("set-cookie", "session=7");
+        response
+            .header("server", "app")
+            .body(String::new())
+            .unwrap()
     });
     let headers = json!({"Set-Cookie": "region=eu", "Server": "edge"});
     let config = json!({"proxy": {"response_headers": headers}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
-    let answer = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    let all = |name: &str| answer.headers_named(name).collect::<Vec<_>>();
+    let response = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let all = |name: &str| response.headers_named(name).collect::<Vec<_>>();
     assert_eq!(all("set-cookie"), ["session=7", "region=eu"]);
     assert_eq!(all("server"), ["edge"]);
 }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 /// An upstream that fails every request.
 fn failing() -> TestUpstream {
     TestUpstream::with(async |_| {
-        let answer = http::Response::builder().status(500);
-        answer
+        let response = http::Response::builder().status(500);
+        response
             .body(axum_core::body::Body::from("own words"))
             .unwrap()
     })
@@ -55,9 +55,9 @@ async fn open_circuits_survive_unrelated_changes() {
     );
     let gateway = TestGateway::start(declared.clone());
     assert_eq!(statuses(&gateway, 4).await, [500, 500, 500, 503]);
-    let answer = get(gateway.addr(), "/").await;
-    assert_eq!(answer.json()["code"], "circuit_open");
-    assert_eq!(answer.header("retry-after"), Some("60"));
+    let response = get(gateway.addr(), "/").await;
+    assert_eq!(response.json()["code"], "circuit_open");
+    assert_eq!(response.header("retry-after"), Some("60"));
 
     gateway
         .apply(json!({"namespaces": [{"name": "other"}]}))
@@ -102,9 +102,9 @@ async fn error_handlers_see_open_circuits() {
     declared["routes"][0]["modules"] = json!(["m"]);
     let gateway = TestGateway::start(declared);
     assert_eq!(statuses(&gateway, 3).await, [500; 3]);
-    let answer = get(gateway.addr(), "/").await;
+    let response = get(gateway.addr(), "/").await;
     assert_eq!(
-        (answer.status, answer.text()),
+        (response.status, response.text()),
         (200, "circuit_open 0".to_owned())
     );
 }
@@ -214,8 +214,8 @@ async fn stats_and_metrics_show_the_state_of_endpoints() {
 #[tokio::test]
 async fn counts_bodies_too_large_for_a_retry() {
     let origin = TestUpstream::with(async |_| {
-        let answer = http::Response::builder().status(503);
-        answer.body(axum_core::body::Body::empty()).unwrap()
+        let response = http::Response::builder().status(503);
+        response.body(axum_core::body::Body::empty()).unwrap()
     });
     let retry = json!({"retry": {"attempts": 2, "max_body": 10}});
     let gateway = TestGateway::start(namespaced_proxy("too-large", &[origin.url()], retry));
@@ -223,8 +223,8 @@ async fn counts_bodies_too_large_for_a_retry() {
         "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 11\r\n\r\n{}",
         "x".repeat(11)
     );
-    let answer = dgate_tests::client::ask(gateway.addr(), put).await;
-    assert_eq!((answer.status, origin.requests().len()), (503, 1));
+    let response = dgate_tests::client::ask(gateway.addr(), put).await;
+    assert_eq!((response.status, origin.requests().len()), (503, 1));
     let metrics = gateway.admin("GET", "/metrics", None).await.text();
     let counted = r#"dgate_retries_skipped_total{namespace="too-large",route="all",reason="body_too_large"} 1"#;
     assert!(metrics.lines().any(|line| line == counted), "{metrics}");
@@ -300,11 +300,11 @@ async fn rejects_invalid_settings_with_pointers() {
         body.as_object_mut()
             .unwrap()
             .extend(fields.as_object().unwrap().clone());
-        let answer = gateway
+        let response = gateway
             .admin("PUT", "/api/v1/service/default/svc", Some(body))
             .await;
-        assert_eq!(answer.status, 422, "{fields}: {}", answer.text());
-        let errors = answer.json()["errors"].clone();
+        assert_eq!(response.status, 422, "{fields}: {}", response.text());
+        let errors = response.json()["errors"].clone();
         let found = errors
             .as_array()
             .unwrap()
@@ -317,9 +317,9 @@ async fn rejects_invalid_settings_with_pointers() {
 #[tokio::test]
 async fn services_without_urls_have_no_endpoint() {
     let gateway = TestGateway::start(namespaced_proxy("default", &[], json!({})));
-    let answer = get(gateway.addr(), "/").await;
+    let response = get(gateway.addr(), "/").await;
     assert_eq!(
-        (answer.status, &answer.json()["code"]),
+        (response.status, &response.json()["code"]),
         (503, &json!("no_endpoint"))
     );
 }

@@ -73,20 +73,23 @@ async fn copies_bytes_both_ways_after_a_handshake_through_hooks() {
     let gateway = gateway(&upstream);
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send(HANDSHAKE).await;
-    let answer = conn.read_response().await;
-    assert_eq!((answer.status, answer.header("x-saw")), (101, Some("101")));
-    assert_eq!(answer.header("upgrade"), Some("websocket"));
+    let response = conn.read_response().await;
+    assert_eq!(
+        (response.status, response.header("x-saw")),
+        (101, Some("101"))
+    );
+    assert_eq!(response.header("upgrade"), Some("websocket"));
     assert!(
-        answer
+        response
             .header("connection")
             .unwrap()
             .eq_ignore_ascii_case("upgrade")
     );
     assert_eq!(
-        answer.header("sec-websocket-accept"),
+        response.header("sec-websocket-accept"),
         Some("s3pPLMBiTxaQ9kYGzzhZRbK+xOo=")
     );
-    assert_eq!(answer.header("sec-websocket-protocol"), Some("b"));
+    assert_eq!(response.header("sec-websocket-protocol"), Some("b"));
     assert_eq!(conn.read_exact(5).await, b"hello");
     let every_byte: Vec<u8> = (0..=255).collect();
     for _ in 0..3 {
@@ -135,10 +138,10 @@ async fn rejected_upgrades_are_normal_responses() {
     let mut conn = Conn::open(gateway.addr()).await;
     for _ in 0..2 {
         conn.send(HANDSHAKE).await;
-        let answer = conn.read_response().await;
-        assert_eq!((answer.status, answer.text().as_str()), (403, "no"));
+        let response = conn.read_response().await;
+        assert_eq!((response.status, response.text().as_str()), (403, "no"));
         assert_eq!(
-            (answer.header("x-saw"), answer.header("upgrade")),
+            (response.header("x-saw"), response.header("upgrade")),
             (Some("403"), None)
         );
     }
@@ -207,9 +210,9 @@ async fn forwards_upgrades_to_websocket_but_not_to_http() {
              HTTP2-Settings: AAMAAABkAAQAoAAAAAIAAAAA\r\n\r\n"
         ))
         .await;
-        let answer = conn.read_response().await;
+        let response = conn.read_response().await;
         assert_eq!(
-            (answer.status, answer.text().as_str()),
+            (response.status, response.text().as_str()),
             (200, "plain"),
             "{protocol}"
         );
@@ -234,7 +237,7 @@ async fn forwards_upgrades_to_websocket_but_not_to_http() {
 /// Whether the kernel sends keep-alive probes within a minute on the connection to `remote`, or from `local` to it
 /// (proc_pid_net(5): timer `tr` 2 is keep-alive, and `when` is in hundredths of a second).
 #[cfg(target_os = "linux")]
-fn is_asked_after(local: Option<u16>, remote: u16) -> bool {
+fn has_keep_alive(local: Option<u16>, remote: u16) -> bool {
     let port = |field: &str| u16::from_str_radix(field.split_once(':')?.1, 16).ok();
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
     table.lines().skip(1).any(|line| {
@@ -258,11 +261,11 @@ async fn tunnels_use_tcp_keep_alive() {
     let client = conn.local_addr().port();
     let server = gateway.addr().port();
     poll_until(DEADLINE, "keep-alive of the client", async || {
-        is_asked_after(Some(server), client)
+        has_keep_alive(Some(server), client)
     })
     .await;
     poll_until(DEADLINE, "keep-alive of the upstream", async || {
-        is_asked_after(None, upstream.addr().port())
+        has_keep_alive(None, upstream.addr().port())
     })
     .await;
 }
@@ -311,11 +314,13 @@ async fn secure() -> SocketAddr {
             let mut stream = acceptor.accept(stream).await.unwrap();
             tokio::spawn(async move {
                 if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
-                    let answer = hyper::service::service_fn(|_| async {
+                    let response = hyper::service::service_fn(|_| async {
                         Ok::<_, std::io::Error>(http::Response::new(Body::from("h2")))
                     });
                     let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-                    let _ = server.serve_connection(TokioIo::new(stream), answer).await;
+                    let _ = server
+                        .serve_connection(TokioIo::new(stream), response)
+                        .await;
                 } else {
                     let mut head = Vec::new();
                     while !head.ends_with(b"\r\n\r\n") {

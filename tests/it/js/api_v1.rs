@@ -380,11 +380,11 @@ async fn only_old_modules_without_the_field_get_the_hint() {
         let reply = gateway
             .admin("PUT", "/api/v1/module/default/m", module)
             .await;
-        let said = reply
+        let message = reply
             .json()
             .get(list)
             .map_or(String::new(), Value::to_string);
-        assert!(said.contains(start), "{source}: {}", reply.text());
+        assert!(message.contains(start), "{source}: {}", reply.text());
         assert_eq!(
             reply.text().contains("api: v1"),
             !list.is_empty(),

@@ -1,13 +1,13 @@
 //! Tests of work besides the response: `waitUntil`, disconnects, and shared promises.
 
-use super::{gateway, local, problem};
+use super::{assert_problem, gateway, loopback_permissions};
 use dgate_tests::client::{Conn, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn wait_until_continues_after_the_response() {
@@ -28,11 +28,14 @@ async fn wait_until_continues_after_the_response() {
         ctx.waitUntil(Promise.reject(new Error('nobody is hurt')));
         return 'at once';
     };";
-    let gateway = gateway(&[("m", source, local())], None);
-    let answer = get(gateway.addr(), &format!("/m/?up={}", upstream.url())).await;
-    assert_eq!((answer.status, answer.text().as_str()), (200, "at once"));
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
+    let response = get(gateway.addr(), &format!("/m/?up={}", upstream.url())).await;
+    assert_eq!(
+        (response.status, response.text().as_str()),
+        (200, "at once")
+    );
     open.send(true).unwrap();
-    poll_until(PATIENCE, "the second fetch", async || {
+    poll_until(WAIT_LIMIT, "the second fetch", async || {
         upstream.requests().iter().any(|r| r.path() == "/second")
     })
     .await;
@@ -64,7 +67,7 @@ async fn half(gateway: &TestGateway, path: &str) -> Conn {
 }
 
 async fn says(gateway: &TestGateway, path: &str, wanted: &str) {
-    poll_until(PATIENCE, path, async || {
+    poll_until(WAIT_LIMIT, path, async || {
         get(gateway.addr(), path).await.text() == wanted
     })
     .await;
@@ -82,7 +85,7 @@ async fn shared_promises_survive_a_disconnect() {
             waiting++;
             return await shared;
         };";
-    let gateway = gateway(&[("m", source, local())], None);
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let path = format!("/m/?up={}", upstream.url());
     let first = half(&gateway, &path).await;
     says(&gateway, "/m/?waiting", "1").await;
@@ -115,13 +118,13 @@ async fn rejects_operations_of_disconnected_clients() {
             shared.catch((error) => { ended = error.name; });
             return await shared;
         };";
-    let gateway = gateway(&[("m", source, local())], None);
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let path = format!("/m/?up={}", upstream.url());
     let mut first = Conn::open(gateway.addr()).await;
     first
         .send(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"))
         .await;
-    poll_until(PATIENCE, "the fetch", async || {
+    poll_until(WAIT_LIMIT, "the fetch", async || {
         !upstream.requests().is_empty()
     })
     .await;
@@ -152,7 +155,7 @@ async fn waiting_requests_can_retry_after_another_reached_a_limit() {
             }
         };";
     let never = TestUpstream::with(|_| std::future::pending::<http::Response<String>>());
-    let mut fields = local();
+    let mut fields = loopback_permissions();
     fields["limits"] = json!({"cpu": "500ms"});
     let gateway = gateway(&[("m", source, fields)], None);
     let up = upstream.url();
@@ -165,7 +168,7 @@ async fn waiting_requests_can_retry_after_another_reached_a_limit() {
         conn
     };
     let mut bad = send(&bad).await;
-    poll_until(PATIENCE, "both fetches", async || {
+    poll_until(WAIT_LIMIT, "both fetches", async || {
         !upstream.requests().is_empty()
     })
     .await;
@@ -175,7 +178,7 @@ async fn waiting_requests_can_retry_after_another_reached_a_limit() {
         says(&gateway, "/m/?waiting", &n.to_string()).await;
     }
     open.send(true).unwrap();
-    problem(&bad.read_response().await, 500, "module_limit");
+    assert_problem(&bad.read_response().await, 500, "module_limit");
     for mut conn in others {
         assert_eq!(conn.read_response().await.text(), "AbortError /again");
     }
@@ -193,7 +196,7 @@ async fn pending_jobs_run_for_waiting_requests_after_an_interrupt() {
             await gate;
             return await (await fetch(ctx.query.get('up') + '/after')).text();
         };";
-    let mut fields = local();
+    let mut fields = loopback_permissions();
     fields["limits"] = json!({"cpu": "500ms"});
     let gateway = gateway(&[("m", source, fields)], None);
     let mut conns = Vec::new();
@@ -205,7 +208,7 @@ async fn pending_jobs_run_for_waiting_requests_after_an_interrupt() {
         says(&gateway, "/m/?waiting", &n.to_string()).await;
         conns.push(conn);
     }
-    problem(&get(gateway.addr(), "/m/?bad").await, 500, "module_limit");
+    assert_problem(&get(gateway.addr(), "/m/?bad").await, 500, "module_limit");
     for mut conn in conns {
         assert_eq!(conn.read_response().await.text(), "/after");
     }
@@ -222,16 +225,16 @@ async fn wait_until_continues_after_an_early_disconnect() {
             ctx.waitUntil(fetch(up + '/wait').then(() => fetch(up + '/second')));
             await new Promise(() => {});
         };";
-    let gateway = gateway(&[("m", source, local())], None);
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let client = half(&gateway, &format!("/m/?up={}", upstream.url())).await;
-    poll_until(PATIENCE, "the first fetch", async || {
+    poll_until(WAIT_LIMIT, "the first fetch", async || {
         !upstream.requests().is_empty()
     })
     .await;
     client.reset();
     says(&gateway, "/m/?gone", "true").await;
     open.send(true).unwrap();
-    poll_until(PATIENCE, "the second fetch", async || {
+    poll_until(WAIT_LIMIT, "the second fetch", async || {
         upstream.requests().iter().any(|r| r.path() == "/second")
     })
     .await;

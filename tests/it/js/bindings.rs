@@ -166,7 +166,7 @@ async fn the_callee_has_its_own_permissions() {
     let body = format!("return [{attempt}, await (await env.NEXT.fetch('http://b/')).json()];");
     let callee = evaluates(&format!("return {attempt};"));
     assert_eq!(
-        value_with_callee(&body, &callee, super::local()).await,
+        value_with_callee(&body, &callee, super::loopback_permissions()).await,
         json!(["refused", 200])
     );
 }
@@ -318,13 +318,13 @@ async fn a_bound_module_must_exist() {
         ),
     ];
     for (kind, fields, reason) in rows {
-        let answer = gateway
+        let response = gateway
             .admin("PUT", &format!("/api/v1/{kind}/default/x"), Some(fields))
             .await;
         assert!(
-            answer.status == 422 && answer.text().contains(reason),
+            response.status == 422 && response.text().contains(reason),
             "{}",
-            answer.text()
+            response.text()
         );
     }
     // A binding to itself does not hold a module.

@@ -1,6 +1,6 @@
 //! Tests of bodies through modules. They are complete, framed by the gateway, and streamed where possible.
 
-use super::{gateway, local};
+use super::{gateway, loopback_permissions};
 use dgate_tests::client::{ask, get};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
@@ -23,12 +23,12 @@ async fn modules_cannot_change_the_framing() {
         export const requestModifier = (ctx) => lie(ctx.request.headers);
         export const responseModifier = (ctx) => lie(ctx.response.headers);";
     let gateway = gateway(&[("m", source, json!({}))], Some(&upstream.url()));
-    let answer = ask(gateway.addr(), post("/m/x", "a body of 20 bytes..")).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    assert_eq!(answer.header("x-a"), Some("kept"));
-    assert_eq!(answer.header("transfer-encoding"), None);
+    let response = ask(gateway.addr(), post("/m/x", "a body of 20 bytes..")).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert_eq!(response.header("x-a"), Some("kept"));
+    assert_eq!(response.header("transfer-encoding"), None);
     // The response is complete JSON, and the upstream got exactly what was sent.
-    assert!(answer.json().is_object());
+    assert!(response.json().is_object());
     let seen = upstream.requests();
     assert_eq!(seen.len(), 1);
     assert_eq!(seen[0].header("content-length"), Some("20"));
@@ -94,15 +94,15 @@ async fn forwards_module_streams_and_fetch_bodies() {
     let broken = "export const requestHandler = () => new Response(new ReadableStream({ pull(c) { c.enqueue('no bytes'); } }));";
     let modules = [
         ("made", made, json!({})),
-        ("passed", passed, local()),
+        ("passed", passed, loopback_permissions()),
         ("broken", broken, json!({})),
     ];
     let gateway = gateway(&modules, None);
-    let answer = get(gateway.addr(), "/made/").await;
-    assert_eq!(answer.text(), "part 1\npart 2\npart 3\n");
-    let answer = get(gateway.addr(), &format!("/passed/?up={}", upstream.url())).await;
+    let response = get(gateway.addr(), "/made/").await;
+    assert_eq!(response.text(), "part 1\npart 2\npart 3\n");
+    let response = get(gateway.addr(), &format!("/passed/?up={}", upstream.url())).await;
     assert_eq!(
-        (answer.status, answer.text().as_str()),
+        (response.status, response.text().as_str()),
         (201, "from upstream")
     );
     // An interrupted body must not look complete.

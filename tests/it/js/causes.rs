@@ -75,7 +75,7 @@ fn commands_show_the_cause() {
     let error = "new Error('outer', { cause: new Error('no' + 'stock') })";
     let test =
         format!("import {{ test }} from 'dgate/test'; test('t', () => {{ throw {error}; }});");
-    let place = Place::new()
+    let dir = Place::new()
         .file(
             "hook.js",
             &format!("export function requestHandler() {{ throw {error}; }}"),
@@ -90,7 +90,7 @@ fn commands_show_the_cause() {
         ["run", "loading.js"],
         ["test", "a.test.js"],
     ] {
-        let done = place.run(&["module", command, file]);
+        let done = dir.run(&["module", command, file]);
         let output = done.stdout + &done.stderr;
         assert!(output.contains("[cause]: Error: nostock"), "{output}");
     }

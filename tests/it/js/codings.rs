@@ -1,7 +1,7 @@
 //! Tests of compressed bodies. Modules read them decoded, and pass them on as they are.
 
 use super::messages::{gateway_of, send_to_module};
-use super::{gateway, modules_bundle, problem};
+use super::{assert_problem, gateway, modules_bundle};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
@@ -76,9 +76,9 @@ async fn changed_bodies_are_decoded() {
     for (coding, body) in coded() {
         for (n, hook) in hooks.iter().enumerate() {
             let headers = format!("Content-Encoding: {coding}\r\nAccept-Encoding: gzip;q=0\r\n");
-            let answer = send_to_module(&gateway, "POST", n, &headers, &body).await;
-            assert_eq!(answer.text(), TEXT, "{coding} {hook:?}");
-            assert_eq!(answer.header("content-encoding"), None, "{hook:?}");
+            let response = send_to_module(&gateway, "POST", n, &headers, &body).await;
+            assert_eq!(response.text(), TEXT, "{coding} {hook:?}");
+            assert_eq!(response.header("content-encoding"), None, "{hook:?}");
         }
     }
 }
@@ -106,10 +106,14 @@ async fn unchanged_bodies_stay_compressed() {
     for (coding, body) in coded() {
         for (n, hook) in hooks.iter().enumerate() {
             let headers = format!("Content-Encoding: {coding}\r\nAccept-Encoding: {coding}\r\n");
-            let answer = send_to_module(&gateway, "POST", n, &headers, &body).await;
-            assert_eq!(answer.body, body, "{coding} {hook:?}");
-            assert_eq!(answer.header("content-encoding"), Some(coding), "{hook:?}");
-            assert!(answer.header("content-length").is_some(), "{hook:?}");
+            let response = send_to_module(&gateway, "POST", n, &headers, &body).await;
+            assert_eq!(response.body, body, "{coding} {hook:?}");
+            assert_eq!(
+                response.header("content-encoding"),
+                Some(coding),
+                "{hook:?}"
+            );
+            assert!(response.header("content-length").is_some(), "{hook:?}");
         }
     }
 }
@@ -121,8 +125,8 @@ async fn modules_can_send_their_own_compressed_bytes() {
         "res.headers.set('content-encoding', 'gzip'); return new Response(new Uint8Array({GZIP:?}), res)"
     );
     let gateway = gateway_of(&[("responseModifier", &code)], &upstream.url());
-    let answer = send_to_module(&gateway, "POST", 0, "Content-Encoding: gzip\r\n", GZIP).await;
-    assert_eq!(answer.header("content-encoding"), Some("gzip"));
+    let response = send_to_module(&gateway, "POST", 0, "Content-Encoding: gzip\r\n", GZIP).await;
+    assert_eq!(response.header("content-encoding"), Some("gzip"));
 }
 
 #[tokio::test]
@@ -140,11 +144,11 @@ async fn uploads_are_decoded_completely_or_rejected() {
         send_to_module(&gateway, "POST", 0, "Content-Encoding: X-Gzip\r\n", body).await
     };
     assert_eq!(gzip(&GZIP.repeat(2)).await.text(), TEXT.repeat(2));
-    problem(&gzip(&GZIP[..20]).await, 400, "bad_request");
+    assert_problem(&gzip(&GZIP[..20]).await, 400, "bad_request");
     // Each frame is 128 KiB of zeros.
     let bomb = [40, 181, 47, 253, 0, 56, 3, 0, 16, 0].repeat(200);
-    let answer = send_to_module(&gateway, "POST", 0, "Content-Encoding: zstd\r\n", &bomb).await;
-    problem(&answer, 413, "body_too_large");
+    let response = send_to_module(&gateway, "POST", 0, "Content-Encoding: zstd\r\n", &bomb).await;
+    assert_problem(&response, 413, "body_too_large");
 }
 
 /// 16 MiB of `a`, with a window of the same size.
@@ -159,8 +163,8 @@ async fn brotli_with_a_large_window_is_rejected() {
     let gateway = gateway_of(&[("requestHandler", "return req.text()")], &upstream.url());
     // An empty stream with a window of 1 GiB, alone and after a valid stream.
     for body in [&[0x11_u8, 0xde][..], &[6, 0x11, 0xde]] {
-        let answer = send_to_module(&gateway, "POST", 0, BROTLI_HEADER, body).await;
-        problem(&answer, 400, "bad_request");
+        let response = send_to_module(&gateway, "POST", 0, BROTLI_HEADER, body).await;
+        assert_problem(&response, 400, "bad_request");
     }
 }
 
@@ -171,8 +175,8 @@ async fn windows_of_decoders_share_the_memory_limit() {
         for (const r of readers) results.push(await r.read().then(() => r.read()).then(() => 'ok', (e) => e.code));
         return results.join()";
     let gateway = gateway_of(&[("requestHandler", code)], &upstream.url());
-    let answer = send_to_module(&gateway, "POST", 0, BROTLI_HEADER, LONG_BROTLI).await;
-    assert_eq!(answer.text(), "ok,".repeat(8) + "overloaded");
+    let response = send_to_module(&gateway, "POST", 0, BROTLI_HEADER, LONG_BROTLI).await;
+    assert_eq!(response.text(), "ok,".repeat(8) + "overloaded");
 }
 
 #[tokio::test]
@@ -181,6 +185,6 @@ async fn max_body_applies_to_a_decoded_stream() {
     let mut bundle = modules_bundle(&[("m0", source, json!({"limits": {"cpu": "10s"}}))], None);
     bundle["routes"][0]["max_body"] = json!("1MiB");
     let gateway = TestGateway::start(bundle);
-    let answer = send_to_module(&gateway, "POST", 0, BROTLI_HEADER, LONG_BROTLI).await;
-    problem(&answer, 413, "body_too_large");
+    let response = send_to_module(&gateway, "POST", 0, BROTLI_HEADER, LONG_BROTLI).await;
+    assert_problem(&response, 413, "body_too_large");
 }

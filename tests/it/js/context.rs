@@ -1,6 +1,6 @@
 //! Tests of `ctx`, and of the log output of modules.
 
-use super::{gateway, modules_bundle, problem};
+use super::{assert_problem, gateway, modules_bundle};
 use dgate_tests::client::{ask, get};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
@@ -23,10 +23,10 @@ async fn context_describes_the_request() {
     config["routes"][0]["tags"] = json!(["t"]);
     let gateway = dgate_tests::gateway::TestGateway::start(config);
     let request = "PUT /m/a%20b/c?a=1&b=2&a=%C3%A9 HTTP/1.1\r\nHost: shop.test:81\r\nContent-Length: 0\r\n\r\n";
-    let answer = ask(gateway.addr(), request).await;
-    let mut seen = answer.json();
+    let response = ask(gateway.addr(), request).await;
+    let mut seen = response.json();
     let id = seen["id"].take();
-    assert_eq!(answer.header("x-id"), id.as_str());
+    assert_eq!(response.header("x-id"), id.as_str());
     assert_eq!(seen["again"].take(), id);
     assert_eq!(upstream.requests()[0].header("x-request-id"), id.as_str());
     let params = seen["params"].take();
@@ -52,10 +52,10 @@ async fn error_handlers_get_the_error() {
         &[("m", source, json!({}))],
         Some(&format!("http://{}", closed.addr())),
     );
-    let answer = get(gateway.addr(), "/m/x").await;
-    let seen = answer.json();
+    let response = get(gateway.addr(), "/m/x").await;
+    let seen = response.json();
     assert_eq!(
-        (answer.status, &seen["code"]),
+        (response.status, &seen["code"]),
         (502, &json!("upstream_connect_failed"))
     );
     assert_eq!(seen["status"], 502);
@@ -71,10 +71,10 @@ async fn error_handlers_get_the_error() {
         (&seen["same"], &seen["url"], &seen["seen"]),
         (&json!(true), &json!("/m/x"), &json!(1))
     );
-    let answer = get(gateway.addr(), "/m/x?throw").await;
-    let seen = answer.json();
+    let response = get(gateway.addr(), "/m/x?throw").await;
+    let seen = response.json();
     assert_eq!(
-        (answer.status, &seen["code"], &seen["seen"]),
+        (response.status, &seen["code"], &seen["seen"]),
         (500, &json!("module_error"), &json!(2))
     );
     assert!(
@@ -103,9 +103,13 @@ async fn logs_module_output_with_positions() {
     assert!(line.contains("talking") && line.contains(&id), "{line}");
     assert!(process.wait_for_line("key").contains("talking"));
     process.wait_for_line("nobody waits for this");
-    let answer = get(process.addr(), "/talking/?bad").await;
-    problem(&answer, 500, "module_error");
-    assert!(!answer.text().contains("in line 8"), "{}", answer.text());
+    let response = get(process.addr(), "/talking/?bad").await;
+    assert_problem(&response, 500, "module_error");
+    assert!(
+        !response.text().contains("in line 8"),
+        "{}",
+        response.text()
+    );
     process.wait_for_line("in line 8");
     process.wait_for_line("talking.ts:8:");
     // An unhandled rejection does not end the request.
@@ -129,8 +133,8 @@ async fn the_last_page_of_a_collection_has_no_cursor() {
     let mut all = super::modules_bundle(&[("m", source, json!({}))], None);
     all["collections"] = json!([{"name": "c"}]);
     let gateway = dgate_tests::gateway::TestGateway::start(all);
-    let answer = get(gateway.addr(), "/m/").await;
-    assert_eq!(answer.text(), "[2,1]");
+    let response = get(gateway.addr(), "/m/").await;
+    assert_eq!(response.text(), "[2,1]");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Tests of long computations, of the language's globals, and of modules without hooks.
 
-use super::{gateway, modules_bundle, problem};
+use super::{assert_problem, gateway, modules_bundle};
 use dgate_tests::client::{Conn, get};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -17,7 +17,7 @@ async fn cpu_limit_holds_between_native_calls() {
         let resources = modules_bundle(&[("m", &source, json!({"limits": {"cpu": "50ms"}}))], None);
         // A process, so that `just check-arm64` can emulate it.
         let gateway = Process::start(json!({"resources": resources}));
-        problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
+        assert_problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
     }
 }
 
@@ -30,7 +30,7 @@ async fn promises_do_not_outlast_the_cpu_limit() {
             for (let i = 0; i < 2000; i++) { begun++; new Promise((r) => { JSON.parse(text); r(); ended++; }); }
         };";
     let gateway = gateway(&[("m", source, json!({"limits": {"cpu": "500ms"}}))], None);
-    problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
+    assert_problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
     let interrupted = get(gateway.addr(), "/m/?count").await.json();
     assert!(interrupted.as_u64().unwrap() <= 1, "{interrupted}");
 }

@@ -1,6 +1,6 @@
 //! Tests of `fetch` and `fetchUpstream`: allowed targets and redirects.
 
-use super::{gateway, local, problem};
+use super::{assert_problem, gateway, loopback_permissions};
 use dgate_tests::client::{Conn, get, poll_until};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
@@ -27,13 +27,13 @@ fn redirecting() -> TestUpstream {
         let path = req.path().to_owned();
         async move {
             if let Some((code, to)) = path.strip_prefix("/to/").and_then(|p| p.split_once('/')) {
-                let answer = http::Response::builder().status(code.parse::<u16>().unwrap());
-                return answer.header("location", to).body(String::new()).unwrap();
+                let response = http::Response::builder().status(code.parse::<u16>().unwrap());
+                return response.header("location", to).body(String::new()).unwrap();
             }
             let has = |name: &str| req.header(name).map(str::to_owned);
             let seen = json!({"method": req.method.as_str(), "path": path, "authorization": has("authorization"), "x-a": has("x-a"), "type": has("content-type"), "body": String::from_utf8_lossy(&req.body)});
-            let answer = http::Response::builder().header("content-type", "application/json");
-            answer.body(seen.to_string()).unwrap()
+            let response = http::Response::builder().header("content-type", "application/json");
+            response.body(seen.to_string()).unwrap()
         }
     })
 }
@@ -82,10 +82,10 @@ async fn private_addresses_need_a_permission_for_all_names() {
         }
     }
     let seen = fetch("default", &format!("http://127.0.0.1:{port}/")).await;
-    let says = format!(
+    let expected = format!(
         "127.0.0.1 is not a public address: it needs a permission: add `127.0.0.1:{port}` to `permissions.net` of module `default`"
     );
-    assert!(seen.to_string().contains(&says), "{seen}");
+    assert!(seen.to_string().contains(&expected), "{seen}");
     for module in ["host", "exact"] {
         for host in ["127.0.0.1", "127.1", "2130706433"] {
             assert_eq!(
@@ -147,7 +147,7 @@ async fn redirects_need_permissions_too() {
 async fn follows_redirects_like_browsers() {
     let upstream = redirecting();
     let other = redirecting();
-    let gateway = gateway(&[("m", FETCH, local())], None);
+    let gateway = gateway(&[("m", FETCH, loopback_permissions())], None);
     let fetch = async |query: &str| get(gateway.addr(), &format!("/m/?{query}")).await.json();
     for (code, method, body) in [
         (301, "GET", ""),
@@ -217,7 +217,7 @@ async fn follows_redirects_like_browsers() {
 #[tokio::test]
 async fn follows_a_second_redirect_after_a_post() {
     let upstream = redirecting();
-    let gateway = gateway(&[("m", FETCH, local())], None);
+    let gateway = gateway(&[("m", FETCH, loopback_permissions())], None);
     for (first, second) in [(303, 302), (301, 307), (302, 308)] {
         let to = format!("{0}/to/{first}/{0}/to/{second}//end", upstream.url());
         let path = format!("/m/?method=POST&body=x&to={to}");
@@ -261,12 +261,12 @@ async fn signals_abort_reading_the_response() {
             for (const name in said) said[name] = await said[name];
             return said;
         };";
-    let gateway = gateway(&[("m", source, local())], None);
-    let said = get(gateway.addr(), &format!("/m/?up={}", upstream.url())).await;
-    let said = said.json();
-    let said = said.as_object().unwrap();
-    assert_eq!(said.len(), 8);
-    assert!(said.values().all(|end| end == "mine"), "{said:?}");
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
+    let message = get(gateway.addr(), &format!("/m/?up={}", upstream.url())).await;
+    let message = message.json();
+    let message = message.as_object().unwrap();
+    assert_eq!(message.len(), 8);
+    assert!(message.values().all(|end| end == "mine"), "{message:?}");
 }
 
 #[tokio::test]
@@ -277,7 +277,7 @@ async fn cloned_responses_equal_the_original() {
         const facts = ({ url, type, status, statusText, redirected, ok }) => JSON.stringify([url, type, status, statusText, redirected, ok]);
         return [facts(answer), facts(clone)];
     };";
-    let gateway = gateway(&[("m", source, local())], None);
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let path = format!("/m/?to={0}/to/302/{0}/end", upstream.url());
     let seen = get(gateway.addr(), &path).await.json();
     let wanted = json!([
@@ -321,12 +321,12 @@ async fn fetch_upstream_may_choose_only_service_urls_and_public_addresses() {
         other.url(),
         format!("http://localhost:{}", other.addr().port()),
     ] {
-        let answer = pick("default", &url).await;
-        assert!(answer.status >= 500, "{url}: {}", answer.text());
+        let response = pick("default", &url).await;
+        assert!(response.status >= 500, "{url}: {}", response.text());
     }
     assert_eq!(other.requests().len(), 1);
     for url in ["nonsense", "file:///x", "http://"] {
-        problem(&pick("allowed", url).await, 500, "module_error");
+        assert_problem(&pick("allowed", url).await, 500, "module_error");
     }
 }
 
@@ -352,7 +352,7 @@ async fn two_thousand_waiting_requests_get_their_own_responses() {
         }};",
         upstream.url()
     );
-    let mut fields = local();
+    let mut fields = loopback_permissions();
     fields["limits"] = json!({"cpu": "10s", "wall": "2m"});
     let gateway = gateway(&[("m", &source, fields)], None);
     let addr = gateway.addr();
@@ -387,7 +387,7 @@ async fn invalid_arguments_reject_the_promise_of_fetch() {
         }
         return seen;
     };";
-    let gateway = gateway(&[("m", source, local())], None);
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let wrong = ["TypeError", "RangeError"];
     let errors = [0, 0, 0, 1, 0, 0, 0, 0, 1].map(|at| json!(wrong[at]));
     let seen = get(gateway.addr(), "/m/").await.json();
@@ -412,7 +412,7 @@ async fn fetches_of_one_request_run_concurrently() {
         export const requestHandler = () => Promise.all([1, 2, 3, 4, 5].map(one));",
         upstream.url()
     );
-    let gateway = gateway(&[("m", &source, local())], None);
+    let gateway = gateway(&[("m", &source, loopback_permissions())], None);
     let seen = get(gateway.addr(), "/m/").await.json();
     assert_eq!(seen, json!(["/1", "/2", "/3", "/4", "/5"]));
 }
@@ -442,7 +442,7 @@ async fn requests_wake_up_for_shared_fetches() {
         }};",
         upstream.url()
     );
-    let gateway = gateway(&[("m", &source, local())], None);
+    let gateway = gateway(&[("m", &source, loopback_permissions())], None);
     let addr = gateway.addr();
     let first = tokio::spawn(async move { get(addr, "/m/?n=1").await.text() });
     poll_until(Duration::from_secs(10), "the first fetch", async || {
@@ -475,15 +475,15 @@ async fn decodes_compressed_responses() {
         let coding = req.path().trim_start_matches('/').to_owned();
         let found = CODED.iter().find(|(name, _)| *name == coding);
         let body = found.map_or(b"plain".as_slice(), |(_, body)| *body);
-        let answer = http::Response::builder().header("content-encoding", coding);
-        answer.body(body).unwrap()
+        let response = http::Response::builder().header("content-encoding", coding);
+        response.body(body).unwrap()
     });
     let source = "export const requestHandler = async (ctx) => {
         const answer = await fetch(ctx.query.get('to'), { headers: ctx.request.headers });
         if (ctx.query.has('pass')) return answer;
         return [answer.headers.get('content-encoding'), answer.headers.get('content-length'), await answer.json()];
     };";
-    let gateway = gateway(&[("m", source, local())], None);
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let ask = async |query: String| {
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send(format!(
@@ -526,7 +526,7 @@ async fn errors_do_not_contain_paths_of_urls() {
         (
             "down",
             say(&format!("await fetch('http://{down}/x/{token}?k={token}')")),
-            local(),
+            loopback_permissions(),
         ),
         (
             "denied",
@@ -536,25 +536,25 @@ async fn errors_do_not_contain_paths_of_urls() {
         (
             "bare",
             say(&format!("await fetch('hooks.test/x/{token}')")),
-            local(),
+            loopback_permissions(),
         ),
         (
             "request",
             say(&format!("new Request('hooks.test/x/{token}')")),
-            local(),
+            loopback_permissions(),
         ),
         (
             "url",
             say(&format!("new URL('hooks.test/x/{token}')")),
-            local(),
+            loopback_permissions(),
         ),
         (
             "redirect",
             say(&format!("Response.redirect('hooks.test/{token}')")),
-            local(),
+            loopback_permissions(),
         ),
-        ("target", target.to_owned(), local()),
-        ("gone", target.replace("?a=b", ""), local()),
+        ("target", target.to_owned(), loopback_permissions()),
+        ("gone", target.replace("?a=b", ""), loopback_permissions()),
         ("elsewhere", target.replace("?a=b", ""), net(&[])),
     ];
     let modules: Vec<_> = modules
@@ -567,10 +567,14 @@ async fn errors_do_not_contain_paths_of_urls() {
         "resources": super::modules_bundle(&modules, Some(&service.url())),
     }));
     for (name, ..) in &modules {
-        let answer = get(process.addr(), &format!("/{name}/")).await;
+        let response = get(process.addr(), &format!("/{name}/")).await;
         let status = if *name == "gone" { 502 } else { 500 };
-        assert_eq!(answer.status, status, "{name}: {}", answer.text());
-        assert!(!answer.text().contains(token), "{name}: {}", answer.text());
+        assert_eq!(response.status, status, "{name}: {}", response.text());
+        assert!(
+            !response.text().contains(token),
+            "{name}: {}",
+            response.text()
+        );
         process.wait_for_line(&format!("\"route\":\"{name}\""));
     }
     let output = process.output();

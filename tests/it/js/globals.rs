@@ -62,10 +62,10 @@ fn to_equal_compares_built_in_objects_by_content() {
         test('the message shows both, with half an emoji: ' + '😀'[0], () => {
             expect(() => expect(made.headers(1)).toEqual(made.headers(2))).toThrow(/'n' => '1'.*'n' => '2'/);
         });";
-    let done = Place::new()
+    let output = Place::new()
         .file("a.test.js", test)
         .run(&["module", "test"]);
-    assert!(done.stdout.ends_with("\n13 passed\n"), "{done:?}");
+    assert!(output.stdout.ends_with("\n13 passed\n"), "{output:?}");
 }
 
 #[tokio::test]

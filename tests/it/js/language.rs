@@ -1,6 +1,6 @@
 //! Tests that the language behaves as in V8, and of the limits for compiling and loading.
 
-use super::{gateway, problem};
+use super::{assert_problem, gateway};
 use dgate_tests::client::{Reply, get};
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -159,7 +159,7 @@ async fn recursion_is_deep_in_every_isolation() {
         let resources = super::modules_bundle(&[("m", source, fields)], None);
         // A process, so that `just check-arm64` can emulate it.
         let gateway = Process::start(json!({"resources": resources}));
-        problem(
+        assert_problem(
             &get(gateway.addr(), "/m/?endless").await,
             500,
             "module_limit",

@@ -1,7 +1,7 @@
 //! Tests of the timers and sockets that belong to an engine, and of how such an engine ends. `tcp` tests the sockets themselves.
 
 use super::lifetimes::{one_worker, regions, says};
-use super::{metric, problem};
+use super::{assert_problem, metric};
 use dgate_tests::client::{get, poll_until, start_get};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
 /// A module that has connected to the test at its top level.
 struct Connected {
@@ -35,7 +35,10 @@ impl Connected {
         let bundle = regions(&source, module);
         let gateway = one_worker(bundle.clone());
         assert_eq!(get(gateway.addr(), "/north/").await.status, 200);
-        let (peer, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+        let (peer, _) = timeout(WAIT_LIMIT, listener.accept())
+            .await
+            .unwrap()
+            .unwrap();
         Self {
             gateway,
             bundle,
@@ -45,7 +48,7 @@ impl Connected {
 
     async fn expect(&mut self, wanted: &str) {
         let mut line = String::new();
-        let read = timeout(PATIENCE, self.peer.read_line(&mut line)).await;
+        let read = timeout(WAIT_LIMIT, self.peer.read_line(&mut line)).await;
         read.expect(wanted).unwrap();
         assert_eq!(line.trim_end(), wanted);
     }
@@ -56,7 +59,7 @@ impl Connected {
 
     async fn expect_end(&mut self) {
         let mut rest = Vec::new();
-        let read = timeout(PATIENCE, self.peer.read_to_end(&mut rest)).await;
+        let read = timeout(WAIT_LIMIT, self.peer.read_to_end(&mut rest)).await;
         drop(read.expect("the socket stays open"));
         assert_eq!(String::from_utf8_lossy(&rest), "");
     }
@@ -77,7 +80,7 @@ async fn callbacks_run_between_requests_as_the_module() {
     module.answer().await;
     module.expect("module").await;
     let name = "dgate_module_duration_seconds_count";
-    poll_until(PATIENCE, name, async || {
+    poll_until(WAIT_LIMIT, name, async || {
         metric(&module.gateway, name, &["hook=\"callback\""]).await > 0.0
     })
     .await;
@@ -110,7 +113,7 @@ async fn an_exceeded_limit_closes_the_sockets() {
         if action == "spin" {
             module.answer().await;
         }
-        problem(&client.read_response().await, 500, "module_limit");
+        assert_problem(&client.read_response().await, 500, "module_limit");
         module.expect_end().await;
     }
 }
@@ -267,6 +270,6 @@ async fn heartbeats_do_not_keep_the_sockets_of_an_old_version() {
     changed["modules"][0]["source"] = "export const requestHandler = () => 'new';".into();
     module.gateway.apply(changed).await;
     let mut heartbeats = Vec::new();
-    let closed = timeout(3 * PATIENCE, module.peer.read_to_end(&mut heartbeats)).await;
+    let closed = timeout(3 * WAIT_LIMIT, module.peer.read_to_end(&mut heartbeats)).await;
     assert!(closed.is_ok(), "the socket stays open");
 }

@@ -1,6 +1,6 @@
 //! Tests of who owns the code after an `await`, and of how long the work of a hook lives.
 
-use super::{gateway, local, modules_bundle, problem};
+use super::{assert_problem, gateway, loopback_permissions, modules_bundle};
 use dgate_tests::client::{get, poll_until, start_get};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
 /// One module on the routes `/north` and `/south`, each with its name in `env.REGION`.
 pub(super) fn regions(source: &str, mut module: Value) -> Value {
@@ -28,7 +28,7 @@ pub(super) fn one_worker(bundle: Value) -> TestGateway {
 }
 
 pub(super) async fn says(addr: SocketAddr, path: &str, wanted: &str) {
-    poll_until(PATIENCE, path, async || {
+    poll_until(WAIT_LIMIT, path, async || {
         get(addr, path).await.text() == wanted
     })
     .await;
@@ -147,7 +147,7 @@ async fn an_endless_loop_fails_only_the_request_that_waited() {
         let gateway = one_worker(regions(&released(after), module));
         let mut north = start_get(gateway.addr(), "/north/").await;
         says(gateway.addr(), "/south/", "released").await;
-        problem(&north.read_response().await, 500, "module_limit");
+        assert_problem(&north.read_response().await, 500, "module_limit");
     }
 }
 
@@ -169,7 +169,7 @@ async fn a_waiter_continues_after_the_endless_loops_of_another() {
     let mut waiting = start_get(addr, "/north/").await;
     says(addr, "/south/?waiting", "2").await;
     assert_eq!(get(addr, "/south/?open").await.text(), "opened");
-    problem(&spinning.read_response().await, 500, "module_limit");
+    assert_problem(&spinning.read_response().await, 500, "module_limit");
     assert_eq!(waiting.read_response().await.text(), "north");
 }
 
@@ -227,7 +227,7 @@ async fn a_listener_gets_exactly_the_lost_rejections_as_their_request() {
 async fn code_of_an_ended_request_belongs_to_the_module() {
     let upstream = TestUpstream::with(|_| async { http::Response::new("x") });
     let source = released("return `${process.env.REGION} ${await (await fetch(up)).text()}`;");
-    let gateway = one_worker(regions(&source, local()));
+    let gateway = one_worker(regions(&source, loopback_permissions()));
     let leave = format!("/north/?leave&up={}", upstream.url());
     assert_eq!(get(gateway.addr(), &leave).await.text(), "left");
     assert_eq!(get(gateway.addr(), "/south/?seen").await.text(), "module x");
@@ -285,7 +285,7 @@ async fn work_of_a_request_modifier_runs_beside_the_service() {
                 lookup = pause().then(() => fetch(up + '/side')).then((answer) => answer.text());
             }
             export async function responseModifier(ctx) { ctx.response.headers.set('x-found', await lookup); }";
-        let mut fields = local();
+        let mut fields = loopback_permissions();
         fields["isolation"] = isolation.into();
         let gateway = gateway(&[("m", source, fields)], Some(&upstream.url()));
         let reply = get(gateway.addr(), &format!("/m/?up={}", upstream.url())).await;

@@ -1,6 +1,6 @@
 //! Tests of limits. A limit ends only the invocation that exceeds it.
 
-use super::{gateway, local, metric, problem};
+use super::{assert_problem, gateway, loopback_permissions, metric};
 use dgate_tests::client::{Conn, DEADLINE, Reply, get, poll_until};
 use dgate_tests::process::{Place, Process};
 use dgate_tests::upstream::TestUpstream;
@@ -167,7 +167,7 @@ async fn limits_end_only_their_own_invocation() {
                 {bad}
             }}"
         );
-        let mut fields = local();
+        let mut fields = loopback_permissions();
         fields["limits"] = limits;
         let module = format!("m-{}", name.replace(' ', "-").to_lowercase());
         let gateway = gateway(&[(&module, &source, fields)], None);
@@ -199,16 +199,16 @@ async fn limits_end_only_their_own_invocation() {
             ""
         };
         if opens.is_empty() && !waiting.is_empty() {
-            let answer = get(gateway.addr(), &path(&format!("bad&up={}", upstream.url()))).await;
-            problem(&answer, 500, "module_limit");
+            let response = get(gateway.addr(), &path(&format!("bad&up={}", upstream.url()))).await;
+            assert_problem(&response, 500, "module_limit");
             assert_eq!(get(gateway.addr(), &path("open")).await.text(), "opened");
         } else {
             if !waiting.is_empty() {
                 assert_eq!(get(gateway.addr(), &path("open")).await.text(), "opened");
             }
-            let answer = get(gateway.addr(), &path("bad")).await;
-            problem(&answer, 500, "module_limit");
-            let detail = answer.json()["detail"].to_string();
+            let response = get(gateway.addr(), &path("bad")).await;
+            assert_problem(&response, 500, "module_limit");
+            let detail = response.json()["detail"].to_string();
             assert!(
                 detail.contains(limit) || detail.contains("limit"),
                 "{name}: {detail}"
@@ -245,7 +245,7 @@ async fn waiting_requests_survive_the_interrupt_of_another() {
             http::Response::new("x")
         }
     });
-    let mut fields = local();
+    let mut fields = loopback_permissions();
     fields["limits"] = json!({"cpu": "500ms", "wall": "2m"});
     let gateway = gateway(&[("m", source, fields)], None);
     let mut waiting = Vec::new();
@@ -263,7 +263,7 @@ async fn waiting_requests_survive_the_interrupt_of_another() {
     })
     .await;
     for _ in 0..3 {
-        problem(&get(gateway.addr(), "/m/?bad").await, 500, "module_limit");
+        assert_problem(&get(gateway.addr(), "/m/?bad").await, 500, "module_limit");
     }
     // They are in a slot that gets no new requests.
     assert_eq!(get(gateway.addr(), "/m/?count").await.text(), "0");
@@ -307,7 +307,7 @@ async fn globals_are_shared_depending_on_isolation() {
         }
     }
     for path in ["/thread/", "/request/"] {
-        problem(
+        assert_problem(
             &get(gateway.addr(), &format!("{path}?bad")).await,
             500,
             "module_limit",
@@ -321,9 +321,9 @@ async fn request_isolation_shares_globals_between_hooks() {
     let source = "let n = 0; export const requestModifier = () => { n++; }; export const requestHandler = () => String(++n); export const responseModifier = (ctx) => { ctx.response.headers.set('x-n', ++n); };";
     let gateway = gateway(&[("m", source, json!({"isolation": "request"}))], None);
     for _ in 0..3 {
-        let answer = get(gateway.addr(), "/m/").await;
+        let response = get(gateway.addr(), "/m/").await;
         assert_eq!(
-            (answer.text().as_str(), answer.header("x-n")),
+            (response.text().as_str(), response.header("x-n")),
             ("2", Some("3"))
         );
     }
@@ -417,8 +417,8 @@ async fn busy_threads_do_not_block_connections_of_others() {
     })
     .await;
     for _ in 0..20 {
-        let answer = get(gateway.addr(), &format!("/shared/?up={up}")).await;
-        assert_eq!(answer.text(), "200");
+        let response = get(gateway.addr(), &format!("/shared/?up={up}")).await;
+        assert_eq!(response.text(), "200");
     }
     assert!(!long.is_finished());
 }
@@ -428,8 +428,8 @@ async fn wall_limit_ends_requests_on_blocked_threads() {
     let upstream = TestUpstream::echo();
     let gateway = gateway(&[("long", NATIVE, thread("1s"))], None);
     let path = format!("/long/?up={}", upstream.url());
-    let answer = get(gateway.addr(), &path).await;
-    problem(&answer, 500, "module_limit");
+    let response = get(gateway.addr(), &path).await;
+    assert_problem(&response, 500, "module_limit");
 }
 
 // The thread of the test waits for the process.
@@ -451,7 +451,7 @@ async fn reports_and_measures_long_entries() {
     let line = process.wait_for_line("blocks its thread");
     assert!(line.contains("busy") && line.contains("default"), "{line}");
     assert!(!busy.is_finished());
-    problem(&busy.await.unwrap(), 500, "module_limit");
+    assert_problem(&busy.await.unwrap(), 500, "module_limit");
     process.wait_for_line("exceeded its limit `cpu`");
     process.wait_for_line("at requestHandler (busy.ts:1:");
     let metrics = get(process.admin_addr(), "/metrics").await.text();
@@ -471,7 +471,7 @@ async fn creates_new_engines_outside_the_worker() {
         ("quick", quick, json!({})),
     ];
     let gateway = gateway(&modules, None);
-    problem(
+    assert_problem(
         &get(gateway.addr(), "/slow/?bad").await,
         500,
         "module_limit",
@@ -510,14 +510,14 @@ async fn stored_bodies_count_as_memory() {
         let gateway = gateway(&[("m", HOARDS, limits.clone())], None);
         let mut answered = 0;
         let ended = loop {
-            let answer = get(gateway.addr(), &format!("/m/?how={how}")).await;
-            match answer.status {
+            let response = get(gateway.addr(), &format!("/m/?how={how}")).await;
+            match response.status {
                 200 => answered += 1,
-                _ => break answer,
+                _ => break response,
             }
             assert!(answered < 10, "{how}: 20 MiB are kept");
         };
-        problem(&ended, 500, "module_limit");
+        assert_problem(&ended, 500, "module_limit");
         assert!(answered > 2, "{how}: {answered}");
         // There is a new engine without the stored objects.
         let next = get(gateway.addr(), &format!("/m/?how={how}")).await;
@@ -570,7 +570,7 @@ async fn an_upload_that_ends_early_is_an_error_of_the_client() {
 #[test]
 fn the_default_cpu_limit_is_500_ms() {
     let source = "export function requestHandler() { for (;;); }";
-    let place = Place::new().production_limits().file("spin.ts", source);
-    let done = place.run(&["module", "run", "spin.ts"]);
-    assert!(done.stderr.contains("500ms"), "{done:?}");
+    let dir = Place::new().production_limits().file("spin.ts", source);
+    let output = dir.run(&["module", "run", "spin.ts"]);
+    assert!(output.stderr.contains("500ms"), "{output:?}");
 }

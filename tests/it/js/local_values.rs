@@ -14,8 +14,8 @@ fn serve(zone: &str, source: &str) -> Process {
         "log": {"format": "json"},
         "resources": modules_bundle(&[("m", source, json!({"limits": {"cpu": "5s"}}))], None),
     });
-    let place = Place::new().variable("TZ", zone);
-    place.file("dgate.yaml", &config.to_string()).serve(&[])
+    let dir = Place::new().variable("TZ", zone);
+    dir.file("dgate.yaml", &config.to_string()).serve(&[])
 }
 
 async fn value_in(zone: &str, body: &str) -> Value {

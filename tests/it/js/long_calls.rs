@@ -1,6 +1,6 @@
 //! Tests that long native calls let the only worker serve other requests, and count towards the `cpu` limit.
 
-use super::{gateway, problem};
+use super::{assert_problem, gateway};
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use serde_json::json;
@@ -127,7 +127,7 @@ async fn the_time_on_another_thread_counts_towards_the_limit() {
     ];
     let gateway = gateway(&modules, None);
     for path in ["/m/?n=600000", "/tiny/?n=600000"] {
-        problem(&get(gateway.addr(), path).await, 500, "module_limit");
+        assert_problem(&get(gateway.addr(), path).await, 500, "module_limit");
     }
     assert_eq!(get(gateway.addr(), "/m/?n=10").await.text(), "done");
 }

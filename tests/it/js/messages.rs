@@ -1,6 +1,6 @@
 //! Tests of requests and responses that modules make from other ones.
 
-use super::{gateway, local, modules_bundle, problem};
+use super::{assert_problem, gateway, loopback_permissions, modules_bundle};
 use dgate_tests::client::{Conn, Reply, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
@@ -11,7 +11,7 @@ const WAIT: Duration = Duration::from_secs(30);
 
 /// A gateway with a module for each hook and its code, which can use `req`, `res` and the `url` of the upstream.
 pub(super) fn gateway_of(hooks: &[(&str, &str)], url: &str) -> TestGateway {
-    let mut fields = local();
+    let mut fields = loopback_permissions();
     fields["limits"] = json!({"cpu": "10s"});
     let start = format!("const req = ctx.request, res = ctx.response, url = '{url}';");
     let sources = hooks.iter().enumerate().map(|(n, (hook, code))| {
@@ -103,9 +103,13 @@ async fn read_bodies_are_passed_on_with_their_length() {
         let length = length.to_string();
         for (n, hook) in hooks.iter().enumerate() {
             let before = upstream.requests().len();
-            let answer = send_to_module(&gateway, "POST", n, "", &body).await;
-            assert!(answer.body == body, "{hook:?}: {}", answer.status);
-            assert_eq!(answer.header("content-length"), Some(&*length), "{hook:?}");
+            let response = send_to_module(&gateway, "POST", n, "", &body).await;
+            assert!(response.body == body, "{hook:?}: {}", response.status);
+            assert_eq!(
+                response.header("content-length"),
+                Some(&*length),
+                "{hook:?}"
+            );
             for seen in &upstream.requests()[before..] {
                 assert_eq!(seen.header("content-length"), Some(&*length), "{hook:?}");
             }
@@ -128,9 +132,9 @@ async fn lost_bodies_fail_without_naming_the_module() {
     ];
     let gateway = gateway_of(&hooks, &upstream.url());
     for n in 0..hooks.len() {
-        let answer = send_to_module(&gateway, "POST", n, "", b"hello").await;
-        problem(&answer, 500, "module_error");
-        assert_eq!(answer.json()["detail"], "A module failed");
+        let response = send_to_module(&gateway, "POST", n, "", b"hello").await;
+        assert_problem(&response, 500, "module_error");
+        assert_eq!(response.json()["detail"], "A module failed");
     }
 }
 
@@ -214,10 +218,10 @@ async fn changed_pages_are_validated_by_their_new_body() {
     };
     let mut tag = "\"none\"".to_owned();
     for n in 0..3 {
-        let answer = reload(n, &tag).await;
-        assert_eq!(answer.text(), format!("hello{}", n + 1));
-        assert_eq!(answer.header("last-modified"), None);
-        tag = answer.header("etag").unwrap().to_owned();
+        let response = reload(n, &tag).await;
+        assert_eq!(response.text(), format!("hello{}", n + 1));
+        assert_eq!(response.header("last-modified"), None);
+        tag = response.header("etag").unwrap().to_owned();
         assert_eq!(reload(n, &tag).await.status, 304);
         assert_eq!(reload(n, "\"v1\"").await.status, 304);
         send_to_module(&gateway, "PUT", n, &format!("If-Match: {tag}\r\n"), b"").await;
@@ -262,8 +266,8 @@ async fn responses_without_a_body_have_the_right_length_or_none() {
     ];
     let gateway = gateway_of(&cases.map(|case| (case.2, case.3)), &upstream.url());
     for (n, (method, length, _, code)) in cases.into_iter().enumerate() {
-        let answer = send_to_module(&gateway, method, n, "", b"").await;
-        assert_eq!(answer.header("content-length"), length, "{code}");
+        let response = send_to_module(&gateway, method, n, "", b"").await;
+        assert_eq!(response.header("content-length"), length, "{code}");
     }
 }
 
@@ -276,9 +280,9 @@ async fn redirects_of_a_passed_request_reach_the_client() {
         &[("requestHandler", "return fetch(new Request(url, req))")],
         &upstream.url(),
     );
-    let answer = send_to_module(&gateway, "POST", 0, "", b"").await;
+    let response = send_to_module(&gateway, "POST", 0, "", b"").await;
     assert_eq!(
-        (answer.status, answer.header("set-cookie")),
+        (response.status, response.header("set-cookie")),
         (303, Some("a=1"))
     );
 }
@@ -375,7 +379,7 @@ async fn the_idle_timeout_of_the_route_ends_a_fetched_body() {
         "export const requestHandler = () => fetch('{}');",
         upstream.url()
     );
-    let mut bundle = modules_bundle(&[("m0", &source, local())], None);
+    let mut bundle = modules_bundle(&[("m0", &source, loopback_permissions())], None);
     bundle["routes"][0]["timeouts"] = json!({"idle": "50ms"});
     let gateway = TestGateway::start(bundle);
     begin(&gateway, "GET", 0, "").await.read_to_close().await;
@@ -432,7 +436,7 @@ async fn later_hooks_cannot_send_an_upload_without_its_body() {
     ];
     let gateway = gateway_of(&hooks, &upstream.url());
     for n in 0..hooks.len() {
-        problem(
+        assert_problem(
             &send_to_module(&gateway, "POST", n, "", b"order").await,
             500,
             "module_error",
@@ -477,10 +481,10 @@ async fn a_kept_response_is_never_sent_in_part() {
         None,
     );
     assert_eq!(get(gateway.addr(), "/text/").await.text(), "closed");
-    problem(&get(gateway.addr(), "/text/").await, 500, "module_error");
+    assert_problem(&get(gateway.addr(), "/text/").await, 500, "module_error");
     for _ in 0..2 {
-        let answer = get(gateway.addr(), "/redirect/").await;
-        assert_eq!(answer.header("location"), Some("http://h/next"));
+        let reply = get(gateway.addr(), "/redirect/").await;
+        assert_eq!(reply.header("location"), Some("http://h/next"));
     }
 }
 
@@ -490,5 +494,5 @@ async fn a_response_above_the_memory_limit_is_not_the_fault_of_the_client() {
     let source = "export const responseModifier = async (ctx) => { await ctx.response.text(); };";
     let limits = json!({"limits": {"memory": "8MiB", "cpu": "5s"}});
     let gateway = gateway(&[("m", source, limits)], Some(&upstream.url()));
-    problem(&get(gateway.addr(), "/m/").await, 500, "module_error");
+    assert_problem(&get(gateway.addr(), "/m/").await, 500, "module_error");
 }

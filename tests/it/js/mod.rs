@@ -74,13 +74,13 @@ fn gateway(modules: &[(&str, &str, Value)], service: Option<&str>) -> TestGatewa
 }
 
 /// Permissions for the upstreams of the test.
-fn local() -> Value {
+fn loopback_permissions() -> Value {
     json!({"permissions": {"net": ["127.0.0.1"]}})
 }
 
-fn problem(answer: &Reply, status: u16, code: &str) {
-    assert_eq!(answer.status, status, "{}", answer.text());
-    assert_eq!(answer.json()["code"], code, "{}", answer.text());
+fn assert_problem(response: &Reply, status: u16, code: &str) {
+    assert_eq!(response.status, status, "{}", response.text());
+    assert_eq!(response.json()["code"], code, "{}", response.text());
 }
 
 /// The sum of all lines of a metric that contain these words. The recorder belongs to the process, so other tests count

@@ -1,6 +1,6 @@
 //! Tests of `AsyncLocalStorage`, `node:stream` and `scrypt` with real requests. `tests/modules` has their details.
 
-use super::{gateway, modules_bundle, problem};
+use super::{assert_problem, gateway, modules_bundle};
 use dgate_tests::client::{ask, get};
 use dgate_tests::process::Process;
 use futures_util::future::join_all;
@@ -112,7 +112,7 @@ async fn limits_end_loops_that_have_a_store() {
     let modules = [("short", &*source, short), ("small", &*source, small)];
     let gateway = gateway(&modules, None);
     for path in ["/short?spin", "/small?keep"] {
-        problem(&get(gateway.addr(), path).await, 500, "module_limit");
+        assert_problem(&get(gateway.addr(), path).await, 500, "module_limit");
         let next = get(gateway.addr(), &format!("{path}&ask")).await;
         assert_eq!(next.text(), "none");
     }
@@ -160,6 +160,6 @@ async fn scrypt_counts_towards_the_limits() {
     ];
     let gateway = gateway(&modules, None);
     assert_eq!(get(gateway.addr(), "/enough").await.text(), "8,8");
-    problem(&get(gateway.addr(), "/small").await, 500, "module_limit");
-    problem(&get(gateway.addr(), "/short").await, 500, "module_limit");
+    assert_problem(&get(gateway.addr(), "/small").await, 500, "module_limit");
+    assert_problem(&get(gateway.addr(), "/short").await, 500, "module_limit");
 }

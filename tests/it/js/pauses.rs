@@ -1,6 +1,6 @@
 //! Tests that the first long computation of an engine lets the only worker serve other requests.
 
-use super::{gateway, problem};
+use super::{assert_problem, gateway};
 use dgate_tests::client::{Conn, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
@@ -101,6 +101,6 @@ async fn the_time_of_other_modules_does_not_count_during_a_pause() {
         .apply(json!({"modules": [endless, shared], "routes": routes}))
         .await;
     assert_eq!(get(gateway.addr(), "/shared").await.text(), "done");
-    problem(&get(gateway.addr(), "/endless").await, 500, "module_limit");
+    assert_problem(&get(gateway.addr(), "/endless").await, 500, "module_limit");
     get(gateway.addr(), "/switch/?stop").await;
 }

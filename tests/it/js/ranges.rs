@@ -1,6 +1,6 @@
 //! A partial response never has a `Content-Range` that describes other bytes.
 
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate::hook::ResponseModifierLayer;
 use dgate::{Body, Exchange, Pipeline, Request, Response};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -97,7 +97,7 @@ async fn a_module_that_changes_a_part_gets_the_whole_response() {
                     source,
                     plugins
                 ]);
-                responds(&gateway, json!([row, [format!("GET /{kind}"), 200], row])).await;
+                assert_responses(&gateway, json!([row, [format!("GET /{kind}"), 200], row])).await;
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Tests that the binary has the faster matcher for regular expressions, and that the limits apply to it. A gateway in
 //! this process keeps the engine's matcher. A debug build compares both matchers in each call.
 
-use super::{modules_bundle, problem};
+use super::{assert_problem, modules_bundle};
 use dgate_tests::client::{Conn, get};
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ async fn the_limits_end_a_hot_pattern() {
     ]);
     for limit in ["cpu", "memory"] {
         let response = get(gateway.addr(), &format!("/{limit}/")).await;
-        problem(&response, 500, "module_limit");
+        assert_problem(&response, 500, "module_limit");
         gateway.wait_for_line(&format!("exceeded its limit `{limit}`"));
     }
 }

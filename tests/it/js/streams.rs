@@ -1,13 +1,13 @@
 //! Tests of streams from modules. A receiver sees either the end or an error, and the module is informed when
 //! the receiver disconnects.
 
-use super::{gateway, problem};
+use super::{assert_problem, gateway};
 use dgate_tests::client::{Cause, Conn, ask, get, poll_until};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
 
 /// Sends three chunks, and then does what `?then` says.
 const SOURCE: &str = "const text = new TextEncoder();
@@ -79,8 +79,8 @@ async fn unfinished_module_uploads_do_not_look_complete() {
             "fail" => "module_error",
             _ => "module_limit",
         };
-        problem(&ask(gateway.addr(), post(then)).await, 500, code);
-        poll_until(PATIENCE, "the upstream to see the end", async || {
+        assert_problem(&ask(gateway.addr(), post(then)).await, 500, code);
+        poll_until(WAIT_LIMIT, "the upstream to see the end", async || {
             !upstream.requests().is_empty()
         })
         .await;
@@ -108,8 +108,11 @@ async fn stream_sources_may_use_the_context_and_the_response() {
         };";
     let gateway = gateway(&[("m", source, json!({}))], Some(&upstream.url()));
     let request = "POST /m/x HTTP/1.1\r\nHost: h\r\nX-A: b\r\nContent-Length: 1\r\n\r\nx";
-    let answer = ask(gateway.addr(), request).await;
-    assert_eq!((answer.status, answer.text().as_str()), (200, "/m/x own"));
+    let response = ask(gateway.addr(), request).await;
+    assert_eq!(
+        (response.status, response.text().as_str()),
+        (200, "/m/x own")
+    );
     assert_eq!(&upstream.requests()[0].body[..], b"/m/x b own");
 }
 
@@ -130,7 +133,7 @@ async fn cancels_streams_of_disconnected_clients() {
     conn.read_head().await;
     assert_eq!(conn.read_exact(10).await, b"5\r\nhello\r\n");
     conn.reset();
-    poll_until(PATIENCE, "cancel() to be called", async || {
+    poll_until(WAIT_LIMIT, "cancel() to be called", async || {
         get(gateway.addr(), "/m/?cancelled").await.text() == "AbortError"
     })
     .await;
@@ -162,7 +165,7 @@ async fn streams_can_wait_for_other_requests() {
     conn.read_head().await;
     assert_eq!(conn.read_exact(11).await, b"6\r\nhello \r\n");
     for _ in 0..3 {
-        poll_until(PATIENCE, "the stream to wait", async || {
+        poll_until(WAIT_LIMIT, "the stream to wait", async || {
             get(gateway.addr(), "/m/?news=news").await.text() == "1"
         })
         .await;

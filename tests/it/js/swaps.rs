@@ -35,9 +35,9 @@ async fn updates_under_load_fail_no_request_and_leak_no_memory() {
             while !stop.load(Relaxed) {
                 let least = newest.load(Relaxed);
                 conn.send("GET /m/ HTTP/1.1\r\nHost: h\r\n\r\n").await;
-                let answer = conn.read_response().await;
-                assert_eq!(answer.status, 200, "{}", answer.text());
-                let text = answer.text();
+                let response = conn.read_response().await;
+                assert_eq!(response.status, 200, "{}", response.text());
+                let text = response.text();
                 let (n, length) = text.split_once(' ').unwrap();
                 assert_eq!(length, "200");
                 // Every later request sees an acknowledged update.
@@ -51,9 +51,9 @@ async fn updates_under_load_fail_no_request_and_leak_no_memory() {
     for n in 1..=150 {
         let path = "/api/v1/module/default/m";
         let body = json!({"source": source(n)});
-        let answer =
+        let response =
             dgate_tests::gateway::call(process.admin_addr(), "PUT", path, &[], Some(body)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
+        assert_eq!(response.status, 200, "{}", response.text());
         newest.store(n, Relaxed);
         if n == 30 {
             early = process.status_kib("VmRSS");
@@ -89,7 +89,7 @@ async fn requests_in_flight_finish_with_their_original_code() {
             export const responseModifier = (ctx) => {{ ctx.response.headers.set('x-n', '{n}'); }};"
         )
     };
-    let start = |n| modules_bundle(&[("m", &source(n), super::local())], None);
+    let start = |n| modules_bundle(&[("m", &source(n), super::loopback_permissions())], None);
     let gateway = TestGateway::start(start(1));
     let mut old = Conn::open(gateway.addr()).await;
     old.send(format!(
@@ -103,14 +103,14 @@ async fn requests_in_flight_finish_with_their_original_code() {
     .await;
     for n in 2..12 {
         gateway.apply(start(n)).await;
-        let answer = get(gateway.addr(), "/m/").await;
-        assert_eq!(answer.text(), format!("{n} {n}"));
-        assert_eq!(answer.header("x-n"), Some(n.to_string().as_str()));
+        let response = get(gateway.addr(), "/m/").await;
+        assert_eq!(response.text(), format!("{n} {n}"));
+        assert_eq!(response.header("x-n"), Some(n.to_string().as_str()));
     }
     open.send(true).unwrap();
-    let answer = old.read_response().await;
+    let response = old.read_response().await;
     assert_eq!(
-        (answer.text().as_str(), answer.header("x-n")),
+        (response.text().as_str(), response.header("x-n")),
         ("1 1", Some("1"))
     );
 }

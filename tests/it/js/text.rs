@@ -1,6 +1,6 @@
 //! Tests of strings that end in a lone surrogate, wherever they leave the engine.
 
-use super::{local, modules_bundle, problem};
+use super::{assert_problem, loopback_permissions, modules_bundle};
 use dgate_tests::client::get;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
@@ -12,12 +12,12 @@ const CUT: &str = "const cut = 'Yo 😀'.slice(0, 4);\n";
 /// The JSON response of a handler with this body, which can use `cut`.
 async fn result(imports: &str, body: &str) -> Value {
     let source = format!("{imports}\n{CUT}export async function requestHandler(ctx) {{ {body} }}");
-    let mut all = modules_bundle(&[("m", &source, local())], None);
+    let mut all = modules_bundle(&[("m", &source, loopback_permissions())], None);
     all["collections"] = json!([{"name": "c"}]);
     let gateway = TestGateway::start(all);
-    let answer = get(gateway.addr(), "/m/").await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()
+    let response = get(gateway.addr(), "/m/").await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()
 }
 
 #[tokio::test]
@@ -97,9 +97,9 @@ async fn half_an_emoji_passes_the_log_the_state_and_errors() {
     );
     let process =
         Process::start(json!({"resources": modules_bundle(&[("m", &source, json!({}))], None)}));
-    let answer = get(process.addr(), "/m/").await;
-    assert_eq!(answer.json(), json!({"Yo \u{fffd}": "Yo \u{fffd}"}));
+    let response = get(process.addr(), "/m/").await;
+    assert_eq!(response.json(), json!({"Yo \u{fffd}": "Yo \u{fffd}"}));
     process.wait_for_line("logged Yo \u{fffd}");
-    problem(&get(process.addr(), "/m/?throw").await, 500, "module_error");
+    assert_problem(&get(process.addr(), "/m/?throw").await, 500, "module_error");
     process.wait_for_line("thrown Yo \u{fffd}");
 }

@@ -1,6 +1,6 @@
 //! Tests of Cloudflare Workers compatibility: the `cloudflare:*` modules, `Headers`, `scheduler`, logging and client disconnects.
 
-use super::{gateway, local, modules_bundle};
+use super::{gateway, loopback_permissions, modules_bundle};
 use dgate_tests::client::{Conn, ask, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
@@ -189,11 +189,15 @@ async fn fetch_leaves_via_alone_and_still_detects_loops() {
     let upstream = TestUpstream::echo();
     let source = "export const requestHandler = (ctx) => fetch(ctx.request.headers.get('x-to'), { headers: ctx.request.headers })
         .catch((error) => new Response(error.code));";
-    let gateway = gateway(&[("m", source, local())], None);
+    let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let request =
         |to: String| format!("GET /m/ HTTP/1.1\r\nHost: h\r\nVia: 1.1 edge\r\nX-To: {to}\r\n\r\n");
-    let answer = ask(gateway.addr(), request(upstream.url())).await;
-    assert!(!answer.text().contains("1.1 dgate"), "{}", answer.text());
+    let response = ask(gateway.addr(), request(upstream.url())).await;
+    assert!(
+        !response.text().contains("1.1 dgate"),
+        "{}",
+        response.text()
+    );
     assert_eq!(upstream.requests()[0].header("via"), Some("1.1 edge"));
     let looped = ask(gateway.addr(), request(format!("{}/m/", gateway.url()))).await;
     assert_eq!(looped.text(), "loop_detected");
@@ -217,7 +221,7 @@ async fn finally_runs_after_the_client_has_left() {
                 steps.push('finally');
             }
         } };";
-    let mut fields = local();
+    let mut fields = loopback_permissions();
     fields["env"] = json!({"UP": upstream.url()});
     let gateway = gateway(&[("m", source, fields)], None);
     let mut conn = Conn::open(gateway.addr()).await;

@@ -41,7 +41,7 @@ const FORGED: [(&str, &str); 6] = [
 ];
 
 /// The headers of a request that identify the consumer.
-fn told(request: &RecordedRequest) -> Vec<(String, String)> {
+fn identity_headers(request: &RecordedRequest) -> Vec<(String, String)> {
     let all = request.headers.iter().filter(|(name, _)| {
         let name = name.as_str().replace('_', "-");
         name.starts_with("x-consumer") || name.starts_with("x-credential")
@@ -66,7 +66,7 @@ async fn clients_cannot_set_identity_headers() {
     let gateway = TestGateway::configured(bundle, trusting);
     let mut headers = FORGED.to_vec();
     assert_eq!(with(gateway.addr(), "/open", &headers).await.status, 200);
-    assert_eq!(told(&upstream.requests()[0]), []);
+    assert_eq!(identity_headers(&upstream.requests()[0]), []);
 
     assert_eq!(with(gateway.addr(), "/keyed", &headers).await.status, 200);
     let guest = [
@@ -79,13 +79,13 @@ async fn clients_cannot_set_identity_headers() {
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         all.collect()
     };
-    assert_eq!(told(&upstream.requests()[1]), own(&guest));
+    assert_eq!(identity_headers(&upstream.requests()[1]), own(&guest));
 
     // A connection option cannot remove the gateway's headers either.
     headers.push(("apikey", "key-of-ann"));
     headers.push(("Connection", "X-Consumer-Username, x-credential-identifier"));
     assert_eq!(with(gateway.addr(), "/keyed", &headers).await.status, 200);
-    let told = told(&upstream.requests()[2]);
+    let told = identity_headers(&upstream.requests()[2]);
     assert_eq!(
         told[..2],
         own(&[
@@ -111,14 +111,14 @@ async fn trailers_cannot_contain_restricted_headers() {
         "X-Forwarded-For",
     ];
     let body = trailers.map(|name| format!("{name}: 7\r\n")).concat();
-    let answer = ask(
+    let response = ask(
         gateway.addr(),
         format!(
             "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\nTrailer: {}\r\n\r\n2\r\nhi\r\n0\r\n{body}\r\n",
             trailers.join(", ")
         ),
     );
-    assert_eq!(answer.await.status, 200);
+    assert_eq!(response.await.status, 200);
     let seen = upstream.requests().pop().unwrap().trailers.unwrap();
     assert_eq!(seen.len(), 1, "{seen:?}");
     assert_eq!(seen["x-sum"], "7");
@@ -169,8 +169,8 @@ async fn limits_anonymous_consumers_by_address() {
     let gateway = TestGateway::configured(site(&upstream, plugins), trusting);
     for (ip, status) in [("192.0.2.1", 200), ("192.0.2.2", 200), ("192.0.2.1", 429)] {
         let headers = [("X-Forwarded-For", ip)];
-        let answer = with(gateway.addr(), "/", &headers).await;
-        assert_eq!(answer.status, status, "{ip}");
+        let response = with(gateway.addr(), "/", &headers).await;
+        assert_eq!(response.status, status, "{ip}");
     }
 }
 
@@ -213,9 +213,9 @@ async fn modules_and_the_access_log_get_the_consumer() {
         "routes": [{"name": "r", "paths": ["/**"], "modules": ["m"], "plugins": [{"name": "key-auth"}]}],
     });
     let process = Process::start(json!({"resources": bundle}));
-    let answer = with(process.addr(), "/?apikey=key-of-ann", &[]).await;
+    let response = with(process.addr(), "/?apikey=key-of-ann", &[]).await;
     let expected = json!({"name": "ann", "groups": ["staff"], "plan": 7});
-    assert_eq!(answer.json(), expected);
+    assert_eq!(response.json(), expected);
     let lines = async || {
         call(
             process.admin_addr(),
@@ -250,10 +250,10 @@ async fn changed_keys_apply_at_once_and_other_changes_keep_state() {
 
     // Without credentials in the change, a consumer keeps them. The limit keeps its state.
     let change = json!({"groups": ["staff"], "tags": ["changed"]});
-    let answer = gateway
+    let response = gateway
         .admin("PUT", "/api/v1/consumer/default/ann", Some(change))
         .await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    assert_eq!(response.status, 200, "{}", response.text());
     assert_eq!(
         [status("new-key").await, status("new-key").await],
         [200, 200]
@@ -264,10 +264,10 @@ async fn changed_keys_apply_at_once_and_other_changes_keep_state() {
         Some("staff")
     );
 
-    let answer = gateway
+    let response = gateway
         .admin("DELETE", "/api/v1/consumer/default/ann", None)
         .await;
-    assert_eq!(answer.status, 204);
+    assert_eq!(response.status, 204);
     assert_eq!(
         [status("new-key").await, status("key-of-bob").await],
         [401, 200]
@@ -322,17 +322,17 @@ async fn rejects_missing_anonymous_consumers() {
     let mut bundle = site(&upstream, json!([{"name": "request-id"}, keyed]));
     let gateway = TestGateway::start(bundle.clone());
     assert_eq!(get(gateway.addr(), "/").await.status, 200);
-    let answer = gateway
+    let response = gateway
         .admin("DELETE", "/api/v1/consumer/default/guest", None)
         .await;
-    assert_eq!(answer.status, 422, "{}", answer.text());
+    assert_eq!(response.status, 422, "{}", response.text());
 
     bundle["routes"][0]["plugins"][1]["config"]["anonymous"] = "nobody".into();
-    let answer = gateway
+    let response = gateway
         .admin("POST", "/api/v1/apply", Some(bundle.clone()))
         .await;
-    let error = &answer.json()["errors"][0];
-    assert_eq!(answer.status, 422);
+    let error = &response.json()["errors"][0];
+    assert_eq!(response.status, 422);
     assert_eq!(error["pointer"], "/routes/0/plugins/1/config/anonymous");
     assert!(
         error["detail"].as_str().unwrap().contains("`nobody`"),
@@ -343,8 +343,8 @@ async fn rejects_missing_anonymous_consumers() {
     bundle["routes"][0]["plugins"] = json!([]);
     bundle["namespaces"][0]["plugins"] =
         json!([{"name": "key-auth", "config": {"anonymous": "nobody"}}]);
-    let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-    assert_eq!(answer.status, 422, "{}", answer.text());
+    let response = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+    assert_eq!(response.status, 422, "{}", response.text());
     assert_eq!(get(gateway.addr(), "/").await.status, 200);
 }
 
@@ -452,14 +452,14 @@ async fn hashes_passwords_on_write_and_verifies_them() {
             "/credentials/0/basic/password",
         ),
     ] {
-        let answer = put(json!([{"basic": wrong}])).await;
-        assert_eq!(answer.status, 422, "{wrong}");
-        assert!(!answer.text().contains("hush"), "{}", answer.text());
+        let response = put(json!([{"basic": wrong}])).await;
+        assert_eq!(response.status, 422, "{wrong}");
+        assert!(!response.text().contains("hush"), "{}", response.text());
         assert_eq!(
-            answer.json()["errors"][0]["pointer"],
+            response.json()["errors"][0]["pointer"],
             at,
             "{}",
-            answer.text()
+            response.text()
         );
     }
 }
@@ -497,9 +497,9 @@ async fn one_valid_credential_is_enough_if_all_plugins_allow_anonymous() {
             Err(401),
         ),
     ] {
-        let answer = with(gateway.addr(), "/", headers).await;
+        let response = with(gateway.addr(), "/", headers).await;
         let requests = upstream.requests();
-        let found = match answer.status {
+        let found = match response.status {
             200 => Ok(requests
                 .last()
                 .unwrap()

@@ -1,7 +1,7 @@
 //! Tests of `body-validation`.
 
-use super::{Site, obedient};
-use crate::tables::{diagnoses, responds, send};
+use super::{Site, header_driven_upstream};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 use dgate_tests::client::ask;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -18,7 +18,7 @@ fn plugins() -> Value {
 async fn only_bodies_that_match_reach_the_upstream() {
     let site = Site::with(plugins());
     let valid = r#"{ "name":"ann", "note": null }"#;
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /", 200],
         ["DELETE /", 200],
         [format!("{POST}; charset=\"UTF-8\"\n\n{valid}"), 200],
@@ -60,7 +60,7 @@ async fn only_bodies_that_match_reach_the_upstream() {
 
 #[tokio::test]
 async fn large_and_chunked_bodies_are_checked_whole_up_to_the_limit() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let mut plugins = plugins();
     plugins
         .as_array_mut()
@@ -73,7 +73,7 @@ async fn large_and_chunked_bodies_are_checked_whole_up_to_the_limit() {
     let body = |size: usize, name: &str| {
         format!("{{\"a\": \"{}\", \"{name}\": \"ann\"}}", "x".repeat(size))
     };
-    responds(
+    assert_responses(
         &gateway,
         json!([
             [format!("{POST}\n\n{}", body(100_000, "name")), 200],
@@ -104,7 +104,7 @@ async fn large_and_chunked_bodies_are_checked_whole_up_to_the_limit() {
 
 #[tokio::test]
 async fn a_wrong_schema_is_rejected_with_its_place() {
-    diagnoses("body-validation", json!([
+    assert_diagnostics("body-validation", json!([
         [{"body_schema": {"properties": {"a": {"type": "text"}}}}, "/body_schema", "/properties/a/type"],
         [{"body_schema": {"properties": {"a": {"pattern": "("}}}}, "/body_schema", "/properties/a/pattern"],
         [{"body_schema": {"$ref": "other.json"}}, "/body_schema", "same schema"],
@@ -120,7 +120,7 @@ async fn a_deep_error_in_a_recursive_schema_is_not_explained() {
     let schema = json!({"oneOf": [branch("and"), branch("or"), {"type": "string"}]});
     let site = Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
     let nested = |leaf: Value| (0..26).fold(leaf, |inner, _| json!({"op": "or", "args": [inner]}));
-    site.responds(json!([
+    site.assert_responses(json!([
         [format!("{POST}\n\n{}", nested(json!("a"))), 200],
         [format!("{POST}\n\n{}", nested(json!(1))), 422]
     ]))
@@ -171,7 +171,7 @@ async fn long_reference_chains_do_not_overflow_the_stack() {
             Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
         let nested =
             |depth, item| format!("{POST}\n\n{}{item}{}", "[".repeat(depth), "]".repeat(depth));
-        site.responds(json!([
+        site.assert_responses(json!([
             [nested(20, ""), 200],
             [nested(20, "1"), 422],
             [nested(100, ""), 422],

@@ -1,6 +1,6 @@
 //! Stored responses survive the changes that cannot affect them, and no others.
 
-use super::{Site, obedient};
+use super::{Site, header_driven_upstream};
 use crate::tables::send;
 use dgate_tests::fixtures::plugin;
 use dgate_tests::upstream::TestUpstream;
@@ -50,7 +50,7 @@ async fn check(site: &Site, request: &str, rows: Value) {
 async fn responses_stay_while_all_their_endpoints_serve() {
     let site = Site::with(json!(["cache"]));
     let blue = &site.upstream;
-    let green = &obedient();
+    let green = &header_driven_upstream();
     let rows = json!([
         ["stays", SERVICE, {"urls": [blue.url(), green.url()]}],
         ["stays", SERVICE, {"urls": [weighted(green, 5), weighted(blue, 1)]}],
@@ -90,7 +90,7 @@ async fn only_fields_that_change_the_request_remove_responses() {
 #[tokio::test]
 async fn only_plugins_that_shape_responses_remove_them() {
     let site = Site::with(json!(["cache"]));
-    let other = obedient();
+    let other = header_driven_upstream();
     site.gateway.apply(json!({"services": [{"name": "other", "urls": [other.url()]}], "secrets": [{"name": "key", "data": "one"}]})).await;
     let header = json!({"add": {"headers": {"x-key": "${secret:key}"}}});
     let split = |weight: u32| {
@@ -200,7 +200,7 @@ async fn preview(site: &Site, changes: Value) -> String {
 #[tokio::test]
 async fn the_responses_of_a_candidate_reach_others_only_after_its_completion() {
     let site = Site::with(json!(["cache"]));
-    let next = obedient();
+    let next = header_driven_upstream();
     let previewed = format!("{PAGE}\nX-Preview: yes");
     for (action, body) in [("abort", "1"), ("promote", "2")] {
         let rollout = preview(
@@ -209,7 +209,8 @@ async fn the_responses_of_a_candidate_reach_others_only_after_its_completion() {
         )
         .await;
         assert!(!is_hit(&site, &previewed).await);
-        site.responds(json!([[PAGE, 200, {"body": "1"}]])).await;
+        site.assert_responses(json!([[PAGE, 200, {"body": "1"}]]))
+            .await;
         check(
             &site,
             &previewed,
@@ -217,7 +218,7 @@ async fn the_responses_of_a_candidate_reach_others_only_after_its_completion() {
         )
         .await;
         write(&site, "POST", &format!("{rollout}/{action}"), None).await;
-        site.responds(json!([[PAGE, 200, {"body": body, "cache-status": "dgate; hit"}]]))
+        site.assert_responses(json!([[PAGE, 200, {"body": body, "cache-status": "dgate; hit"}]]))
             .await;
     }
     assert_eq!(site.upstream.requests().len(), 1);
@@ -231,10 +232,13 @@ async fn a_harmless_rollout_shares_nothing_and_leaves_the_responses_of_the_live_
         json!({"services": [{"name": "svc", "urls": [site.upstream.url()], "tags": ["a"]}]}),
     )
     .await;
-    site.responds(json!([[format!("{PAGE}\nX-Preview: yes"), 200], [PAGE, 200, {"body": "2"}]]))
-        .await;
+    site.assert_responses(
+        json!([[format!("{PAGE}\nX-Preview: yes"), 200], [PAGE, 200, {"body": "2"}]]),
+    )
+    .await;
     write(&site, "POST", &format!("{rollout}/promote"), None).await;
-    site.responds(json!([[PAGE, 200, {"body": "2"}]])).await;
+    site.assert_responses(json!([[PAGE, 200, {"body": "2"}]]))
+        .await;
 }
 
 #[tokio::test]

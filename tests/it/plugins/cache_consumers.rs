@@ -5,7 +5,7 @@
     reason = "the layers that defer their handlers must keep working"
 )]
 
-use super::{Site, obedient};
+use super::{Site, header_driven_upstream};
 use dgate_core::exchange::Identity;
 use dgate_core::{
     Body, BoxError, Exchange, Flow, ModuleLayer, Next, Pipeline, Plugin, Request, Response, Setup,
@@ -23,7 +23,7 @@ fn consumer(name: &str) -> Value {
 }
 
 fn site() -> Site {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let plugins = json!([
         {"name": "cache", "config": {"ttl": "1h", "per_consumer": true, "ignore_headers": ["say-cache-control", "say-set-cookie"]}},
         {"name": "key-auth", "config": {"anonymous": "guest"}},
@@ -55,7 +55,7 @@ async fn consumers_and_their_users_get_their_own_responses() {
         [format!("{ANN}\nX-User: b"), 200, {"body": "13"}],
         [format!("{ANN}\nX-User: a"), 200, {"body": "12"}],
     ]);
-    site().responds(rows).await;
+    site().assert_responses(rows).await;
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn a_changed_or_recreated_consumer_and_a_purge_end_its_responses() {
     let path = "/api/v1/consumer/default/ann";
     let gets = async |body: &str| {
         let row = json!([ANN, 200, {"body": body}]);
-        site.responds(json!([row, row])).await;
+        site.assert_responses(json!([row, row])).await;
     };
     gets("1").await;
     site.gateway.admin("DELETE", path, None).await;

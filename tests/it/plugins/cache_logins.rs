@@ -1,7 +1,7 @@
 //! Tests of the cache combined with authentication in modules and in plugin request handlers.
 
 use super::Site;
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 use dgate::{Body, BoxError, Exchange, Flow, Interrupt, Next, Plugin, Request, Response, Setup};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::fixtures::proxy_with_plugins;
@@ -68,7 +68,7 @@ fn site(plugins: Value, sources: &[&str]) -> Site {
 }
 
 /// The expectations that apply to any authentication by `X-Key`.
-fn rows_of_a_login() -> Value {
+fn authentication_rows() -> Value {
     json!([
         ["GET /", 401],
         ["GET /\nX-Key: ann", 200, {"body": "ann", "cache-status": STORED}],
@@ -100,7 +100,7 @@ async fn a_login_in_any_hook_runs_before_a_hit_and_keeps_its_users_apart() {
         ),
     ] {
         site(json!([cache()]), &[&source])
-            .responds(rows_of_a_login())
+            .assert_responses(authentication_rows())
             .await;
     }
 }
@@ -111,7 +111,7 @@ async fn a_login_works_with_each_isolation_and_with_compression() {
     for isolation in ["request", "thread"] {
         let mut bundle = resources(&upstream, json!(["compress", cache()]), &[WORKER]);
         bundle["modules"][0]["isolation"] = isolation.into();
-        responds(&TestGateway::start(bundle), rows_of_a_login()).await;
+        assert_responses(&TestGateway::start(bundle), authentication_rows()).await;
     }
 }
 
@@ -134,7 +134,7 @@ async fn only_members_get_the_stale_page_in_an_outage() {
         ["GET /\nX-Key: bob", 500],
         ["GET /", 401],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 struct NativeLogin;
@@ -169,9 +169,9 @@ async fn a_login_in_a_native_handler_works_on_both_sides_of_the_cache() {
         gateway
             .apply(proxy_with_plugins(upstream.url(), plugins))
             .await;
-        responds(&gateway, rows_of_a_login()).await;
+        assert_responses(&gateway, authentication_rows()).await;
         let personal = json!(["GET /own\nX-Key: ann", 200, {"age": null}]);
-        responds(&gateway, json!([personal, personal])).await;
+        assert_responses(&gateway, json!([personal, personal])).await;
     }
 }
 
@@ -179,7 +179,7 @@ async fn a_login_in_a_native_handler_works_on_both_sides_of_the_cache() {
 async fn a_page_of_the_handler_is_stored_for_the_same_credentials() {
     let site = site(json!([cache()]), &[WORKER]);
     for name in ["X-Key", "Cookie", "Authorization"] {
-        site.responds(json!([
+        site.assert_responses(json!([
             [format!("GET /own\n{name}: ann"), 200, {"cache-status": STORED}],
             ["GET /own", 401, {"cache-status": MISS}],
             [format!("GET /own\n{name}: bob"), 200, {"body": "bob"}],
@@ -192,7 +192,7 @@ async fn a_page_of_the_handler_is_stored_for_the_same_credentials() {
 #[tokio::test]
 async fn a_redirect_to_the_login_does_not_reach_a_member() {
     site(json!([cache()]), &[&WORKER.replace("401", "302")])
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /", 302],
             ["GET /\nCookie: id=ann", 200],
             ["GET /\nX-Key: ann", 200],
@@ -205,7 +205,7 @@ async fn a_redirect_to_the_login_does_not_reach_a_member() {
 async fn a_handler_behind_a_login_stays_cached() {
     let page = "export function requestHandler() { return new Response('page') }";
     site(json!([cache()]), &[WORKER, page])
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /\nX-Key: ann", 200, {"cache-status": STORED}],
             ["GET /\nX-Key: ann", 200, {"body": "page", "cache-status": HIT}],
             ["GET /", 401],
@@ -229,7 +229,7 @@ async fn a_page_that_depends_on_the_client_is_not_stored() {
         );
         let row = json!(["GET /", 200, {"cache-status": MISS}, read]);
         site(json!([cache()]), &[&source])
-            .responds(json!([row, row]))
+            .assert_responses(json!([row, row]))
             .await;
     }
 }
@@ -248,7 +248,7 @@ async fn a_page_is_not_stored_if_another_service_has_got_the_address_of_the_clie
         let mut bundle = resources(&judge, json!([cache()]), &[&source]);
         bundle["modules"][0]["permissions"] = json!({"net": [judge.addr().to_string()]});
         let rows = json!([["GET /", 200, {}, "true"], ["GET /", 200, {"cache-status": second}]]);
-        responds(&TestGateway::start(bundle), rows).await;
+        assert_responses(&TestGateway::start(bundle), rows).await;
     }
 }
 
@@ -259,7 +259,7 @@ async fn a_personal_request_shares_only_public_responses() {
         "export default { fetch(request, env, ctx) { ctx.setPersonal(); return fetch(request) } }",
     ] {
         site(json!([cache()]), &[source])
-            .responds(json!([
+            .assert_responses(json!([
                 ["GET /", 200],
                 ["GET /", 200, {"n": "2"}],
                 ["GET /public", 200],
@@ -269,7 +269,7 @@ async fn a_personal_request_shares_only_public_responses() {
     }
     let too_late = "export function responseModifier(ctx) { ctx.setPersonal() }";
     site(json!([cache()]), &[too_late])
-        .responds(json!([["GET /", 500]]))
+        .assert_responses(json!([["GET /", 500]]))
         .await;
 }
 
@@ -281,7 +281,7 @@ async fn headers_that_a_module_sets_count_unless_they_are_ignored() {
     }";
     let cache = json!({"name": "cache", "config": {"ttl": "1h", "ignore_headers": ["X-Nonce"]}});
     site(json!([cache]), &[source])
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /?token=ann", 200],
             ["GET /?token=bob", 200, {"body": "bob"}],
             ["GET /?token=ann", 200, {"body": "ann", "cache-status": HIT}],
@@ -322,7 +322,7 @@ async fn a_refresh_in_the_background_stays_behind_the_login() {
     let site = site(json!([cache()]), &[WORKER]);
     poll_until(DEADLINE, "the refreshed response", async || {
         let reply = send(&site.gateway, "GET /stale\nX-Key: ann").await;
-        site.responds(json!([["GET /stale", 401]])).await;
+        site.assert_responses(json!([["GET /stale", 401]])).await;
         reply.header("n") != Some("1") && reply.header("age").is_some()
     })
     .await;
@@ -330,12 +330,12 @@ async fn a_refresh_in_the_background_stays_behind_the_login() {
 
 #[tokio::test]
 async fn files_in_front_of_a_handler_stay_cached() {
-    let place = Place::new().file("a.txt", "file");
+    let dir = Place::new().file("a.txt", "file");
     let files =
-        json!({"name": "files", "config": {"root": place.path(), "cache_control": "max-age=600"}});
+        json!({"name": "files", "config": {"root": dir.path(), "cache_control": "max-age=600"}});
     let site = site(json!([cache(), files]), &[WORKER]);
-    site.responds(rows_of_a_login()).await;
-    site.responds(json!([
+    site.assert_responses(authentication_rows()).await;
+    site.assert_responses(json!([
         ["GET /a.txt\nCookie: id=ann", 200],
         ["GET /a.txt\nCookie: id=bob", 200, {"body": "file", "cache-status": HIT}],
     ]))
@@ -353,9 +353,9 @@ async fn a_mirror_copies_what_reaches_the_handler() {
         .unwrap()
         .push(json!({"name": "copies", "urls": [copies.url()]}));
     let gateway = TestGateway::start(bundle);
-    let rows = rows_of_a_login();
+    let rows = authentication_rows();
     let count = rows.as_array().unwrap().len();
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     poll_until(DEADLINE, "all copies", async || {
         copies.requests().len() == count
     })
@@ -410,7 +410,7 @@ async fn the_lifetime_the_vary_and_the_tags_of_a_handler_count() {
     );
     let site = site(json!(["cache"]), &[&source]);
     for tag in ["handler", "service", "handler"] {
-        site.responds(json!([
+        site.assert_responses(json!([
             ["GET /", 200, {"cache-status": STORED, "seen": "service", "cache-tag": null}],
             ["GET /", 200, {"cache-status": HIT, "seen": "service", "cache-tag": null}],
             ["GET /\nAccept-Language: de", 200, {"cache-status": STORED}],
@@ -437,7 +437,8 @@ async fn ttl_applies_only_to_a_single_call_that_makes_the_response() {
         ),
     ] {
         let site = site(json!([cache]), &[&worker(&body)]);
-        site.responds(json!([["GET /", 200], ["GET /", 200]])).await;
+        site.assert_responses(json!([["GET /", 200], ["GET /", 200]]))
+            .await;
         assert_eq!(site.upstream.requests().len(), requests, "{body}");
     }
 }
@@ -448,7 +449,7 @@ async fn a_post_of_the_handler_leaves_the_page() {
         rewriter("await ctx.next(new Request(new URL('/log', request.url), { method: 'POST' }))");
     let row = json!(["GET /public", 200, {"n": "1"}]);
     site(json!([cache()]), &[&source])
-        .responds(json!([row, row, row]))
+        .assert_responses(json!([row, row, row]))
         .await;
 }
 
@@ -464,7 +465,9 @@ async fn a_page_of_the_handler_varies_by_the_headers_that_it_reads() {
             ["GET /\nOrigin: https://a.test", 200, {"cache-status": HIT}],
             ["GET /new\nOrigin: https://a.test\nRange: bytes=0-1", 200, {"cache-status": MISS}],
         ]);
-        site(json!([cache()]), &[&source]).responds(rows).await;
+        site(json!([cache()]), &[&source])
+            .assert_responses(rows)
+            .await;
     }
 }
 
@@ -476,7 +479,9 @@ async fn a_login_that_throws_ends_the_stale_page() {
         return new Response('page', { headers: { etag: '\"1\"', 'cache-control': 'max-age=0, stale-if-error=600' } })",
     );
     let rows = json!([["GET /", 200, {"cache-status": STORED}], ["GET /", 500]]);
-    site(json!([cache()]), &[&source]).responds(rows).await;
+    site(json!([cache()]), &[&source])
+        .assert_responses(rows)
+        .await;
 }
 
 #[tokio::test]
@@ -503,7 +508,9 @@ async fn a_page_for_an_empty_state_is_not_served_for_another_state() {
         ["GET /", 200, {"body": "teaser"}],
         ["GET /\nOrigin: https://a.test", 200, {"body": "article", "cache-status": HIT}],
     ]);
-    site(json!([cache()]), &[source]).responds(rows).await;
+    site(json!([cache()]), &[source])
+        .assert_responses(rows)
+        .await;
 }
 
 #[tokio::test]
@@ -522,7 +529,9 @@ async fn a_confirmed_page_still_varies_by_the_headers_that_it_was_made_from() {
         ["GET /", 403],
         [member, 200, {"body": "page", "cache-status": HIT}],
     ]);
-    site(json!([cache()]), &[&source]).responds(rows).await;
+    site(json!([cache()]), &[&source])
+        .assert_responses(rows)
+        .await;
 }
 
 #[tokio::test]
@@ -555,7 +564,7 @@ async fn neither_handler_nor_service_allows_an_expired_page_that_the_other_forbi
             return new Response(page.body, {{ status: page.status, headers: {{ 'cache-control': '{of_handler}' }} }})"
         ));
         let gateway = TestGateway::start(resources(&upstream, json!([cache]), &[&source]));
-        responds(&gateway, json!([["GET /", 200]])).await;
+        assert_responses(&gateway, json!([["GET /", 200]])).await;
         let reply = send(&gateway, "GET /").await;
         assert_eq!(reply.status, status, "`{of_service}` and `{of_handler}`");
     }
@@ -576,7 +585,7 @@ async fn a_fixed_credential_of_the_gateway_makes_no_request_personal() {
         let fixed = transform(json!({operation: {"headers": {name: "of=gateway"}}}));
         for plugins in [json!([fixed, cache()]), json!([cache(), fixed])] {
             site(plugins, &[])
-                .responds(json!([
+                .assert_responses(json!([
                     ["GET /", 200, {"cache-status": STORED}],
                     ["GET /\nUser-Agent: another", 200, {"cache-status": HIT}],
                     ["GET /\nAuthorization: Bearer ann", 200, {"cache-status": MISS}],
@@ -598,7 +607,7 @@ async fn cookies_that_do_not_matter_share_the_response_to_a_fixed_credential() {
     let mut cache = cache();
     cache["config"]["bypass"] = json!({"cookies": ["id"]});
     site(json!([fixed, cache]), &[])
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /\nCookie: theme=dark", 200, {"cache-status": STORED}],
             ["GET /\nCookie: theme=light", 200, {"cache-status": HIT}],
         ]))
@@ -613,7 +622,7 @@ async fn a_credential_that_a_transform_takes_from_the_request_is_that_of_the_cli
     ] {
         let row = json!(["GET /?key=ann\nX-Key: ann", 200, {"cache-status": MISS}]);
         site(json!([transform(config), cache()]), &[])
-            .responds(json!([row, row]))
+            .assert_responses(json!([row, row]))
             .await;
     }
 }
@@ -624,7 +633,7 @@ async fn a_credential_that_a_module_adds_is_that_of_the_client() {
         request.headers.set('authorization', request.headers.get('x-key'));
     }";
     site(json!([cache()]), &[source])
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /\nX-Key: ann", 200, {"n": "1"}],
             ["GET /\nX-Key: ann", 200, {"n": "2"}],
         ]))
@@ -644,7 +653,7 @@ async fn users_that_a_module_names_beside_a_fixed_credential_share_no_response()
             }}"
         );
         site(json!([fixed, cache]), &[&source])
-            .responds(json!([
+            .assert_responses(json!([
                 ["GET /\nX-Key: ann", 200, {"n": "1"}],
                 ["GET /\nX-Key: bob", 200, {"n": "2"}],
             ]))

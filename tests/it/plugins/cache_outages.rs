@@ -1,7 +1,7 @@
 //! The cache in front of an upstream that fails, hangs, or has an open circuit.
 
-use super::obedient;
-use crate::tables::responds;
+use super::header_driven_upstream;
+use crate::tables::assert_responses;
 use dgate_core::layer::TimeoutLayer;
 use dgate_core::{
     Body, BoxError, Error, ErrorKind, HookLayer, Pipeline, Plugin, Request, Response, Setup,
@@ -105,21 +105,21 @@ async fn each_timeout_gives_the_expired_response() {
             ["GET /", 200],
             ["GET /\nHang: 1", 200, {"body": "old", "cache-status": "dgate; fwd=stale; detail=upstream_timeout"}],
         ]);
-        responds(&TestGateway::start(bundle), rows).await;
+        assert_responses(&TestGateway::start(bundle), rows).await;
     };
     join_all(cases.map(check)).await;
 }
 
 #[tokio::test]
 async fn a_fallback_is_not_stored_and_yields_to_the_expired_response() {
-    let spare = obedient();
+    let spare = header_driven_upstream();
     let stale = json!({"body": "1", "cache-status": "dgate; fwd=stale; detail=circuit_open"});
     let miss = json!({"cache-status": "dgate; fwd=miss"});
     for (fallback, after_write) in [
         (json!({"status": 200, "body": "[]"}), &stale),
         (json!({"service": "spare"}), &miss),
     ] {
-        let upstream = obedient();
+        let upstream = header_driven_upstream();
         let mut bundle = proxy_with_plugins(
             upstream.url(),
             json!([{"name": "cache", "config": {"ttl": "1h"}}]),
@@ -139,7 +139,7 @@ async fn a_fallback_is_not_stored_and_yields_to_the_expired_response() {
             ["POST /\n\nchange", 200],
             ["GET /", 200, after_write],
         ]);
-        responds(&TestGateway::start(bundle), rows).await;
+        assert_responses(&TestGateway::start(bundle), rows).await;
     }
 }
 

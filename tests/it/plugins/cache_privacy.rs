@@ -1,7 +1,7 @@
 //! A private response never reaches another client.
 
-use super::{Site, obedient};
-use crate::tables::responds;
+use super::{Site, header_driven_upstream};
+use crate::tables::assert_responses;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
@@ -12,7 +12,7 @@ const FRESH: &str = "Say-Cache-Control: max-age=600";
 #[tokio::test]
 async fn cookies_and_credentials_keep_responses_apart() {
     let site = Site::with(json!([{"name": "cache", "config": {"ttl": "1h"}}]));
-    site.responds(json!([
+    site.assert_responses(json!([
         [format!("GET /a\n{FRESH}\nSay-Set-Cookie: id=1"), 200],
         ["GET /a", 200, {"body": "2", "set-cookie": null}],
         [format!("GET /b\n{FRESH}\nAuthorization: Bearer ann"), 200],
@@ -33,7 +33,7 @@ async fn cookies_and_credentials_keep_responses_apart() {
 #[tokio::test]
 async fn the_cookie_of_a_304_reaches_only_its_client() {
     let site = Site::with(json!(["cache"]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /\nSay-Cache-Control: no-cache\nSay-ETag: \"1\"", 200],
         [format!("GET /\nStatus: 304\n{FRESH}\nSay-Set-Cookie: id=ann"), 200, {"body": "1", "set-cookie": "id=ann"}],
         ["GET /", 200, {"body": "3", "set-cookie": null}],
@@ -44,7 +44,7 @@ async fn the_cookie_of_a_304_reaches_only_its_client() {
 async fn named_cookies_and_headers_go_past_the_cache() {
     let bypass = json!({"cookies": ["session", "wordpress_logged_in_*"], "headers": ["x-preview"]});
     let site = Site::with(json!([{"name": "cache", "config": {"ttl": "1h", "bypass": bypass}}]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /\nCookie: _ga=1", 200],
         ["GET /\nCookie: _ga=1; session=ann", 200, {"body": "2"}],
         ["GET /\nCookie: wordpress_logged_in_7f=ann", 200, {"body": "3"}],
@@ -56,14 +56,14 @@ async fn named_cookies_and_headers_go_past_the_cache() {
 
 #[tokio::test]
 async fn authentication_applies_wherever_it_is_listed() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let mut bundle = proxy_with_plugins(upstream.url(), json!(["cache", "key-auth"]));
     let consumer = |name: &str| json!({"name": name, "credentials": [{"key": format!("the-long-key-of-{name}")}]});
     bundle["consumers"] = json!([consumer("ann"), consumer("bob")]);
     let ann = "apikey: the-long-key-of-ann";
     let bob = "apikey: the-long-key-of-bob";
     let public = "Say-Cache-Control: public, max-age=600";
-    responds(
+    assert_responses(
         &TestGateway::start(bundle),
         json!([
             [format!("GET /a\n{ann}\n{FRESH}"), 200],
@@ -85,16 +85,16 @@ async fn a_request_that_an_authentication_service_has_seen_is_personal() {
     let site = Site::with(
         json!(["cache", {"name": "forward-auth", "config": {"address": service.url(), "timeout": "30s"}}]),
     );
-    site.responds(json!([[format!("GET /\n{FRESH}"), 200], ["GET /", 200, {"body": "2"}]]))
+    site.assert_responses(json!([[format!("GET /\n{FRESH}"), 200], ["GET /", 200, {"body": "2"}]]))
         .await;
 }
 
 #[tokio::test]
 async fn a_changed_route_and_other_routes_share_no_responses() {
     let site = Site::with(json!(["cache"]));
-    let other = obedient();
+    let other = header_driven_upstream();
     let beta = json!({"paths": ["/**"], "headers": {"x-beta": "1"}, "service": "svc"});
-    site.responds(json!([[format!("GET /\n{FRESH}"), 200]]))
+    site.assert_responses(json!([[format!("GET /\n{FRESH}"), 200]]))
         .await;
     assert_eq!(
         site.gateway
@@ -103,7 +103,7 @@ async fn a_changed_route_and_other_routes_share_no_responses() {
             .status,
         201
     );
-    site.responds(json!([
+    site.assert_responses(json!([
         [format!("GET /\nX-Beta: 1\n{FRESH}"), 200, {"body": "2", "cache-control": "max-age=600", "cache-status": null}],
         ["GET /", 200, {"cache-status": "dgate; hit"}],
     ])).await;
@@ -114,7 +114,7 @@ async fn a_changed_route_and_other_routes_share_no_responses() {
             Some(json!({"urls": [other.url()]})),
         )
         .await;
-    site.responds(json!([["GET /", 200, {"cache-status": "dgate; fwd=miss"}]]))
+    site.assert_responses(json!([["GET /", 200, {"cache-status": "dgate; fwd=miss"}]]))
         .await;
 }
 
@@ -122,7 +122,7 @@ async fn a_changed_route_and_other_routes_share_no_responses() {
 async fn the_candidate_of_a_rollout_has_its_own_responses() {
     let site = Site::with(json!([{"name": "cache", "config": {"ttl": "1h"}}]));
     let other = TestUpstream::named("next");
-    site.responds(json!([["GET /", 200]])).await;
+    site.assert_responses(json!([["GET /", 200]])).await;
     let change = json!({"services": [{"name": "svc", "urls": [other.url()]}]});
     let rollout = json!({"changes": change, "steps": ["50%"], "interval": "1h", "sticky": "none"});
     let reply = site
@@ -141,7 +141,7 @@ async fn the_candidate_of_a_rollout_has_its_own_responses() {
 async fn renamed_credentials_still_count() {
     let rename = json!({"name": "request-transform", "config": {"rename": {"headers": {"authorization": "x-token", "cookie": "x-cookie"}}}});
     Site::with(json!([rename, {"name": "cache", "config": {"ttl": "1h"}}]))
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /\nAuthorization: Bearer ann", 200],
             ["GET /\nCookie: id=ann", 200, {"body": "2"}],
             ["GET /", 200, {"body": "3"}],
@@ -151,7 +151,7 @@ async fn renamed_credentials_still_count() {
 
 #[tokio::test]
 async fn a_page_for_cookies_is_not_confirmed_for_others() {
-    Site::with(json!(["cache"])).responds(json!([
+    Site::with(json!(["cache"])).assert_responses(json!([
         ["GET /\nCookie: id=ann\nSay-Cache-Control: no-cache, must-revalidate\nSay-Last-Modified: Sun, 06 Nov 1994 08:49:37 GMT", 200],
         ["GET /\nCookie: id=bob", 200, {"cache-status": "dgate; fwd=miss"}],
     ])).await;
@@ -163,13 +163,13 @@ async fn a_hook_that_chooses_the_upstream_needs_vary_headers() {
         (json!({"ttl": "1h"}), 3),
         (json!({"ttl": "1h", "vary_headers": ["x-tenant"]}), 2),
     ] {
-        let upstream = obedient();
+        let upstream = header_driven_upstream();
         let mut bundle =
             proxy_with_plugins(upstream.url(), json!([{"name": "cache", "config": config}]));
         bundle["modules"] =
             json!([{"name": "pick", "source": "export function fetchUpstream() {}"}]);
         bundle["routes"][0]["modules"] = json!(["pick"]);
-        responds(
+        assert_responses(
             &TestGateway::start(bundle),
             json!([
                 ["GET /\nX-Tenant: a", 200],

@@ -1,6 +1,6 @@
 //! Purges over the Admin API and the command line, also in a cluster.
 
-use super::{Site, obedient};
+use super::{Site, header_driven_upstream};
 use crate::tables::send;
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::fixtures::proxy_with_plugins;
@@ -79,7 +79,7 @@ async fn a_purge_removes_what_it_names() {
 
 #[tokio::test]
 async fn a_purge_reaches_every_node() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let ports = [(); 2].map(|()| Reserved::any());
     let addresses = ports.each_ref().map(Reserved::addr);
     let resources = proxy_with_plugins(
@@ -100,7 +100,7 @@ async fn a_purge_reaches_every_node() {
         .await;
     }
     let admin = format!("http://{}", nodes[0].admin_addr());
-    let done = nodes[0].place().run(&[
+    let output = nodes[0].place().run(&[
         "cache",
         "purge",
         "default/all",
@@ -110,8 +110,8 @@ async fn a_purge_reaches_every_node() {
         &admin,
     ]);
     assert!(
-        (done.stdout.clone() + &done.stderr).contains("removed on this node: 1"),
-        "{done:?}"
+        (output.stdout.clone() + &output.stderr).contains("removed on this node: 1"),
+        "{output:?}"
     );
     poll_until(DEADLINE, "the purge", async || {
         !is_hit(&nodes[1], "/a").await

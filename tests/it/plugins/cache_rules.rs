@@ -1,7 +1,7 @@
 //! Tests of what the cache stores, how it revalidates, and how it handles conditional and range requests.
 
 use super::{Site, metrics};
-use crate::tables::{diagnoses, send};
+use crate::tables::{assert_diagnostics, send};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -14,7 +14,7 @@ use tokio::sync::Barrier;
 #[tokio::test]
 async fn a_hit_has_an_age_that_includes_that_of_the_upstream() {
     let site = Site::with(json!(["cache"]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /a\nSay-Cache-Control: max-age=600\nSay-Age: 100", 200, {"cache-status": "dgate; fwd=miss; stored"}],
         ["GET /a", 200, {"body": "1", "cache-status": "dgate; hit", "cache-control": "max-age=600"}],
         ["GET /a?x", 200, {"body": "2", "age": null}],
@@ -73,7 +73,7 @@ async fn the_configured_lifetime_applies_only_where_the_upstream_names_none() {
 async fn each_variant_has_its_own_response() {
     let site =
         Site::with(json!([{"name": "cache", "config": {"ttl": "1h", "vary_headers": ["x-plan"]}}]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /\nService: a\nSay-Vary: Service", 200, {"body": "1"}],
         ["GET /\nService: b\nSay-Vary: Service", 200, {"body": "2"}],
         ["GET /\nSay-Vary: Service", 200, {"body": "3"}],
@@ -93,7 +93,7 @@ async fn each_variant_has_its_own_response() {
 async fn a_confirmed_response_is_whole_for_a_client_without_conditions() {
     let site = Site::with(json!(["cache"]));
     let stored = "Say-Cache-Control: max-age=0, must-revalidate\nSay-ETag: \"1\"\nSay-Content-Encoding: own\nSize: 5";
-    site.responds(json!([
+    site.assert_responses(json!([
         [format!("GET /\n{stored}"), 200],
         ["GET /\nStatus: 304\nSay-X-New: 1", 200, {"body": "1abcd", "content-length": "5", "content-encoding": "own", "x-new": "1",
             "cache-status": "dgate; fwd=stale; fwd-status=304"}],
@@ -114,7 +114,7 @@ async fn a_confirmed_response_is_whole_for_a_client_without_conditions() {
 #[tokio::test]
 async fn ranges_come_from_the_stored_response() {
     let site = Site::with(json!(["cache"]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /\nSay-Cache-Control: max-age=600\nSay-ETag: \"1\"\nSize: 5", 200],
         ["GET /\nRange: bytes=-2", 206, {"body": "cd", "content-range": "bytes 3-4/5"}],
         ["GET /\nRange: bytes=-99", 206, {"body": "1abcd"}],
@@ -133,7 +133,7 @@ async fn ranges_come_from_the_stored_response() {
 async fn an_expired_response_is_served_only_where_that_is_allowed() {
     let site = Site::with(json!([{"name": "cache", "config": {"stale_if_error": "1h"}}]));
     let expired = |more: &str| format!("Say-Age: 60\nSay-Cache-Control: max-age=60{more}");
-    site.responds(json!([
+    site.assert_responses(json!([
         [format!("GET /a\n{}", expired("")), 200],
         ["GET /a\nStatus: 500", 200, {"body": "1", "cache-status": "dgate; fwd=stale; fwd-status=500"}],
         ["GET /a", 200, {"body": "3"}],
@@ -182,7 +182,7 @@ async fn a_response_that_another_request_has_stored_is_not_fetched_in_the_backgr
 
 #[tokio::test]
 async fn wrong_settings_name_their_field() {
-    diagnoses(
+    assert_diagnostics(
         "cache",
         json!([
             [{"methods": ["GET", "POST"]}, "/methods", "other methods are not stored"],
@@ -249,7 +249,7 @@ async fn variants_of_known_urls_count_for_the_size() {
 #[tokio::test]
 async fn an_encoded_response_varies_even_if_the_upstream_does_not_say_so() {
     Site::with(json!([{"name": "cache", "config": {"ttl": "1h"}}]))
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /\nAccept-Encoding: gzip\nSay-Content-Encoding: gzip", 200],
             ["GET /", 200, {"body": "2", "content-encoding": null}],
         ]))

@@ -1,7 +1,7 @@
 //! `force_ttl`, removed query parameters, precompressed files, the access log and the warnings of the cache.
 
-use super::{Site, obedient};
-use crate::tables::{diagnoses, responds, send};
+use super::{Site, header_driven_upstream};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 use dgate_tests::client::get;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -64,7 +64,7 @@ async fn a_removed_parameter_leaves_the_key_unless_its_value_is_passed_on() {
             false,
         ),
     ] {
-        let upstream = obedient();
+        let upstream = header_driven_upstream();
         let mut bundle = proxy_with_plugins(
             upstream.url(),
             json!([{"name": "request-transform", "config": config}]),
@@ -88,7 +88,7 @@ async fn a_removed_parameter_leaves_the_key_unless_its_value_is_passed_on() {
             ["DELETE /?utm=a&id=1", 200],
             ["GET /?utm=a&id=1", 200, miss],
         ]);
-        responds(&TestGateway::start(bundle), rows).await;
+        assert_responses(&TestGateway::start(bundle), rows).await;
     }
 }
 
@@ -112,12 +112,12 @@ async fn a_large_script_is_stored_as_its_precompressed_file() {
         ["GET /a.js", 200, {"body": plain, "content-encoding": null}],
         [gzip, 200, {"body": "gz", "cache-status": "dgate; hit", "vary": "accept-encoding"}],
     ]);
-    site.responds(rows).await;
+    site.assert_responses(rows).await;
 }
 
 #[tokio::test]
 async fn each_log_format_has_the_result() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let resources = proxy_with_plugins(
         upstream.url(),
         json!([{"name": "cache", "config": {"ttl": "1h"}}]),
@@ -150,5 +150,5 @@ async fn settings_without_an_effect_get_a_warning() {
         [{"ignore_headers": ["Cookie"]}, null, "tells users apart"],
         [{"ignore_headers": ["Set-Cookie"]}, null, "is for requests"],
     ]);
-    diagnoses("cache", rows).await;
+    assert_diagnostics("cache", rows).await;
 }

@@ -104,7 +104,7 @@ async fn a_copy_is_current_only_with_the_same_values() {
     for (to, status) in [("{request.id}", 200), ("{client.ip}", 304)] {
         let site = site(json!([replacing(to)]));
         let tag = tag(&site).await;
-        site.responds(json!([
+        site.assert_responses(json!([
             [format!("GET /\nIf-None-Match: {tag}"), status],
             [format!("HEAD /\nIf-None-Match: {tag}"), status],
             [format!("GET /\nIf-Modified-Since: {DATE}"), 200, {"last-modified": null}],
@@ -133,7 +133,7 @@ async fn only_changed_bodies_lose_their_ranges() {
     let rule = replacing("green tea");
     for plugins in [json!([rule]), json!(["cache", rule])] {
         site(plugins)
-            .responds(json!([
+            .assert_responses(json!([
                 ["GET /\nRange: bytes=5-", 200, whole],
                 [format!("GET /\nRange: bytes=5-\nIf-Range: {DATE}"), 200, whole],
                 ["GET /\nRange: bytes=14-", 200, whole],
@@ -149,7 +149,7 @@ async fn only_changed_bodies_lose_their_ranges() {
 #[tokio::test]
 async fn several_ranges_pass_only_for_other_types() {
     site(json!([replacing("rum")]))
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /\nRange: bytes=0-1,6-8", 200, {"body": r#"{"a":"rum"}"#}],
             ["GET /film\nRange: bytes=0-1,6-8", 206, {"body": "parts"}],
         ]))
@@ -159,7 +159,7 @@ async fn several_ranges_pass_only_for_other_types() {
 #[tokio::test]
 async fn requests_for_other_types_are_sent_once() {
     let site = site(json!([replacing("milk")]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /film\nRange: bytes=6-8", 206],
         ["GET /film.mp4\nIf-None-Match: \"1\"", 304],
         [
@@ -175,7 +175,7 @@ async fn requests_for_other_types_are_sent_once() {
 async fn a_compressed_download_does_not_continue_with_plain_bytes() {
     let rest = "Accept-Encoding: gzip\nRange: bytes=6-8\nIf-Range:";
     site(json!([{"name": "compress", "config": {"min_bytes": 1}}]))
-        .responds(json!([
+        .assert_responses(json!([
             [format!("GET /\n{rest} {DATE}"), 200],
             [format!("GET /\n{rest} \"1\""), 206, {"body": "tea"}],
             [format!("GET /film\n{rest} {DATE}"), 206, {"body": "tea"}],
@@ -196,7 +196,7 @@ async fn a_range_beyond_the_original_gets_the_longer_body_of_a_module() {
     resources["routes"][0]["modules"] = json!(["longer"]);
     let gateway = TestGateway::start(resources);
     Site { gateway, upstream }
-        .responds(json!([
+        .assert_responses(json!([
             ["GET /\nRange: bytes=14-", 200, {"body": r#"{"a":"green tea"}"#}],
             ["GET /film\nRange: bytes=14-", 416, {"content-range": "bytes */11"}],
         ]))

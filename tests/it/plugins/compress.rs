@@ -1,7 +1,7 @@
 //! Tests of `compress`, alone and with `cache`.
 
-use super::{Site, obedient};
-use crate::tables::{diagnoses, send};
+use super::{Site, header_driven_upstream};
+use crate::tables::{assert_diagnostics, send};
 use dgate_tests::client::{Conn, Reply};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -56,7 +56,7 @@ async fn the_client_chooses_the_encoding() {
             "{accepted}"
         );
     }
-    site.responds(json!([[format!("GET /\n{TEXT}"), 200, {"content-encoding": null}]]))
+    site.assert_responses(json!([[format!("GET /\n{TEXT}"), 200, {"content-encoding": null}]]))
         .await;
 }
 
@@ -86,7 +86,7 @@ async fn headers_describe_what_is_sent() {
         format!("GET /\nAccept-Encoding: gzip\nSay-ETag: \"1\"\nSay-Accept-Ranges: bytes\n{more}")
     };
     let kept = json!({"content-encoding": null, "etag": "\"1\"", "accept-ranges": "bytes"});
-    site.responds(json!([
+    site.assert_responses(json!([
         [get(TEXT), 200, {"content-encoding": "gzip", "etag": "W/\"1\"", "accept-ranges": null}],
         [get(&format!("{TEXT}\nSay-Vary: Origin")), 200, {"vary": "Origin, Accept-Encoding"}],
         [get(&format!("{TEXT}\nSay-Vary: accept-encoding, Origin")), 200, {"vary": "accept-encoding, Origin"}],
@@ -187,7 +187,7 @@ async fn trailers_and_errors_follow_the_data() {
 
 #[tokio::test]
 async fn plugins_see_the_plain_body_and_a_route_can_turn_compression_off() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let mut bundle = proxy_with_plugins(
         upstream.url(),
         json!([{"name": "compress", "config": {"encodings": []}}]),
@@ -225,7 +225,7 @@ async fn a_cached_response_serves_all_encodings() {
             .await;
             assert_eq!(decoded(&reply).len(), 300_000);
         }
-        site.responds(
+        site.assert_responses(
             json!([["GET /\nAccept-Encoding: gzip\nRange: bytes=0-2", 206, {"body": "1ab"}]]),
         )
         .await;
@@ -246,7 +246,7 @@ async fn a_cached_response_serves_all_encodings() {
 
 #[tokio::test]
 async fn wrong_settings_name_their_field() {
-    diagnoses("compress", json!([
+    assert_diagnostics("compress", json!([
         [{"encodings": ["deflate"]}, "/encodings/0", "gzip"],
         [{"levels": {"br": 11}}, "/levels/br", "from 1 to 6"],
         [{"content_types": ["text/html; charset=utf-8"]}, "/content_types/0", "without parameters"],

@@ -26,8 +26,8 @@ async fn preflight(gateway: &TestGateway, path: &str, method: &str, headers: &st
     send_cross_origin(gateway, "OPTIONS", path, &lines).await
 }
 
-fn allowed(answer: &Reply) -> Option<&str> {
-    answer.header("access-control-allow-origin")
+fn allowed(response: &Reply) -> Option<&str> {
+    response.header("access-control-allow-origin")
 }
 
 #[tokio::test]
@@ -48,13 +48,13 @@ async fn answers_preflights_before_authentication() {
             "services": [{"name": "app", "urls": [upstream.url()], "plugins": service}],
             "routes": [{"name": "all", "paths": ["/**"], "methods": ["GET"], "service": "app", "plugins": route}],
         }));
-        let answer = preflight(&gateway, "/", "GET", "apikey").await;
-        assert_eq!((answer.status, allowed(&answer)), (200, Some(APP)));
+        let response = preflight(&gateway, "/", "GET", "apikey").await;
+        assert_eq!((response.status, allowed(&response)), (200, Some(APP)));
         // A page can read the reason for the rejection.
         let refused = send_cross_origin(&gateway, "GET", "/", "").await;
         assert_eq!((refused.status, allowed(&refused)), (401, Some(APP)));
-        let answer = send_cross_origin(&gateway, "GET", "/", "apikey: k1\r\n").await;
-        assert_eq!((answer.status, allowed(&answer)), (200, Some(APP)));
+        let response = send_cross_origin(&gateway, "GET", "/", "apikey: k1\r\n").await;
+        assert_eq!((response.status, allowed(&response)), (200, Some(APP)));
     }
 }
 
@@ -104,8 +104,8 @@ async fn preflights_use_the_route_of_the_request() {
         ("/items", "PUT", "", Some(APP)),
         ("/items", "GET", "", None),
     ] {
-        let answer = preflight(&gateway, path, method, headers).await;
-        assert_eq!(allowed(&answer), expected, "{method} {path} {headers}");
+        let response = preflight(&gateway, path, method, headers).await;
+        assert_eq!(allowed(&response), expected, "{method} {path} {headers}");
     }
     assert_eq!(
         send_cross_origin(&gateway, "OPTIONS", "/items", "")
@@ -132,9 +132,9 @@ async fn errors_without_a_route_have_cors_headers() {
         ("GET", "/none", "", 404),
         ("GET", "/x/..;/y", "", 400),
     ] {
-        let answer = send_cross_origin(&gateway, method, path, lines).await;
+        let response = send_cross_origin(&gateway, method, path, lines).await;
         assert_eq!(
-            (answer.status, allowed(&answer)),
+            (response.status, allowed(&response)),
             (status, Some(APP)),
             "{path}"
         );
@@ -160,7 +160,7 @@ async fn any_header_can_be_allowed_together_with_credentials() {
     let reply = crate::tables::send(&site.gateway, other).await;
     assert_eq!(reply.header("access-control-allow-headers"), None);
     config["allow_headers"] = json!(["x-own"]);
-    crate::tables::diagnoses("cors", json!([[config, null, "has no effect"]])).await;
+    crate::tables::assert_diagnostics("cors", json!([[config, null, "has no effect"]])).await;
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 
-use crate::tables::{diagnoses, responds, send};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 
 const PASSWORD: &str = "open sesame";
 const SHA: &str = "{SHA}W8r/fyL/UzygmbNAjq2HbA67qac=";
@@ -36,8 +36,8 @@ fn start(plugins: Value, consumers: Value) -> (TestGateway, TestUpstream) {
     (TestGateway::start(bundle), upstream)
 }
 
-fn users_file(place: &Place) -> Value {
-    json!({"name": "basic-auth", "config": {"users_file": place.path().join("users")}})
+fn users_file(dir: &Place) -> Value {
+    json!({"name": "basic-auth", "config": {"users_file": dir.path().join("users")}})
 }
 
 fn login(user: &str, password: &str) -> String {
@@ -56,10 +56,10 @@ fn received(upstream: &TestUpstream, expected: Value) {
 #[tokio::test]
 async fn hashes_of_htpasswd_work_in_a_file_and_in_consumers() {
     let lines = HASHES.map(|(name, hash)| format!("{name}:{hash}\n"));
-    let place = Place::new().file("users", &lines.concat());
+    let dir = Place::new().file("users", &lines.concat());
     let consumers = HASHES.map(|(name, hash)| json!({"name": name, "credentials": [{"basic": {"username": name, "password_hash": hash}}]}));
     for (gateway, upstream) in [
-        start(json!([users_file(&place)]), json!([])),
+        start(json!([users_file(&dir)]), json!([])),
         start(json!([{"name": "basic-auth"}]), json!(consumers)),
     ] {
         for (name, hash) in HASHES {
@@ -68,13 +68,13 @@ async fn hashes_of_htpasswd_work_in_a_file_and_in_consumers() {
                 [login(name, "open barley"), 401],
                 [login(name, hash), 401]
             ]);
-            responds(&gateway, rows).await;
+            assert_responses(&gateway, rows).await;
             received(
                 &upstream,
                 json!({"x-consumer-username": name, "authorization": null}),
             );
         }
-        responds(&gateway, json!([[login("nobody", PASSWORD), 401]])).await;
+        assert_responses(&gateway, json!([[login("nobody", PASSWORD), 401]])).await;
     }
 }
 
@@ -83,23 +83,23 @@ async fn a_file_can_have_comments_more_fields_and_windows_line_ends() {
     let text = format!(
         "\u{feff}ann:{SHA}\r\n# staff\r\n\r\n#bob:{SHA}\r\ncy:{SHA}:Cy:room 7\r\nplain:{PASSWORD}\r\nlast:{SHA}\r\n\r\n"
     );
-    let place = Place::new().file("users", &text);
-    let (gateway, _upstream) = start(json!([users_file(&place)]), json!([]));
+    let dir = Place::new().file("users", &text);
+    let (gateway, _upstream) = start(json!([users_file(&dir)]), json!([]));
     for (names, status) in [
         (["ann", "cy", "last"], 200),
         (["bob", "#bob", "plain"], 401),
     ] {
         let rows = names.map(|name| json!([login(name, PASSWORD), status]));
-        responds(&gateway, json!(rows)).await;
+        assert_responses(&gateway, json!(rows)).await;
     }
-    let config = &users_file(&place)["config"];
+    let config = &users_file(&dir)["config"];
     let rows = json!([[config, null, "line 6 is ignored: the hash is not bcrypt"]]);
-    diagnoses("basic-auth", rows).await;
+    assert_diagnostics("basic-auth", rows).await;
 }
 
 #[tokio::test]
 async fn a_file_that_lets_nobody_in_gets_a_warning() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("empty", "# nobody\n")
         .file("broken", "ann\n");
     let rows = [
@@ -107,37 +107,36 @@ async fn a_file_that_lets_nobody_in_gets_a_warning() {
         ("empty", "it has no user"),
         ("broken", "line 1 is ignored: expected `name:hash`"),
     ];
-    let rows =
-        rows.map(|(name, says)| json!([{"users_file": place.path().join(name)}, null, says]));
-    diagnoses("basic-auth", json!(rows)).await;
+    let rows = rows.map(|(name, says)| json!([{"users_file": dir.path().join(name)}, null, says]));
+    assert_diagnostics("basic-auth", json!(rows)).await;
 }
 
 #[tokio::test]
 async fn changes_of_the_file_take_effect_without_a_reload() {
-    let place = Place::new();
-    let (gateway, _upstream) = start(json!([users_file(&place)]), json!([]));
+    let dir = Place::new();
+    let (gateway, _upstream) = start(json!([users_file(&dir)]), json!([]));
     let rows = json!([[login("ann", PASSWORD), 503, {"code": "auth_unavailable"}]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     let becomes = async |user: &str, status: u16| {
         let request = login(user, PASSWORD);
         let has_status = async || send(&gateway, &request).await.status == status;
         poll_until(DEADLINE, &format!("{status} for {user}"), has_status).await;
     };
     let bcrypt = HASHES[3].1;
-    place.write("users", &format!("ann:{bcrypt}\nbob:{bcrypt}\n"));
+    dir.write("users", &format!("ann:{bcrypt}\nbob:{bcrypt}\n"));
     becomes("ann", 200).await;
     becomes("bob", 200).await;
     // The correct passwords are cached now. One user gets another password, and one is removed.
     let other = "{SHA}0JQeaNqPOBUf+Gph/Fn3xc+fyqI=";
-    place.write("users", &format!("ann:{other}\ncy:{SHA}\n"));
+    dir.write("users", &format!("ann:{other}\ncy:{SHA}\n"));
     becomes("cy", 200).await;
     let rows = json!([
         [login("ann", PASSWORD), 401],
         [login("bob", PASSWORD), 401],
         [login("ann", "other"), 200]
     ]);
-    responds(&gateway, rows).await;
-    std::fs::remove_file(place.path().join("users")).unwrap();
+    assert_responses(&gateway, rows).await;
+    std::fs::remove_file(dir.path().join("users")).unwrap();
     becomes("cy", 503).await;
 }
 
@@ -145,7 +144,7 @@ async fn changes_of_the_file_take_effect_without_a_reload() {
 async fn routes_with_the_same_user_keep_their_passwords_and_responses_apart() {
     const OTHER: &str = "{SHA}0JQeaNqPOBUf+Gph/Fn3xc+fyqI=";
     for per_consumer in [false, true] {
-        let upstream = super::obedient();
+        let upstream = super::header_driven_upstream();
         let route = |name: &str| {
             let login =
                 json!({"name": "basic-auth", "config": {"users": format!("${{secret:{name}}}")}});
@@ -171,13 +170,13 @@ async fn routes_with_the_same_user_keep_their_passwords_and_responses_apart() {
             [at("b", "other"), 200, {"body": "2"}],
             [at("a", "other"), 401],
         ]);
-        responds(&gateway, rows).await;
+        assert_responses(&gateway, rows).await;
         // The name may belong to another person now.
         gateway
             .apply(json!({"secrets": [secret("a", OTHER)]}))
             .await;
         let rows = json!([[at("a", PASSWORD), 401], [at("a", "other"), 200, {"body": "3"}]]);
-        responds(&gateway, rows).await;
+        assert_responses(&gateway, rows).await;
     }
 }
 
@@ -188,7 +187,7 @@ async fn a_text_without_users_lets_not_even_consumers_in() {
         json!([{"name": "basic-auth", "config": {"users": ""}}]),
         consumers,
     );
-    responds(
+    assert_responses(
         &gateway,
         json!([[login("ann", PASSWORD), 401], ["GET /", 401]]),
     )
@@ -229,22 +228,22 @@ async fn messages_about_users_in_a_secret_are_clear_and_quote_nothing() {
 
 #[tokio::test]
 async fn users_of_a_file_are_the_consumers_of_their_name() {
-    let place = Place::new().file("users", &format!("ann:{SHA}\nbob:{SHA}\n"));
+    let dir = Place::new().file("users", &format!("ann:{SHA}\nbob:{SHA}\n"));
     let add = json!({"headers": {"X-User": "{consumer.name}/{consumer.metadata.plan}"}});
-    let plugins = json!([users_file(&place), {"name": "request-transform", "config": {"placeholders": true, "add": add}}]);
+    let plugins = json!([users_file(&dir), {"name": "request-transform", "config": {"placeholders": true, "add": add}}]);
     let consumers = json!([
         {"name": "ann", "groups": ["staff"], "metadata": {"plan": "gold"}},
         {"name": "cy", "credentials": [{"basic": {"username": "cy", "password_hash": SHA}}]},
     ]);
     let (gateway, upstream) = start(plugins, consumers);
     for (name, user, groups) in [("ann", "ann/gold", Some("staff")), ("bob", "bob/", None)] {
-        responds(&gateway, json!([[login(name, PASSWORD), 200]])).await;
+        assert_responses(&gateway, json!([[login(name, PASSWORD), 200]])).await;
         received(
             &upstream,
             json!({"x-user": user, "x-consumer-groups": groups}),
         );
     }
-    responds(&gateway, json!([[login("cy", PASSWORD), 401]])).await;
+    assert_responses(&gateway, json!([[login("cy", PASSWORD), 401]])).await;
 }
 
 fn transform(config: &Value) -> Value {
@@ -281,7 +280,7 @@ async fn keep_passes_only_the_listed_fields() {
         [{"keep": {"headers": ["Accept", "X-*"]}}, "/keep/headers/1", "by its whole name"],
         [{"keep": {"headers": ["a b"]}}, "/keep/headers/0", "invalid header name"],
     ]);
-    diagnoses("request-transform", rows).await;
+    assert_diagnostics("request-transform", rows).await;
 }
 
 #[tokio::test]
@@ -299,23 +298,23 @@ async fn keep_passes_the_headers_of_protocols_and_of_the_gateway() {
             "content-type": "application/grpc", "te": "trailers", "grpc-encoding": "gzip"}],
     ]);
     for row in rows.as_array().unwrap() {
-        responds(&gateway, json!([[row[0], 200]])).await;
+        assert_responses(&gateway, json!([[row[0], 200]])).await;
         received(&upstream, row[1].clone());
     }
 }
 
 #[tokio::test]
 async fn a_login_after_keep_works_whether_or_not_its_header_is_listed() {
-    let place = Place::new().file("users", &format!("ann:{SHA}\n"));
+    let dir = Place::new().file("users", &format!("ann:{SHA}\n"));
     for listed in [json!(["Authorization"]), json!([])] {
         let keep = transform(&json!({"keep": {"headers": listed}}));
-        let (gateway, upstream) = start(json!([keep, users_file(&place)]), json!([]));
+        let (gateway, upstream) = start(json!([keep, users_file(&dir)]), json!([]));
         let rows = json!([
             ["GET /", 401],
             [login("ann", "wrong"), 401],
             [login("ann", PASSWORD) + "\nX-Other: 1", 200],
         ]);
-        responds(&gateway, rows).await;
+        assert_responses(&gateway, rows).await;
         let expected =
             json!({"x-consumer-username": "ann", "authorization": null, "x-other": null});
         received(&upstream, expected);
@@ -324,7 +323,7 @@ async fn a_login_after_keep_works_whether_or_not_its_header_is_listed() {
 
 #[tokio::test]
 async fn a_password_on_the_service_is_for_the_upstream_unless_the_file_has_its_user() {
-    let place = Place::new().file("users", &format!("ann:{SHA}\n"));
+    let dir = Place::new().file("users", &format!("ann:{SHA}\n"));
     let upstream = TestUpstream::echo();
     for (user, status_of_strangers) in [("provider", 401), ("ann", 200)] {
         let encoded = BASE64.encode(format!("{user}:{PASSWORD}").as_bytes());
@@ -335,12 +334,12 @@ async fn a_password_on_the_service_is_for_the_upstream_unless_the_file_has_its_u
         }));
         let mut bundle = proxy_to(upstream.url());
         bundle["services"][0]["plugins"] = json!([swap]);
-        bundle["routes"][0]["plugins"] = json!([users_file(&place)]);
+        bundle["routes"][0]["plugins"] = json!([users_file(&dir)]);
         let rows = json!([
             ["GET /", status_of_strangers],
             [login("ann", PASSWORD), 200]
         ]);
-        responds(&TestGateway::start(bundle), rows).await;
+        assert_responses(&TestGateway::start(bundle), rows).await;
         let forwarded = (user == "provider").then_some(header);
         received(&upstream, json!({"authorization": forwarded}));
     }
@@ -384,7 +383,7 @@ async fn jwt_without_an_issuer_checks_everything_else() {
             received(&upstream, json!({"x-consumer-username": row[1]}));
         }
     }
-    responds(&gateway, json!([[bearing(&foreign, &json!({})), 401]])).await;
+    assert_responses(&gateway, json!([[bearing(&foreign, &json!({})), 401]])).await;
 
     plugin["config"]["issuer"] = "one".into();
     let (gateway, _upstream) = start(json!([plugin]), json!([]));
@@ -392,7 +391,7 @@ async fn jwt_without_an_issuer_checks_everything_else() {
         [bearing(&key, &json!({"iss": "one"})), 200],
         [bearing(&key, &json!({})), 401]
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[test]
@@ -402,9 +401,9 @@ fn check_warns_about_jwt_without_an_issuer() {
     let mut bundle = proxy_to(&url);
     bundle["routes"][0]["plugins"] = json!([{"name": "jwt", "config": {"jwks_uri": url}}]);
     let config = json!({"version": 1, "resources": bundle}).to_string();
-    let done = Place::new()
+    let output = Place::new()
         .file("dgate.yaml", &config)
         .run(&["check", "dgate.yaml"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    assert!(done.stderr.contains("has no `issuer`"), "{done:?}");
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert!(output.stderr.contains("has no `issuer`"), "{output:?}");
 }

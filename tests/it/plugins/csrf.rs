@@ -1,6 +1,6 @@
 //! Tests of `csrf`.
 
-use crate::tables::{diagnoses, responds};
+use crate::tables::{assert_diagnostics, assert_responses};
 use dgate_tests::client::ask;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
@@ -40,7 +40,7 @@ async fn only_the_own_site_and_listed_origins_can_change_something() {
         ["GET /\nOrigin: https://evil.test\nConnection: upgrade\nUpgrade: websocket", 403],
         ["GET /\nOrigin: http://a.test\nConnection: upgrade\nUpgrade: websocket", 200],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn a_trusted_proxy_reports_the_host_and_the_scheme() {
     let behind = |origin| {
         format!("POST /\nX-Forwarded-Host: shop.test\nX-Forwarded-Proto: https\nOrigin: {origin}")
     };
-    responds(
+    assert_responses(
         &gateway,
         json!([
             [behind("https://shop.test"), 200],
@@ -84,7 +84,7 @@ async fn invalid_origins_are_errors_and_open_ones_are_warnings() {
         [{"allow_origins": ["https://a.test/"]}, "/allow_origins/0", "without a path"],
         [{"allow_origins": ["*"]}, null, "protects nothing"],
     ]);
-    diagnoses("csrf", rows).await;
+    assert_diagnostics("csrf", rows).await;
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn a_get_that_becomes_a_post_after_the_check_gets_a_warning() {
         assert_eq!(reply.text().contains("list `csrf` after"), has_warning);
     }
     let rows = json!([["GET /\nSec-Fetch-Site: cross-site", 403]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]

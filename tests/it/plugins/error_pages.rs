@@ -1,6 +1,6 @@
 //! Tests of the plugin `error-pages`, and of `errors` in `response-transform`.
 
-use crate::tables::{diagnoses, responds, send};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 use dgate::{Body, DGate, Error, ErrorKind, Pipeline, Plugin, Request, Response, Setup};
 use dgate_plugin_error_pages::{ErrorPagesConfig, ErrorPagesLayer, Page};
 use dgate_tests::client::{DEADLINE, ask, get, poll_until};
@@ -81,7 +81,7 @@ async fn pages_replace_only_errors_of_the_gateway_by_default() {
         ["GET /module/x", 404, {"body": "handler"}],
         ["GET /module/throw", 500, {"body": "handled"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn upstream_replaces_other_errors_with_the_headers_of_their_body() {
         ["GET /module/x", 404, {"body": "page"}],
         ["GET /module/throw", 500, {"body": "handled"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn pages_cover_plugins_in_any_order_and_keep_their_headers() {
         ["GET /none", 404, {"code": "no_route"}],
         ["GET /limit/200", 200],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     let limited = send(&gateway, "GET /limit/200").await;
     assert_eq!((limited.status, &*limited.text()), (429, "page"));
     assert!(limited.header("retry-after").is_some());
@@ -145,7 +145,7 @@ async fn clients_that_prefer_json_keep_the_problem_document() {
         ["GET /\nAccept: text/html;q=0, */*", 404, problem],
         ["POST /\nContent-Type: application/grpc", 200, {"grpc-status": "12", "body": ""}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn the_most_specific_place_with_a_page_is_used() {
         ["PUT /other", 405, {"body": "namespace"}],
         ["GET /none", 404, {"body": "page"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -180,14 +180,14 @@ async fn the_file_of_a_page_is_sent_whole_and_read_again() {
         ["GET /\nRange: bytes=0-1\nIf-None-Match: *", 404, {"body": text, "content-type": "text/html"}],
         ["GET /form", 405, {"code": "method_not_allowed"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     for text in ["new", "newer"] {
         std::fs::write(&late, text).unwrap();
         let is_shown = async || get(gateway.addr(), "/form").await.text() == text;
         poll_until(DEADLINE, "the changed page", is_shown).await;
     }
     let rows = json!([["GET /form", 405, {"content-type": "text/plain"}]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -209,7 +209,7 @@ async fn invalid_pages_are_errors_and_unreadable_ones_are_warnings() {
         [{"pages": {"404": {"file": missing}}}, null, "cannot be read"],
         [{"pages": {"404": {"file": huge}}}, null, "larger than 16 MiB"],
     ]);
-    diagnoses("error-pages", rows).await;
+    assert_diagnostics("error-pages", rows).await;
 }
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn the_layer_covers_the_errors_of_a_hand_built_stack() {
         ["GET /missing", 404, {"code": "no_file"}],
         ["GET /own", 502, {"body": "own"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 fn transform(errors: bool) -> Value {
@@ -274,7 +274,7 @@ async fn response_transform_changes_errors_once_and_only_with_errors() {
             ["GET /files/none", 404, error],
             ["GET /module/throw", 500, error],
         ]);
-        responds(&gateway, rows).await;
+        assert_responses(&gateway, rows).await;
     }
 }
 
@@ -286,7 +286,7 @@ async fn response_transform_covers_the_errors_of_earlier_plugins() {
         ["GET /closed", 401, {"code": "unauthorized", "x-hop": "edge"}],
         ["GET /none", 404, {"x-hop": null}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -309,14 +309,14 @@ async fn a_page_from_a_url_gets_no_credentials_and_cannot_loop() {
     let own = bundle(format!("http://{}/404.html", gateway.addr()));
     let reply = gateway.admin("POST", "/api/v1/apply", Some(own)).await;
     assert_eq!(reply.status, 200, "{}", reply.text());
-    responds(&gateway, json!([["GET /none", 404, {"code": "no_route"}]])).await;
+    assert_responses(&gateway, json!([["GET /none", 404, {"code": "no_route"}]])).await;
 
     let rows = json!([
         [{"pages": {"404": {"url": "/404.html"}}}, "/pages/404/url", "expected a URL"],
         [{"pages": {"404": {"url": "unix://pages.sock/404.html"}}}, "/pages/404/url", "the scheme must be"],
         [{"pages": {"404": {"body": "", "status": 302}}}, "/pages/404/status", "`Location`"],
     ]);
-    diagnoses("error-pages", rows).await;
+    assert_diagnostics("error-pages", rows).await;
 }
 
 #[tokio::test]
@@ -332,7 +332,7 @@ async fn a_page_keeps_the_vary_of_its_url_and_can_redirect() {
     let gateway =
         TestGateway::start(json!({"namespaces": [{"name": "default", "plugins": plugins}]}));
     let expected = json!({"location": "/start?from=%2Fa%3Fb", "vary": "accept, accept-language"});
-    responds(&gateway, json!([["GET /a?b", 302, expected]])).await;
+    assert_responses(&gateway, json!([["GET /a?b", 302, expected]])).await;
 }
 
 #[tokio::test]

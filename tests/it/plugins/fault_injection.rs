@@ -1,7 +1,7 @@
 //! Tests of `fault-injection`.
 
 use super::{Site, metrics};
-use crate::tables::{diagnoses, send};
+use crate::tables::{assert_diagnostics, send};
 use dgate_core::{Body, Exchange, HookLayer, Pipeline, Plugin, Request, Setup};
 use dgate_plugin_fault_injection::FaultInjection;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 async fn an_abort_is_a_usual_error_that_reaches_no_upstream() {
     let site =
         Site::with(json!([{"name": "fault-injection", "config": {"abort": {"status": 502}}}]));
-    site.responds(json!([["GET /", 502, {"code": "fault_injected", "content-type": "application/problem+json"}]])).await;
+    site.assert_responses(json!([["GET /", 502, {"code": "fault_injected", "content-type": "application/problem+json"}]])).await;
     assert!(
         site.upstream.requests().is_empty()
             && metrics(&site.gateway).await.contains("status=\"5xx\"} 1")
@@ -57,7 +57,7 @@ async fn percentages_go_from_0_to_100_with_fractions() {
 
 #[tokio::test]
 async fn wrong_settings_name_their_field() {
-    diagnoses(
+    assert_diagnostics(
         "fault-injection",
         json!([
             [{}, "", "`abort`, `delay` or both"],

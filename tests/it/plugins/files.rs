@@ -14,19 +14,18 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 
-use crate::tables::{diagnoses, responds, send};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 
 /// A folder whose root is `.site`: only the names below a root count as hidden. Each file contains its name.
 fn site() -> Place {
     let names = "index.html index.html.gz docs/index.html docs/start.htm bare/x.txt app.js app.js.gz app.js.br app.js.zst \
         style.css style.css.gz LICENSE LICENSE.gz only.js.gz a.tar.gz ü.svg .env .git/config .well-known/acme/x \
         .well-known/.x .well-known-old/x ..2026/config.json";
-    let place = Place::new().file("secret.txt", "secret");
+    let dir = Place::new().file("secret.txt", "secret");
     for name in names.split(' ') {
-        place.write(&format!(".site/{name}"), name);
+        dir.write(&format!(".site/{name}"), name);
     }
-    place
-        .file(".site/digits.txt", "0123456789")
+    dir.file(".site/digits.txt", "0123456789")
         .file(".site/empty.txt", "")
 }
 
@@ -77,10 +76,10 @@ async fn serves_files_with_their_types_and_folders_by_their_index() {
         ["POST /app.js\n\nx", 405, {"allow": "GET, HEAD"}],
         ["POST /none\n\nx", 404, {"code": "no_file"}],
     ]);
-    responds(&serving(&site, json!({})), rows).await;
+    assert_responses(&serving(&site, json!({})), rows).await;
     let gateway = serving(&site, json!({"index": ["start.htm", "index.html"]}));
     let rows = json!([["GET /docs/", 200, {"body": "docs/start.htm"}], ["GET /", 200, {"body": "index.html"}]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -96,10 +95,10 @@ async fn hidden_outer_and_impossible_names_are_no_files() {
     let long = format!("/{}", "a".repeat(300));
     for path in paths.split(' ').chain([&*long]) {
         let request = format!("GET {path}\nAccept-Encoding: gzip");
-        responds(&gateway, json!([[request, 404, {"code": "no_file"}]])).await;
+        assert_responses(&gateway, json!([[request, 404, {"code": "no_file"}]])).await;
     }
     let rows = json!([["GET /..%2fsecret.txt", 400], ["GET /..%5csecret.txt", 400]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -109,7 +108,7 @@ async fn a_file_without_permission_is_a_403() {
     fs::set_permissions(&file, Permissions::from_mode(0o000)).unwrap();
     // The user root may read every file.
     let status = if File::open(file).is_ok() { 200 } else { 403 };
-    responds(&serving(&site, json!({})), json!([["GET /app.js", status]])).await;
+    assert_responses(&serving(&site, json!({})), json!([["GET /app.js", status]])).await;
 }
 
 #[tokio::test]
@@ -132,7 +131,7 @@ async fn the_path_below_root_is_that_of_an_upstream() {
             [format!("GET {prefix}/docs?x=1"), 308, {"location": format!("{prefix}/docs/?x=1")}],
             [format!("GET {prefix}/docs/"), 200, index],
         ]);
-        responds(&gateway, rows).await;
+        assert_responses(&gateway, rows).await;
     }
     let rows = json!([
         ["GET /static", 308, {"location": "/static/"}],
@@ -143,7 +142,7 @@ async fn the_path_below_root_is_that_of_an_upstream() {
         ["GET /one/docs", 200, index],
         ["GET /closed/app.js", 401],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -157,11 +156,11 @@ async fn follows_links_inside_root_and_a_root_that_is_replaced() {
     symlink("../first/app.js", at("next/first.js")).unwrap();
     let gateway = serving(&site, json!({}));
     let rows = json!([["GET /config.json", 200, {"body": "..2026/config.json"}], ["GET /app.js", 200, {"body": "app.js"}]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     symlink("next", at("new")).unwrap();
     fs::rename(at("new"), at(".site")).unwrap();
     let rows = json!([["GET /app.js", 200, {"body": "next release"}], ["GET /config.json", 404], ["GET /first.js", 404]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -183,10 +182,10 @@ async fn the_fallback_answers_for_pages_and_is_not_cached() {
         ["GET /a%2Fb.js", 404], ["GET /%2Egit/a%2Fb", 404], ["GET /a%2Fb\nAccept: application/json", 404],
         ["POST /users/7\n\nx", 404],
     ]);
-    responds(&serving(&site, config), rows).await;
+    assert_responses(&serving(&site, config), rows).await;
     let config = json!({"fallback": "/index.html", "cache_control": "no-store"});
     let rows = json!([["GET /users/7", 200, {"cache-control": "no-store"}]]);
-    responds(&serving(&site, config), rows).await;
+    assert_responses(&serving(&site, config), rows).await;
 }
 
 #[tokio::test]
@@ -196,7 +195,7 @@ async fn the_service_gets_what_is_no_file_before_the_fallback() {
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["plugins"] = json!([plugin(&site, json!({"fallback": "/index.html"}))]);
     let gateway = TestGateway::start(bundle);
-    responds(&gateway, json!([["GET /app.js", 200, {"body": "app.js"}]])).await;
+    assert_responses(&gateway, json!([["GET /app.js", 200, {"body": "app.js"}]])).await;
     for (method, path, body) in [
         ("GET", "/users/7?x=1", ""),
         ("GET", "/bare/", ""),
@@ -226,7 +225,7 @@ async fn strict_keeps_files_and_folders_from_the_service() {
             ["POST /bare/", folder_status, {}],
             ["POST /sign-in", 200, {}],
         ]);
-        responds(&TestGateway::start(bundle), cases).await;
+        assert_responses(&TestGateway::start(bundle), cases).await;
     }
 }
 
@@ -242,10 +241,10 @@ async fn strict_has_the_statuses_of_nginx() {
         ["DELETE /missing", 405, {}],
         ["POST /missing", 404, {}],
     ]);
-    responds(&serving(&site, json!({"strict": true})), cases).await;
+    assert_responses(&serving(&site, json!({"strict": true})), cases).await;
 
     let config = json!({"strict": true, "try_files": ["$uri"]});
-    responds(
+    assert_responses(
         &serving(&site, config),
         json!([["DELETE /missing", 404, {}]]),
     )
@@ -259,7 +258,7 @@ async fn strict_has_the_statuses_of_nginx() {
         ["GET /.env", 200, {"body": "index.html"}],
         ["POST /page", 405, {}],
     ]);
-    responds(&gateway, cases).await;
+    assert_responses(&gateway, cases).await;
     assert_eq!(
         send(&gateway, "GET /page").await.header("cache-control"),
         None
@@ -292,11 +291,11 @@ async fn sends_the_best_compressed_variant_that_exists() {
                 "body": body, "content-length": file.len().to_string(), "content-encoding": encoding,
                 "content-type": plain.header("content-type"), "vary": "accept-encoding",
             }]]);
-            responds(&gateway, rows).await;
+            assert_responses(&gateway, rows).await;
         }
     }
     let rows = json!([["GET /app.js\nAccept-Encoding: gzip", 200, {"body": "app.js", "content-encoding": null}]]);
-    responds(&serving(&site, json!({"precompressed": false})), rows).await;
+    assert_responses(&serving(&site, json!({"precompressed": false})), rows).await;
 }
 
 #[tokio::test]
@@ -317,11 +316,11 @@ async fn a_304_has_the_headers_that_caches_need() {
         [format!("GET /app.js\nIf-Modified-Since: {date}"), 304, same],
         [format!("GET /app.js\nIf-None-Match: {tag}\nAccept-Encoding: gzip"), 200, {"body": "packed"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     // A rollback puts back a file with an older time.
     deploy(&site, "app.js", "old", 1_000_000.5);
     let request = format!("GET /app.js\nIf-None-Match: {tag}\nIf-Modified-Since: {date}");
-    responds(&gateway, json!([[request, 200, {"body": "old"}]])).await;
+    assert_responses(&gateway, json!([[request, 200, {"body": "old"}]])).await;
 }
 
 #[tokio::test]
@@ -354,7 +353,7 @@ async fn a_release_with_the_same_size_and_a_fixed_time_is_new_on_all_nodes() {
                 [format!("{request}\nIf-None-Match: {new}"), 304, {"etag": new, "vary": "accept-encoding"}],
                 [format!("{request}\nRange: bytes=1-\nIf-Range: {new}"), 206, {"body": "ew"}],
             ]);
-            responds(&first, rows).await;
+            assert_responses(&first, rows).await;
         }
     }
 }
@@ -386,9 +385,9 @@ async fn a_release_with_a_fixed_time_passes_the_cache() {
     deploy(&site, "index.html", "old", 315_532_801.0);
     let old = etag(&gateway, "GET /page").await;
     let request = format!("GET /page\nIf-None-Match: {old}");
-    responds(&gateway, json!([[request, 304]])).await;
+    assert_responses(&gateway, json!([[request, 304]])).await;
     deploy(&site, "index.html", "new", 315_532_801.0);
-    responds(&gateway, json!([[request, 200, {"body": "new"}]])).await;
+    assert_responses(&gateway, json!([[request, 200, {"body": "new"}]])).await;
 }
 
 #[tokio::test]
@@ -416,7 +415,7 @@ async fn tags_decide_before_dates_and_conditions_before_ranges() {
             .replace("TAG", &tag)
             .replace("EARLIER", "Sun, 31 Dec 2023 23:59:59 GMT")
             .replace("LATER", "Mon, 01 Jan 2024 00:00:01 GMT");
-        responds(&gateway, json!([[request, status]])).await;
+        assert_responses(&gateway, json!([[request, status]])).await;
     }
 }
 
@@ -439,7 +438,7 @@ async fn try_files_are_tried_in_their_order() {
         ["GET /about/", 404], ["GET /bare/", 404], ["GET /.env", 404], ["GET /link", 404], ["GET /docs%2Findex", 404],
         ["POST /about\n\nx", 405],
     ]);
-    responds(&serving(&site, json!({"try_files": ["$uri.html"]})), rows).await;
+    assert_responses(&serving(&site, json!({"try_files": ["$uri.html"]})), rows).await;
     let config =
         json!({"try_files": ["$uri/", "$uri.html", "$uri", "/old$uri"], "fallback": "/index.html"});
     let rows = json!([
@@ -449,14 +448,14 @@ async fn try_files_are_tried_in_their_order() {
         ["GET /gone.txt", 200, {"body": "old/gone.txt"}],
         ["GET /none", 200, {"body": "index.html"}],
     ]);
-    responds(&serving(&site, config), rows).await;
+    assert_responses(&serving(&site, config), rows).await;
     let files = plugin(&site, json!({"try_files": ["$uri/index.html"]}));
     let gateway = routed(json!([
         {"name": "open", "paths": ["/open/**"], "strip_path": true, "plugins": [files]},
         {"name": "closed", "paths": ["/**"], "plugins": [files, "key-auth"]},
     ]));
     let rows = json!([["GET /open/docs", 200, {"body": "docs/index.html"}], ["GET /docs", 401]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -481,7 +480,7 @@ async fn a_range_gets_its_bytes_or_the_whole_file() {
         [format!("{gzip}\nRange: bytes=4-\nIf-Range: {packed}"), 206, {"body": "js.gz", "content-range": "bytes 4-8/9", "etag": packed}],
         [format!("{gzip}\nRange: bytes=4-\nIf-Range: {plain}"), 200, {"body": "app.js.gz"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -534,7 +533,7 @@ async fn invalid_settings_are_errors_and_missing_files_are_warnings() {
         [{"root": "none"}, null, "is relative to the gateway's"],
         [{"root": "."}, null, "clients can read its configuration"],
     ]);
-    diagnoses("files", rows).await;
+    assert_diagnostics("files", rows).await;
     // Only a route without a service uses the fallback.
     let files = plugin(&site, json!({"fallback": "/none.html"}));
     let bundle = json!({"routes": [{"name": "all", "paths": ["/**"], "plugins": [files]}]});
@@ -568,7 +567,7 @@ async fn a_listing_has_only_the_names_that_are_served() {
         ["GET /up/", 404],
         ["DELETE /bare/", 405],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -583,6 +582,6 @@ async fn validators_keep_their_format_and_follow_each_change() {
         deploy(&site, "app.js", body, time);
         let rows =
             json!([["GET /app.js", 200, {"body": body, "etag": tag, "last-modified": date}]]);
-        responds(&gateway, rows).await;
+        assert_responses(&gateway, rows).await;
     }
 }

@@ -5,7 +5,7 @@ use dgate_tests::process::Place;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
-use crate::tables::{diagnoses, responds, send};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 
 struct Site {
     gateway: TestGateway,
@@ -15,15 +15,15 @@ struct Site {
 
 /// The upstream responds with each header `Send-NAME` of a request as `NAME`, and repeats `X-Accel-Redirect`.
 fn site(before: &[Value], after: &[Value]) -> Site {
-    let mut place = Place::new().file("secret.txt", "secret");
+    let mut dir = Place::new().file("secret.txt", "secret");
     for name in ["ü @!.txt", "90%?.txt", ".env", "sub/index.html", "plain"] {
-        place = place.file(&format!("data/{name}"), name);
+        dir = dir.file(&format!("data/{name}"), name);
     }
-    let place = place
+    let dir = dir
         .file("data/a.txt", "0123456789")
         .file("data/long.txt", &"text ".repeat(1000))
         .file("other/a.txt", "other");
-    std::os::unix::fs::symlink("../secret.txt", place.path().join("data/link")).unwrap();
+    std::os::unix::fs::symlink("../secret.txt", dir.path().join("data/link")).unwrap();
     let upstream = TestUpstream::with(|req| async move {
         let mut response = http::Response::builder();
         for (name, value) in &req.headers {
@@ -37,7 +37,7 @@ fn site(before: &[Value], after: &[Value]) -> Site {
         response.body("upstream").unwrap()
     });
     let files = |folder: &str, prefix: &str| {
-        let root = place.path().join(folder);
+        let root = dir.path().join(folder);
         json!({"name": "files", "config": {"root": root, "accel_redirect": prefix, "default_type": "text/x-mine"}})
     };
     let own = [files("data", "/in/"), files("other", "/other")];
@@ -46,7 +46,7 @@ fn site(before: &[Value], after: &[Value]) -> Site {
     Site {
         gateway: TestGateway::start(bundle),
         upstream,
-        _place: place,
+        _place: dir,
     }
 }
 
@@ -61,7 +61,7 @@ async fn the_file_replaces_the_response_for_each_method() {
         ["GET /\nSend-File: /in/a.txt\nRange: bytes=20-", 416],
         ["GET /\nSend-File: /in/a.txt\nIf-None-Match: *\nSend-Cache-Control: private", 304, {"cache-control": "private"}],
     ]);
-    responds(&site(&[], &[]).gateway, rows).await;
+    assert_responses(&site(&[], &[]).gateway, rows).await;
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn the_headers_about_the_download_stay_once() {
         ["GET /\nSend-File: /in/a.txt\nSend-Content-Type: ", 200, {"content-type": "text/plain; charset=utf-8"}],
         ["GET /\nSend-File: /in/plain", 200, {"content-type": "text/x-mine"}],
     ]);
-    responds(&site(&[], &[]).gateway, rows).await;
+    assert_responses(&site(&[], &[]).gateway, rows).await;
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn names_can_be_encoded_or_not() {
         ["GET /\nSend-File: /in/90%%3F.txt?v=2", 200, {"body": "90%?.txt"}],
         ["GET /\nSend-File: /in//sub%2Findex.html", 200, {"body": "sub/index.html"}],
     ]);
-    responds(&site(&[], &[]).gateway, rows).await;
+    assert_responses(&site(&[], &[]).gateway, rows).await;
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn only_the_upstream_can_name_a_file_and_only_below_the_root() {
         ["GET /in/a.txt\nX-Accel-Redirect: /in/a.txt", 200, {"body": "upstream"}],
         ["GET /\nSend-File: /others/a.txt", 502, {"x-accel-redirect": null}],
     ]);
-    responds(&site.gateway, rows).await;
+    assert_responses(&site.gateway, rows).await;
     for name in [
         "../secret.txt",
         "%2e%2e%2fsecret.txt",
@@ -111,7 +111,7 @@ async fn only_the_upstream_can_name_a_file_and_only_below_the_root() {
     ] {
         let request = format!("GET /\nSend-File: /in/{name}");
         let rows = json!([[request, 404, {"code": "no_file", "x-accel-redirect": null}]]);
-        responds(&site.gateway, rows).await;
+        assert_responses(&site.gateway, rows).await;
     }
 }
 
@@ -124,7 +124,7 @@ async fn a_cache_does_not_give_a_download_to_another_client() {
             [format!("GET /\nSend-File: /in/a.txt\n{headers}"), 200, {"body": "0123456789"}],
             ["GET /", 200, {"body": "upstream"}],
         ]);
-        responds(&site.gateway, rows).await;
+        assert_responses(&site.gateway, rows).await;
     }
     let site = site(&[], &cache);
     for _ in 0..2 {
@@ -149,7 +149,7 @@ async fn a_cache_in_front_leaves_each_download_to_the_upstream() {
             [format!("GET /\nSend-File: /in/a.txt\n{headers}"), 200, {"body": "0123456789"}],
             ["GET /", 200, {"body": "upstream"}],
         ]);
-        responds(&site.gateway, rows).await;
+        assert_responses(&site.gateway, rows).await;
     }
 }
 
@@ -160,7 +160,7 @@ async fn a_download_is_compressed_but_not_a_part_of_it() {
     let reply = send(&site.gateway, request).await;
     assert_eq!(reply.header("content-encoding"), Some("gzip"));
     let rows = json!([[format!("{request}\nRange: bytes=0-3"), 206, {"body": "text"}]]);
-    responds(&site.gateway, rows).await;
+    assert_responses(&site.gateway, rows).await;
 }
 
 #[tokio::test]
@@ -171,5 +171,5 @@ async fn invalid_settings_are_rejected() {
         [{"root": "a", "default_type": "a\nb"}, "/default_type", "invalid header value"],
         [{"root": "a", "strict": true, "try_files": ["/../a"]}, "/try_files/0", "below `root`"],
     ]);
-    diagnoses("files", rows).await;
+    assert_diagnostics("files", rows).await;
 }

@@ -1,6 +1,6 @@
 //! Tests of `forward-auth`.
 
-use crate::tables::{diagnoses, responds, send};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 use dgate_tests::client::ask;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -106,7 +106,7 @@ async fn the_upstream_gets_the_user_from_the_service_alone() {
     let request = "POST /\nCookie: session=ann\nRemote-User: root\nRemote_Email: a\nX-Authentik-Groups: a\nConnection: remote-user\n\nbody";
     let expected =
         json!({"body": "app", "set-cookie": "app=1, session=new, second=1", "x-internal": "0"});
-    responds(&gateway, json!([[request, 200, expected]])).await;
+    assert_responses(&gateway, json!([[request, 200, expected]])).await;
     let expected = json!({
         "remote-user": "ann", "remote-groups": "staff, admins", "cookie": "session=ann", "remote_email": null,
         "x-authentik-groups": null, "x-internal": null, "authorization": null, "x-forwarded-uri": null,
@@ -175,7 +175,7 @@ async fn the_service_and_the_upstream_cannot_see_different_requests() {
         "/public/x/..;/admin",
         "/public/x/%252e%252e/admin",
     ] {
-        responds(
+        assert_responses(
             &gateway,
             json!([[format!("GET {path}\nCookie: session=ann"), 400]]),
         )
@@ -199,7 +199,7 @@ async fn the_client_gets_a_refusal_unchanged() {
         ["GET /", 302, {"location": "/login?rd=1", "set-cookie": "state=1", "body": "of the service", "via": null}],
         ["POST /\nCookie: session=old\n\nbody", 401, {"www-authenticate": "Basic realm=\"a\""}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     assert!(upstream.requests().is_empty());
 }
 
@@ -208,7 +208,7 @@ async fn own_lists_replace_the_default_ones() {
     let config = json!({"request_headers": ["Cookie", "X-Own-*"], "upstream_headers": ["Authorization"], "client_headers": ["X-Internal"]});
     let (gateway, upstream, service) = start(config);
     let request = "GET /\nCookie: session=ann\nX-Own-A: 1\nX-Other: 1\nAuthorization: Bearer own";
-    responds(
+    assert_responses(
         &gateway,
         json!([[request, 200, {"x-internal": "1", "set-cookie": "app=1"}]]),
     )
@@ -232,7 +232,7 @@ async fn a_renewed_session_reaches_the_client_if_the_upstream_is_down() {
         format!("http://{}", closed.addr()),
         config,
     ));
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /\nCookie: session=ann", 502, {"set-cookie": "session=new, second=1"}]]),
     )
@@ -247,7 +247,7 @@ async fn without_a_response_requests_pass_only_with_fail_open() {
     for address in [format!("http://{}", closed.addr()), silent.url()] {
         let config = |open| json!({"address": address, "timeout": "50ms", "fail_open": open});
         let gateway = TestGateway::start(forward_auth_proxy(upstream.url(), config(false)));
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /", 503, {"code": "auth_unavailable"}]]),
         )
@@ -255,7 +255,7 @@ async fn without_a_response_requests_pass_only_with_fail_open() {
         gateway
             .apply(forward_auth_proxy(upstream.url(), config(true)))
             .await;
-        responds(&gateway, json!([["GET /\nRemote-User: root", 200]])).await;
+        assert_responses(&gateway, json!([["GET /\nRemote-User: root", 200]])).await;
         received(&upstream, json!({"remote-user": null}));
     }
     assert_eq!(upstream.requests().len(), 2);
@@ -281,7 +281,7 @@ async fn the_service_can_be_behind_the_same_gateway_but_not_behind_the_plugin() 
             .unwrap()
             .push(json!({"name": "auth", "paths": ["/check"], "service": "auth"}));
         gateway.apply(bundle).await;
-        responds(&gateway, json!([["GET /\nCookie: session=ann", status]])).await;
+        assert_responses(&gateway, json!([["GET /\nCookie: session=ann", status]])).await;
     }
     assert_eq!(upstream.requests().len(), 1);
     received(
@@ -304,7 +304,7 @@ async fn invalid_settings_are_errors() {
         [{"address": address, "set_headers": {"A": "{request.url}"}}, "/set_headers/A", "unknown placeholder"],
         [{"address": address, "sign_in": "https://{response.header.a}/"}, "/sign_in", "whole URL"],
     ]);
-    diagnoses("forward-auth", rows).await;
+    assert_diagnostics("forward-auth", rows).await;
 }
 
 #[tokio::test]
@@ -313,7 +313,7 @@ async fn auth_request_describes_the_request_as_ingress_nginx_does() {
         start(json!({"style": "auth_request", "upstream_headers": []}));
     let own = "X-Original-URL: http://b.test/\nX_Original_Method: GET\nX-Auth-Request-Redirect: /b\nX_Auth_Request_Redirect: /b";
     let request = format!("PUT /a%20b?c=d\nCookie: session=ann\n{own}");
-    responds(&gateway, json!([[request, 200]])).await;
+    assert_responses(&gateway, json!([[request, 200]])).await;
     let expected = json!({
         "x-original-url": "http://a.test/a%20b?c=d", "x-original-uri": "/a%20b?c=d", "x-original-method": "PUT",
         "x-auth-request-redirect": "/a%20b?c=d", "x_original_method": null, "x_auth_request_redirect": null,
@@ -324,7 +324,7 @@ async fn auth_request_describes_the_request_as_ingress_nginx_does() {
 #[tokio::test]
 async fn auth_request_knows_only_two_refusals() {
     let upstream = TestUpstream::echo();
-    let service = super::obedient();
+    let service = super::header_driven_upstream();
     let config = json!({"address": service.url(), "style": "auth_request", "fail_open": true});
     let gateway = TestGateway::start(forward_auth_proxy(upstream.url(), config));
     let rows = json!([
@@ -334,13 +334,13 @@ async fn auth_request_knows_only_two_refusals() {
         ["GET /\nStatus: 302\nSay-Location: /login", 500, {"code": "auth_unavailable", "location": null}],
         ["GET /\nStatus: 404", 500],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     let closed = ClosedPort::new();
     let config = json!({"address": format!("http://{}", closed.addr()), "style": "auth_request"});
     gateway
         .apply(forward_auth_proxy(upstream.url(), config))
         .await;
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /", 500, {"code": "auth_unavailable"}]]),
     )
@@ -351,7 +351,7 @@ async fn auth_request_knows_only_two_refusals() {
 #[tokio::test]
 async fn sign_in_gets_the_original_url_and_a_page_can_read_the_redirect() {
     let upstream = TestUpstream::echo();
-    let service = super::obedient();
+    let service = super::header_driven_upstream();
     for (style, host, expected_host) in [
         ("forward", "{request.host}", "a.test"),
         ("auth_request", "{request.header.host}", "a.test%3A8080"),
@@ -375,7 +375,7 @@ async fn sign_in_gets_the_original_url_and_a_page_can_read_the_redirect() {
             reply.header("access-control-allow-origin"),
             Some("https://app.test")
         );
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /\nStatus: 403", 403], ["GET /", 200]]),
         )
@@ -386,7 +386,7 @@ async fn sign_in_gets_the_original_url_and_a_page_can_read_the_redirect() {
 #[tokio::test]
 async fn sign_in_is_a_url_with_or_without_placeholders() {
     let (gateway, _upstream, service) = start(json!({"sign_in": "/login"}));
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /\nCookie: session=old", 302, {"location": "/login"}]]),
     )
@@ -401,5 +401,5 @@ async fn sign_in_is_a_url_with_or_without_placeholders() {
             "unknown placeholder"
         ],
     ]);
-    diagnoses("forward-auth", rows).await;
+    assert_diagnostics("forward-auth", rows).await;
 }

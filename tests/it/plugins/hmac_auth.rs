@@ -1,6 +1,6 @@
 //! Tests of `hmac-auth`.
 
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 use data_encoding::BASE64;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -142,7 +142,7 @@ async fn accepts_each_way_to_cover_a_request() {
             &format!("algorithm=\"hs2019\",created={created},"),
         ),
     ] {
-        responds(&gateway, json!([[format!("GET {target}\n{headers}"), 200]])).await;
+        assert_responses(&gateway, json!([[format!("GET {target}\n{headers}"), 200]])).await;
         let seen = upstream.requests().pop().unwrap();
         assert_eq!(seen.header("x-consumer-username"), Some("robot"));
         assert_eq!(
@@ -213,7 +213,7 @@ async fn the_response_says_what_is_wrong_with_a_signature() {
     )
     .await;
     assert!(upstream.requests().is_empty());
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /app/a\nAuthorization: Bearer for-another-plugin", 200]]),
     )
@@ -235,7 +235,7 @@ async fn dot_segments_are_signed_as_they_are_sent() {
     )
     .await;
     let headers = signed(&[GET[0], GET[1], ("@path", path)]);
-    responds(&gateway, json!([[format!("GET {path}\n{headers}"), 200]])).await;
+    assert_responses(&gateway, json!([[format!("GET {path}\n{headers}"), 200]])).await;
 }
 
 #[tokio::test]
@@ -278,7 +278,7 @@ async fn a_body_needs_a_signed_digest_that_matches() {
         (upload(""), ""),
         (chunked(&bare, ""), ""),
     ] {
-        responds(&gateway, json!([[request, 200]])).await;
+        assert_responses(&gateway, json!([[request, 200]])).await;
         let seen = upstream.requests().pop().unwrap();
         assert_eq!(seen.body, body);
         assert!(

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::tables::{diagnoses, responds, send};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 use axum_core::body::Body;
 use dgate_tests::client::{DEADLINE, Reply, ask, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -80,10 +80,10 @@ fn got(upstream: &TestUpstream, name: &str) -> Option<String> {
     Some(value.to_str().unwrap().to_owned())
 }
 
-fn refused(answer: &Reply) {
-    assert_eq!(answer.status, 401, "{}", answer.text());
-    assert_eq!(answer.json()["code"], "unauthorized");
-    let challenge = answer.header("www-authenticate").unwrap();
+fn refused(response: &Reply) {
+    assert_eq!(response.status, 401, "{}", response.text());
+    assert_eq!(response.json()["code"], "unauthorized");
+    let challenge = response.header("www-authenticate").unwrap();
     assert!(challenge.starts_with("Bearer realm="), "{challenge}");
 }
 
@@ -259,11 +259,11 @@ async fn rejects_all_requests_without_the_keys_of_the_issuer() {
     let url = format!("http://{}/keys", closed.addr());
     let config = json!({"jwks_uri": url, "issuer": "them"});
     let gateway = TestGateway::start(guarded(&upstream, config));
-    let answer = bear(&gateway, &Signer::new().token(Some("k"), "them")).await;
-    assert_eq!(answer.status, 503);
-    assert_eq!(answer.json()["code"], "auth_unavailable");
-    assert!(answer.header("retry-after").is_some());
-    assert!(!answer.text().contains(&url), "{}", answer.text());
+    let response = bear(&gateway, &Signer::new().token(Some("k"), "them")).await;
+    assert_eq!(response.status, 503);
+    assert_eq!(response.json()["code"], "auth_unavailable");
+    assert!(response.header("retry-after").is_some());
+    assert!(!response.text().contains(&url), "{}", response.text());
     assert_eq!(upstream.requests().len(), 0);
 }
 
@@ -302,23 +302,23 @@ async fn reports_errors_in_credentials_and_configurations_with_positions() {
     ] {
         let credentials = json!({"credentials": [{"key": "1"}, {"jwt": jwt}]});
         let path = "/api/v1/consumer/default/ann";
-        let answer = gateway.admin("PUT", path, Some(credentials)).await;
-        assert_eq!(answer.status, 422, "{jwt} {}", answer.text());
-        let errors = answer.json()["errors"].clone();
+        let response = gateway.admin("PUT", path, Some(credentials)).await;
+        assert_eq!(response.status, 422, "{jwt} {}", response.text());
+        let errors = response.json()["errors"].clone();
         assert_eq!(errors[0]["pointer"], format!("/credentials/1/jwt{at}"));
         let detail = errors[0]["detail"].as_str().unwrap();
         assert!(detail.contains(says), "{detail}");
         assert!(
-            !answer.text().contains("hush") && !answer.text().contains(SECRET),
+            !response.text().contains("hush") && !response.text().contains(SECRET),
             "{detail}"
         );
     }
     let config = json!({"jwks_uri": "http://a/", "issuer": "a", "algorithms": ["HS256"]});
     let bundle = guarded(&upstream, config);
-    let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-    assert_eq!(answer.status, 422);
+    let response = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+    assert_eq!(response.status, 422);
     assert_eq!(
-        answer.json()["errors"][0]["pointer"],
+        response.json()["errors"][0]["pointer"],
         "/routes/0/plugins/0/config/algorithms/0"
     );
 }
@@ -401,7 +401,7 @@ async fn tokens_in_cookies_and_parameters_are_optional_and_hidden() {
 
 #[tokio::test]
 async fn a_hidden_token_reaches_a_second_plugin_and_is_not_cached_for_others() {
-    let upstream = super::obedient();
+    let upstream = super::header_driven_upstream();
     let signer = Signer::new();
     let (provider, _) = issuer(vec![signer.jwk("k1")]);
     let config = json!({"jwks_uri": provider.url(), "cookie_names": ["t"], "query_names": ["t"]});
@@ -410,7 +410,7 @@ async fn a_hidden_token_reaches_a_second_plugin_and_is_not_cached_for_others() {
     bundle["services"][0]["require_auth"] = true.into();
     let valid = signer.token(Some("k1"), "provider");
     let cacheable = "Say-Cache-Control: max-age=60";
-    responds(
+    assert_responses(
         &TestGateway::start(bundle),
         json!([
             [format!("GET /\nCookie: t={valid}\n{cacheable}"), 200, {"n": "1"}],
@@ -428,7 +428,7 @@ async fn an_unverified_second_token_is_never_forwarded() {
     let config = json!({"cookie_names": ["t"], "query_names": ["t"], "hide_credentials": false});
     let gateway = with_consumers(guarded(&upstream, config));
     let valid = signed(None, "ann-1");
-    responds(
+    assert_responses(
         &gateway,
         json!([
             [format!("GET /?t={valid}\nCookie: t={valid}"), 200],
@@ -453,7 +453,7 @@ async fn the_kid_in_the_header_can_name_the_credential() {
 
 #[tokio::test]
 async fn rejects_invalid_token_locations() {
-    diagnoses(
+    assert_diagnostics(
         "jwt",
         json!([
             [{"cookie_names": ["a", "b=c"]}, "/cookie_names/1", "name of a cookie"],

@@ -52,9 +52,9 @@ async fn reports_errors_of_plugins_at_their_fields() {
     let gateway = TestGateway::start(with_plugins(&upstream, json!([])));
     let plugins = json!([{"name": "rate-limit", "config": {"limit": 5, "window": "0s"}}]);
     let bundle = with_plugins(&upstream, plugins);
-    let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-    assert_eq!(answer.status, 422);
-    let errors = &answer.json()["errors"];
+    let response = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+    assert_eq!(response.status, 422);
+    let errors = &response.json()["errors"];
     assert_eq!(
         errors[0]["pointer"], "/routes/0/plugins/0/config/window",
         "{errors}"

@@ -1,7 +1,7 @@
 //! Tests of `mirror`.
 
 use super::metrics;
-use crate::tables::{diagnoses, responds, send};
+use crate::tables::{assert_diagnostics, assert_responses, send};
 use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -140,7 +140,7 @@ async fn only_admitted_requests_are_copied_and_only_while_it_is_listed() {
     let mut bundle = mirrored(&main, mirror.url(), json!({}));
     bundle["routes"][0]["plugins"][1] = "csrf".into();
     let gateway = TestGateway::start(bundle);
-    responds(
+    assert_responses(
         &gateway,
         json!([
             ["POST /refused\nSec-Fetch-Site: cross-site", 403],
@@ -168,5 +168,5 @@ async fn only_admitted_requests_are_copied_and_only_while_it_is_listed() {
         copy_of(&mirror, "/last").await,
     );
     assert_eq!(mirror.requests().len(), 2);
-    diagnoses("mirror", json!([[{"service": "none"}, "/service", "does not exist"], [{"service": "svc", "ratio": 50}, "/ratio", "1"]])).await;
+    assert_diagnostics("mirror", json!([[{"service": "none"}, "/service", "does not exist"], [{"service": "svc", "ratio": 50}, "/ratio", "1"]])).await;
 }

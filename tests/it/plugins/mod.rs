@@ -40,7 +40,7 @@ mod trusted_values;
 mod warnings;
 mod zones;
 
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
@@ -56,20 +56,20 @@ struct Site {
 
 impl Site {
     fn with(plugins: Value) -> Self {
-        let upstream = obedient();
+        let upstream = header_driven_upstream();
         Self {
             gateway: TestGateway::start(proxy_with_plugins(upstream.url(), plugins)),
             upstream,
         }
     }
 
-    async fn responds(&self, rows: Value) {
-        responds(&self.gateway, rows).await;
+    async fn assert_responses(&self, rows: Value) {
+        assert_responses(&self.gateway, rows).await;
     }
 }
 
 /// An upstream controlled by request headers: `Status` sets the status, each `Say-X` sets the response header `X`, and `Size` sets the body length. The request's sequence number starts the body and is also sent in the `N` header.
-fn obedient() -> TestUpstream {
+fn header_driven_upstream() -> TestUpstream {
     let count = AtomicUsize::new(0);
     TestUpstream::with(move |req: RecordedRequest| {
         let number = count.fetch_add(1, SeqCst) + 1;

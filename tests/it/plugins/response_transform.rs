@@ -1,13 +1,13 @@
 //! Tests of `response-transform` in a gateway. The tests of the import from nginx serve its replacements.
 
 use super::Site;
-use crate::tables::diagnoses;
+use crate::tables::assert_diagnostics;
 use serde_json::json;
 
 #[tokio::test]
 async fn wrong_settings_name_their_field() {
     let html = ["text/html"];
-    diagnoses("response-transform", json!([
+    assert_diagnostics("response-transform", json!([
         [{"charset": "utf-8"}, "/charset", "needs `content_types`"],
         [{"charset": "utf 8", "content_types": html}, "/charset", "name of a charset"],
         [{"content_types": ["html"]}, "/content_types/0", "media type"],
@@ -33,14 +33,14 @@ async fn a_value_in_replaced_text_is_escaped_for_the_type_of_the_body() {
         ["GET /?q=%26%5C\nSize: 2\nSay-Content-Type: text/html", 200, {"body": "1&amp;\\"}],
         ["GET /?q=%26%5C\nSize: 2\nSay-Content-Type: application/json", 200, {"body": "2&\\\\"}],
     ]);
-    replacing("{request.query.q}").responds(rows).await;
+    replacing("{request.query.q}").assert_responses(rows).await;
 }
 
 #[tokio::test]
 async fn content_types_matches_a_repeated_header() {
     let config = json!({"content_types": ["text/html"], "set": {"headers": {"x-set": "1"}}});
     let site = super::Site::with(json!([{"name": "response-transform", "config": config}]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /\nSay-Content-Type: text/html, text/html", 200, {"x-set": "1"}],
         ["GET /\nSay-Content-Type: text/css\nSay-Content-Type: text/html", 200, {"x-set": "1"}],
         ["GET /\nSay-Content-Type: text/css", 200, {"x-set": null}],

@@ -1,7 +1,7 @@
 //! Tests of `traffic-split`.
 
-use super::obedient;
-use crate::tables::{diagnoses, responds, send};
+use super::header_driven_upstream;
+use crate::tables::{assert_diagnostics, assert_responses, send};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
@@ -32,7 +32,7 @@ async fn goes_to_next(gateway: &TestGateway, next: &TestUpstream, request: &str)
 
 #[tokio::test]
 async fn clients_follow_the_weights_and_move_only_towards_a_growing_one() {
-    let upstreams = [obedient(), obedient()];
+    let upstreams = [header_driven_upstream(), header_driven_upstream()];
     let gateway = TestGateway::start(json!({}));
     let mut earlier = Vec::new();
     for (old, new, expected) in [
@@ -59,7 +59,7 @@ async fn clients_follow_the_weights_and_move_only_towards_a_growing_one() {
 
 #[tokio::test]
 async fn a_cookie_keeps_a_client_on_its_service() {
-    let upstreams = [obedient(), obedient()];
+    let upstreams = [header_driven_upstream(), header_driven_upstream()];
     let mut config = weights(1, 1);
     config["sticky"]["by"] = "cookie:id".into();
     let gateway = TestGateway::start(split(&upstreams, config));
@@ -83,7 +83,7 @@ async fn a_cookie_keeps_a_client_on_its_service() {
 
 #[tokio::test]
 async fn the_first_matching_rule_decides_and_only_on_its_route() {
-    let upstreams = [obedient(), obedient()];
+    let upstreams = [header_driven_upstream(), header_driven_upstream()];
     let rule = |conditions, service: &str| json!({"match": conditions, "backends": [{"service": service}]});
     let rules = [
         rule(json!({"query": {"old": "//"}}), "svc"),
@@ -113,7 +113,7 @@ async fn the_first_matching_rule_decides_and_only_on_its_route() {
 
 #[tokio::test]
 async fn the_chosen_service_has_its_own_settings_and_those_of_the_route() {
-    let upstreams = [obedient(), obedient()];
+    let upstreams = [header_driven_upstream(), header_driven_upstream()];
     let closed = ClosedPort::new();
     let mut bundle = split(&upstreams, weights(0, 1));
     let down = format!("http://{}", closed.addr());
@@ -150,7 +150,7 @@ async fn a_cache_in_front_keeps_the_services_apart() {
 
 #[tokio::test]
 async fn the_share_of_a_status_gets_it_after_the_login_and_despite_a_cache() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let backends = json!([{"service": "svc", "weight": 0}, {"status": 500, "weight": 1}]);
     let plugins = json!([
         {"name": "cache"},
@@ -167,13 +167,13 @@ async fn the_share_of_a_status_gets_it_after_the_login_and_despite_a_cache() {
         ["GET /\nX-Beta: 1", 401],
         [usual, 200, {"body": "1"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
 async fn wrong_settings_name_their_field() {
     let own = json!([{"service": "svc"}]);
-    diagnoses("traffic-split", json!([
+    assert_diagnostics("traffic-split", json!([
         [{"rules": [{"backends": [{"service": "none"}]}]}, "/rules/0/backends/0/service", "does not exist"],
         [{"rules": [{"backends": [{"service": "svc", "weight": 0}]}]}, "/rules/0/backends", "above 0"],
         [{"rules": [{"backends": own, "match": {"headers": {"a": "/(/"}}}]}, "/rules/0/match", "headers.a: column 2"],

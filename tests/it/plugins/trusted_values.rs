@@ -1,7 +1,7 @@
 //! `set` of the transforms, and the other ways in which the operator's value wins over the client's.
 
 use super::Site;
-use crate::tables::{diagnoses, send};
+use crate::tables::{assert_diagnostics, send};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::RecordedRequest;
@@ -24,7 +24,7 @@ fn with_ann(upstream: String, plugins: Value) -> Value {
 
 /// What the upstream gets for a request that passes these plugins.
 async fn forwarded(plugins: Value, request: &str) -> RecordedRequest {
-    let upstream = super::obedient();
+    let upstream = super::header_driven_upstream();
     let gateway = TestGateway::start(with_ann(upstream.url(), plugins));
     let reply = send(&gateway, request).await;
     assert_eq!(reply.status, 200, "{}", reply.text());
@@ -73,7 +73,7 @@ async fn a_name_that_is_not_unicode_does_not_save_a_field() {
         json!({"remove": {"json": ["/role"]}}),
     ] {
         let site = Site::with(json!([transform(config)]));
-        site.responds(json!([[request, 400]])).await;
+        site.assert_responses(json!([[request, 400]])).await;
     }
 }
 
@@ -96,7 +96,7 @@ async fn set_takes_the_value_of_the_login_wherever_it_is_listed() {
 
 #[tokio::test]
 async fn a_key_that_a_service_sets_goes_behind_the_login_of_the_route() {
-    let upstream = super::obedient();
+    let upstream = super::header_driven_upstream();
     let login = json!({"name": "key-auth", "config": {"key_names": ["authorization"]}});
     let mut bundle = with_ann(upstream.url(), json!([login]));
     let set = json!({"set": {"headers": {"Authorization": "${secret:key}"}}});
@@ -184,7 +184,7 @@ async fn set_removes_the_fields_that_differ_only_in_case() {
 
 #[tokio::test]
 async fn a_body_in_which_set_cannot_write_gets_400() {
-    let upstream = super::obedient();
+    let upstream = super::header_driven_upstream();
     let set = transform(json!({"set": {"json": {"/user/role": "guest"}}}));
     let gateway = TestGateway::start(proxy_with_plugins(upstream.url(), json!([set])));
     for body in [
@@ -208,7 +208,7 @@ async fn set_leaves_the_other_fields_of_a_response() {
         {"name": "response-transform", "config": set},
         {"name": "mock", "config": mock},
     ]));
-    site.responds(json!([["GET /", 200, {"body": r#"{"A":1,"B":1,"a":2,"b":4}"#}]]))
+    site.assert_responses(json!([["GET /", 200, {"body": r#"{"A":1,"B":1,"a":2,"b":4}"#}]]))
         .await;
 }
 
@@ -242,7 +242,7 @@ async fn set_changes_responses_also_with_status_304() {
     let set = json!({"set": {"headers": {"X-Frame-Options": "DENY"}}});
     let site = Site::with(json!([{"name": "response-transform", "config": set}]));
     let denied = json!({"x-frame-options": "DENY"});
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /", 200, denied],
         ["GET /\nSay-X-Frame-Options: a\nSay-X-Frame-Options: b", 200, denied],
         ["GET /\nStatus: 304", 304, denied],
@@ -256,7 +256,7 @@ async fn set_changes_responses_also_with_status_304() {
         {"name": "response-transform", "config": set},
         {"name": "mock", "config": mock},
     ]));
-    site.responds(json!([["GET /", 200, {"body": "{\"a\":2,\"b\":3}"}]]))
+    site.assert_responses(json!([["GET /", 200, {"body": "{\"a\":2,\"b\":3}"}]]))
         .await;
 }
 
@@ -267,8 +267,8 @@ async fn errors_in_set_name_their_entry() {
         [{"set": {"headers": {"Content-Length": "1"}}}, "/set/headers/Content-Length", "connection"],
         [{"set": {"json": {"a": 1}}}, "/set/json/a", "invalid JSON pointer"],
     ]);
-    diagnoses("request-transform", rows.clone()).await;
-    diagnoses("response-transform", rows).await;
+    assert_diagnostics("request-transform", rows.clone()).await;
+    assert_diagnostics("response-transform", rows).await;
 }
 
 #[tokio::test]

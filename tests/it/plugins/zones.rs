@@ -1,6 +1,6 @@
 //! Tests of `zone` in `rate-limit`.
 
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate_tests::fixtures::route;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
@@ -27,12 +27,12 @@ async fn routes_share_a_zone_also_after_they_are_replaced() {
         gateway
             .apply(json!({"routes": [rate_limited_route("a", &config), rate_limited_route("b", &config)]}))
             .await;
-        responds(&gateway, json!([["GET /a", 200], ["GET /b", 200]])).await;
+        assert_responses(&gateway, json!([["GET /a", 200], ["GET /b", 200]])).await;
         let replacement = json!({"routes": [rate_limited_route("c", &config)]});
         gateway
             .admin("POST", "/api/v1/apply?prune=true", Some(replacement))
             .await;
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /a", 404], ["GET /c", 200], ["GET /c", 429]]),
         )
@@ -59,7 +59,7 @@ async fn another_zone_limit_or_namespace_has_its_own_count() {
         ["GET /c", 200],
         ["GET /c", 200]
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
     let reply =
         dgate_tests::client::ask(gateway.addr(), "GET /d HTTP/1.1\r\nHost: b.test\r\n\r\n").await;
     assert_eq!(reply.status, 200);
@@ -69,13 +69,13 @@ async fn another_zone_limit_or_namespace_has_its_own_count() {
 async fn the_candidate_of_a_rollout_counts_in_the_same_zone() {
     let config = limit("shop", 2);
     let gateway = TestGateway::start(json!({"routes": [rate_limited_route("a", &config)]}));
-    responds(&gateway, json!([["GET /a", 200]])).await;
+    assert_responses(&gateway, json!([["GET /a", 200]])).await;
     let rollout = json!({"changes": {"routes": [rate_limited_route("b", &config)]}, "steps": ["100%"], "interval": "1h"});
     let started = gateway
         .admin("POST", "/api/v1/rollout", Some(rollout))
         .await;
     assert!(started.status < 300, "{}", started.text());
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /b", 200], ["GET /b", 429], ["GET /a", 429]]),
     )
@@ -97,5 +97,5 @@ async fn an_entry_leaves_its_reserve_and_names_its_own_wait() {
         ["GET /b", 200],
         ["GET /b", 429],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }

@@ -1,6 +1,6 @@
 //! Layers around each attempt at an upstream.
 
-use super::{around, build_and_call, request};
+use super::{build_and_call, gateway_with_stack, request};
 use dgate::layer::RetryConfig;
 use dgate::upstream::Protocol;
 use dgate::{DGate, Request, Upstream};
@@ -37,7 +37,7 @@ async fn each_attempt_is_sent_as_the_layer_leaves_it() {
         let mut req = request("PUT", "/x?y", "body");
         req.headers_mut().insert("te", "trailers".parse().unwrap());
         assert_eq!(
-            build_and_call(around(upstream.build().unwrap()), req)
+            build_and_call(gateway_with_stack(upstream.build().unwrap()), req)
                 .await
                 .status(),
             503

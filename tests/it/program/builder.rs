@@ -34,16 +34,16 @@ async fn a_proxy_needs_one_line_and_no_socket() {
         .build()
         .await
         .unwrap();
-    let answer = gateway.clone().oneshot(get("/api/x?y=1")).await.unwrap();
-    assert_eq!(answer.status(), 200);
-    assert!(text(answer).await.contains("\"path\":\"/api/x?y=1\""));
+    let response = gateway.clone().oneshot(get("/api/x?y=1")).await.unwrap();
+    assert_eq!(response.status(), 200);
+    assert!(text(response).await.contains("\"path\":\"/api/x?y=1\""));
     // Without a peer address, there is no X-Forwarded-For.
     assert_eq!(upstream.requests()[0].header("x-forwarded-for"), None);
-    let answer = gateway.clone().oneshot(get("/other")).await.unwrap();
+    let response = gateway.clone().oneshot(get("/other")).await.unwrap();
     assert_eq!(
         (
-            answer.status(),
-            answer.headers()["content-type"].to_str().unwrap()
+            response.status(),
+            response.headers()["content-type"].to_str().unwrap()
         ),
         (StatusCode::NOT_FOUND, "application/problem+json")
     );
@@ -76,10 +76,10 @@ async fn layers_are_outermost_first_and_see_errors_as_responses() {
         .build()
         .await
         .unwrap();
-    let answer = gateway.clone().oneshot(get("/hello/x")).await.unwrap();
-    let order: Vec<_> = answer.headers().get_all("x-layer").iter().collect();
+    let response = gateway.clone().oneshot(get("/hello/x")).await.unwrap();
+    let order: Vec<_> = response.headers().get_all("x-layer").iter().collect();
     assert_eq!(order, ["inner", "outer"]);
-    assert!(text(answer).await.starts_with("/hello/{name} hello"));
+    assert!(text(response).await.starts_with("/hello/{name} hello"));
     let mut zipped = get("/hello/x");
     zipped
         .headers_mut()
@@ -89,9 +89,12 @@ async fn layers_are_outermost_first_and_see_errors_as_responses() {
         "gzip"
     );
     // Without a route, the error is a response before it reaches these layers.
-    let answer = gateway.oneshot(get("/none")).await.unwrap();
+    let response = gateway.oneshot(get("/none")).await.unwrap();
     assert_eq!(
-        (answer.status().as_u16(), answer.headers().get("x-layer")),
+        (
+            response.status().as_u16(),
+            response.headers().get("x-layer")
+        ),
         (404, Some(&HeaderValue::from_static("inner")))
     );
 }
@@ -158,9 +161,9 @@ async fn combines_routes_of_a_file_and_the_program() {
         .build()
         .await
         .unwrap();
-    let answer = gateway.clone().oneshot(get("/file/x")).await.unwrap();
+    let response = gateway.clone().oneshot(get("/file/x")).await.unwrap();
     assert_eq!(
-        (answer.status().as_u16(), &answer.headers()["x-edge"]),
+        (response.status().as_u16(), &response.headers()["x-edge"]),
         (200, &HeaderValue::from_static("e"))
     );
     assert_eq!(
@@ -295,7 +298,10 @@ async fn a_custom_stack_can_be_a_route() {
                 .unwrap(),
         );
     let gateway = TestGateway::serving(DGate::builder().route("/orders/**", stack));
-    let answer = ask(gateway.addr(), "GET /orders/7 HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    assert_eq!((answer.status, answer.header("x-own")), (200, Some("1")));
+    let response = ask(gateway.addr(), "GET /orders/7 HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(
+        (response.status, response.header("x-own")),
+        (200, Some("1"))
+    );
     assert_eq!(upstream.requests()[0].path(), "/orders/7");
 }

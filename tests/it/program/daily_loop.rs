@@ -3,71 +3,71 @@
 use dgate_tests::client::get;
 use dgate_tests::process::Place;
 
-fn read(place: &Place, name: &str) -> String {
-    std::fs::read_to_string(place.path().join(name)).unwrap()
+fn read(dir: &Place, name: &str) -> String {
+    std::fs::read_to_string(dir.path().join(name)).unwrap()
 }
 
-fn file_count(place: &Place) -> usize {
-    std::fs::read_dir(place.path()).unwrap().count()
+fn file_count(dir: &Place) -> usize {
+    std::fs::read_dir(dir.path()).unwrap().count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_modules_pass_their_tests_and_are_served() {
-    let place = Place::new();
+    let dir = Place::new();
     for name in ["hello", "user-profile"] {
-        let done = place.run(&["module", "new", name]);
-        assert_eq!(done.code, Some(0), "{}", done.stderr);
-        assert!(!done.stderr.contains("kept"), "{}", done.stderr);
+        let output = dir.run(&["module", "new", name]);
+        assert_eq!(output.code, Some(0), "{}", output.stderr);
+        assert!(!output.stderr.contains("kept"), "{}", output.stderr);
     }
-    assert_eq!(read(&place, "dgate.d.ts"), dgate::js::TYPES);
-    assert!(read(&place, "package.json").contains(r#""platform": "node""#));
-    let tested = place.run(&["module", "test"]);
+    assert_eq!(read(&dir, "dgate.d.ts"), dgate::js::TYPES);
+    assert!(read(&dir, "package.json").contains(r#""platform": "node""#));
+    let tested = dir.run(&["module", "test"]);
     assert!(tested.stdout.ends_with("\n2 passed\n"), "{}", tested.stdout);
-    let process = place.dev(&[]);
-    let answer = get(process.addr(), "/user-profile?name=Ann").await;
-    assert_eq!(answer.json()["message"], "Hello, Ann!");
+    let process = dir.dev(&[]);
+    let response = get(process.addr(), "/user-profile?name=Ann").await;
+    assert_eq!(response.json()["message"], "Hello, Ann!");
 }
 
 #[test]
 fn new_writes_nothing_if_the_name_is_taken() {
     for taken in ["hello.ts", "hello.js", "hello.test.ts"] {
-        let place = Place::new().file(taken, "mine");
-        let before = file_count(&place);
-        let done = place.run(&["module", "new", "hello"]);
-        assert_eq!(done.code, Some(1));
-        assert!(done.stderr.contains(taken), "{}", done.stderr);
-        assert_eq!(read(&place, taken), "mine");
-        assert_eq!(file_count(&place), before);
+        let dir = Place::new().file(taken, "mine");
+        let before = file_count(&dir);
+        let output = dir.run(&["module", "new", "hello"]);
+        assert_eq!(output.code, Some(1));
+        assert!(output.stderr.contains(taken), "{}", output.stderr);
+        assert_eq!(read(&dir, taken), "mine");
+        assert_eq!(file_count(&dir), before);
     }
 }
 
 #[test]
 fn new_keeps_types_and_settings() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("api/dgate.d.ts", "mine")
         .file("api/tsconfig.json", "{}")
         .file("api/dgate.yaml", "version: 1\n");
-    let done = place.run(&["module", "new", "hello", "--out", "api"]);
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
-    assert_eq!(read(&place, "api/dgate.d.ts"), "mine");
-    assert_eq!(read(&place, "api/tsconfig.json"), "{}");
+    let output = dir.run(&["module", "new", "hello", "--out", "api"]);
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
+    assert_eq!(read(&dir, "api/dgate.d.ts"), "mine");
+    assert_eq!(read(&dir, "api/tsconfig.json"), "{}");
     for note in [
         "kept api/dgate.d.ts",
         "kept api/tsconfig.json",
         "add hello.ts to dgate.yaml",
     ] {
-        assert!(done.stderr.contains(note), "{}", done.stderr);
+        assert!(output.stderr.contains(note), "{}", output.stderr);
     }
 }
 
 #[test]
 fn new_refuses_names_that_would_not_be_served() {
-    let place = Place::new();
-    let before = file_count(&place);
+    let dir = Place::new();
+    let before = file_count(&dir);
     for name in ["", "userProfile", "hello.ts", "a.test", "a/b", "dgate"] {
-        assert_eq!(place.run(&["module", "new", name]).code, Some(2), "{name}");
+        assert_eq!(dir.run(&["module", "new", name]).code, Some(2), "{name}");
     }
-    assert_eq!(file_count(&place), before);
+    assert_eq!(file_count(&dir), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +117,7 @@ test("fails", () => {
   expect(send).toHaveBeenCalledWith(expect.any(Number));
 });
 "#;
-    let done = Place::new()
+    let output = Place::new()
         .file("a.test.ts", source)
         .run(&["module", "test"]);
     for expected in [
@@ -128,9 +128,9 @@ test("fails", () => {
         "5 passed, 1 failed, 1 skipped",
     ] {
         assert!(
-            done.stdout.contains(expected),
+            output.stdout.contains(expected),
             "{expected}\n{}",
-            done.stdout
+            output.stdout
         );
     }
 }

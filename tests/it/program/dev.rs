@@ -1,6 +1,6 @@
 //! Tests of `dgate dev`: modules in front of a service, and folders that are broken for a while.
 
-use crate::client::ends;
+use crate::client::assert_exit_code;
 use dgate_tests::client::{get, poll_until};
 use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use dgate_tests::upstream::TestUpstream;
@@ -53,8 +53,8 @@ async fn requests_wait_for_the_first_revision() {
         "hello.ts",
         "export const requestHandler = () => 'hello';\n",
     );
-    let answer = early.await.unwrap();
-    assert_eq!((answer.status, answer.text().as_str()), (200, "hello"));
+    let response = early.await.unwrap();
+    assert_eq!((response.status, response.text().as_str()), (200, "hello"));
     assert_eq!(get(process.admin_addr(), "/readyz").await.status, 200);
     // The last valid version keeps running.
     process.place().write("hello.ts", "export const = 1;\n");
@@ -68,12 +68,12 @@ async fn clients_get_the_error_while_there_is_no_revision() {
         .file("hello.ts", "export const = 1;\n")
         .dev(&[]);
     let refusal = async || {
-        let answer = get(process.addr(), "/hello/").await;
+        let response = get(process.addr(), "/hello/").await;
         assert_eq!(
-            (answer.status, answer.header("retry-after")),
+            (response.status, response.header("retry-after")),
             (503, Some("1"))
         );
-        answer.text()
+        response.text()
     };
     assert!(refusal().await.contains("hello.ts:1:"));
     replace_file(&process, "hello.ts", "\nexport const = 1;\n");
@@ -95,9 +95,9 @@ async fn clients_do_not_see_errors_that_quote_the_configuration() {
         .variable("TOKEN", "sesame")
         .file("dgate.yaml", file)
         .dev(&[]);
-    let answer = get(process.addr(), "/").await;
-    assert_eq!(answer.status, 503);
-    assert!(!answer.text().contains("sesame"), "{}", answer.text());
+    let response = get(process.addr(), "/").await;
+    assert_eq!(response.status, 503);
+    assert!(!response.text().contains("sesame"), "{}", response.text());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,7 +109,7 @@ async fn a_folder_without_a_file_has_the_settings_of_the_environment_and_a_log()
     assert_eq!(get(process.addr(), &long).await.status, 414);
     let admin = format!("http://{}", process.admin_addr());
     poll_until(PROCESS_TIMEOUT, "the request in the log", async || {
-        let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
+        let log = assert_exit_code(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
         log.contains("GET localhost/aaa")
     })
     .await;
@@ -129,15 +129,15 @@ async fn an_exception_is_shown_once_with_its_source_line_in_short_lines() {
     }
     assert!(output.lines().all(|line| line.len() < 350), "{output}");
     let admin = format!("http://{}", process.admin_addr());
-    let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
+    let log = assert_exit_code(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
     assert!(log.contains("request failed"), "{log}");
 }
 
 #[test]
 fn rejects_upstream_with_a_configuration() {
-    let place = Place::new().file("dgate.yaml", "version: 1\n");
-    let done = ends(place.run(&["dev", "--upstream", "http://127.0.0.1:9"]), 78);
-    assert!(done.stderr.contains("remove --upstream"), "{done:?}");
+    let dir = Place::new().file("dgate.yaml", "version: 1\n");
+    let output = assert_exit_code(dir.run(&["dev", "--upstream", "http://127.0.0.1:9"]), 78);
+    assert!(output.stderr.contains("remove --upstream"), "{output:?}");
 }
 
 fn says(text: &str) -> String {
@@ -168,10 +168,10 @@ async fn follows_folders_that_are_replaced() {
         .file("d/dgate.yaml", &config("build/out/app.js"))
         .file("d/build/out/app.js", &says("first"))
         .dev(&["d"]);
-    let place = process.place();
+    let dir = process.place();
     let saved = async |texts: [&str; 2]| {
         for text in texts {
-            place.write("d/build/out/app.js", &says(text));
+            dir.write("d/build/out/app.js", &says(text));
             serves(process.addr(), text).await;
         }
     };
@@ -179,10 +179,10 @@ async fn follows_folders_that_are_replaced() {
     remove(&process, "d/build");
     process.wait_for_line("rejected");
     saved(["deleted", "deleted, then edited"]).await;
-    fs::rename(place.path().join("d/build"), place.path().join("old")).unwrap();
+    fs::rename(dir.path().join("d/build"), dir.path().join("old")).unwrap();
     saved(["renamed", "renamed, then edited"]).await;
     remove(&process, "d");
-    place.write("d/dgate.yaml", &config("build/out/app.js"));
+    dir.write("d/dgate.yaml", &config("build/out/app.js"));
     saved(["all new", "all new, then edited"]).await;
 }
 
@@ -193,24 +193,24 @@ async fn recovers_from_broken_modules_and_configurations() {
         .file("app.js", &says("first"))
         .file("elsewhere/other.txt", "")
         .dev(&[]);
-    let place = process.place();
+    let dir = process.place();
     serves(process.addr(), "first").await;
     for round in 1..=3 {
         let blank = "\n".repeat(round);
-        place.write("app.js", &format!("{blank}export const = 1;"));
+        dir.write("app.js", &format!("{blank}export const = 1;"));
         process.wait_for_line(&format!("app.js:{}:", round + 1));
-        place.write("app.js", &says(&format!("module {round}")));
+        dir.write("app.js", &says(&format!("module {round}")));
         serves(process.addr(), &format!("module {round}")).await;
-        place.write("dgate.yaml", &format!("version: 1\nwrong{round}: 1\n"));
+        dir.write("dgate.yaml", &format!("version: 1\nwrong{round}: 1\n"));
         process.wait_for_line(&format!("wrong{round}"));
-        place.write("app.js", &says(&format!("file {round}")));
-        place.write("dgate.yaml", &config("app.js"));
+        dir.write("app.js", &says(&format!("file {round}")));
+        dir.write("dgate.yaml", &config("app.js"));
         serves(process.addr(), &format!("file {round}")).await;
     }
-    place.write("dgate.yaml", &config("elsewhere/app.js"));
+    dir.write("dgate.yaml", &config("elsewhere/app.js"));
     process.wait_for_line("elsewhere/app.js");
     for text in ["created", "edited"] {
-        place.write("elsewhere/app.js", &says(text));
+        dir.write("elsewhere/app.js", &says(text));
         serves(process.addr(), text).await;
     }
 }
@@ -237,17 +237,17 @@ async fn keeps_its_routes_while_an_import_is_missing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn needs_a_valid_configuration_at_the_start_and_waits_for_valid_resources() {
-    let place = Place::new().file("dgate.yaml", &config("dist/app.js"));
+    let dir = Place::new().file("dgate.yaml", &config("dist/app.js"));
     let args = ["dev", "--listen", "127.0.0.1:0", "--admin", "none"];
-    assert_eq!(place.run(&args).code, Some(78));
+    assert_eq!(dir.run(&args).code, Some(78));
     let unknown = "proxy: {plugins: [{name: unknown-plugin}]}\n";
-    place.write("dgate.yaml", &(config("dist/app.js") + unknown));
-    place.write("dist/app.js", "export const = 1;");
-    let process = place.start(&args);
-    let place = process.place();
+    dir.write("dgate.yaml", &(config("dist/app.js") + unknown));
+    dir.write("dist/app.js", "export const = 1;");
+    let process = dir.start(&args);
+    let dir = process.place();
     process.wait_for_line("nothing is served yet");
-    place.write("dist/app.js", &says("built"));
+    dir.write("dist/app.js", &says("built"));
     process.wait_for_line("unknown-plugin");
-    place.write("dgate.yaml", &config("dist/app.js"));
+    dir.write("dgate.yaml", &config("dist/app.js"));
     process.wait_for_line("revision 1: ");
 }

@@ -1,6 +1,6 @@
 //! Service discovery, custom load balancing and monitoring of upstreams that are built in code.
 
-use super::{around, build_and_call, fetch, request};
+use super::{build_and_call, fetch, gateway_with_stack, request};
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 use dgate::hook::{RequestModifierLayer, ResponseModifierLayer};
@@ -54,7 +54,7 @@ fn retrying() -> UpstreamBuilder {
 }
 
 /// The response body, or the error's code.
-async fn ask(upstream: &Upstream) -> String {
+async fn body_or_error_code(upstream: &Upstream) -> String {
     match upstream.clone().oneshot(request("GET", "/", "")).await {
         Ok(response) => {
             let body = axum::body::to_bytes(response.into_body(), 4096).await;
@@ -73,7 +73,7 @@ async fn remaining_endpoints_keep_connections_and_health_when_weights_change() {
         .set_endpoints([(url(&dead), 1), (a.url(), 1)])
         .unwrap();
     for _ in 0..2 {
-        assert_eq!(ask(&upstream).await, "a");
+        assert_eq!(body_or_error_code(&upstream).await, "a");
     }
     let list = [(url(&dead), 2), (a.url(), 3), (b.url(), 1), (b.url(), 9)];
     upstream.set_endpoints(list).unwrap();
@@ -84,7 +84,7 @@ async fn remaining_endpoints_keep_connections_and_health_when_weights_change() {
         .collect();
     assert_eq!(states, [(2, false), (3, true), (1, true)]);
     for _ in 0..8 {
-        ask(&upstream).await;
+        body_or_error_code(&upstream).await;
     }
     assert_eq!([a.requests().len(), b.requests().len()], [8, 2]);
     assert_eq!(a.connections(), 1);
@@ -102,10 +102,10 @@ async fn an_invalid_list_changes_nothing_and_an_empty_one_leaves_the_backups() {
     ] {
         let error = upstream.set_endpoints(std::iter::repeat_n((url, 1), count));
         assert!(error.unwrap_err().to_string().contains(expected));
-        assert_eq!(ask(&upstream).await, "a");
+        assert_eq!(body_or_error_code(&upstream).await, "a");
     }
     upstream.set_endpoints::<String>([]).unwrap();
-    assert_eq!(ask(&upstream).await, "backup");
+    assert_eq!(body_or_error_code(&upstream).await, "backup");
 }
 
 #[tokio::test]
@@ -115,14 +115,14 @@ async fn host_names_in_later_lists_are_resolved() {
     let named = format!("http://localhost:{}", a.addr().port());
     for _ in 0..2 {
         upstream.set_endpoints([(&named, 5)]).unwrap();
-        assert_eq!(ask(&upstream).await, "a");
+        assert_eq!(body_or_error_code(&upstream).await, "a");
         poll_until(DEADLINE, "an address", async || {
             upstream.endpoints()[0].ip().is_some()
         })
         .await;
         assert_eq!(upstream.endpoints()[0].weight(), 5);
         upstream.set_endpoints::<String>([]).unwrap();
-        assert_eq!(ask(&upstream).await, "no_endpoint");
+        assert_eq!(body_or_error_code(&upstream).await, "no_endpoint");
     }
 }
 
@@ -132,13 +132,13 @@ async fn requests_wait_for_the_first_list_and_the_stream_ends_with_the_upstream(
     let (lists, mut received) = mpsc::unbounded_channel();
     let source = stream::poll_fn(move |cx| received.poll_recv(cx));
     let upstream = retrying().discover(source).build().unwrap();
-    let mut waiting = Box::pin(ask(&upstream));
+    let mut waiting = Box::pin(body_or_error_code(&upstream));
     assert_eq!(waiting.as_mut().now_or_never(), None);
     for list in [Err("down"), Ok([(a.url(), 1)]), Err("down")] {
         lists.send(list).unwrap();
     }
     assert_eq!(waiting.await, "a");
-    assert_eq!(ask(&upstream).await, "a");
+    assert_eq!(body_or_error_code(&upstream).await, "a");
     drop(upstream);
     timeout(DEADLINE, lists.closed()).await.unwrap();
 }
@@ -168,7 +168,7 @@ async fn failing_discovery_is_reported_until_it_recovers_or_the_upstream_is_drop
         lists.send(list).unwrap();
         until_reported(failure).await;
     }
-    assert_eq!(ask(&upstream).await, "a");
+    assert_eq!(body_or_error_code(&upstream).await, "a");
     until_reported(Some("a bug")).await;
     drop(upstream);
     until_reported(None).await;
@@ -202,13 +202,13 @@ async fn load_survives_a_new_list_and_a_removed_endpoint_finishes_its_requests()
     let idle = backend("idle", 200);
     let builder = retrying().balance_with(|_, _, all| all.iter().min_by_key(|e| e.in_flight()));
     let upstream = builder.endpoint(held.url()).build().unwrap();
-    let (first, ()) = tokio::join!(ask(&upstream), async {
+    let (first, ()) = tokio::join!(body_or_error_code(&upstream), async {
         until_requested(&held).await;
         upstream
             .set_endpoints([(held.url(), 2), (idle.url(), 1)])
             .unwrap();
         assert_eq!(upstream.endpoints()[0].in_flight(), 1);
-        assert_eq!(ask(&upstream).await, "idle");
+        assert_eq!(body_or_error_code(&upstream).await, "idle");
         upstream.set_endpoints([(idle.url(), 1)]).unwrap();
         release.notify_one();
     });
@@ -238,7 +238,7 @@ async fn a_policy_sees_available_endpoints_and_fails_over_beyond_the_retry_limit
     let mut req = request("GET", "/", "");
     req.headers_mut().insert("x-zone", 1.into());
     assert_eq!(
-        build_and_call(around(builder.build().unwrap()), req)
+        build_and_call(gateway_with_stack(builder.build().unwrap()), req)
             .await
             .body(),
         "backup"
@@ -264,13 +264,13 @@ async fn a_policy_that_insists_is_limited_and_a_sticky_cookie_precedes_it() {
     upstream
         .set_endpoints([(busy.url(), 1), (a.url(), 1)])
         .unwrap();
-    assert_eq!(ask(&upstream).await, "busy");
+    assert_eq!(body_or_error_code(&upstream).await, "busy");
     assert_eq!(busy.requests().len(), 3);
 
     upstream
         .set_endpoints([(a.url(), 1), (b.url(), 1)])
         .unwrap();
-    let first = fetch(around(upstream.clone()), "/").await;
+    let first = fetch(gateway_with_stack(upstream.clone()), "/").await;
     let (cookie, _) = first.headers()["set-cookie"]
         .to_str()
         .unwrap()
@@ -279,10 +279,15 @@ async fn a_policy_that_insists_is_limited_and_a_sticky_cookie_precedes_it() {
     upstream
         .set_endpoints([(b.url(), 2), (a.url(), 1)])
         .unwrap();
-    assert_eq!(ask(&upstream).await, "b");
+    assert_eq!(body_or_error_code(&upstream).await, "b");
     let mut req = request("GET", "/", "");
     req.headers_mut().insert("cookie", cookie.parse().unwrap());
-    assert_eq!(build_and_call(around(upstream), req).await.body(), "a");
+    assert_eq!(
+        build_and_call(gateway_with_stack(upstream), req)
+            .await
+            .body(),
+        "a"
+    );
 }
 
 #[tokio::test]
@@ -352,7 +357,7 @@ async fn unnamed_upstreams_and_breakers_are_monitored() {
         .unmonitored()
         .build()
         .unwrap();
-    ask(&unmonitored).await;
+    body_or_error_code(&unmonitored).await;
     let breaker = CircuitBreakerLayer::new(BreakerConfig::default().consecutive_failures(1));
     let upstream = retrying().endpoint(url(&dead)).build().unwrap();
     let stack = upstream.pipeline().layer(breaker);
@@ -393,8 +398,11 @@ async fn a_post_that_a_layer_has_read_fails_over_only_if_it_is_small_and_unsent(
     ] {
         let builder = retrying().endpoint(primary).backup(backup.url(), 1);
         let upstream = builder.layer(read.clone()).build().unwrap();
-        let response =
-            build_and_call(around(upstream), request("POST", "/", "x".repeat(size))).await;
+        let response = build_and_call(
+            gateway_with_stack(upstream),
+            request("POST", "/", "x".repeat(size)),
+        )
+        .await;
         assert_eq!(response.status(), status);
     }
     let bodies: Vec<_> = backup.requests().into_iter().map(|req| req.body).collect();
@@ -409,7 +417,7 @@ async fn a_connection_error_in_a_layer_does_not_repeat_a_delivered_post() {
     });
     let upstream = retrying().endpoint(a.url()).layer(fail).build().unwrap();
     assert_eq!(
-        build_and_call(around(upstream), request("POST", "/", "order"))
+        build_and_call(gateway_with_stack(upstream), request("POST", "/", "order"))
             .await
             .status(),
         502

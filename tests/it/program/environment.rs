@@ -20,9 +20,9 @@ fn with(variables: &[(&str, &str)]) -> Place {
     })
 }
 
-fn client(process: &Process, place: Place) -> dgate_tests::process::CommandOutput {
+fn client(process: &Process, dir: Place) -> dgate_tests::process::CommandOutput {
     let admin = process.admin_addr().to_string();
-    place.run(&["list", "routes", "--admin", &admin])
+    dir.run(&["list", "routes", "--admin", &admin])
 }
 
 #[tokio::test]
@@ -75,8 +75,8 @@ async fn files_give_values_without_their_line_break() {
     assert!(!process.output().contains("is ignored"));
 
     let of_file = || {
-        let place = Place::new().file("key", &format!("{KEY}\n"));
-        place.variable("DGATE_ADMIN_KEY_FILE", "key")
+        let dir = Place::new().file("key", &format!("{KEY}\n"));
+        dir.variable("DGATE_ADMIN_KEY_FILE", "key")
     };
     assert_eq!(client(&process, of_file()).code, Some(0));
     let both = client(&process, of_file().variable("DGATE_ADMIN_KEY", KEY));
@@ -110,14 +110,14 @@ fn errors_name_the_variable_of_a_file_and_never_its_value() {
         (&exposed, "needs authentication"),
     ] {
         let file = "version: 1\nadmin: {max_body: '${DGATE_SIZE:-1MiB}'}";
-        let place = with(variables).file("dgate.yaml", file);
-        let place = place.file("value", "hunter2\n").file("empty", "\n");
-        let place = place.file("blank", " \n");
-        let done = place.file("address", "192.0.2.7:1").run(&["serve"]);
-        assert_eq!(done.code, Some(78), "{done:?}");
-        assert!(done.stderr.contains(says), "{done:?}");
+        let dir = with(variables).file("dgate.yaml", file);
+        let dir = dir.file("value", "hunter2\n").file("empty", "\n");
+        let dir = dir.file("blank", " \n");
+        let output = dir.file("address", "192.0.2.7:1").run(&["serve"]);
+        assert_eq!(output.code, Some(78), "{output:?}");
+        assert!(output.stderr.contains(says), "{output:?}");
         for value in ["hunter2", "192.0.2.7"] {
-            assert!(!done.stderr.contains(value), "{done:?}");
+            assert!(!output.stderr.contains(value), "{output:?}");
         }
     }
 }
@@ -140,10 +140,10 @@ async fn lists_and_their_items_can_be_yaml() {
         "[::1]:1,[::1]:2",
     ] {
         let listen = ("DGATE_CLUSTER__LISTEN", "127.0.0.1:3");
-        let done = with(&[listen, ("DGATE_CLUSTER__SEEDS", seeds)]).run(&["serve"]);
+        let output = with(&[listen, ("DGATE_CLUSTER__SEEDS", seeds)]).run(&["serve"]);
         assert!(
-            done.code == Some(78) && !done.stderr.contains("SEEDS"),
-            "{done:?}"
+            output.code == Some(78) && !output.stderr.contains("SEEDS"),
+            "{output:?}"
         );
     }
 }
@@ -172,12 +172,12 @@ fn errors_in_yaml_do_not_show_its_secrets() {
             "JSON or YAML",
         ),
     ] {
-        let done = with(&[(name, value)]).run(&["serve"]);
+        let output = with(&[(name, value)]).run(&["serve"]);
         assert!(
-            done.code == Some(78) && done.stderr.contains(says),
-            "{done:?}"
+            output.code == Some(78) && output.stderr.contains(says),
+            "{output:?}"
         );
-        assert!(!done.stderr.contains("hunter2"), "{done:?}");
+        assert!(!output.stderr.contains("hunter2"), "{output:?}");
     }
 }
 
@@ -254,12 +254,12 @@ fn healthcheck_asks_at_the_configured_address() {
         (place().file("dgate.yaml", &broken), &[]),
         (place().file("a.yaml", &broken), &["-c", "a.yaml"]),
     ] {
-        let done = place.run(&[&["healthcheck"], args].concat());
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = place.run(&[&["healthcheck"], args].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
     }
     let off = place().variable("DGATE_ADMIN__LISTEN", "none");
-    let done = off.run(&["healthcheck"]);
-    assert!(done.code == Some(1) && done.stderr.contains("admin.status_listen"));
+    let output = off.run(&["healthcheck"]);
+    assert!(output.code == Some(1) && output.stderr.contains("admin.status_listen"));
     assert_eq!(off.run(&["healthcheck", "--admin", &address]).code, Some(0));
 }
 
@@ -270,13 +270,13 @@ fn healthcheck_speaks_https_to_its_own_gateway() {
         ("DGATE_ADMIN__TLS__CERT_FILE", "cert.pem"),
         ("DGATE_ADMIN__TLS__KEY_FILE", "key.pem"),
     ];
-    let place = with(&tls).file("cert.pem", &made.cert.pem());
-    let place = place.file("key.pem", &made.signing_key.serialize_pem());
-    let process = place.serve(&[]);
+    let dir = with(&tls).file("cert.pem", &made.cert.pem());
+    let dir = dir.file("key.pem", &made.signing_key.serialize_pem());
+    let process = dir.serve(&[]);
     let address = process.admin_addr().to_string();
     let probe = with(&tls).variable("DGATE_ADMIN__LISTEN", &address);
-    let done = probe.run(&["healthcheck"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let output = probe.run(&["healthcheck"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
     let url = format!("https://{address}");
     assert_eq!(probe.run(&["healthcheck", "--admin", &url]).code, Some(1));
 }
@@ -287,22 +287,22 @@ fn errors_of_the_start_are_records_of_the_log() {
     let listen = taken.local_addr().unwrap().to_string();
     for format in ["json", "ecs"] {
         let file = |text: &str| {
-            let place = with(&[("DGATE_LOG__FORMAT", "")]);
-            place.file("dgate.yaml", &format!("log: {{format: {format}}}\n{text}"))
+            let dir = with(&[("DGATE_LOG__FORMAT", "")]);
+            dir.file("dgate.yaml", &format!("log: {{format: {format}}}\n{text}"))
         };
         let variables = [
             ("DGATE_LOG__FORMAT", format),
             ("DGATE_PROXY__LISTEN", &*listen),
         ];
-        for (place, code, says) in [
+        for (dir, code, says) in [
             (with(&variables), 1, &*listen),
             (file("version: 1\nprxy: {}\nnod: {}"), 78, "prxy"),
             (file("proxy: ["), 78, "dgate.yaml"),
         ] {
-            let done = place.variable("DGATE_LOG_LEVEL", "info").run(&["serve"]);
-            assert_eq!(done.code, Some(code), "{done:?}");
-            let records = done.stderr.lines().map(serde_json::from_str::<Value>);
-            let records: Vec<_> = records.collect::<Result<_, _>>().expect(&done.stderr);
+            let output = dir.variable("DGATE_LOG_LEVEL", "info").run(&["serve"]);
+            assert_eq!(output.code, Some(code), "{output:?}");
+            let records = output.stderr.lines().map(serde_json::from_str::<Value>);
+            let records: Vec<_> = records.collect::<Result<_, _>>().expect(&output.stderr);
             let last = json!(records.last()).to_string();
             assert!(last.contains(says), "{last}");
             assert!(last.to_lowercase().contains("level\":\"error"), "{last}");

@@ -1,6 +1,6 @@
 //! Tests of errors and panics that pass between the gateway and third-party layers.
 
-use super::{around, build_and_call, end, fetch, request};
+use super::{build_and_call, end, fetch, gateway_with_stack, request};
 use dgate::hook::ErrorHandlerLayer;
 use dgate::layer::{BodyLimitLayer, RetryConfig, RetryLayer};
 use dgate::{Body, BoxError, DGate, Error, ErrorKind, Exchange, Pipeline, Request, Response};
@@ -33,12 +33,12 @@ async fn panics_are_internal_errors() {
         panic!("broken")
     }
     for stack in [Pipeline::handler(later), Pipeline::handler(at_once)] {
-        let response = fetch(around(stack.clone()), "/").await;
+        let response = fetch(gateway_with_stack(stack.clone()), "/").await;
         assert_eq!(response.status(), 500);
         assert!(response.body().contains("internal") && !response.body().contains("broken"));
         let layer = MapResponseLayer::new(stamp);
-        let on_gateway = around(stack.clone()).layer(layer.clone());
-        let on_route = around(stack.layer(dgate::layer::axum(layer)));
+        let on_gateway = gateway_with_stack(stack.clone()).layer(layer.clone());
+        let on_route = gateway_with_stack(stack.layer(dgate::layer::axum(layer)));
         for builder in [on_gateway, on_route] {
             assert_eq!(fetch(builder, "/").await.headers()["x-saw"], "500");
         }
@@ -64,7 +64,7 @@ async fn error_handlers_around_the_router_get_its_errors() {
 #[tokio::test(start_paused = true)]
 async fn errors_of_tower_keep_their_meaning() {
     let never = Pipeline::handler(|_: Exchange| std::future::pending::<()>());
-    let builder = around(never).layer(MapResponseLayer::new(stamp));
+    let builder = gateway_with_stack(never).layer(MapResponseLayer::new(stamp));
     let full = ServiceBuilder::new().load_shed().concurrency_limit(0);
     assert_eq!(
         fetch(builder.clone().layer(full), "/").await.headers()["x-saw"],
@@ -93,7 +93,7 @@ async fn body_limits_work_around_upstreams_and_routers() {
     }
     let app = BodyLimitLayer::new(4).layer(axum::Router::<()>::new());
     assert_eq!(
-        build_and_call(around(app), request("POST", "/", "12345"))
+        build_and_call(gateway_with_stack(app), request("POST", "/", "12345"))
             .await
             .status(),
         413
@@ -131,7 +131,7 @@ async fn retry_if_decides_on_unknown_errors() {
         });
         let config = RetryConfig::default().retry_if(|error| error.to_string() == "busy");
         build_and_call(
-            around(failing).layer(RetryLayer::new(config)),
+            gateway_with_stack(failing).layer(RetryLayer::new(config)),
             request(method, "/", ""),
         )
         .await;
@@ -148,7 +148,7 @@ async fn a_body_is_complete_at_its_declared_length() {
             kept.get_or_init(|| ctx.client_left());
             std::future::ready(([("content-length", length)], streamed()))
         });
-        let gateway = around(stack).build().await.unwrap();
+        let gateway = gateway_with_stack(stack).build().await.unwrap();
         let Ok(response) = gateway.oneshot(request("GET", "/", "")).await;
         // Like a server, this does not poll for the end.
         response.into_body().frame().await.unwrap().unwrap();
@@ -161,6 +161,6 @@ async fn clients_do_not_see_the_names_of_functions() {
     let hook = dgate::hook::RequestModifierLayer::from_fn(async |_: Exchange, _: Request| {
         Err("thrown".into())
     });
-    let response = fetch(around(end().layer(hook)), "/").await;
+    let response = fetch(gateway_with_stack(end().layer(hook)), "/").await;
     assert!(response.body().contains("module_error") && !response.body().contains("::"));
 }

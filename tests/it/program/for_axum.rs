@@ -26,10 +26,10 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tower::ServiceExt;
 
 /// An authentication plugin that serves its own path. Its configuration can name a service.
-struct Doorman;
+struct CustomAuth;
 
 #[plugin]
-impl Plugin for Doorman {
+impl Plugin for CustomAuth {
     const NAME: &'static str = "doorman";
     type Config = Option<String>;
 
@@ -92,7 +92,7 @@ async fn a_plugin_guards_the_routes_and_the_fallback() {
     let app = Router::new()
         .route("/hello", get(async || "hello"))
         .fallback_service(proxy_to(&upstream))
-        .layer(adapted::<Doorman>(Value::Null));
+        .layer(adapted::<CustomAuth>(Value::Null));
     assert_eq!(fetch(&app, "/door").await.1, "door");
     for path in ["/hello", "/other"] {
         assert_eq!(fetch(&app, path).await.0, 401);
@@ -152,7 +152,7 @@ async fn a_websocket_passes_both_adapters() {
         .unwrap();
     let app = Router::new()
         .fallback_service(for_axum::service(proxy))
-        .layer(adapted::<Doorman>(Value::Null))
+        .layer(adapted::<CustomAuth>(Value::Null))
         .layer(dgate::layer::trace());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -170,7 +170,7 @@ async fn a_websocket_passes_both_adapters() {
 
 #[test]
 fn a_layer_for_a_plugin_that_names_a_service_is_refused() {
-    let error = plugin::layer::<Doorman>(Some("users".into())).unwrap_err();
+    let error = plugin::layer::<CustomAuth>(Some("users".into())).unwrap_err();
     assert!(error.to_string().contains("needs the service `users`"));
 }
 
@@ -228,7 +228,7 @@ async fn a_nested_login_sees_the_whole_path_and_the_upstream_the_rest() {
         let admin = Router::new()
             .fallback_service(proxy_to(&upstream))
             .layer(adapted::<ForwardAuth>(json!({"address": login.url()})))
-            .layer(adapted::<Doorman>(Value::Null));
+            .layer(adapted::<CustomAuth>(Value::Null));
         let app = Router::new().nest("/t/{team}", Router::new().nest_service("/admin", admin));
         assert_eq!(fetch(&app, sent).await.0, 200);
         assert_eq!(login.requests()[0].header("x-forwarded-uri"), Some(sent));

@@ -71,9 +71,9 @@ async fn a_program_that_does_not_say_keeps_its_routes_outside_and_gets_a_warning
     let gateway = TestGateway::serving(builder.clone());
     assert_eq!(status(&gateway, "/open").await, 200);
     assert_eq!(status(&gateway, "/inside").await, 401);
-    let said = warnings(&gateway);
-    assert_eq!(said.len(), 1, "{said:?}");
-    assert!(said[0].starts_with("route `/open` of the program skips `key-auth`"));
+    let message = warnings(&gateway);
+    assert_eq!(message.len(), 1, "{message:?}");
+    assert!(message[0].starts_with("route `/open` of the program skips `key-auth`"));
 
     let intended = TestGateway::serving(builder.global_plugins(false));
     assert_eq!(status(&intended, "/open").await, 200);
@@ -93,10 +93,10 @@ async fn a_login_of_the_namespace_and_its_consumers_apply_when_they_are_added() 
 
     let login = json!({"namespaces": [{"name": "default", "plugins": ["key-auth"]}]});
     let applied = gateway.apply(login).await;
-    let said = applied["warnings"].to_string();
+    let message = applied["warnings"].to_string();
     assert!(
-        said.contains("route `/open` of the program skips"),
-        "{said}"
+        message.contains("route `/open` of the program skips"),
+        "{message}"
     );
     assert_eq!(status(&gateway, "/inside").await, 401);
 
@@ -175,10 +175,10 @@ async fn patterns_of_other_routers_get_a_warning() {
         .route("/a/<name>", end())
         .route("/b/{id}/items:batch", end())
         .route_matching(misspelt, end());
-    let said = warnings(&TestGateway::serving(builder));
-    assert_eq!(said.len(), 3, "{said:?}");
-    assert!(said[0].starts_with("route `/users/:id` of the program: "));
-    for (warning, meant) in said.iter().zip(["`{id}`?", "`{name}`?", "`POST`?"]) {
+    let message = warnings(&TestGateway::serving(builder));
+    assert_eq!(message.len(), 3, "{message:?}");
+    assert!(message[0].starts_with("route `/users/:id` of the program: "));
+    for (warning, meant) in message.iter().zip(["`{id}`?", "`{name}`?", "`POST`?"]) {
         assert!(warning.ends_with(meant), "{warning}");
     }
 }

@@ -5,7 +5,7 @@
     reason = "the layers that defer their handlers must keep working"
 )]
 
-use super::{around, end, fetch};
+use super::{end, fetch, gateway_with_stack};
 use axum::extract::{ConnectInfo, MatchedPath, OriginalUri, Path, State};
 use axum::{Extension, Router, handler::Handler, middleware, routing::get};
 use dgate::hook::{
@@ -76,7 +76,11 @@ async fn request_handlers_answer_after_all_layers_whatever_ends_the_stack() {
         outer().layer(modifier).service(service),
     ];
     for (at, stack) in boxed.into_iter().chain(unboxed).enumerate() {
-        assert_eq!(fetch(around(stack), "/").await.body(), "hook true", "{at}");
+        assert_eq!(
+            fetch(gateway_with_stack(stack), "/").await.body(),
+            "hook true",
+            "{at}"
+        );
     }
 }
 
@@ -146,7 +150,7 @@ async fn assert_handler_runs<S: Inner>(service: S) {
         outer().layer(modifier).service(service),
     ];
     for (at, stack) in stacks.into_iter().enumerate() {
-        let response = fetch(around(stack), "/").await;
+        let response = fetch(gateway_with_stack(stack), "/").await;
         let name = std::any::type_name::<S>();
         assert_eq!(response.body(), "hook false", "{at}: {name}");
     }
@@ -172,11 +176,11 @@ async fn request_handlers_run_whatever_the_service_holds() {
 #[tokio::test]
 async fn request_handlers_run_whatever_state_axum_has() {
     let upstream = || Upstream::builder().build().unwrap();
-    let answer = async |_: State<Upstream>| "end";
-    let router: Router = Router::new().fallback(answer).with_state(upstream());
+    let response = async |_: State<Upstream>| "end";
+    let router: Router = Router::new().fallback(response).with_state(upstream());
     assert_handler_runs(router).await;
-    assert_handler_runs(get(answer).with_state(upstream())).await;
-    assert_handler_runs(Handler::with_state(answer, upstream())).await;
+    assert_handler_runs(get(response).with_state(upstream())).await;
+    assert_handler_runs(Handler::with_state(response, upstream())).await;
     assert_handler_runs(Layer::layer(&Extension(upstream()), holding(()))).await;
     let from_fn = middleware::from_fn_with_state(upstream(), pass);
     assert_handler_runs(from_fn.layer(holding(()))).await;
@@ -190,7 +194,7 @@ async fn request_handlers_run_whatever_state_axum_has() {
 /// Puts a third-party layer between a handler and a service. The layer may perform authentication, so it must run first.
 async fn assert_layer_runs_first<S: Inner>(service: S) {
     let stack = ServiceBuilder::new().layer(hook()).map_request(note);
-    let response = fetch(around(stack.service(service)), "/").await;
+    let response = fetch(gateway_with_stack(stack.service(service)), "/").await;
     assert_eq!(
         response.body(),
         "hook true",
@@ -231,14 +235,17 @@ async fn a_boxed_login_runs_before_request_handlers() {
     let stack = Pipeline::builder()
         .layer(hook())
         .service(BoxCloneSyncService::new(noted));
-    assert_eq!(fetch(around(stack), "/").await.body(), "hook true");
+    assert_eq!(
+        fetch(gateway_with_stack(stack), "/").await.body(),
+        "hook true"
+    );
 
     let refuse = async |_: Request, _: middleware::Next| http::StatusCode::UNAUTHORIZED;
     let login = dgate::layer::axum(middleware::from_fn(refuse)).layer(upstream());
     let stack = Pipeline::builder()
         .layer(hook())
         .service(BoxCloneSyncService::new(login));
-    assert_eq!(fetch(around(stack), "/").await.status(), 401);
+    assert_eq!(fetch(gateway_with_stack(stack), "/").await.status(), 401);
 }
 
 #[tokio::test]
@@ -288,7 +295,7 @@ async fn handlers_know_the_peer_and_accept_upgrades() {
             [("connection", "upgrade"), ("upgrade", "chat")],
         )
     };
-    let gateway = TestGateway::serving(around(get(switch)).route("/peer", get(peer)));
+    let gateway = TestGateway::serving(gateway_with_stack(get(switch)).route("/peer", get(peer)));
     assert_eq!(
         client::get(gateway.addr(), "/peer").await.text(),
         "127.0.0.1"

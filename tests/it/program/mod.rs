@@ -47,7 +47,7 @@ async fn fetch(builder: Builder, path: &str) -> http::Response<String> {
 }
 
 /// A gateway with one route for all paths.
-fn around(stack: impl Inner) -> Builder {
+fn gateway_with_stack(stack: impl Inner) -> Builder {
     DGate::builder().route("/**", stack)
 }
 

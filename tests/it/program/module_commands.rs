@@ -24,20 +24,26 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 #[track_caller]
-fn ended(done: &CommandOutput, code: i32) {
-    assert_eq!(done.code, Some(code), "{}\n{}", done.stdout, done.stderr);
+fn ended(output: &CommandOutput, code: i32) {
+    assert_eq!(
+        output.code,
+        Some(code),
+        "{}\n{}",
+        output.stdout,
+        output.stderr
+    );
 }
 
 #[test]
 fn prints_types_or_writes_them_beside_the_modules() {
-    let place = Place::new();
-    let done = place.run(&["module", "types"]);
-    ended(&done, 0);
-    assert_eq!(done.stdout, dgate::js::TYPES);
-    let read = |name: &str| std::fs::read_to_string(place.path().join(name)).unwrap();
-    let done = place.run(&["module", "types", "--out", "a/b"]);
-    ended(&done, 0);
-    assert_eq!(done.stdout, "");
+    let dir = Place::new();
+    let output = dir.run(&["module", "types"]);
+    ended(&output, 0);
+    assert_eq!(output.stdout, dgate::js::TYPES);
+    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+    let output = dir.run(&["module", "types", "--out", "a/b"]);
+    ended(&output, 0);
+    assert_eq!(output.stdout, "");
     assert_eq!(read("a/b/dgate.d.ts"), dgate::js::TYPES);
     for option in [
         "strict",
@@ -47,42 +53,43 @@ fn prints_types_or_writes_them_beside_the_modules() {
     ] {
         assert!(read("a/b/tsconfig.json").contains(&format!("\"{option}\": true")));
     }
-    place.write("a/b/tsconfig.json", "{}");
-    place.write("a/b/dgate.d.ts", "old");
-    let done = place.run(&["module", "types", "--out", "a/b"]);
-    ended(&done, 0);
+    dir.write("a/b/tsconfig.json", "{}");
+    dir.write("a/b/dgate.d.ts", "old");
+    let output = dir.run(&["module", "types", "--out", "a/b"]);
+    ended(&output, 0);
     assert_eq!(read("a/b/tsconfig.json"), "{}", "it is the user's");
     let needs =
         "kept a/b/tsconfig.json: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it";
-    assert!(done.stderr.contains(needs), "{}", done.stderr);
+    assert!(output.stderr.contains(needs), "{}", output.stderr);
     assert_eq!(read("a/b/dgate.d.ts"), dgate::js::TYPES);
 }
 
 #[test]
 fn run_sends_one_request_and_prints_the_response() {
-    let place = Place::new().file("hello.ts", HELLO);
+    let dir = Place::new().file("hello.ts", HELLO);
     let run = ["module", "run", "hello.ts", "--path", "/hello/{name}"];
-    let with = |more: &[&'static str]| place.run(&[&run[..], more].concat());
-    let done = with(&["--request", "GET /hello/Ann%20B?x=1"]);
-    ended(&done, 0);
+    let with = |more: &[&'static str]| dir.run(&[&run[..], more].concat());
+    let output = with(&["--request", "GET /hello/Ann%20B?x=1"]);
+    ended(&output, 0);
     let expected =
         "HTTP/1.1 200 OK\ncontent-type: application/json\n\n{\"text\":\"Hello, Ann B!\"}";
-    assert_eq!(done.stdout, expected);
-    assert_eq!(done.stderr, "warn  hello: asked for Ann B\n");
-    let done = with(&["--request", "/other"]);
-    ended(&done, 0);
-    assert!(done.stdout.starts_with("HTTP/1.1 404 Not Found\n"));
+    assert_eq!(output.stdout, expected);
+    assert_eq!(output.stderr, "warn  hello: asked for Ann B\n");
+    let output = with(&["--request", "/other"]);
+    ended(&output, 0);
+    assert!(output.stdout.starts_with("HTTP/1.1 404 Not Found\n"));
     ended(&with(&["--request", "GET hello"]), 2);
-    ended(&place.run(&["module", "run", "none.ts"]), 1);
+    ended(&dir.run(&["module", "run", "none.ts"]), 1);
 }
 
 #[test]
 fn run_shows_positions_of_exceptions() {
-    let place = Place::new().file("hello.ts", HELLO);
-    let done = place.run(&["module", "run", "hello.ts", "--request", "/?boom"]);
-    ended(&done, 1);
+    let dir = Place::new().file("hello.ts", HELLO);
+    let output = dir.run(&["module", "run", "hello.ts", "--request", "/?boom"]);
+    ended(&output, 1);
     assert!(
-        done.stdout
+        output
+            .stdout
             .starts_with("HTTP/1.1 500 Internal Server Error\n")
     );
     let cause = "requestHandler: TypeError: cannot read property 'text' of null";
@@ -96,21 +103,21 @@ fn run_shows_positions_of_exceptions() {
         "  |            ^",
         &format!("dgate: module `hello`: {cause}"),
     ];
-    assert_eq!(lines(&done.stderr), expected);
+    assert_eq!(lines(&output.stderr), expected);
 }
 
 #[test]
 fn run_shows_positions_of_syntax_errors() {
-    let place = Place::new()
+    let dir = Place::new()
         .file(
             "m.ts",
             "import \"./broken\";\nexport const requestHandler = () => 1;\n",
         )
         .file("broken.ts", BROKEN);
-    let done = place.run(&["module", "run", "m.ts"]);
-    ended(&done, 78);
-    assert_eq!(done.stdout, "");
-    let shown = lines(&done.stderr);
+    let output = dir.run(&["module", "run", "m.ts"]);
+    ended(&output, 78);
+    assert_eq!(output.stdout, "");
+    let shown = lines(&output.stderr);
     assert!(shown[0].starts_with("broken.ts:2:9: "), "{shown:?}");
     assert_eq!(shown[2..4], ["2 |   const = 1;", "  |         ^"]);
 }
@@ -118,26 +125,26 @@ fn run_shows_positions_of_syntax_errors() {
 #[test]
 fn suggests_a_name_for_files_with_invalid_names() {
     let source = "export const requestHandler = () => 'x';\n";
-    let place = Place::new()
+    let dir = Place::new()
         .file("userProfile.ts", source)
         .file("userProfile.test.ts", "import { gateway, test } from 'dgate/test';\ntest('x', async () => { await gateway({ modules: ['./userProfile'] }).fetch('/'); });\n");
-    let says = "userProfile.ts: module names are in lower case: rename the file, for example to `user-profile.ts`";
+    let expected = "userProfile.ts: module names are in lower case: rename the file, for example to `user-profile.ts`";
     for (args, code) in [
         (&["module", "run", "userProfile.ts"][..], 1),
         (&["check", "userProfile.ts"], 78),
         (&["module", "test"], 1),
     ] {
-        let done = place.run(args);
-        ended(&done, code);
-        let said = format!("{}{}", done.stdout, done.stderr);
-        assert!(said.contains(says), "{said}");
+        let output = dir.run(args);
+        ended(&output, code);
+        let message = format!("{}{}", output.stdout, output.stderr);
+        assert!(message.contains(expected), "{message}");
     }
 }
 
 #[test]
 fn run_uses_an_echo_upstream_without_a_request_handler() {
     let module = "export const requestModifier = (ctx) => ctx.request.headers.set('x-m', 'seen');";
-    let place = Place::new()
+    let dir = Place::new()
         .file("m.js", module)
         .file("body", "from a file");
     let more = [
@@ -148,9 +155,9 @@ fn run_uses_an_echo_upstream_without_a_request_handler() {
         "--request",
         "POST /a?b",
     ];
-    let done = place.run(&[&["module", "run", "m.js"][..], &more].concat());
-    ended(&done, 0);
-    let body = done.stdout.split("\n\n").nth(1).unwrap();
+    let output = dir.run(&[&["module", "run", "m.js"][..], &more].concat());
+    ended(&output, 0);
+    let body = output.stdout.split("\n\n").nth(1).unwrap();
     let echo: serde_json::Value = serde_json::from_str(body).unwrap();
     assert_eq!(
         (&echo["method"], &echo["path"]),
@@ -166,9 +173,9 @@ fn run_uses_an_echo_upstream_without_a_request_handler() {
 #[test]
 fn test_runs_the_tests_of_the_modules_in_the_repository() {
     let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/js");
-    let done = Place::new().run(&["module", "test", modules.to_str().unwrap()]);
-    ended(&done, 0);
-    let last = lines(&done.stdout).pop().unwrap();
+    let output = Place::new().run(&["module", "test", modules.to_str().unwrap()]);
+    ended(&output, 0);
+    let last = lines(&output.stdout).pop().unwrap();
     let (passed, word) = last.split_once(' ').unwrap();
     assert_eq!(word, "passed");
     assert!(passed.parse::<u32>().unwrap() > 70, "{last}");
@@ -176,7 +183,7 @@ fn test_runs_the_tests_of_the_modules_in_the_repository() {
 
 #[test]
 fn test_reports_failures_with_positions() {
-    let place = Place::new().file("hello.ts", HELLO).file(
+    let dir = Place::new().file("hello.ts", HELLO).file(
         "deep/er/hello.test.ts",
         r#"import { describe, expect, gateway, test } from "dgate/test";
 
@@ -203,11 +210,11 @@ test.skip("left out", () => {});
 test.todo("to be written");
 "#,
     );
-    let done = place.run(&["module", "test"]);
-    ended(&done, 1);
+    let output = dir.run(&["module", "test"]);
+    ended(&output, 1);
     let shown = |what: &str| {
-        let found = done.stdout.lines().any(|line| line.trim() == what);
-        assert!(found, "{what:?} is not in\n{}", done.stdout);
+        let found = output.stdout.lines().any(|line| line.trim() == what);
+        assert!(found, "{what:?} is not in\n{}", output.stdout);
     };
     for what in [
         "deep/er/hello.test.ts",
@@ -224,69 +231,72 @@ test.todo("to be written");
     ] {
         shown(what);
     }
-    let done = place.run(&["module", "test", "deep", "--filter", "GOES on"]);
-    ended(&done, 0);
-    assert!(done.stdout.ends_with("\n1 passed\n"), "{}", done.stdout);
-    let done = place.run(&["module", "test", "--filter", "nothing like it"]);
-    ended(&done, 1);
-    assert!(done.stderr.contains("no test has `nothing like it`"));
-    assert!(done.stderr.contains("hint: "));
+    let output = dir.run(&["module", "test", "deep", "--filter", "GOES on"]);
+    ended(&output, 0);
+    assert!(output.stdout.ends_with("\n1 passed\n"), "{}", output.stdout);
+    let output = dir.run(&["module", "test", "--filter", "nothing like it"]);
+    ended(&output, 1);
+    assert!(output.stderr.contains("no test has `nothing like it`"));
+    assert!(output.stderr.contains("hint: "));
 }
 
 #[test]
 fn test_has_exit_codes_for_missing_and_invalid_tests() {
-    let place = Place::new();
-    let done = place.run(&["module", "test"]);
-    ended(&done, 1);
-    assert!(done.stderr.starts_with("dgate: no tests found\nhint: "));
-    ended(&place.run(&["module", "test", "nowhere"]), 1);
-    ended(&place.run(&["module", "test", "--wrong"]), 2);
-    place.write(
+    let dir = Place::new();
+    let output = dir.run(&["module", "test"]);
+    ended(&output, 1);
+    assert!(output.stderr.starts_with("dgate: no tests found\nhint: "));
+    ended(&dir.run(&["module", "test", "nowhere"]), 1);
+    ended(&dir.run(&["module", "test", "--wrong"]), 2);
+    dir.write(
         "node_modules/x.test.ts",
         "throw new Error('not looked at');",
     );
-    place.write(".git/x.test.ts", "throw new Error('not looked at');");
-    ended(&place.run(&["module", "test"]), 1);
-    place.write(
+    dir.write(".git/x.test.ts", "throw new Error('not looked at');");
+    ended(&dir.run(&["module", "test"]), 1);
+    dir.write(
         "a.test.ts",
         "import { test } from 'dgate/test';\ntest('a', () => {});\n",
     );
-    ended(&place.run(&["module", "test"]), 0);
-    place.write(
+    ended(&dir.run(&["module", "test"]), 0);
+    dir.write(
         "b.test.ts",
         "import { tset } from 'dgate/test';\ntset('a', () => {});\n",
     );
-    let done = place.run(&["module", "test"]);
-    ended(&done, 78);
+    let output = dir.run(&["module", "test"]);
+    ended(&output, 78);
     assert!(
-        done.stdout
+        output
+            .stdout
             .contains("b.test.ts:1:10: `dgate/test` does not export `tset`")
     );
-    assert!(done.stdout.ends_with("\n1 passed, 1 file not compiled\n"));
-    place.write(
+    assert!(output.stdout.ends_with("\n1 passed, 1 file not compiled\n"));
+    dir.write(
         "b.test.ts",
         "import { test } from 'dgate/test';\nthrow new Error('early');\n",
     );
-    let done = place.run(&["module", "test"]);
-    ended(&done, 1);
-    assert!(done.stdout.contains("Error: early"), "{}", done.stdout);
+    let output = dir.run(&["module", "test"]);
+    ended(&output, 1);
+    assert!(output.stdout.contains("Error: early"), "{}", output.stdout);
     // Only tests may import it.
-    place.write(
+    dir.write(
         "m.ts",
         "import { test } from 'dgate/test';\ntest('a', () => {});\n",
     );
-    let done = place.run(&["module", "run", "m.ts"]);
-    ended(&done, 78);
+    let output = dir.run(&["module", "run", "m.ts"]);
+    ended(&output, 78);
     assert!(
-        done.stderr.contains("m.ts:1:22: `dgate/test` is for tests"),
+        output
+            .stderr
+            .contains("m.ts:1:22: `dgate/test` is for tests"),
         "{}",
-        done.stderr
+        output.stderr
     );
 }
 
 #[test]
 fn tests_can_replace_upstreams_and_fetch() {
-    let place = Place::new().file(
+    let dir = Place::new().file(
         "play.test.ts",
         r#"import { expect, gateway, mockFetch, test, upstream } from "dgate/test";
 await Promise.resolve("top level await");
@@ -374,9 +384,9 @@ test("values are compared by their structure", () => {
 });
 "#,
     );
-    let done = place.run(&["module", "test"]);
-    ended(&done, 0);
-    assert!(done.stdout.ends_with("\n8 passed\n"), "{}", done.stdout);
+    let output = dir.run(&["module", "test"]);
+    ended(&output, 0);
+    assert!(output.stdout.ends_with("\n8 passed\n"), "{}", output.stdout);
 }
 
 async fn answers(process: &Process, path: &str, text: &str) {
@@ -388,7 +398,7 @@ async fn answers(process: &Process, path: &str, text: &str) {
 
 #[tokio::test]
 async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("m.ts", "export const requestHandler = () => 'one';\n")
         .file("m.test.ts", "export const = 1;\n")
         .file(
@@ -396,7 +406,7 @@ async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
             "export const requestHandler = () => 'left out';\n",
         )
         .file("dgate.d.ts", "declare const;\n");
-    let process = place.dev(&["."]);
+    let process = dir.dev(&["."]);
     process.wait_for_line("userProfile.ts: left out: module names are in lower case");
     process.wait_for_line("revision 1: module m, route m (/m/**)");
     answers(&process, "/m/x", "one").await;
@@ -424,8 +434,8 @@ async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
         PROCESS_TIMEOUT,
         "the error, which clients are told",
         async || {
-            let answer = get(process.addr(), "/m").await;
-            answer.status == 500 && answer.text().contains("Error: told")
+            let response = get(process.addr(), "/m").await;
+            response.status == 500 && response.text().contains("Error: told")
         },
     )
     .await;
@@ -455,11 +465,11 @@ resources:
 "
         )
     };
-    let place = Place::new().file("d/dgate.yaml", &config("/a")).file(
+    let dir = Place::new().file("d/dgate.yaml", &config("/a")).file(
         "d/sources/fn.ts",
         "export const requestHandler = () => 'one';\n",
     );
-    let process = place.dev(&["d"]);
+    let process = dir.dev(&["d"]);
     answers(&process, "/a", "one").await;
     let write = |name: &str, text: &str| process.place().write(name, text);
     write(
@@ -493,10 +503,10 @@ resources:
   modules: [{ name: m, source_file: m.ts, permissions: { secrets: [token] } }]
   routes: [{ name: m, paths: [/m], modules: [m] }]
 "#;
-    let place = Place::new()
+    let dir = Place::new()
         .file("d/dgate.yaml", config)
         .file("d/m.ts", counter);
-    let process = place.dev(&["d"]);
+    let process = dir.dev(&["d"]);
     answers(&process, "/m", "of dev").await;
     let document = "/api/v1/document/default/counts/n";
     assert_eq!(get(process.admin_addr(), document).await.json()["data"], 1);
@@ -513,48 +523,48 @@ fn secrets_come_from_files_and_the_environment() {
         const answer = async (options) => (await gateway({ modules: ['./m'], ...options }).fetch('/')).text();\n\
         test('from outside', async () => expect(await answer()).toBe('one two'));\n\
         test('its own win', async () => expect(await answer({ secrets: { file: '1' } })).toBe('1 two'));\n";
-    let place = Place::new()
+    let dir = Place::new()
         .file("m.ts", source)
         .file("m.test.js", test)
         .file("one.txt", "one")
         .variable("TWO", "two");
     let secrets = ["--secret", "file=@one.txt", "--secret", "variable=env:TWO"];
-    let done = place.run(&[&["module", "run", "m.ts"][..], &secrets].concat());
-    ended(&done, 0);
-    assert!(done.stdout.ends_with("\n\none two"), "{done:?}");
-    let done = place.run(&[&["module", "test"][..], &secrets].concat());
-    ended(&done, 0);
-    assert!(done.stdout.ends_with("\n2 passed\n"), "{done:?}");
+    let output = dir.run(&[&["module", "run", "m.ts"][..], &secrets].concat());
+    ended(&output, 0);
+    assert!(output.stdout.ends_with("\n\none two"), "{output:?}");
+    let output = dir.run(&[&["module", "test"][..], &secrets].concat());
+    ended(&output, 0);
+    assert!(output.stdout.ends_with("\n2 passed\n"), "{output:?}");
     for (wrong, says) in [
         ("file=hunter2", "NAME=@FILE"),
         ("file=@hunter2", "No such file"),
         ("file=env:UNSET", "`UNSET` is not set"),
     ] {
         for command in ["run", "test"] {
-            let done = place.run(&["module", command, "m.ts", "--secret", wrong]);
-            ended(&done, 1);
-            assert!(done.stderr.contains(says), "{done:?}");
-            assert!(!done.stderr.contains("=hunter2"), "{done:?}");
+            let output = dir.run(&["module", command, "m.ts", "--secret", wrong]);
+            ended(&output, 1);
+            assert!(output.stderr.contains(says), "{output:?}");
+            assert!(!output.stderr.contains("=hunter2"), "{output:?}");
         }
     }
 }
 
 #[test]
 fn a_template_passes_its_tests_under_another_name() {
-    let place = Place::new();
+    let dir = Place::new();
     let command = ["module", "new", "geo", "--template", "country-restriction"];
-    ended(&place.run(&command), 0);
-    ended(&place.run(&["module", "test"]), 0);
+    ended(&dir.run(&command), 0);
+    ended(&dir.run(&["module", "test"]), 0);
 }
 
 #[test]
 fn a_template_writes_nothing_if_any_of_its_files_exists() {
     let command = ["module", "new", "docs", "--template", "developer-portal"];
     for existing in ["package.json", "docs-keys.js", "public/docs/style.css"] {
-        let done = Place::new().file(existing, "{}").run(&command);
-        ended(&done, 1);
+        let output = Place::new().file(existing, "{}").run(&command);
+        ended(&output, 1);
         let message = format!("{existing} exists already");
-        assert!(done.stderr.contains(&message), "{done:?}");
-        assert!(!done.stderr.contains("wrote"), "{done:?}");
+        assert!(output.stderr.contains(&message), "{output:?}");
+        assert!(!output.stderr.contains("wrote"), "{output:?}");
     }
 }

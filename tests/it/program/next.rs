@@ -5,7 +5,7 @@
     reason = "the layers that defer their handlers must keep working"
 )]
 
-use super::{around, build_and_call, end, fetch, request};
+use super::{build_and_call, end, fetch, gateway_with_stack, request};
 use dgate::hook::{Handlers, RequestModifierLayer, ResponseModifierLayer};
 use dgate::layer::{RetryConfig, RetryLayer};
 use dgate::{
@@ -82,7 +82,9 @@ async fn handlers_run_as_listed_and_then_any_kind_of_service() {
             .layer(passes())
             .layer(wraps("b"));
         assert_eq!(
-            fetch(around(stack.service(service)), "/").await.body(),
+            fetch(gateway_with_stack(stack.service(service)), "/")
+                .await
+                .body(),
             "a(b(end))"
         );
     }
@@ -91,7 +93,7 @@ async fn handlers_run_as_listed_and_then_any_kind_of_service() {
 #[tokio::test]
 async fn the_last_handler_of_a_route_without_a_service_gets_404() {
     let stack = passes().layer(Pipeline::of(Handlers));
-    assert_eq!(fetch(around(stack), "/").await.status(), 404);
+    assert_eq!(fetch(gateway_with_stack(stack), "/").await.status(), 404);
 }
 
 #[tokio::test]
@@ -117,7 +119,9 @@ async fn next_can_be_called_twice_and_modifiers_run_once() {
         }))
         .layer(wraps("b"));
     assert_eq!(
-        fetch(around(stack.service(end())), "/").await.body(),
+        fetch(gateway_with_stack(stack.service(end())), "/")
+            .await
+            .body(),
         "b(end)b(end)"
     );
     assert_eq!(modified.load(Relaxed), 11);
@@ -135,7 +139,7 @@ async fn a_handler_can_read_the_body_and_pass_it_on() {
     let mut req = request("POST", "/", "text");
     req.headers_mut().insert("content-length", 4.into());
     assert_eq!(
-        build_and_call(around(stack), req).await.body(),
+        build_and_call(gateway_with_stack(stack), req).await.body(),
         "text and more"
     );
 }
@@ -152,13 +156,15 @@ async fn a_handler_sees_the_error_of_the_service_or_passes_it_on() {
         Ok(Response::new(error.code().into()))
     });
     assert_eq!(
-        fetch(around(names.layer(upstream.clone())), "/")
+        fetch(gateway_with_stack(names.layer(upstream.clone())), "/")
             .await
             .body(),
         "upstream_connect_failed"
     );
     assert_eq!(
-        fetch(around(passes().layer(upstream)), "/").await.status(),
+        fetch(gateway_with_stack(passes().layer(upstream)), "/")
+            .await
+            .status(),
         502
     );
 }
@@ -174,7 +180,7 @@ async fn next_works_after_the_response() {
     let stack = Pipeline::builder()
         .layer(keeps)
         .service(Pipeline::end(end()));
-    assert_eq!(fetch(around(stack), "/").await.body(), "stale");
+    assert_eq!(fetch(gateway_with_stack(stack), "/").await.body(), "stale");
     let later = kept
         .recv()
         .await
@@ -194,7 +200,9 @@ async fn a_retry_around_a_handler_calls_it_once_for_each_attempt() {
         .layer(RetryLayer::new(RetryConfig::default()))
         .layer(wraps("a"));
     assert_eq!(
-        fetch(around(stack.service(flaky)), "/").await.body(),
+        fetch(gateway_with_stack(stack.service(flaky)), "/")
+            .await
+            .body(),
         "a(end)"
     );
 }
@@ -224,7 +232,7 @@ async fn the_layer_for_a_request_modifier_runs_its_guard() {
         }
     }
     let stack = RequestModifierLayer::new(Refuses).layer(end());
-    assert_eq!(fetch(around(stack), "/").await.status(), 403);
+    assert_eq!(fetch(gateway_with_stack(stack), "/").await.status(), 403);
 }
 
 #[tokio::test]
@@ -243,5 +251,10 @@ async fn the_handlers_of_a_handlers_own_stack_do_not_join_the_route() {
     let stack = Pipeline::builder()
         .layer(RetryLayer::new(RetryConfig::default()))
         .layer(first);
-    assert_eq!(fetch(around(stack.service(end())), "/").await.body(), "end");
+    assert_eq!(
+        fetch(gateway_with_stack(stack.service(end())), "/")
+            .await
+            .body(),
+        "end"
+    );
 }

@@ -24,8 +24,8 @@ fn with_status(mut config: Value) -> Process {
     config["log"] = json!({"format": "json"});
     config["proxy"]["listen"] = "127.0.0.1:0".into();
     config["admin"] = json!({"listen": "none", "status_listen": "127.0.0.1:0"});
-    let place = Place::new().file("dgate.yaml", &config.to_string());
-    place.begin(&[])
+    let dir = Place::new().file("dgate.yaml", &config.to_string());
+    dir.begin(&[])
 }
 
 /// Polls for long enough to be recognized as a load balancer.
@@ -93,9 +93,9 @@ async fn drain_delay_outlasts_a_short_timeout_and_a_second_sigterm() {
     assert_eq!(get(process.admin_addr(), "/readyz").await.status, 503);
     assert_eq!(get(process.addr(), "/").await.status, 200);
     kept.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    let answer = kept.read_response().await;
-    assert_eq!(answer.status, 200);
-    assert_eq!(answer.header("connection"), Some("close"));
+    let response = kept.read_response().await;
+    assert_eq!(response.status, 200);
+    assert_eq!(response.header("connection"), Some("close"));
     process.signal("INT");
     assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
@@ -263,12 +263,12 @@ async fn does_not_start_without_its_status_port() {
         (json!({"status_listen": "unix:status"}), 78, "dgate.yaml:1"),
     ] {
         let config = json!({"version": 1, "proxy": {"listen": free.addr()}, "admin": admin});
-        let done = Place::new()
+        let output = Place::new()
             .file("dgate.yaml", &config.to_string())
             .run(&["serve"]);
         assert!(
-            done.code == Some(code) && done.stderr.contains(text),
-            "{done:?}"
+            output.code == Some(code) && output.stderr.contains(text),
+            "{output:?}"
         );
         assert!(TcpStream::connect(free.addr()).await.is_err());
     }

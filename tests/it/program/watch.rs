@@ -32,9 +32,9 @@ async fn serves(process: &Process, version: &str) {
 
 #[tokio::test]
 async fn follows_each_swap_of_a_mounted_volume() {
-    let mount = |place: &Place, version: &str| {
-        let path = |name: &str| place.path().join(name);
-        place.write(
+    let mount = |dir: &Place, version: &str| {
+        let path = |name: &str| dir.path().join(name);
+        dir.write(
             &format!("..{version}/dgate.yaml"),
             &config(version).to_string(),
         );
@@ -42,13 +42,13 @@ async fn follows_each_swap_of_a_mounted_volume() {
         symlink(format!("..{version}"), path("..data_tmp")).unwrap();
         fs::rename(path("..data_tmp"), path("..data")).unwrap();
         if let Ok(old) = old {
-            fs::remove_dir_all(place.path().join(old)).unwrap();
+            fs::remove_dir_all(dir.path().join(old)).unwrap();
         }
     };
-    let place = Place::new();
-    mount(&place, "1");
-    symlink("..data/dgate.yaml", place.path().join("dgate.yaml")).unwrap();
-    let process = place.serve(&[]);
+    let dir = Place::new();
+    mount(&dir, "1");
+    symlink("..data/dgate.yaml", dir.path().join("dgate.yaml")).unwrap();
+    let process = dir.serve(&[]);
     for version in ["2", "3"] {
         mount(process.place(), version);
         serves(&process, version).await;
@@ -58,13 +58,13 @@ async fn follows_each_swap_of_a_mounted_volume() {
 #[tokio::test]
 async fn sees_a_rename_and_a_copy_with_the_same_size_and_time() {
     let process = start(&config("1"));
-    let place = process.place();
+    let dir = process.place();
     let file = process.place().path().join("dgate.yaml");
-    place.write("dgate.yaml~", &config("2").to_string());
-    fs::rename(place.path().join("dgate.yaml~"), &file).unwrap();
+    dir.write("dgate.yaml~", &config("2").to_string());
+    fs::rename(dir.path().join("dgate.yaml~"), &file).unwrap();
     serves(&process, "2").await;
     let modified = file.metadata().unwrap().modified().unwrap();
-    place.write("dgate.yaml", &config("3").to_string());
+    dir.write("dgate.yaml", &config("3").to_string());
     let open = fs::File::options().write(true).open(&file).unwrap();
     open.set_modified(modified).unwrap();
     serves(&process, "3").await;
@@ -164,11 +164,11 @@ async fn renews_certificates_when_both_of_their_files_have_changed() {
 
 #[tokio::test]
 async fn reloads_the_value_of_a_variable_from_its_file() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("dgate.yaml", &config("${DGATE_STAMP}").to_string())
         .file("stamp", "1\n")
         .variable("DGATE_STAMP_FILE", "stamp");
-    let process = place.serve(&[]);
+    let process = dir.serve(&[]);
     serves(&process, "1").await;
     process.place().write("stamp", "2\n");
     serves(&process, "2").await;

@@ -36,8 +36,8 @@ async fn refused(requests: &[(&str, Vec<u8>)]) {
     let (upstream, gateway) = witness();
     let mut wrong = Vec::new();
     for (name, request) in requests {
-        let answer = exchange(gateway.addr(), request).await;
-        let head = String::from_utf8_lossy(&answer).into_owned();
+        let response = exchange(gateway.addr(), request).await;
+        let head = String::from_utf8_lossy(&response).into_owned();
         let status = head
             .strip_prefix("HTTP/1.1 ")
             .and_then(|s| s.get(..3))
@@ -254,8 +254,8 @@ async fn reframed(cases: &[(&str, String, &str)]) {
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     for (name, request, body) in cases {
         let before = upstream.requests().len();
-        let answer = ask(gateway.addr(), request).await;
-        assert_eq!(answer.status, 200, "{name}: {}", answer.text());
+        let response = ask(gateway.addr(), request).await;
+        assert_eq!(response.status, 200, "{name}: {}", response.text());
         let requests = upstream.requests();
         let seen = requests.last().unwrap();
         assert_eq!(requests.len(), before + 1, "{name}");
@@ -325,8 +325,8 @@ async fn content_length_with_chunked_does_not_smuggle_requests() {
     ] {
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send(request).await;
-        let answer = conn.read_response().await;
-        assert!([200, 400].contains(&answer.status), "{name}");
+        let response = conn.read_response().await;
+        assert!([200, 400].contains(&response.status), "{name}");
         // The following bytes could be a request or a body, so the connection is closed.
         assert_eq!(
             String::from_utf8_lossy(&conn.read_to_close().await),
@@ -373,8 +373,8 @@ async fn broken_chunked_bodies_never_look_complete_to_the_upstream() {
             format!("POST /bad HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n{body}");
         let mut conn = Conn::open(gateway.addr()).await;
         let _ = conn.try_send(request).await;
-        let answer = conn.read_to_close().await;
-        let head = String::from_utf8_lossy(&answer);
+        let response = conn.read_to_close().await;
+        let head = String::from_utf8_lossy(&response);
         assert!(
             head.is_empty() || head.starts_with("HTTP/1.1 400 "),
             "{name}: {head}"

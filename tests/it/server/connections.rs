@@ -48,15 +48,16 @@ async fn responds_to_http_1_0_clients() {
         "GET / HTTP/1.0\r\n\r\n",
         "GET / HTTP/1.0\r\nHost: h\r\n\r\n",
     ] {
-        let answer = String::from_utf8(exchange(gateway.addr(), request).await).unwrap();
+        let response = String::from_utf8(exchange(gateway.addr(), request).await).unwrap();
         assert!(
-            answer.starts_with("HTTP/1.0 200 OK\r\n") || answer.starts_with("HTTP/1.1 200 OK\r\n"),
-            "{answer}"
+            response.starts_with("HTTP/1.0 200 OK\r\n")
+                || response.starts_with("HTTP/1.1 200 OK\r\n"),
+            "{response}"
         );
         assert!(
-            !answer.to_lowercase().contains("transfer-encoding")
-                && answer.ends_with("\r\n\r\nonetwo"),
-            "{answer}"
+            !response.to_lowercase().contains("transfer-encoding")
+                && response.ends_with("\r\n\r\nonetwo"),
+            "{response}"
         );
     }
 }
@@ -85,9 +86,9 @@ async fn incomplete_responses_never_look_complete() {
                 .unwrap();
         tokio::spawn(conn);
         let request = http::Request::get("http://h/").body(Body::empty()).unwrap();
-        let answer = h2.send_request(request).await;
-        if let Ok(answer) = answer {
-            assert!(answer.into_body().collect().await.is_err(), "{framing}");
+        let response = h2.send_request(request).await;
+        if let Ok(response) = response {
+            assert!(response.into_body().collect().await.is_err(), "{framing}");
         }
     }
 }
@@ -120,9 +121,9 @@ async fn announces_the_close_after_an_unread_upload() {
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 200000\r\n\r\nfirst ten.")
             .await;
-        let answer = conn.read_response().await;
-        assert_eq!(answer.status, 502);
-        assert_eq!(answer.header("connection"), Some("close"));
+        let response = conn.read_response().await;
+        assert_eq!(response.status, 502);
+        assert_eq!(response.header("connection"), Some("close"));
     }
     // After a completely read request, the connection stays open.
     let gateway = TestGateway::start(proxy_to(failing.url()));
@@ -130,8 +131,11 @@ async fn announces_the_close_after_an_unread_upload() {
     for _ in 0..2 {
         conn.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 10\r\n\r\nall there.")
             .await;
-        let answer = conn.read_response().await;
-        assert_eq!((answer.status, answer.header("connection")), (502, None));
+        let response = conn.read_response().await;
+        assert_eq!(
+            (response.status, response.header("connection")),
+            (502, None)
+        );
     }
 }
 
@@ -205,9 +209,9 @@ async fn data_after_a_rejected_request_is_not_a_request() {
     ] {
         let mut conn = Conn::open(gateway.addr()).await;
         let _ = conn.try_send(format!("{refused}{GET}")).await;
-        let answer = conn.read_response().await;
-        assert!([400, 501].contains(&answer.status), "{refused}");
-        assert_eq!(answer.header("connection"), Some("close"), "{refused}");
+        let response = conn.read_response().await;
+        assert!([400, 501].contains(&response.status), "{refused}");
+        assert_eq!(response.header("connection"), Some("close"), "{refused}");
         assert_eq!(conn.read_to_close().await, b"", "{refused}");
     }
     assert_eq!(upstream.connections(), 0);
@@ -240,16 +244,20 @@ async fn responses_without_a_body_keep_the_connection() {
     ] {
         conn.send(format!("{method} {path} HTTP/1.1\r\nHost: h\r\n\r\n"))
             .await;
-        let answer = conn.read_response_to(method).await;
+        let response = conn.read_response_to(method).await;
         assert_eq!(
-            (answer.status, answer.body.len()),
+            (response.status, response.body.len()),
             (status, length),
             "{method} {path}"
         );
-        assert_eq!(answer.header("transfer-encoding"), None, "{method} {path}");
+        assert_eq!(
+            response.header("transfer-encoding"),
+            None,
+            "{method} {path}"
+        );
         if status == 200 {
             assert_eq!(
-                answer.header("content-length"),
+                response.header("content-length"),
                 Some("1234"),
                 "{method} {path}"
             );
@@ -305,9 +313,9 @@ async fn early_responses_reach_clients_that_read_late() {
         ))
         .await;
         conn.send(&body).await;
-        let answer = conn.read_response().await;
+        let response = conn.read_response().await;
         assert_eq!(
-            (answer.status, answer.header("connection")),
+            (response.status, response.header("connection")),
             (status, Some("close"))
         );
     }
@@ -321,8 +329,11 @@ async fn connections_stay_open_after_short_unread_uploads() {
     for length in [1, 10_000] {
         let head = format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n");
         conn.send(head).await;
-        let answer = conn.read_response().await;
-        assert_eq!((answer.status, answer.header("connection")), (401, None));
+        let response = conn.read_response().await;
+        assert_eq!(
+            (response.status, response.header("connection")),
+            (401, None)
+        );
         conn.send(vec![b'x'; length]).await;
     }
     conn.send(GET).await;
@@ -368,6 +379,6 @@ async fn half_closed_clients_get_their_response() {
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send(GET).await;
     conn.finish().await;
-    let answer = conn.read_response().await;
-    assert_eq!((answer.status, answer.text().as_str()), (200, "ok"));
+    let response = conn.read_response().await;
+    assert_eq!((response.status, response.text().as_str()), (200, "ok"));
 }

@@ -65,17 +65,20 @@ async fn requests_in_flight_finish_and_new_connections_are_refused() {
     assert!(process.is_running());
     for mut conn in [admin, Conn::open(process.admin_addr()).await] {
         conn.send(ready).await;
-        let answer = conn.read_response().await;
+        let response = conn.read_response().await;
         assert_eq!(
-            (answer.status, &answer.json()["ready"]),
+            (response.status, &response.json()["ready"]),
             (503, &false.into())
         );
     }
 
     gate.add_permits(1);
-    let answer = conn.read_response().await;
-    assert_eq!((answer.status, answer.text().as_str()), (200, "finished"));
-    assert_eq!(answer.header("connection"), Some("close"));
+    let response = conn.read_response().await;
+    assert_eq!(
+        (response.status, response.text().as_str()),
+        (200, "finished")
+    );
+    assert_eq!(response.header("connection"), Some("close"));
     assert_eq!(conn.read_to_close().await, b"");
     assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
 }
@@ -163,9 +166,9 @@ async fn connections_accepted_before_the_shutdown_get_a_response() {
     process.signal("TERM");
     process.wait_for_line("draining");
     fresh.send(request).await;
-    let answer = fresh.read_response().await;
+    let response = fresh.read_response().await;
     assert_eq!(
-        (answer.status, answer.header("connection")),
+        (response.status, response.header("connection")),
         (200, Some("close"))
     );
     gate.add_permits(1);
@@ -201,10 +204,10 @@ async fn http2_gets_goaway_and_its_streams_finish() {
     })
     .await;
     gate.add_permits(3);
-    for answer in held {
-        let answer = answer.await.unwrap().unwrap();
+    for response in held {
+        let response = response.await.unwrap().unwrap();
         assert_eq!(
-            answer.into_body().collect().await.unwrap().to_bytes(),
+            response.into_body().collect().await.unwrap().to_bytes(),
             "finished"
         );
     }
@@ -225,11 +228,11 @@ async fn http2_clients_can_read_the_end_of_responses_late() {
         .unwrap();
     tokio::spawn(conn);
     let request = http::Request::get("http://h/").body(Body::empty()).unwrap();
-    let answer = h2.send_request(request).await.unwrap();
+    let response = h2.send_request(request).await.unwrap();
     gateway.drain(DEADLINE);
     // The client takes longer than a drain waits for connections without a stream.
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let body = answer.into_body().collect().await.unwrap().to_bytes();
+    let body = response.into_body().collect().await.unwrap().to_bytes();
     assert_eq!(body.len(), 10_000);
     gateway.wait();
 }
@@ -354,9 +357,9 @@ async fn the_next_request_of_a_kept_connection_gets_a_response() {
     }
     // Only the requests have to arrive within the second for which idle connections stay open.
     for (conn, _) in &mut kept {
-        let answer = conn.read_response().await;
+        let response = conn.read_response().await;
         assert_eq!(
-            (answer.status, answer.header("connection")),
+            (response.status, response.header("connection")),
             (200, Some("close"))
         );
     }

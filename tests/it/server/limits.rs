@@ -14,14 +14,14 @@ fn limited(limits: Value) -> (TestUpstream, TestGateway) {
     (upstream, gateway)
 }
 
-fn refused(answer: &Reply, status: u16, code: &str) {
-    assert_eq!(answer.status, status, "{}", answer.text());
+fn refused(response: &Reply, status: u16, code: &str) {
+    assert_eq!(response.status, status, "{}", response.text());
     assert_eq!(
-        answer.header("content-type"),
+        response.header("content-type"),
         Some("application/problem+json")
     );
     assert_eq!(
-        (&answer.json()["code"], &answer.json()["status"]),
+        (&response.json()["code"], &response.json()["status"]),
         (&code.into(), &status.into())
     );
 }
@@ -36,11 +36,11 @@ async fn targets_above_max_uri_are_a_414() {
         (70_000, false),
     ] {
         let request = format!("GET /{} HTTP/1.1\r\nHost: h\r\n\r\n", "u".repeat(length));
-        let answer = ask(gateway.addr(), request).await;
+        let response = ask(gateway.addr(), request).await;
         if taken {
-            assert_eq!(answer.status, 200);
+            assert_eq!(response.status, 200);
         } else {
-            refused(&answer, 414, "uri_too_long");
+            refused(&response, 414, "uri_too_long");
         }
     }
     assert_eq!(upstream.requests().len(), 1);
@@ -81,12 +81,12 @@ async fn more_than_a_hundred_headers_can_be_allowed() {
     let config = json!({"proxy": {"limits": {"max_headers": 251}}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
     let lines: String = (0..250).map(|n| format!("X-{n}: v\r\n")).collect();
-    let answer = ask(
+    let response = ask(
         gateway.addr(),
         format!("GET / HTTP/1.1\r\nHost: h\r\n{lines}\r\n"),
     )
     .await;
-    assert_eq!(answer.status, 200);
+    assert_eq!(response.status, 200);
 }
 
 #[tokio::test]
@@ -253,9 +253,9 @@ async fn stalled_uploads_are_a_408_without_effect_on_the_service() {
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nx")
             .await;
-        let answer = conn.read_response().await;
-        refused(&answer, 408, "request_timeout");
-        assert_eq!(answer.header("connection"), Some("close"));
+        let response = conn.read_response().await;
+        refused(&response, 408, "request_timeout");
+        assert_eq!(response.header("connection"), Some("close"));
         conn.finish().await;
         conn.read_to_close().await;
     }

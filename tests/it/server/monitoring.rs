@@ -95,8 +95,8 @@ fn started_after(commands: &str, url: String) -> Process {
         dgate_tests::process::binary().display()
     );
     // The shell gets the argument `serve`, and runs that file.
-    let place = Place::new().program("/bin/sh").file("serve", &script);
-    place.file("dgate.yaml", &config.to_string()).serve(&[])
+    let dir = Place::new().program("/bin/sh").file("serve", &script);
+    dir.file("dgate.yaml", &config.to_string()).serve(&[])
 }
 
 #[cfg(target_os = "linux")]
@@ -143,8 +143,8 @@ async fn log_lines_that_a_full_disk_refuses_are_counted() {
         dgate_tests::process::binary().display()
     );
     let config = json!({"version": 1, "admin": {"listen": admin.addr()}, "proxy": {"listen": "127.0.0.1:0"}});
-    let place = Place::new().program("/bin/sh").file("serve", &script);
-    let _gateway = place.file("dgate.yaml", &config.to_string()).begin(&[]);
+    let dir = Place::new().program("/bin/sh").file("serve", &script);
+    let _gateway = dir.file("dgate.yaml", &config.to_string()).begin(&[]);
     let counted = async || {
         tokio::net::TcpStream::connect(admin.addr()).await.is_ok()
             && value(admin.addr(), "dgate_log_lines_dropped_total").await > 0.0

@@ -23,8 +23,12 @@ async fn an_empty_upload_gets_its_100_continue() {
     for more in ["", "TE: trailers\r\n", ""] {
         let head = "PUT / HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 0\r\n";
         conn.send(format!("{head}{more}\r\n")).await;
-        let answer = conn.read_response().await;
-        assert_eq!((answer.status, answer.interim), (200, vec![100]), "{more}");
+        let response = conn.read_response().await;
+        assert_eq!(
+            (response.status, response.interim),
+            (200, vec![100]),
+            "{more}"
+        );
     }
     conn.send(GET).await;
     assert!(conn.read_response().await.interim.is_empty());

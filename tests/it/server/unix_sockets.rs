@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 
 /// A unix socket that passes its connections to an upstream. It ends on drop.
 struct Socket {
@@ -135,7 +135,7 @@ async fn a_module_can_choose_only_the_sockets_of_its_service() {
         [format!("GET /\nX-Url: {}", other.url), 500, {"code": "module_error"}],
         [format!("GET /\nX-Url: {}:/base", own.url), 500, {"code": "module_error"}],
     ]);
-    responds(&TestGateway::start(bundle), rows).await;
+    assert_responses(&TestGateway::start(bundle), rows).await;
     assert_eq!((listed.requests().len(), foreign.connections()), (1, 0));
 }
 
@@ -144,7 +144,7 @@ async fn an_invalid_socket_is_an_error_and_a_missing_one_a_502() {
     let folder = tempfile::tempdir().unwrap();
     let missing = format!("unix:{}/none.sock", folder.path().display());
     let gateway = TestGateway::start(proxy_to(&missing));
-    responds(&gateway, json!([["GET /", 502]])).await;
+    assert_responses(&gateway, json!([["GET /", 502]])).await;
     let form = "`unix:/run/app.sock:/base`";
     for (url, says) in [
         ("unix:none.sock".to_owned(), form),
@@ -200,18 +200,18 @@ fn stop(mut process: Process) -> Process {
 #[tokio::test]
 async fn a_listener_replaces_a_stale_socket_and_removes_its_own() {
     let config = listening(Path::new("proxy.sock"), "hello").to_string();
-    let place = Place::new().file("etc/dgate.yaml", &config);
-    let socket = place.path().join("etc/proxy.sock");
+    let dir = Place::new().file("etc/dgate.yaml", &config);
+    let socket = dir.path().join("etc/proxy.sock");
     let serves = async || {
         assert_eq!(through(&socket, "").await, "hello");
         let mode = socket.metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o660);
     };
-    let first = place.serve(&["-c", "etc/dgate.yaml"]);
+    let first = dir.serve(&["-c", "etc/dgate.yaml"]);
     serves().await;
-    let place = first.kill();
+    let dir = first.kill();
     assert!(socket.exists());
-    let second = place.serve(&["-c", "etc/dgate.yaml"]);
+    let second = dir.serve(&["-c", "etc/dgate.yaml"]);
     serves().await;
     let _keeps_the_folder = stop(second);
     assert!(!socket.exists());
@@ -233,8 +233,8 @@ async fn a_socket_survives_a_reload_and_the_end_of_an_old_process() {
 
 #[tokio::test]
 async fn does_not_start_on_a_path_in_use_or_with_an_invalid_mode() {
-    let place = Place::new().file("plain", "text");
-    let live = place.path().join("live.sock");
+    let dir = Place::new().file("plain", "text");
+    let live = dir.path().join("live.sock");
     let _running = Process::start(listening(&live, "first"));
     for (path, mode, says) in [
         ("live.sock", json!("0660"), "another process listens"),
@@ -245,15 +245,15 @@ async fn does_not_start_on_a_path_in_use_or_with_an_invalid_mode() {
     ] {
         let mut config = listening(Path::new(path), "second");
         config["proxy"]["socket_mode"] = mode;
-        place.write("dgate.yaml", &config.to_string());
-        let done = place.run(&["serve"]);
+        dir.write("dgate.yaml", &config.to_string());
+        let output = dir.run(&["serve"]);
         assert!(
-            done.code != Some(0) && done.stderr.contains(says),
-            "{done:?}"
+            output.code != Some(0) && output.stderr.contains(says),
+            "{output:?}"
         );
     }
     assert_eq!(through(&live, "").await, "first");
-    assert_eq!(fs::read(place.path().join("plain")).unwrap(), b"text");
+    assert_eq!(fs::read(dir.path().join("plain")).unwrap(), b"text");
 }
 
 #[tokio::test]

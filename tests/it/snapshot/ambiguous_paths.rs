@@ -25,9 +25,9 @@ fn world(base: &str, routes: Value) -> (TestUpstream, TestGateway) {
 /// The path that the upstream got, or the status of the gateway's response.
 async fn taken(gateway: &TestGateway, target: &str) -> Value {
     let head = format!("GET {target} HTTP/1.1\r\nHost: h\r\n\r\n");
-    let answer = ask(gateway.addr(), head).await;
-    match answer.status {
-        200 => answer.json()["path"].clone(),
+    let response = ask(gateway.addr(), head).await;
+    match response.status {
+        200 => response.json()["path"].clone(),
         status => status.into(),
     }
 }
@@ -96,9 +96,9 @@ async fn logs_the_route_of_the_other_interpretation() {
         "routes": [{"name": "all", "paths": ["/**"], "plugins": [mock]}, admin],
     }}));
     let request = "GET /admin%2Fx HTTP/1.1\r\nHost: h\r\n\r\n";
-    let answer = ask(process.addr(), request).await;
-    assert_eq!(answer.status, 400);
-    assert!(!answer.text().contains("route"), "{}", answer.text());
+    let response = ask(process.addr(), request).await;
+    assert_eq!(response.status, 400);
+    assert!(!response.text().contains("route"), "{}", response.text());
     let line = process.wait_for_line("the path is ambiguous");
     assert!(
         line.contains("`/admin/x`") && line.contains("route `admin`"),

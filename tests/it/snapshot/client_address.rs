@@ -1,6 +1,6 @@
 //! The client address from `proxy.client_ip_headers`, and its country and network from `proxy.geoip_file`.
 
-use crate::client::ends;
+use crate::client::assert_exit_code;
 use axum::extract::ConnectInfo;
 use dgate_tests::client::{DEADLINE, poll_until, send_to_url};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -21,8 +21,8 @@ fn config(mut proxy: Value) -> Value {
 }
 
 async fn seen(addr: SocketAddr, headers: &str) -> String {
-    let answer = send_to_url(addr, "/", &format!("{headers}\r\n")).await;
-    answer.header("x-seen").unwrap().to_owned()
+    let response = send_to_url(addr, "/", &format!("{headers}\r\n")).await;
+    response.header("x-seen").unwrap().to_owned()
 }
 
 #[tokio::test]
@@ -101,9 +101,9 @@ async fn only_trusted_peers_can_send_the_header_also_with_mapped_addresses() {
             .header("x-client", "192.0.2.1")
             .extension(ConnectInfo(peer.parse::<SocketAddr>().unwrap()))
             .body(axum::body::Body::empty());
-        let answer = gateway.gateway().clone().oneshot(request.unwrap()).await;
+        let response = gateway.gateway().clone().oneshot(request.unwrap()).await;
         assert_eq!(
-            answer.unwrap().headers()["x-seen"],
+            response.unwrap().headers()["x-seen"],
             format!("{ip}||"),
             "{peer}"
         );
@@ -157,10 +157,10 @@ async fn a_proxy_on_a_unix_socket_can_send_the_header() {
     let mut stream = tokio::net::UnixStream::connect(&socket).await.unwrap();
     let request = "GET / HTTP/1.1\r\nHost: h\r\nX-Client: 192.0.2.1\r\nConnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    let read = tokio::time::timeout(DEADLINE, stream.read_to_string(&mut answer));
+    let mut response = String::new();
+    let read = tokio::time::timeout(DEADLINE, stream.read_to_string(&mut response));
     read.await.unwrap().unwrap();
-    assert!(answer.contains(": 192.0.2.1||\r\n"), "{answer}");
+    assert!(response.contains(": 192.0.2.1||\r\n"), "{response}");
 }
 
 /// A value in the MaxMind format: a byte with the type and the size, and then the content. Sizes are below 29.
@@ -281,8 +281,8 @@ async fn a_reload_reads_the_database_again_and_keeps_it_if_the_file_is_broken() 
 
 #[test]
 fn check_names_the_place_of_an_invalid_setting() {
-    let place = Place::new().file("packed.tar.gz", "no database");
-    write_database(&place.path().join("good.mmdb"), &json!({}));
+    let dir = Place::new().file("packed.tar.gz", "no database");
+    write_database(&dir.path().join("good.mmdb"), &json!({}));
     for (setting, column, says) in [
         ("geoip_file: missing.mmdb", 15, "missing.mmdb"),
         (
@@ -298,8 +298,8 @@ fn check_names_the_place_of_an_invalid_setting() {
         ),
     ] {
         let file = format!("version: 1\nproxy:\n  placeholders: true\n  {setting}\n");
-        place.write("dgate.yaml", &file);
-        let output = ends(place.run(&["check", "dgate.yaml"]), 78).stderr;
+        dir.write("dgate.yaml", &file);
+        let output = assert_exit_code(dir.run(&["check", "dgate.yaml"]), 78).stderr;
         let position = format!("dgate.yaml:4:{column}: ");
         assert!(
             output.contains(&position) && output.contains(says),

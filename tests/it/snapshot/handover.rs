@@ -67,9 +67,12 @@ fn count(label: &str) -> Value {
 
 async fn counted(conn: &mut Conn) -> Vec<String> {
     conn.send("GET /x HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    let answer = conn.read_response().await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.headers_named("x-count").map(str::to_owned).collect()
+    let response = conn.read_response().await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response
+        .headers_named("x-count")
+        .map(str::to_owned)
+        .collect()
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The `hosts` of a route: matching, precedence, errors, and the commands that put an application on a host.
 
 use super::Table;
-use crate::client::{client, does, fails, json_of};
+use crate::client::{assert_fails, assert_succeeds, client, json_output};
 use dgate_core::Body;
 use dgate_tests::client::{Reply, send_to_url};
 use dgate_tests::gateway::TestGateway;
@@ -30,13 +30,13 @@ pub(super) async fn routed(cases: Value) {
     for case in cases.as_array().unwrap() {
         table.set(&case[0]).await;
         for (request, expected) in case[1].as_object().unwrap() {
-            let answer = send_to_url(table.gateway.addr(), request, "").await;
-            let found: Value = match answer.status {
+            let response = send_to_url(table.gateway.addr(), request, "").await;
+            let found: Value = match response.status {
                 200 => {
                     let seen = table.upstream.requests().pop().unwrap();
                     seen.uri.path().split('/').nth(1).into()
                 }
-                308 => format!("308 {}", answer.header("location").unwrap()).into(),
+                308 => format!("308 {}", response.header("location").unwrap()).into(),
                 status => status.into(),
             };
             assert_eq!(found, *expected, "{request} with {}", case[0]);
@@ -45,7 +45,7 @@ pub(super) async fn routed(cases: Value) {
 }
 
 /// Applies the fields of these routes, and returns the response of the Admin API.
-pub(super) async fn offer(gateway: &TestGateway, routes: &[Value]) -> Reply {
+pub(super) async fn try_apply_routes(gateway: &TestGateway, routes: &[Value]) -> Reply {
     let mut routes = routes.to_vec();
     for (at, route) in routes.iter_mut().enumerate() {
         route["name"] = format!("r{at}").into();
@@ -61,13 +61,21 @@ pub(super) async fn offer(gateway: &TestGateway, routes: &[Value]) -> Reply {
     gateway.admin("POST", path, Some(bundle)).await
 }
 
-/// Asserts that a route gets 422, with a pointer to `field` and a text that contains `says`.
-pub(super) async fn refuses(gateway: &TestGateway, route: Value, field: &str, says: &str) {
-    let answer = offer(gateway, &[route]).await;
-    assert_eq!(answer.status, 422, "{says}: {}", answer.text());
-    let error = &answer.json()["errors"][0];
+/// Asserts that a route gets 422, with a pointer to `field` and a text that contains `expected`.
+pub(super) async fn assert_route_rejected(
+    gateway: &TestGateway,
+    route: Value,
+    field: &str,
+    expected: &str,
+) {
+    let response = try_apply_routes(gateway, &[route]).await;
+    assert_eq!(response.status, 422, "{expected}: {}", response.text());
+    let error = &response.json()["errors"][0];
     assert_eq!(error["pointer"], format!("/routes/0/{field}"), "{error}");
-    assert!(error["detail"].as_str().unwrap().contains(says), "{error}");
+    assert!(
+        error["detail"].as_str().unwrap().contains(expected),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -89,8 +97,8 @@ async fn the_authority_of_http2_is_the_host() {
     let table = Table::new();
     table.set(&json!({"a": {"hosts": ["a.test"]}})).await;
     for (url, status) in [("http://A.test:8082/", 200), ("http://b.test/", 404)] {
-        let answer = send_http2(table.gateway.addr(), http::Request::get(url)).await;
-        assert_eq!(answer.status, status, "{url}");
+        let response = send_http2(table.gateway.addr(), http::Request::get(url)).await;
+        assert_eq!(response.status, status, "{url}");
     }
 }
 
@@ -137,10 +145,10 @@ async fn allow_lists_only_the_methods_of_matching_hosts() {
     let route = |host: &str, method: &str| json!({"hosts": [host], "methods": [method]});
     let routes = json!({"a": route("a.test", "PUT"), "b": route("b.test", "PATCH"), "wild": route("*.test", "DELETE")});
     table.set(&routes).await;
-    let answer = send_to_url(table.gateway.addr(), "POST a.test/", "").await;
-    let mut allow: Vec<_> = answer.header("allow").unwrap().split(", ").collect();
+    let response = send_to_url(table.gateway.addr(), "POST a.test/", "").await;
+    let mut allow: Vec<_> = response.header("allow").unwrap().split(", ").collect();
     allow.sort_unstable();
-    assert_eq!((answer.status, allow), (405, vec!["DELETE", "PUT"]));
+    assert_eq!((response.status, allow), (405, vec!["DELETE", "PUT"]));
 }
 
 #[tokio::test]
@@ -152,8 +160,8 @@ async fn routes_with_a_shared_host_and_path_conflict() {
         (json!(["c.test", "*.test"]), 200),
     ] {
         let routes = [json!(["a.test", "b.test"]), hosts].map(|hosts| json!({"hosts": hosts}));
-        let answer = offer(&gateway, &routes).await;
-        assert_eq!(answer.status, status, "{}", answer.text());
+        let response = try_apply_routes(&gateway, &routes).await;
+        assert_eq!(response.status, status, "{}", response.text());
     }
 }
 
@@ -168,7 +176,7 @@ async fn hosts_that_no_request_can_have_are_refused() {
         ("", "empty"),
         ("/(/", "unclosed group"),
     ] {
-        refuses(
+        assert_route_rejected(
             &gateway,
             json!({"hosts": ["ok.test", host]}),
             "hosts/1",
@@ -176,7 +184,7 @@ async fn hosts_that_no_request_can_have_are_refused() {
         )
         .await;
     }
-    refuses(&gateway, json!({}), "paths", "`paths`, `hosts` or both").await;
+    assert_route_rejected(&gateway, json!({}), "paths", "`paths`, `hosts` or both").await;
 }
 
 #[tokio::test]
@@ -187,8 +195,8 @@ async fn a_host_needs_a_domain_outside_the_default_namespace() {
         "routes": [{"namespace": "shop", "name": "r", "hosts": ["shop.test"], "paths": ["/cart"], "plugins": [{"name": "mock"}]}],
     });
     let is_not_found = async |request: &str| {
-        let answer = send_to_url(gateway.addr(), request, "").await;
-        assert_eq!(answer.json()["code"], "no_route");
+        let response = send_to_url(gateway.addr(), request, "").await;
+        assert_eq!(response.json()["code"], "no_route");
     };
     let applied = gateway.apply(bundle.clone()).await;
     let detail = "requests for `shop.test` go to namespace `default`: add the host to a domain of namespace `shop`";
@@ -211,7 +219,7 @@ async fn a_host_needs_a_domain_outside_the_default_namespace() {
     is_not_found("blog.test/cart").await;
 
     // The domain comes first, so it also takes the hosts of routes in `default`.
-    let applied = offer(&gateway, &[json!({"hosts": ["blog.test"]})]).await;
+    let applied = try_apply_routes(&gateway, &[json!({"hosts": ["blog.test"]})]).await;
     assert!(
         applied.text().contains("go to namespace `shop`"),
         "{}",
@@ -227,9 +235,9 @@ async fn the_access_log_names_the_namespace_of_a_404() {
     }}));
     for (host, namespace) in [("shop.test", "shop"), ("else.test", "default")] {
         let path = format!("/missing-in-{namespace}");
-        let answer = send_to_url(gateway.addr(), &format!("{host}{path}"), "").await;
+        let response = send_to_url(gateway.addr(), &format!("{host}{path}"), "").await;
         let record: Value = serde_json::from_str(&gateway.wait_for_line(&path)).unwrap();
-        assert_eq!(answer.status, 404);
+        assert_eq!(response.status, 404);
         assert_eq!(record["namespace"], namespace, "{record}");
     }
 }
@@ -237,7 +245,7 @@ async fn the_access_log_names_the_namespace_of_a_404() {
 #[tokio::test]
 async fn two_commands_put_an_application_on_its_hosts() {
     let gateway = Process::start(json!({"resources": {"namespaces": [{"name": "default"}]}}));
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let blog = TestUpstream::named("blog");
     let shop = TestUpstream::named("shop");
     for command in [
@@ -246,7 +254,7 @@ async fn two_commands_put_an_application_on_its_hosts() {
         format!("put service shop urls={} preserve_host=true", shop.url()),
         "put route shop hosts=shop.test,www.shop.test service=shop".to_owned(),
     ] {
-        does(&place, &command.split(' ').collect::<Vec<_>>());
+        assert_succeeds(&dir, &command.split(' ').collect::<Vec<_>>());
     }
     for (host, upstream) in [
         ("blog.test", &blog),
@@ -261,25 +269,25 @@ async fn two_commands_put_an_application_on_its_hosts() {
         send_to_url(gateway.addr(), "else.test/", "").await.status,
         404
     );
-    let list = does(&place, &["list", "routes"]);
+    let list = assert_succeeds(&dir, &["list", "routes"]);
     assert!(list.contains("shop.test, www.shop.test"), "{list}");
 }
 
 #[test]
 fn the_command_line_describes_kinds_and_their_fields() {
     let gateway = Process::start(json!({}));
-    let place = client(&gateway);
-    let list = does(&place, &["list", "kinds"]);
+    let dir = client(&gateway);
+    let list = assert_succeeds(&dir, &["list", "kinds"]);
     assert!(
         list.contains("\nroute ") && list.contains("\nservice "),
         "{list}"
     );
-    for kind in json_of(&place, &["list", "kinds"]).as_array().unwrap() {
+    for kind in json_output(&dir, &["list", "kinds"]).as_array().unwrap() {
         assert!(kind["description"].is_string(), "{kind}");
-        let schema = json_of(&place, &["get", "kind", kind["name"].as_str().unwrap()]);
+        let schema = json_output(&dir, &["get", "kind", kind["name"].as_str().unwrap()]);
         assert!(schema["properties"].is_object(), "{schema}");
     }
-    let route = does(&place, &["get", "kind", "route"]);
+    let route = assert_succeeds(&dir, &["get", "kind", "route"]);
     for part in [
         "dgate put route KEY",
         "\nhosts (array)\n    Host patterns",
@@ -289,6 +297,6 @@ fn the_command_line_describes_kinds_and_their_fields() {
     ] {
         assert!(route.contains(part), "{part}: {route}");
     }
-    let says = ["did you mean `route`?", "dgate list kinds"];
-    fails(&place, &["get", "kind", "rout"], 2, &says);
+    let expected = ["did you mean `route`?", "dgate list kinds"];
+    assert_fails(&dir, &["get", "kind", "rout"], 2, &expected);
 }

@@ -56,22 +56,22 @@ impl Table {
         let bundle =
             json!({"namespaces": [{"name": "default"}], "services": services, "routes": routes});
         let path = "/api/v1/apply?prune=true";
-        let answer = self.gateway.admin("POST", path, Some(bundle)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
+        let response = self.gateway.admin("POST", path, Some(bundle)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
     }
 
-    async fn ask(&self, method: &str, target: &str, headers: &str) -> Reply {
+    async fn send_request(&self, method: &str, target: &str, headers: &str) -> Reply {
         let head = format!("{method} {target} HTTP/1.1\r\nHost: any.test\r\n{headers}\r\n");
         ask(self.gateway.addr(), head).await
     }
 
     /// The name of the matching route, or the status.
     async fn hit(&self, method: &str, target: &str, headers: &str) -> Value {
-        let answer = self.ask(method, target, headers).await;
-        if answer.status != 200 {
-            return answer.status.into();
+        let response = self.send_request(method, target, headers).await;
+        if response.status != 200 {
+            return response.status.into();
         }
-        let path = answer.json()["path"].as_str().unwrap().to_owned();
+        let path = response.json()["path"].as_str().unwrap().to_owned();
         path.split(['/', '?']).nth(1).unwrap().into()
     }
 
@@ -220,12 +220,12 @@ async fn unsupported_methods_are_a_405_with_all_supported_ones() {
     for (method, route) in [("GET", "read"), ("PUT", "write"), ("DELETE", "write")] {
         assert_eq!(table.hit(method, "/m", "").await, route);
     }
-    let answer = table.ask("POST", "/m", "").await;
+    let response = table.send_request("POST", "/m", "").await;
     assert_eq!(
-        (answer.status, answer.json()["code"].clone()),
+        (response.status, response.json()["code"].clone()),
         (405, "method_not_allowed".into())
     );
-    let allow = answer.header("allow").unwrap();
+    let allow = response.header("allow").unwrap();
     let mut allow: Vec<_> = allow.split(',').map(str::trim).collect();
     allow.sort_unstable();
     assert_eq!(allow, ["DELETE", "GET", "HEAD", "PUT"]);
@@ -276,16 +276,16 @@ async fn all_matchers_for_headers_and_query_must_match() {
 }
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
-struct Nothing {}
+struct EmptyConfig {}
 
 /// Responds with its namespace and the path parameters.
-struct Tell;
+struct EchoRoute;
 
 #[plugin]
-impl Plugin for Tell {
+impl Plugin for EchoRoute {
     const NAME: &'static str = "tell";
-    type Config = Nothing;
-    fn new(_: Nothing, _: &Setup) -> Result<Self, BoxError> {
+    type Config = EmptyConfig;
+    fn new(_: EmptyConfig, _: &Setup) -> Result<Self, BoxError> {
         Ok(Self)
     }
     async fn request_handler(&self, ctx: &Exchange, _: Request) -> Flow<Response> {
@@ -297,10 +297,10 @@ impl Plugin for Tell {
     }
 }
 
-fn telling(bundle: Value) -> TestGateway {
+fn echo_route_gateway(bundle: Value) -> TestGateway {
     TestGateway::serving(
         DGate::builder()
-            .plugin::<Tell>()
+            .plugin::<EchoRoute>()
             .loaded(loaded(bundle, json!({}))),
     )
 }
@@ -318,7 +318,8 @@ async fn plugins_get_decoded_parameters() {
         .enumerate()
         .map(|(n, path)| json!({"name": format!("r{n}"), "paths": [path], "plugins": [{"name": "tell"}]}))
         .collect();
-    let gateway = telling(json!({"namespaces": [{"name": "default"}], "routes": routes}));
+    let gateway =
+        echo_route_gateway(json!({"namespaces": [{"name": "default"}], "routes": routes}));
     for (sent, params) in [
         ("/users/a%2Fb%20%C3%BC", json!([["id", "a/b ü"]])),
         ("/d/03-2024", json!([["month", "03"], ["year", "2024"]])),
@@ -364,18 +365,19 @@ async fn domains_select_the_namespace() {
             fields["name"] = "d".into();
             domains.push(fields);
         }
-        let gateway =
-            telling(json!({"namespaces": namespaces, "domains": domains, "routes": routes}));
+        let gateway = echo_route_gateway(
+            json!({"namespaces": namespaces, "domains": domains, "routes": routes}),
+        );
         for (host, expected) in case[1].as_object().unwrap() {
-            let answer = ask(
+            let response = ask(
                 gateway.addr(),
                 format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n"),
             )
             .await;
-            let found = if answer.status == 200 {
-                answer.json()[0].clone()
+            let found = if response.status == 200 {
+                response.json()[0].clone()
             } else {
-                answer.status.into()
+                response.status.into()
             };
             assert_eq!(found, *expected, "{host}");
         }
@@ -385,7 +387,7 @@ async fn domains_select_the_namespace() {
 #[tokio::test]
 async fn does_not_fall_back_from_a_selected_namespace() {
     let tell = json!([{"name": "tell"}]);
-    let gateway = telling(json!({
+    let gateway = echo_route_gateway(json!({
         "namespaces": [{"name": "default"}, {"name": "shop"}],
         "domains": [{"namespace": "shop", "name": "d", "patterns": ["shop.test"]}],
         "routes": [

@@ -1,6 +1,6 @@
 //! The order of plugins: what moves, what stays, and what gets a warning.
 
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 use dgate::plugin::Fact;
 use dgate::{BoxError, DGate, Exchange, Flow, Guard, Plugin, Request, Setup, plugin};
 use dgate_tests::fixtures::proxy_with_plugins;
@@ -255,7 +255,7 @@ async fn what_no_move_repairs_gets_a_warning() {
         assert_warning(&gateway, layout_bundle(&upstream, layout), expected).await;
     }
     // If it ran after `mock`, the last row's `acl` would allow every request.
-    responds(&gateway, json!([["GET /", 403]])).await;
+    assert_responses(&gateway, json!([["GET /", 403]])).await;
 }
 
 #[tokio::test]
@@ -268,7 +268,7 @@ async fn an_error_in_front_of_a_login_gets_no_warning() {
         "",
     )
     .await;
-    responds(&gateway, json!([["GET /", 500]])).await;
+    assert_responses(&gateway, json!([["GET /", 500]])).await;
 }
 
 #[tokio::test]
@@ -319,12 +319,12 @@ async fn a_constant_is_for_the_login_as_long_as_a_consumer_has_it() {
     let upstream = upstream();
     let gateway = TestGateway::start(layout_bundle(&upstream, "as-eve | key-auth"));
     let eve = |key: &str| json!({"consumers": [{"name": "eve", "credentials": [{"key": key}]}]});
-    responds(&gateway, json!([["GET /", 401]])).await;
+    assert_responses(&gateway, json!([["GET /", 401]])).await;
     assert_warning(&gateway, eve("the-key-of-eve"), "everybody may pass").await;
-    responds(&gateway, json!([["GET /", 200]])).await;
+    assert_responses(&gateway, json!([["GET /", 200]])).await;
     assert_eq!(upstream.requests()[0].header("apikey"), None);
     assert_warning(&gateway, eve("another-key-of-eve"), "").await;
-    responds(&gateway, json!([["GET /", 401], [ANN, 200]])).await;
+    assert_responses(&gateway, json!([["GET /", 401], [ANN, 200]])).await;
 }
 
 #[tokio::test]
@@ -379,7 +379,7 @@ async fn a_login_that_its_service_refuses_with_500_counts_as_failed() {
             .unwrap()
     });
     let gateway = TestGateway::start(layout_bundle(&service, "limit-user | forward"));
-    responds(&gateway, json!([[WRONG, 500], [WRONG, 500], [WRONG, 429]])).await;
+    assert_responses(&gateway, json!([[WRONG, 500], [WRONG, 500], [WRONG, 429]])).await;
 }
 
 #[tokio::test]
@@ -404,7 +404,7 @@ async fn warnings_follow_the_changes_of_other_resources() {
 async fn a_moved_limit_counts_consumers_and_their_refusals_leave_the_address_alone() {
     let upstream = upstream();
     let gateway = TestGateway::start(layout_bundle(&upstream, "limit acl | key-auth"));
-    responds(
+    assert_responses(
         &gateway,
         json!([
             [BOB, 403],
@@ -430,7 +430,7 @@ async fn too_many_failed_logins_block_the_address_even_for_a_valid_key() {
     ] {
         let gateway = TestGateway::configured(layout_bundle(&upstream, layout), config.clone());
         let elsewhere = format!("{ANN}\nX-Forwarded-For: 203.0.113.1");
-        responds(
+        assert_responses(
             &gateway,
             json!([
                 [WRONG, 401],
@@ -467,7 +467,7 @@ async fn a_slow_login_is_refused_if_parallel_ones_have_used_up_the_limit() {
     let gateway = TestGateway::start(layout_bundle(&service, "limit-user | forward mock"));
     let failures = async {
         arrived.notified().await;
-        responds(&gateway, json!([[WRONG, 401], [WRONG, 401]])).await;
+        assert_responses(&gateway, json!([[WRONG, 401], [WRONG, 401]])).await;
         released.notify_one();
     };
     let (valid, ()) = tokio::join!(send(&gateway, ANN), failures);
@@ -478,7 +478,7 @@ async fn a_slow_login_is_refused_if_parallel_ones_have_used_up_the_limit() {
 async fn the_upstream_gets_the_key_of_the_provider() {
     let upstream = upstream();
     let gateway = TestGateway::start(layout_bundle(&upstream, "swap | bearer"));
-    responds(
+    assert_responses(
         &gateway,
         json!([
             ["GET /", 401],
@@ -499,7 +499,7 @@ async fn a_rollout_by_consumer_keeps_the_moves_and_the_failed_logins() {
     gateway
         .apply(layout_bundle(&upstream, "limit | key-auth"))
         .await;
-    responds(&gateway, json!([[WRONG, 401]])).await;
+    assert_responses(&gateway, json!([[WRONG, 401]])).await;
     let changes = json!({"routes": layout_bundle(&upstream, "| acl key-auth")["routes"]});
     let rollout =
         json!({"changes": changes, "sticky": "consumer", "steps": ["100%"], "interval": "1h"});
@@ -507,7 +507,7 @@ async fn a_rollout_by_consumer_keeps_the_moves_and_the_failed_logins() {
         .admin("POST", "/api/v1/rollout", Some(rollout))
         .await;
     assert_eq!(reply.status, 201, "{}", reply.text());
-    responds(
+    assert_responses(
         &gateway,
         json!([[ANN, 200], [BOB, 403], [WRONG, 401], [ANN, 429]]),
     )

@@ -1,8 +1,8 @@
 //! Regular expressions in paths, their precedence, trailing slashes and HEAD requests.
 
-use super::hosts::{offer, refuses, routed};
-use super::{Table, telling};
-use crate::client::ends;
+use super::hosts::{assert_route_rejected, routed, try_apply_routes};
+use super::{Table, echo_route_gateway};
+use crate::client::assert_exit_code;
 use dgate_tests::client::send_to_url;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Place;
@@ -44,7 +44,7 @@ async fn regular_expressions_are_searched_in_the_decoded_path() {
 #[tokio::test]
 async fn plugins_get_named_groups_as_parameters() {
     let route = |name: &str, path: &str| json!({"name": name, "paths": [path], "plugins": [{"name": "tell"}]});
-    let gateway = telling(json!({"namespaces": [{"name": "default"}], "routes": [
+    let gateway = echo_route_gateway(json!({"namespaces": [{"name": "default"}], "routes": [
         route("groups", "~^(?:/(?<lang>en|de))?/(docs|help)/(?<page>.*)"),
         route("number", "/u/{id:[0-9]+}"),
         route("name", "/u/{name}"),
@@ -128,8 +128,9 @@ async fn only_equal_regular_expressions_conflict() {
         (["~^/a", "~^/b"], 200),
         (["/{x:[0-9]+}", "/{x:[a-z]+}"], 200),
     ] {
-        let answer = offer(&gateway, &paths.map(|path| json!({"paths": [path]}))).await;
-        assert_eq!(answer.status, status, "{paths:?}: {}", answer.text());
+        let response =
+            try_apply_routes(&gateway, &paths.map(|path| json!({"paths": [path]}))).await;
+        assert_eq!(response.status, status, "{paths:?}: {}", response.text());
     }
 }
 
@@ -148,10 +149,10 @@ async fn invalid_paths_are_refused_with_advice() {
         ("^/a$", "a regular expression with `~`"),
         ("/{*path:.+}/x", "nothing can follow"),
     ] {
-        refuses(&gateway, json!({"paths": ["/ok", path]}), "paths/1", says).await;
+        assert_route_rejected(&gateway, json!({"paths": ["/ok", path]}), "paths/1", says).await;
     }
     let route = json!({"paths": ["/a"], "trailing_slash": "yes"});
-    refuses(
+    assert_route_rejected(
         &gateway,
         route,
         "trailing_slash",
@@ -177,8 +178,8 @@ resources:
         - name: mock
           config: { body: "{client.ip}" }
 "#;
-    let place = Place::new().file("dgate.yaml", file);
-    let output = ends(place.run(&["check", "dgate.yaml"]), 0).stderr;
+    let dir = Place::new().file("dgate.yaml", file);
+    let output = assert_exit_code(dir.run(&["check", "dgate.yaml"]), 0).stderr;
     for (position, says) in [
         ("3:21", "`proxy.placeholders: true`"),
         ("4:22", "`proxy.trusted_proxies`"),
@@ -190,8 +191,8 @@ resources:
         let is_it = |line: &str| line.starts_with(&start) && line.contains(says);
         assert!(output.lines().any(is_it), "{position}: {output}");
     }
-    place.write("dgate.yaml", &file.replace("/^api$/", "'~^/('"));
-    let output = ends(place.run(&["check", "dgate.yaml"]), 78).stderr;
+    dir.write("dgate.yaml", &file.replace("/^api$/", "'~^/('"));
+    let output = assert_exit_code(dir.run(&["check", "dgate.yaml"]), 78).stderr;
     assert!(output.contains("dgate.yaml:11:19: "), "{output}");
 }
 
@@ -237,7 +238,7 @@ async fn an_ignored_slash_reaches_the_upstream_as_it_was_sent() {
     let route = json!({"paths": ["/a", "/b/", "/c/"], "trailing_slash": "ignore"});
     table.set(&json!({"r": route, "exact": "/c"})).await;
     for target in ["/a", "/a/", "/b", "/b/?x=1", "/c/"] {
-        let seen = table.ask("GET", target, "").await.json();
+        let seen = table.send_request("GET", target, "").await.json();
         assert_eq!(seen["path"], format!("/r{target}"));
     }
     assert_eq!(table.hit("GET", "/c", "").await, "exact");
@@ -256,10 +257,10 @@ async fn only_cors_runs_for_the_redirect() {
         ("OPTIONS", "/app", preflight.as_str(), 200),
         ("GET", "/app/", origin, 401),
     ] {
-        let answer = table.ask(method, target, headers).await;
-        let allowed = answer.header("access-control-allow-origin");
+        let response = table.send_request(method, target, headers).await;
+        let allowed = response.header("access-control-allow-origin");
         assert_eq!(
-            (answer.status, allowed),
+            (response.status, allowed),
             (status, Some("https://a.test")),
             "{method} {target}"
         );
@@ -290,14 +291,14 @@ async fn head_stays_head_and_meets_the_plugins_of_the_route() {
         }))
         .await;
     for method in ["HEAD", "GET"] {
-        let answer = table.ask(method, "/open", "").await;
+        let response = table.send_request(method, "/open", "").await;
         assert_eq!(
-            (answer.status, answer.header("x-method")),
+            (response.status, response.header("x-method")),
             (200, Some(method))
         );
-        assert_eq!(answer.body.is_empty(), method == "HEAD");
+        assert_eq!(response.body.is_empty(), method == "HEAD");
         assert_eq!(table.upstream.requests().pop().unwrap().method, method);
-        assert_eq!(table.ask(method, "/closed", "").await.status, 401);
+        assert_eq!(table.send_request(method, "/closed", "").await.status, 401);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Placeholders in the texts of plugins and of `proxy.response_headers`: their values, escaping, errors and warnings.
 
 use super::Table;
-use super::hosts::{offer, refuses, send_http2};
+use super::hosts::{assert_route_rejected, send_http2, try_apply_routes};
 use dgate_tests::client::{Reply, send_to_url};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
@@ -60,9 +60,9 @@ async fn placeholders_have_the_values_of_the_request() {
         (r#"{"port":{request.port}}"#, r#"{"port":8080}"#),
     ] {
         let mock = filled("mock", json!({"body": text, "headers": {"X-Text": text}}));
-        let answer = through(&table, json!([mock]), request, headers).await;
+        let response = through(&table, json!([mock]), request, headers).await;
         assert_eq!(
-            (&*answer.text(), answer.header("x-text")),
+            (&*response.text(), response.header("x-text")),
             (expected, Some(expected))
         );
     }
@@ -87,15 +87,18 @@ async fn scheme_host_and_port_are_those_that_the_client_asked_for() {
         ("X-Forwarded-Port: 8443\r\n", "https://any.test", "8443"),
     ] {
         let headers = format!("X-Forwarded-Proto: https\r\n{more}");
-        let answer = send_to_url(behind.addr(), "/", &headers).await;
-        assert_eq!(answer.header("x-url").unwrap(), format!("{origin}:{port}"));
+        let response = send_to_url(behind.addr(), "/", &headers).await;
+        assert_eq!(
+            response.header("x-url").unwrap(),
+            format!("{origin}:{port}")
+        );
         let seen = upstream.requests().pop().unwrap();
         assert_eq!(seen.header("x-forwarded-port"), Some(port));
-        let answer = send_to_url(direct.addr(), "/", &headers).await;
-        assert_eq!(answer.header("x-url"), Some("http://any.test:80"));
+        let response = send_to_url(direct.addr(), "/", &headers).await;
+        assert_eq!(response.header("x-url"), Some("http://any.test:80"));
     }
-    let answer = send_to_url(direct.addr(), "[::1]:81/", "").await;
-    assert_eq!(answer.header("x-url"), Some("http://[::1]:81"));
+    let response = send_to_url(direct.addr(), "[::1]:81/", "").await;
+    assert_eq!(response.header("x-url"), Some("http://[::1]:81"));
 }
 
 #[tokio::test]
@@ -106,8 +109,8 @@ async fn cookies_are_found_in_all_fields_of_http2() {
         .set(&json!({"r": {"paths": ["/"], "plugins": [mock]}}))
         .await;
     let request = http::Request::get("http://a.test/").header("cookie", "ab=1");
-    let answer = send_http2(table.gateway.addr(), request.header("cookie", "b=2=")).await;
-    assert_eq!(answer.headers["x-b"], "2=");
+    let response = send_http2(table.gateway.addr(), request.header("cookie", "b=2=")).await;
+    assert_eq!(response.headers["x-b"], "2=");
 }
 
 #[tokio::test]
@@ -187,9 +190,9 @@ async fn query_values_become_one_header_and_the_query_stays_unchanged() {
         ("q=%FF", &[0xff]),
         ("q=a%0D%0AX-Other:%201", "a%0D%0AX-Other: 1".as_bytes()),
     ] {
-        let answer = through(&table, plugins.clone(), &format!("/?{query}"), "").await;
+        let response = through(&table, plugins.clone(), &format!("/?{query}"), "").await;
         let seen = table.upstream.requests().pop().unwrap();
-        assert_eq!((answer.status, seen.uri.query()), (200, Some(query)));
+        assert_eq!((response.status, seen.uri.query()), (200, Some(query)));
         assert_eq!(seen.headers["x-q"].as_bytes(), value, "{query}");
     }
 }
@@ -218,8 +221,8 @@ async fn values_are_escaped_for_their_header_or_type_of_body() {
         ),
     ] {
         let mock = filled("mock", json!({"headers": {name: text}}));
-        let answer = through(&table, json!([mock]), request, "").await;
-        assert_eq!(answer.header(name), Some(expected));
+        let response = through(&table, json!([mock]), request, "").await;
+        assert_eq!(response.header(name), Some(expected));
     }
     for (content_type, expected) in [
         ("text/plain", r#"<a;"&\"#),
@@ -230,16 +233,16 @@ async fn values_are_escaped_for_their_header_or_type_of_body() {
     ] {
         let config =
             json!({"headers": {"Content-Type": content_type}, "body": "{request.query.q}"});
-        let answer = through(&table, json!([filled("mock", config)]), request, "").await;
-        assert_eq!(answer.text(), expected, "{content_type}");
+        let response = through(&table, json!([filled("mock", config)]), request, "").await;
+        assert_eq!(response.text(), expected, "{content_type}");
     }
     let mock = filled(
         "mock",
         json!({"body": {"a": {"q": ["{request.query.q}", 1]}, "b": {}}}),
     );
-    let answer = through(&table, json!([mock]), request, "").await;
+    let response = through(&table, json!([mock]), request, "").await;
     assert_eq!(
-        answer.json(),
+        response.json(),
         json!({"a": {"q": [r#"<a;"&\"#, 1]}, "b": {}})
     );
 }
@@ -264,10 +267,10 @@ async fn values_are_encoded_for_their_part_of_a_location() {
     for (location, requests) in cases.as_object().unwrap() {
         let plugins = json!([filled("redirect", json!({"location": location}))]);
         for (request, expected) in requests.as_object().unwrap() {
-            let answer = through(&table, plugins.clone(), request, "").await;
-            let found = answer
+            let response = through(&table, plugins.clone(), request, "").await;
+            let found = response
                 .header("location")
-                .map_or(json!(answer.status), Value::from);
+                .map_or(json!(response.status), Value::from);
             assert_eq!(found, *expected, "{location} for {request}");
         }
     }
@@ -292,17 +295,17 @@ async fn responses_and_errors_have_the_values_from_before_any_change() {
     let gateway = TestGateway::configured(bundle, config);
     for (path, status) in [("/open", 200), ("/closed", 401), ("/none", 404)] {
         let cookie = format!("Cookie: a={status}\r\n");
-        let answer = send_to_url(gateway.addr(), &format!("{path}?q=x"), &cookie).await;
+        let response = send_to_url(gateway.addr(), &format!("{path}?q=x"), &cookie).await;
         let value = format!("{status} x");
         assert_eq!(
-            (answer.status, answer.header("x-proxy")),
+            (response.status, response.header("x-proxy")),
             (status, Some(&*value))
         );
         assert_eq!(
-            answer.header("x-plugin"),
+            response.header("x-plugin"),
             (status != 404).then_some(&*value)
         );
-        assert_eq!(answer.header("x-none"), None);
+        assert_eq!(response.header("x-none"), None);
     }
     let seen = upstream.requests().pop().unwrap();
     assert_eq!((seen.path(), seen.header("cookie")), ("/open", None));
@@ -325,11 +328,11 @@ async fn texts_stay_literal_without_the_setting() {
         send_to_url(gateway.addr(), "/mock/ann", "").await.text(),
         text
     );
-    let answer = send_to_url(gateway.addr(), "/ann", "").await;
+    let response = send_to_url(gateway.addr(), "/ann", "").await;
     let seen = upstream.requests().pop().unwrap();
     let found = [
-        answer.header("x-text"),
-        answer.header("x-proxy"),
+        response.header("x-text"),
+        response.header("x-proxy"),
         seen.header("x-text"),
     ];
     assert_eq!(found, [Some(text); 3]);
@@ -370,11 +373,11 @@ async fn a_placeholder_without_the_setting_gets_a_warning() {
     ] {
         for (name, config, _) in places(text) {
             let route = json!({"paths": ["/{id}"], "plugins": [{"name": name, "config": config}]});
-            let answer = offer(&gateway, &[route]).await;
-            let warned = answer.text().contains("set `placeholders: true`");
+            let response = try_apply_routes(&gateway, &[route]).await;
+            let warned = response.text().contains("set `placeholders: true`");
             // Braces are never meant as text in a URL.
             let warns = warns || name == "redirect";
-            assert_eq!((answer.status, warned), (200, warns), "{name}: {config}");
+            assert_eq!((response.status, warned), (200, warns), "{name}: {config}");
         }
     }
 }
@@ -394,7 +397,7 @@ async fn a_placeholder_in_a_json_value_gets_a_warning() {
         for name in ["request-transform", "response-transform"] {
             let plugin = filled(name, json!({operation: {"json": {"/a": value}}}));
             let route = json!({"paths": ["/{id}"], "plugins": [plugin, {"name": "mock"}]});
-            let response = offer(&gateway, &[route]).await;
+            let response = try_apply_routes(&gateway, &[route]).await;
             let warned = response.text().contains("does not support placeholders");
             assert_eq!((response.status, warned), (200, warns), "{plugin}");
         }
@@ -428,13 +431,13 @@ async fn a_parameter_that_the_route_lacks_gets_a_warning() {
     let gateway = TestGateway::start(json!({}));
     for (body, warns) in [("{params.idd}", true), ("{params.id} {other}", false)] {
         let plugin = json!({"name": "mock", "config": {"body": body, "placeholders": true}});
-        let answer = offer(
+        let response = try_apply_routes(
             &gateway,
             &[json!({"paths": ["/{id}"], "plugins": [plugin]})],
         )
         .await;
-        let warned = answer.text().contains("is always empty");
-        assert_eq!((answer.status, warned), (200, warns), "{body}");
+        let warned = response.text().contains("is always empty");
+        assert_eq!((response.status, warned), (200, warns), "{body}");
     }
 }
 
@@ -449,7 +452,8 @@ async fn a_wrong_name_is_refused_with_the_nearest_one() {
         for (name, config, pointer) in places(wrong) {
             let route = json!({"paths": ["/"], "plugins": [filled(name, config)]});
             let field = format!("plugins/0/config/{pointer}");
-            refuses(&gateway, route, &field, &format!("did you mean `{meant}`?")).await;
+            assert_route_rejected(&gateway, route, &field, &format!("did you mean `{meant}`?"))
+                .await;
         }
     }
 }

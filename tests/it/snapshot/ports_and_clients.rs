@@ -77,11 +77,11 @@ async fn a_port_without_a_listener_gets_a_warning_with_the_real_ones() {
     let builder = builder.listen("127.0.0.1:8081").listen("127.0.0.1:8082");
     let gateway = TestGateway::serving(builder);
     let on = |ports: Value| json!({"routes": [says("a", json!({"ports": ports}))]});
-    let answer = gateway.apply(on(json!([8081, 30080]))).await.to_string();
-    assert!(answer.contains("no request on port 30080"), "{answer}");
-    assert!(answer.contains("only on ports 8081, 8082"), "{answer}");
-    let answer = gateway.apply(on(json!([8082]))).await.to_string();
-    assert!(!answer.contains("no request"), "{answer}");
+    let response = gateway.apply(on(json!([8081, 30080]))).await.to_string();
+    assert!(response.contains("no request on port 30080"), "{response}");
+    assert!(response.contains("only on ports 8081, 8082"), "{response}");
+    let response = gateway.apply(on(json!([8082]))).await.to_string();
+    assert!(!response.contains("no request"), "{response}");
 }
 
 #[tokio::test]

@@ -64,10 +64,10 @@ async fn conditions_mean_the_same_as_in_the_configuration() {
         ("other/app/", "app"),
         ("other/doc/", "doc"),
     ] {
-        let answer = send_to_url(gateway.addr(), request, "").await;
-        let found = match answer.status {
-            200 => answer.text(),
-            308 => answer.header("location").unwrap().to_owned(),
+        let response = send_to_url(gateway.addr(), request, "").await;
+        let found = match response.status {
+            200 => response.text(),
+            308 => response.header("location").unwrap().to_owned(),
             status => status.to_string(),
         };
         assert_eq!(found, expected, "{request}");
@@ -166,9 +166,9 @@ async fn a_plugin_has_placeholders_in_a_bare_stack_a_program_and_a_configuration
         says("unused").layer(ModuleLayer::plugin(plugin.unwrap()))
     };
     let request = http::Request::get("http://a.test/u/7?x=1").header("x-team", "red");
-    let answer = stack().oneshot(request.body(Body::empty()).unwrap()).await;
+    let response = stack().oneshot(request.body(Body::empty()).unwrap()).await;
     assert_eq!(
-        answer.unwrap().headers()["x-stamp"],
+        response.unwrap().headers()["x-stamp"],
         "a.test /u/7?x=1 red <> <>"
     );
 
@@ -184,9 +184,9 @@ async fn a_plugin_has_placeholders_in_a_bare_stack_a_program_and_a_configuration
             .loaded(loaded(bundle, json!({}))),
     ] {
         let gateway = TestGateway::serving(builder);
-        let answer = send_to_url(gateway.addr(), "a.test/u/7?x=1", "X-Team: red\r\n").await;
+        let response = send_to_url(gateway.addr(), "a.test/u/7?x=1", "X-Team: red\r\n").await;
         assert_eq!(
-            answer.header("x-stamp"),
+            response.header("x-stamp"),
             Some("a.test /u/7?x=1 red <7> <127.0.0.1>")
         );
     }

@@ -1,6 +1,6 @@
 //! The field `query_string` of a route.
 
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate_tests::fixtures::{mock_route_at, with_fields};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ async fn it_tests_the_whole_query_and_a_question_mark_stays_a_parameter() {
         ["GET /?%3F=1", 200, {"body": "parameter"}],
         ["GET /?1", 200, {"body": "any"}],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 
     for (condition, expected) in [("/(/", "/routes/0/query_string"), ("", "the same requests")] {
         let bundle =

@@ -1,7 +1,7 @@
 //! `upstream_path`: the path that the upstream gets, who sees it, and its errors.
 
 use super::Table;
-use super::hosts::refuses;
+use super::hosts::assert_route_rejected;
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Response, Setup, plugin};
 use dgate_core::Body;
 use dgate_tests::client::send_to_url;
@@ -20,9 +20,9 @@ async fn rewrites(cases: Value) {
             .apply(proxy_with(upstream.url(), json!({}), route))
             .await;
         for (request, expected) in case[2].as_object().unwrap() {
-            let answer = send_to_url(gateway.addr(), request, "X-User: a b/c?d#e\r\n").await;
-            let found = match answer.status {
-                200 => answer.json()["path"].clone(),
+            let response = send_to_url(gateway.addr(), request, "X-User: a b/c?d#e\r\n").await;
+            let found = match response.status {
+                200 => response.json()["path"].clone(),
                 status => status.into(),
             };
             assert_eq!(found, *expected, "{request} with {}", case[1]);
@@ -114,7 +114,10 @@ async fn request_transform_moves_parts_of_the_path_into_the_query() {
         ("/new/a%20b", "/new/find?v=%2Fnew%2Fa%2520b"),
         ("/strip/a%20b", "/strip/a%20b?v=%2Fstrip%2Fa%2520b"),
     ] {
-        assert_eq!(table.ask("GET", target, "").await.json()["path"], seen);
+        assert_eq!(
+            table.send_request("GET", target, "").await.json()["path"],
+            seen
+        );
     }
 }
 
@@ -124,8 +127,8 @@ async fn no_prefix_is_sent_and_redirects_keep_their_path() {
     let upstream = RawUpstream::answering(moved);
     let route = json!({"paths": ["/app/{*path}"], "upstream_path": "/v2/{*path}"});
     let gateway = TestGateway::start(proxy_with(upstream.url(), json!({}), route));
-    let answer = send_to_url(gateway.addr(), "/app/a", "").await;
-    assert_eq!(answer.header("location"), Some("/v2/login"));
+    let response = send_to_url(gateway.addr(), "/app/a", "").await;
+    assert_eq!(response.header("location"), Some("/v2/login"));
     let head = String::from_utf8(upstream.received(0))
         .unwrap()
         .to_lowercase();
@@ -141,8 +144,8 @@ struct Targets;
 #[plugin]
 impl Plugin for Targets {
     const NAME: &'static str = "targets";
-    type Config = super::Nothing;
-    fn new(_: super::Nothing, _: &Setup) -> Result<Self, BoxError> {
+    type Config = super::EmptyConfig;
+    fn new(_: super::EmptyConfig, _: &Setup) -> Result<Self, BoxError> {
         Ok(Self)
     }
     async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
@@ -161,8 +164,8 @@ async fn modifiers_see_the_path_of_the_client_and_handlers_the_new_one() {
     let bundle = json!({"namespaces": [{"name": "default"}], "routes": [route]});
     let builder = DGate::builder().plugin::<Targets>();
     let gateway = TestGateway::serving(builder.loaded(loaded(bundle, json!({}))));
-    let answer = send_to_url(gateway.addr(), "/u/7?x=1", "").await;
-    assert_eq!(answer.text(), "/u/7?x=1 /users/7?x=1");
+    let response = send_to_url(gateway.addr(), "/u/7?x=1", "").await;
+    assert_eq!(response.text(), "/u/7?x=1 /users/7?x=1");
 }
 
 #[tokio::test]
@@ -196,10 +199,10 @@ async fn invalid_texts_are_refused_with_advice() {
         ("/a b", "`%20`"),
     ] {
         let route = json!({"paths": ["/{id}"], "upstream_path": text});
-        refuses(&gateway, route, "upstream_path", says).await;
+        assert_route_rejected(&gateway, route, "upstream_path", says).await;
     }
     let both = json!({"paths": ["/a/**"], "upstream_path": "/b", "strip_path": true});
-    refuses(&gateway, both, "strip_path", "exclude each other").await;
+    assert_route_rejected(&gateway, both, "strip_path", "exclude each other").await;
     let regex = json!({"paths": ["~^/a"], "strip_path": true});
-    refuses(&gateway, regex, "strip_path", "use `upstream_path`").await;
+    assert_route_rejected(&gateway, regex, "strip_path", "use `upstream_path`").await;
 }

@@ -38,19 +38,19 @@ fn gives_back_the_space_of_deleted_entries() {
     store.close().unwrap();
     let before = log_size(dir.path());
 
-    let place = place_for(dir.path());
-    let done = place.run(&["storage", "compact"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let test_dir = place_for(dir.path());
+    let output = test_dir.run(&["storage", "compact"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
     assert!(
-        done.stdout.contains("MiB before") && done.stdout.contains("MiB after"),
-        "{done:?}"
+        output.stdout.contains("MiB before") && output.stdout.contains("MiB after"),
+        "{output:?}"
     );
     let after = log_size(dir.path());
     assert!(
         after < before / 4 && after <= 1 << 20,
         "{before} before, {after} after"
     );
-    assert_eq!(place.run(&["storage", "compact"]).code, Some(0));
+    assert_eq!(test_dir.run(&["storage", "compact"]).code, Some(0));
     assert!(log_size(dir.path()) <= after);
 
     // The store also keeps what is written afterwards.
@@ -99,17 +99,17 @@ fn keeps_owners_and_permissions() {
 fn refuses_a_storage_that_is_in_use_or_missing() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("storage");
-    let done = place_for(&path).run(&["storage", "compact"]);
+    let output = place_for(&path).run(&["storage", "compact"]);
     assert!(
-        done.code == Some(1) && done.stderr.contains("there is no storage"),
-        "{done:?}"
+        output.code == Some(1) && output.stderr.contains("there is no storage"),
+        "{output:?}"
     );
     assert!(!path.exists());
     let _store = open(&path);
-    let done = place_for(&path).run(&["storage", "compact"]);
+    let output = place_for(&path).run(&["storage", "compact"]);
     assert!(
-        done.code == Some(1) && done.stderr.contains("stop the gateway"),
-        "{done:?}"
+        output.code == Some(1) && output.stderr.contains("stop the gateway"),
+        "{output:?}"
     );
 }
 
@@ -133,10 +133,10 @@ fn refuses_a_disk_without_room_for_the_copy() {
     let log = fs::File::options().write(true).open(path.join("state/db"));
     log.unwrap().set_len(log_size(&path)).unwrap();
     fs::write(disk.path().join("more"), vec![0; 10 << 20]).unwrap();
-    let done = place_for(&path).run(&["storage", "compact"]);
+    let output = place_for(&path).run(&["storage", "compact"]);
     assert!(
-        done.code == Some(1) && done.stderr.contains("room for a copy"),
-        "{done:?}"
+        output.code == Some(1) && output.stderr.contains("room for a copy"),
+        "{output:?}"
     );
     let store = open(&path);
     for n in 0..30 {

@@ -4,7 +4,7 @@
 //! acknowledged batch, and no part of another one. The tests try each of the first calls and a sample of the later
 //! ones. With `DGATE_ALL_FAULTS=1`, they try every call.
 
-use super::{DIRECTORY, PATIENCE, number, open, said, say};
+use super::{DIRECTORY, WAIT_LIMIT, number, open, parse_report, report_number};
 use dgate::store::{Batch, MemoryStore, SledStore, Store, StoreError};
 use dgate_tests::process::Place;
 use std::fs;
@@ -66,7 +66,7 @@ fn role_of_a_writer() {
     let Some(dir) = std::env::var_os(DIRECTORY) else {
         return;
     };
-    let Ok(store) = SledStore::open(Path::new(&dir), PATIENCE) else {
+    let Ok(store) = SledStore::open(Path::new(&dir), WAIT_LIMIT) else {
         return;
     };
     let Ok(last) = store.get(b"last") else {
@@ -77,7 +77,7 @@ fn role_of_a_writer() {
         let written = store.write(batch(n));
         last += u64::from(written.is_ok());
         match written.and_then(|()| store.sync()) {
-            Ok(()) => say(n),
+            Ok(()) => report_number(n),
             Err(StoreError::Failed { .. }) => {
                 assert!(matches!(
                     store.write(batch(n)),
@@ -149,7 +149,7 @@ impl Faults {
             if filled {
                 copy(&self.filled(), &path);
             }
-            let done = Command::new(std::env::current_exe().unwrap())
+            let output = Command::new(std::env::current_exe().unwrap())
                 .args([
                     "--ignored",
                     "--exact",
@@ -160,12 +160,16 @@ impl Faults {
                 .envs(variables.iter().copied())
                 .output()
                 .unwrap();
-            let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
+            let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             let context = format!("{variables:?}\n{stderr}");
-            assert!(matches!(done.status.code(), Some(0 | 9)), "{context}");
-            let stdout = String::from_utf8_lossy(&done.stdout);
+            assert!(matches!(output.status.code(), Some(0 | 9)), "{context}");
+            let stdout = String::from_utf8_lossy(&output.stdout);
             let before = if filled { STORED } else { 0 };
-            let acknowledged = stdout.lines().filter_map(said).max().unwrap_or(before);
+            let acknowledged = stdout
+                .lines()
+                .filter_map(parse_report)
+                .max()
+                .unwrap_or(before);
             if !stderr.contains("fault injected") {
                 assert_eq!(acknowledged, before + ADDED, "{context}");
             }
@@ -176,30 +180,32 @@ impl Faults {
 
     fn hit_the_compaction(&self) {
         self.each(|variables| {
-            let place = variables.iter().fold(Place::new(), |place, (name, value)| {
-                place.variable(name, value)
-            });
-            let path = place.path().join("storage");
+            let test_dir = variables
+                .iter()
+                .fold(Place::new(), |test_dir, (name, value)| {
+                    test_dir.variable(name, value)
+                });
+            let path = test_dir.path().join("storage");
             let config = serde_json::json!({"version": 1, "storage": {"path": path}});
-            place.write("dgate.yaml", &config.to_string());
+            test_dir.write("dgate.yaml", &config.to_string());
             copy(&self.filled(), &path);
-            let done = place.run(&["storage", "compact"]);
-            let context = format!("{variables:?}\n{done:?}");
-            assert!(matches!(done.code, Some(0 | 1 | 9)), "{context}");
+            let output = test_dir.run(&["storage", "compact"]);
+            let context = format!("{variables:?}\n{output:?}");
+            assert!(matches!(output.code, Some(0 | 1 | 9)), "{context}");
             assert!(
-                done.code == Some(0) || done.stderr.contains("fault injected"),
+                output.code == Some(0) || output.stderr.contains("fault injected"),
                 "{context}"
             );
             assert_complete(&path, STORED, &context);
             assert!(!path.join("state/unfinished").exists(), "{context}");
-            done.stderr
+            output.stderr
         });
     }
 }
 
 /// The store has the acknowledged batches, and maybe all of the next one.
 pub(super) fn assert_complete(path: &Path, acknowledged: u64, context: &str) {
-    let store = SledStore::open(path, PATIENCE).unwrap_or_else(|e| panic!("{e}: {context}"));
+    let store = SledStore::open(path, WAIT_LIMIT).unwrap_or_else(|e| panic!("{e}: {context}"));
     let last = number(&store, "last");
     assert!(
         [acknowledged, acknowledged + 1].contains(&last),

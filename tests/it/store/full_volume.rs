@@ -12,7 +12,7 @@ const LARGE: usize = 10_000;
 const SMALL: usize = 1000;
 const BATCH_BYTES: usize = 200_000;
 
-fn place(storage: Value, cluster: Option<Value>) -> Place {
+fn prepare_dir(storage: Value, cluster: Option<Value>) -> Place {
     let mut config = json!({
         "version": 1, "log": {"format": "json"}, "storage": storage,
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"},
@@ -172,7 +172,7 @@ async fn accepts_sessions_again(process: &Process, count: usize, size: usize) {
 
 async fn is_emptied_after_a_restart(size: usize) {
     let disk = Disk::new(48);
-    let process = place(storage_on(&disk), None).serve(&[]);
+    let process = prepare_dir(storage_on(&disk), None).serve(&[]);
     prepare(&process).await;
     let count = fill(&process, size).await;
     let process = process.kill().serve(&[]);
@@ -197,7 +197,7 @@ async fn deleting_a_collection_of_small_documents_empties_the_volume() {
 #[ignore = "needs root to mount a volume"]
 async fn deleting_single_documents_empties_the_volume() {
     let disk = Disk::new(48);
-    let process = place(storage_on(&disk), None).serve(&[]);
+    let process = prepare_dir(storage_on(&disk), None).serve(&[]);
     prepare(&process).await;
     let count = fill(&process, 10 * LARGE).await;
     // The configuration can still be changed.
@@ -218,7 +218,7 @@ async fn deleting_single_documents_empties_the_volume() {
 
 #[tokio::test]
 async fn expired_documents_make_room_for_new_ones() {
-    let process = place(json!({"path": "data", "quota": "16MiB"}), None).serve(&[]);
+    let process = prepare_dir(json!({"path": "data", "quota": "16MiB"}), None).serve(&[]);
     prepare(&process).await;
     let count = fill(&process, LARGE).await;
     // The sessions get their lifetime only now, so that none expires while the storage fills up.
@@ -243,7 +243,7 @@ async fn expired_documents_make_room_for_new_ones() {
 #[ignore = "needs root to mount a volume"]
 async fn compact_works_on_a_volume_without_a_free_byte() {
     let disk = Disk::new(48);
-    let process = place(storage_on(&disk), None).serve(&[]);
+    let process = prepare_dir(storage_on(&disk), None).serve(&[]);
     prepare(&process).await;
     let count = fill(&process, 10 * LARGE).await;
     for number in count / 2..count {
@@ -255,15 +255,15 @@ async fn compact_works_on_a_volume_without_a_free_byte() {
         )
         .await;
     }
-    let place = stop(process);
+    let dir = stop(process);
     disk.fill();
     let storage = disk.path().join("data");
     let before = log_size(&storage);
-    let done = place.run(&["storage", "compact"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let output = dir.run(&["storage", "compact"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
     assert!(log_size(&storage) < before / 2);
     assert!(!storage.join("state/unfinished").exists());
-    let process = place.serve(&[]);
+    let process = dir.serve(&[]);
     for number in 0..count {
         let path = format!("document/default/sessions/{}", id(number));
         let wanted = if number < count / 2 { 200 } else { 404 };
@@ -300,7 +300,7 @@ async fn serves_no_candidate(process: &Process) {
 async fn aborts_and_deletes_after_another_program_has_filled_the_disk() {
     for restarts in [false, true] {
         let disk = Disk::new(48);
-        let mut process = place(storage_on(&disk), None).serve(&[]);
+        let mut process = prepare_dir(storage_on(&disk), None).serve(&[]);
         prepare(&process).await;
         start_rollout(&process).await;
         disk.fill();
@@ -336,7 +336,7 @@ async fn aborts_and_deletes_after_another_program_has_filled_the_disk() {
 
 #[tokio::test]
 async fn the_quota_refuses_only_new_and_growing_documents() {
-    let process = place(json!({"path": "data", "quota": "16MiB"}), None).serve(&[]);
+    let process = prepare_dir(json!({"path": "data", "quota": "16MiB"}), None).serve(&[]);
     prepare(&process).await;
     let written = fill(&process, LARGE).await;
     assert!(metric(&process, "used_bytes").await <= f64::from(18 << 20));
@@ -394,10 +394,10 @@ fn rejects_a_quota_that_an_empty_storage_would_reach() {
         ("1MiB", None, "at least 16MiB"),
         ("100MiB", Some(cluster), "cluster.max_log"),
     ] {
-        let done = place(json!({"quota": quota}), cluster).run(&["serve"]);
+        let output = prepare_dir(json!({"quota": quota}), cluster).run(&["serve"]);
         assert!(
-            done.code == Some(78) && done.stderr.contains(advice),
-            "{done:?}"
+            output.code == Some(78) && output.stderr.contains(advice),
+            "{output:?}"
         );
     }
 }
@@ -410,7 +410,7 @@ async fn cluster_on(disks: &[Disk; 3], ports: &[Reserved; 3]) -> Vec<Process> {
         let cluster = json!({
             "listen": port.addr(), "secret": "a secret of the test cluster", "seeds": seeds, "expect": 3, "max_log": "2MiB",
         });
-        nodes.push(place(storage_on(disk), Some(cluster)).serve(&[]));
+        nodes.push(prepare_dir(storage_on(disk), Some(cluster)).serve(&[]));
     }
     let has_formed = async || {
         let status = nodes[0].call_api("GET", "cluster", None).await.text();

@@ -24,13 +24,13 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 const DIRECTORY: &str = "DGATE_TEST_STORE";
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Every batch writes its number to this number of keys, so that a partial write is noticeable.
 const WIDTH: u64 = 5;
 
 fn open(dir: &Path) -> SledStore {
-    SledStore::open(dir, PATIENCE).expect("the store opens")
+    SledStore::open(dir, WAIT_LIMIT).expect("the store opens")
 }
 
 fn number(store: &dyn Store, key: &str) -> u64 {
@@ -41,7 +41,7 @@ fn number(store: &dyn Store, key: &str) -> u64 {
 }
 
 /// Runs an ignored test as a child process on the store in `dir`.
-fn play(part: &str, dir: &Path) -> (Child, BufReader<ChildStdout>) {
+fn spawn_role(part: &str, dir: &Path) -> (Child, BufReader<ChildStdout>) {
     let mut child = Command::new(std::env::current_exe().expect("this file"))
         .args(["--ignored", "--exact", "--nocapture", part])
         .env(DIRECTORY, dir)
@@ -54,17 +54,17 @@ fn play(part: &str, dir: &Path) -> (Child, BufReader<ChildStdout>) {
 }
 
 /// Parses a number that a child process reported, ignoring the test harness's output.
-fn said(line: &str) -> Option<u64> {
+fn parse_report(line: &str) -> Option<u64> {
     let (_, number) = line.split_once("said ")?;
     number.trim().parse().ok()
 }
 
-fn say(number: u64) {
+fn report_number(number: u64) {
     // A single write, so that a kill cannot split it. The harness would capture `println!`.
     let line = format!("\nsaid {number}\n");
     let mut out = std::io::stdout();
-    let said = out.write_all(line.as_bytes()).and_then(|()| out.flush());
-    said.expect("somebody listens");
+    let message = out.write_all(line.as_bytes()).and_then(|()| out.flush());
+    message.expect("somebody listens");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn role_of_a_writer() {
         batch.delete(format!("log/{:08}", n.saturating_sub(50)));
         store.write(batch).unwrap();
         store.sync().unwrap();
-        say(n);
+        report_number(n);
     }
 }
 
@@ -94,12 +94,12 @@ fn acknowledged_writes_survive_kill_9() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = 0;
     for round in 0..10 {
-        let (mut child, mut lines) = play("store::role_of_a_writer", dir.path());
+        let (mut child, mut lines) = spawn_role("store::role_of_a_writer", dir.path());
         // Killed after a number of writes instead of a time, so that a slow machine writes the same amount.
         let until = acknowledged + 5 + 17 * round;
         let mut line = String::new();
         while lines.read_line(&mut line).unwrap() > 0 {
-            if let Some(n) = said(&line) {
+            if let Some(n) = parse_report(&line) {
                 acknowledged = n;
                 if n >= until {
                     child.kill().unwrap();
@@ -146,7 +146,7 @@ fn role_of_a_holder() {
     let mut batch = Batch::new();
     batch.put("at/0", 7_u64.to_be_bytes());
     store.write(batch).unwrap();
-    say(1);
+    report_number(1);
     // Waits until the other side closes its end.
     std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
     store.close().unwrap();
@@ -155,9 +155,9 @@ fn role_of_a_holder() {
 #[test]
 fn the_next_process_takes_over() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut child, mut lines) = play("store::role_of_a_holder", dir.path());
+    let (mut child, mut lines) = spawn_role("store::role_of_a_holder", dir.path());
     let mut line = String::new();
-    while said(&line).is_none() {
+    while parse_report(&line).is_none() {
         line.clear();
         assert!(
             lines.read_line(&mut line).unwrap() > 0,
@@ -219,7 +219,7 @@ fn a_full_disk_loses_no_data() {
     }
     store.close().unwrap();
 
-    let refused = SledStore::open(&path, PATIENCE)
+    let refused = SledStore::open(&path, WAIT_LIMIT)
         .err()
         .expect("no room to open it");
     assert!(matches!(refused, StoreError::Full { .. }), "{refused}");

@@ -1,6 +1,6 @@
 //! Tests of what the store reads and repairs at startup: after a clean shutdown, after a crash, and without its page table.
 
-use super::{PATIENCE, open};
+use super::{WAIT_LIMIT, open};
 use dgate::store::{Batch, SledStore, Store, StoreError};
 use dgate_tests::process::{Place, Process};
 use std::fs::{self, File};
@@ -75,7 +75,7 @@ fn a_lost_table_does_not_hide_a_damaged_log() {
     store.close().unwrap();
     rot(dir.path(), 50);
     fs::write(table(dir.path()), "").unwrap();
-    let opened = SledStore::open(dir.path(), PATIENCE);
+    let opened = SledStore::open(dir.path(), WAIT_LIMIT);
     assert!(matches!(opened, Err(StoreError::Damaged { .. })));
 }
 
@@ -107,7 +107,7 @@ fn a_read_finds_the_damage_that_a_start_after_a_clean_shutdown_has_skipped() {
     assert!(read(&store, 90).unwrap() == Some(value(90, 0)));
     assert!(matches!(read(&store, 30), Err(StoreError::Damaged { .. })));
     store.close().unwrap();
-    let opened = SledStore::open(dir.path(), PATIENCE);
+    let opened = SledStore::open(dir.path(), WAIT_LIMIT);
     assert!(matches!(
         opened,
         Err(StoreError::Damaged {
@@ -130,7 +130,7 @@ fn a_start_after_a_crash_checks_everything() {
         .lock()
         .unwrap();
     rot(dir.path(), 30);
-    let opened = SledStore::open(dir.path(), PATIENCE);
+    let opened = SledStore::open(dir.path(), WAIT_LIMIT);
     assert!(matches!(opened, Err(StoreError::Damaged { .. })));
 }
 
@@ -150,12 +150,12 @@ fn a_start_needs_no_memory_for_the_data_and_reads_it_only_after_a_crash() {
         .file("dgate.yaml", &config.to_string())
         .serve(&[]);
     let limit_kib = empty.status_kib("VmHWM") + DATA / 2 / 1024;
-    let place = empty.kill();
-    let store = open(&place.path().join("data"));
+    let dir = empty.kill();
+    let store = open(&dir.path().join("data"));
     write(&store, COUNT, 0);
     store.close().unwrap();
 
-    let after_shutdown = place.serve(&[]);
+    let after_shutdown = dir.serve(&[]);
     assert!(
         bytes_read(&after_shutdown) < DATA / 3,
         "{}",
@@ -184,7 +184,7 @@ fn a_damaged_segment_never_restores_older_values() {
     for (ending, byte) in [("crash", 0), ("shutdown", 0), ("handover", 20)] {
         let dir = tempfile::tempdir().unwrap();
         write_every(&open(dir.path()), 1, 1);
-        SledStore::compact(dir.path(), PATIENCE).unwrap();
+        SledStore::compact(dir.path(), WAIT_LIMIT).unwrap();
         let store = open(dir.path());
         let path = dir.path().join("state/db");
         let first_new_segment = fs::read(&path).unwrap().len().next_multiple_of(SEGMENT);
@@ -205,7 +205,7 @@ fn a_damaged_segment_never_restores_older_values() {
         drop(store);
 
         let before = fs::read(&path).unwrap();
-        match SledStore::open(dir.path(), PATIENCE) {
+        match SledStore::open(dir.path(), WAIT_LIMIT) {
             Err(StoreError::Damaged {
                 moved_to: Some(kept),
                 ..
@@ -233,9 +233,9 @@ fn warns_when_lost_writes_cannot_be_detected() {
     let process = process.kill().serve(&[]);
     assert!(!process.output().contains(WARNING), "{}", process.output());
 
-    let place = process.kill();
-    place.write("data/state/synced", "");
-    let process = place.serve(&[]);
+    let dir = process.kill();
+    dir.write("data/state/synced", "");
+    let process = dir.serve(&[]);
     assert!(process.output().contains(WARNING), "{}", process.output());
 }
 
@@ -248,7 +248,7 @@ fn a_missing_database_is_refused_until_it_returns_or_is_given_up() {
     let ignored = fs::read_to_string(dir.path().join(".gitignore")).unwrap();
     assert!(ignored.contains("/state.created\n"));
     let assert_refused = || {
-        let error = SledStore::open(dir.path(), PATIENCE)
+        let error = SledStore::open(dir.path(), WAIT_LIMIT)
             .err()
             .unwrap()
             .to_string();
@@ -284,7 +284,7 @@ fn emptied_files_are_reported_as_damage() {
                 File::create(entry.path()).unwrap().set_len(length).unwrap();
             }
         }
-        let opened = SledStore::open(dir.path(), PATIENCE);
+        let opened = SledStore::open(dir.path(), WAIT_LIMIT);
         assert!(matches!(opened, Err(StoreError::Damaged { .. })));
         fs::remove_file(dir.path().join("DAMAGED")).unwrap();
         assert!(read(&open(dir.path()), 0).unwrap().is_none());

@@ -56,10 +56,10 @@ async fn survives(disk: &Disk, fail: impl Fn(), repair: impl Fn(), status: u16) 
         assert!(document(&process, "DELETE", id, None).await < 300);
     }
     let before = content(&process).await;
-    let place = process.kill();
+    let dir = process.kill();
     fail();
 
-    let process = place.serve(&[]);
+    let process = dir.serve(&[]);
     assert_eq!(get(process.addr(), "/").await.text(), "hi");
     assert!(content(&process).await == before);
     process.wait_for_line("the storage refuses writes");
@@ -126,30 +126,33 @@ async fn a_changed_file_is_reported_and_waits_for_a_reload() {
 #[ignore = "needs root to mount a volume"]
 async fn a_new_key_on_a_full_disk_does_not_retire_the_old_one() {
     let disk = Disk::new(48);
-    let place = place_on(&disk, "hi").serve(&[]).kill();
-    assert_eq!(place.run(&["storage", "rotate-key"]).code, Some(0));
+    let dir = place_on(&disk, "hi").serve(&[]).kill();
+    assert_eq!(dir.run(&["storage", "rotate-key"]).code, Some(0));
     disk.fill();
-    let process = place.serve(&[]);
+    let process = dir.serve(&[]);
     let warning = process.wait_for_line("keep the old key");
     assert!(!warning.contains("sealed with the new key"));
-    let done = process.kill().run(&["storage", "rotate-key", "--finish"]);
-    assert_eq!(done.code, Some(1));
-    assert!(done.stderr.contains("still need the old key"), "{done:?}");
+    let output = process.kill().run(&["storage", "rotate-key", "--finish"]);
+    assert_eq!(output.code, Some(1));
+    assert!(
+        output.stderr.contains("still need the old key"),
+        "{output:?}"
+    );
 }
 
 #[test]
 #[ignore = "needs root to mount a volume"]
 fn damage_on_a_full_disk_is_not_served() {
     let disk = Disk::new(48);
-    let place = place_on(&disk, &"x".repeat(20)).serve(&[]).kill();
+    let dir = place_on(&disk, &"x".repeat(20)).serve(&[]).kill();
     let log = disk.path().join("data/state/db");
     let mut bytes = fs::read(&log).unwrap();
     let at = bytes.windows(20).rposition(|part| part == [b'x'; 20]);
     bytes[at.unwrap()] ^= 1;
     fs::write(&log, bytes).unwrap();
     disk.fill();
-    let done = place.run(&["serve"]);
-    assert!(done.code == Some(1) && done.stderr.contains("is damaged"));
+    let output = dir.run(&["serve"]);
+    assert!(output.code == Some(1) && output.stderr.contains("is damaged"));
 }
 
 #[test]
@@ -158,8 +161,8 @@ fn a_first_start_without_room_for_its_resources_fails() {
     let disk = Disk::new(48);
     // Enough to open the storage, but not to write.
     assert!(disk.mount(&["-o", "remount,size=7m"]));
-    let done = place_on(&disk, "hi").run(&["serve"]);
-    assert!(done.code == Some(1) && done.stderr.contains("no room"));
+    let output = place_on(&disk, "hi").run(&["serve"]);
+    assert!(output.code == Some(1) && output.stderr.contains("no room"));
 }
 
 #[tokio::test]
@@ -169,20 +172,20 @@ async fn a_cluster_node_waits_for_a_read_only_disk() {
     let port = Reserved::any();
     let cluster =
         json!({"listen": port.addr(), "secret": "a secret of the test cluster", "bootstrap": true});
-    let place = place_on(&disk, "hi").variable("DGATE_CLUSTER", &cluster.to_string());
+    let dir = place_on(&disk, "hi").variable("DGATE_CLUSTER", &cluster.to_string());
     let writes = async |process: &Process, id| {
         let written = async || document(process, "PUT", id, Some(json!(1))).await < 300;
         poll_until(2 * DEADLINE, "a write", written).await;
     };
-    let process = place.serve(&[]);
+    let process = dir.serve(&[]);
     writes(&process, 1).await;
-    let place = process.kill();
+    let dir = process.kill();
     fs::write(disk.path().join("data/snapshot"), "of a transfer").unwrap();
     // A child of another test can have that file open until it has started.
     let remounted = async || disk.mount(&["-o", "remount,ro"]);
     poll_until(DEADLINE, "a read-only disk", remounted).await;
 
-    let process = place.serve(&[]);
+    let process = dir.serve(&[]);
     process.wait_for_line("the disk is read-only");
     assert_eq!(get(process.addr(), "/").await.text(), "hi");
     assert!(disk.mount(&["-o", "remount,rw"]));

@@ -36,8 +36,8 @@ fn in_format(format: &str) -> Process {
         "version": 1, "log": {"format": format}, "resources": site(),
         "proxy": {"listen": proxy.addr()}, "admin": {"listen": admin.addr()},
     });
-    let place = Place::new().file("dgate.yaml", &config.to_string());
-    place.serve_on(proxy.addr(), admin.addr())
+    let dir = Place::new().file("dgate.yaml", &config.to_string());
+    dir.serve_on(proxy.addr(), admin.addr())
 }
 
 fn request(target: &str, headers: &str) -> String {
@@ -185,8 +185,8 @@ async fn a_suppressed_warning_does_not_hide_the_next_error() {
         "version": 1, "log": {"level": "error"}, "resources": failing_site(),
         "proxy": {"listen": proxy.addr()}, "admin": {"listen": admin.addr()},
     });
-    let place = Place::new().file("dgate.yaml", &config.to_string());
-    let process = place.serve_on(proxy.addr(), admin.addr());
+    let dir = Place::new().file("dgate.yaml", &config.to_string());
+    let process = dir.serve_on(proxy.addr(), admin.addr());
     let mut conn = Conn::open(process.addr()).await;
     for path in [["/keyed"; 250].as_slice(), &["/throw"]].concat() {
         conn.send(request(path, "")).await;
@@ -403,12 +403,12 @@ fn invalid_settings_are_named() {
         ("{access: {sample: 0.01}}", "percentage"),
         ("{client: masked}", "network"),
     ] {
-        let place = Place::new().file("dgate.yaml", &format!("version: 1\nlog: {log}\n"));
-        let done = place.run(&["check", "dgate.yaml"]);
+        let dir = Place::new().file("dgate.yaml", &format!("version: 1\nlog: {log}\n"));
+        let output = dir.run(&["check", "dgate.yaml"]);
         assert!(
-            done.code != Some(0) && done.stderr.contains(text),
+            output.code != Some(0) && output.stderr.contains(text),
             "{}",
-            done.stderr
+            output.stderr
         );
     }
 }

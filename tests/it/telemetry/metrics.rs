@@ -386,15 +386,15 @@ async fn chains_client_certificates_and_that_of_the_admin_api_report_their_expir
             "services": [{"name": "bank", "urls": ["https://127.0.0.1:1"], "tls": {"client_cert": chain, "client_key": key}}],
         },
     });
-    let place = Place::new().file("c.pem", &chain).file("k.pem", &key);
-    let process = place
+    let dir = Place::new().file("c.pem", &chain).file("k.pem", &key);
+    let process = dir
         .file("dgate.json", &config.to_string())
         .serve(&["-c", "dgate.json"]);
     let line: Value =
         serde_json::from_str(&process.wait_for_line("status endpoints listen")).unwrap();
     let status: std::net::SocketAddr = line["address"].as_str().unwrap().parse().unwrap();
     let text = get(status, "/metrics").await.text();
-    for (label, place) in [
+    for (label, dir) in [
         (r#"domain="shop""#, "domain"),
         (r#"service="bank""#, "service"),
         (r#"setting="admin.tls""#, "admin.tls"),
@@ -409,7 +409,7 @@ async fn chains_client_certificates_and_that_of_the_admin_api_report_their_expir
             Some(middle.not_after.unix_timestamp() as f64),
             "{label}"
         );
-        process.wait_for_line(&format!(r#""certificate":"{place}""#));
+        process.wait_for_line(&format!(r#""certificate":"{dir}""#));
     }
 }
 

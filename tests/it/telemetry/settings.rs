@@ -4,7 +4,7 @@ use dgate_tests::process::Place;
 use dgate_tests::upstream::ClosedPort;
 use serde_json::{Value, json};
 
-fn place(otlp: &Value) -> Place {
+fn prepare_dir(otlp: &Value) -> Place {
     let config = json!({
         "version": 1,
         "log": {"format": "json"},
@@ -33,9 +33,9 @@ fn check_names_the_wrong_field_and_shows_no_secret() {
         (json!({"ca_cert_file": "missing.pem"}), "missing.pem"),
         (json!({"ca_cert_file": "dgate.yaml"}), "invalid TLS"),
     ] {
-        let done = place(&otlp).run(&["check", "dgate.yaml"]);
-        let text = done.stdout + &done.stderr;
-        assert_ne!(done.code, Some(0), "{otlp}: {text}");
+        let output = prepare_dir(&otlp).run(&["check", "dgate.yaml"]);
+        let text = output.stdout + &output.stderr;
+        assert_ne!(output.code, Some(0), "{otlp}: {text}");
         assert!(text.contains(expected), "{otlp}: {text}");
         assert!(text.contains("dgate.yaml:1:"), "{otlp}: {text}");
         assert!(!text.contains("hunter2"), "{otlp}: {text}");
@@ -52,11 +52,11 @@ fn a_variable_that_would_lose_all_data_stops_the_start() {
         ("OTEL_EXPORTER_OTLP_HEADERS", "key=hunter2%0Ab"),
         ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "hunter2"),
     ] {
-        let place = place(&json!({})).variable("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
-        let done = place.variable(name, value).run(&["serve"]);
-        assert_ne!(done.code, Some(0), "{done:?}");
-        assert!(done.stderr.contains(name), "{done:?}");
-        assert!(!done.stderr.contains("hunter2"), "{done:?}");
+        let place = prepare_dir(&json!({})).variable("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
+        let output = place.variable(name, value).run(&["serve"]);
+        assert_ne!(output.code, Some(0), "{output:?}");
+        assert!(output.stderr.contains(name), "{output:?}");
+        assert!(!output.stderr.contains("hunter2"), "{output:?}");
     }
 }
 
@@ -64,12 +64,12 @@ fn a_variable_that_would_lose_all_data_stops_the_start() {
 fn an_absent_collector_is_reported_unless_the_export_is_disabled() {
     let closed = ClosedPort::new();
     let otlp = json!({"endpoint": format!("http://{}/?key=hunter2", closed.addr())});
-    let process = place(&otlp).serve(&[]);
+    let process = prepare_dir(&otlp).serve(&[]);
     let line = process.wait_for_line("cannot export telemetry");
     assert!(line.contains(&closed.addr().to_string()), "{line}");
     assert!(!process.output().contains("hunter2"));
 
-    let disabled = place(&otlp).variable("OTEL_SDK_DISABLED", "TRUE");
+    let disabled = prepare_dir(&otlp).variable("OTEL_SDK_DISABLED", "TRUE");
     let output = disabled.serve(&[]).output();
     assert!(!output.contains("telemetry"), "{output}");
 }

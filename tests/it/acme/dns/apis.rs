@@ -15,7 +15,7 @@ pub(super) const SESSION: &str = "a/session+token==";
 const PAGE: usize = 20;
 
 /// A status and a body.
-pub(super) type Answer = (u16, String);
+pub(super) type ApiResponse = (u16, String);
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Txt {
@@ -31,13 +31,13 @@ pub(super) struct Account {
     /// The zone and the name of each record that was added.
     pub(super) added: Vec<(String, String)>,
     /// Responses to return for the next write requests, instead of applying them.
-    pub(super) refusals: VecDeque<Answer>,
+    pub(super) rejections: VecDeque<ApiResponse>,
     /// The `Retry-After` header of all responses.
     pub(super) retry_after: Option<&'static str>,
     /// Whether the next write is applied but receives a 502 response.
     pub(super) loses_response: bool,
     /// A value that another client adds right before the next change.
-    pub(super) rival: Option<(&'static str, &'static str)>,
+    pub(super) concurrent_write: Option<(&'static str, &'static str)>,
     next_id: usize,
 }
 
@@ -56,16 +56,16 @@ impl Account {
         own.map(|record| record.value.clone()).collect()
     }
 
-    pub(super) fn respond(&mut self, provider: &str, req: &RecordedRequest) -> Answer {
+    pub(super) fn respond(&mut self, provider: &str, req: &RecordedRequest) -> ApiResponse {
         let is_change = req.method != "GET";
-        if is_change && let Some(refusal) = self.refusals.pop_front() {
+        if is_change && let Some(refusal) = self.rejections.pop_front() {
             return refusal;
         }
-        if is_change && let Some((name, value)) = self.rival.take() {
+        if is_change && let Some((name, value)) = self.concurrent_write.take() {
             self.insert(name, value);
         }
         let path: Vec<_> = req.uri.path().split('/').skip(1).collect();
-        let answer = match provider {
+        let response = match provider {
             "cloudflare" => self.cloudflare(req, &path),
             "digitalocean" => self.digitalocean(req, &path),
             "hetzner" => self.hetzner(req, &path),
@@ -74,7 +74,7 @@ impl Account {
         if is_change && std::mem::take(&mut self.loses_response) {
             return (502, "<html>Bad Gateway</html>".to_owned());
         }
-        answer
+        response
     }
 
     fn add(&mut self, zone: &str, name: &str, value: &str) {
@@ -102,7 +102,7 @@ impl Account {
         (page.unwrap_or_default().to_vec(), own.len().div_ceil(PAGE))
     }
 
-    fn cloudflare(&mut self, req: &RecordedRequest, path: &[&str]) -> Answer {
+    fn cloudflare(&mut self, req: &RecordedRequest, path: &[&str]) -> ApiResponse {
         let has_key =
             req.header("x-auth-key") == Some(TOKEN) && req.header("x-auth-email").is_some();
         if !has_token(req) && !has_key {
@@ -146,7 +146,7 @@ impl Account {
         (200, json!({"success": true, "errors": [], "result": result, "result_info": {"total_pages": pages}}).to_string())
     }
 
-    fn digitalocean(&mut self, req: &RecordedRequest, path: &[&str]) -> Answer {
+    fn digitalocean(&mut self, req: &RecordedRequest, path: &[&str]) -> ApiResponse {
         if !has_token(req) {
             return (401, json!({"id": "unauthorized", "message": format!("Unable to authenticate {}", sent_token(req))}).to_string());
         }
@@ -196,7 +196,7 @@ impl Account {
         }
     }
 
-    fn hetzner(&mut self, req: &RecordedRequest, path: &[&str]) -> Answer {
+    fn hetzner(&mut self, req: &RecordedRequest, path: &[&str]) -> ApiResponse {
         let error = |status, code: &str, message: &str| {
             (
                 status,
@@ -260,7 +260,7 @@ impl Account {
         }
     }
 
-    fn route53(&mut self, req: &RecordedRequest, path: &[&str]) -> Answer {
+    fn route53(&mut self, req: &RecordedRequest, path: &[&str]) -> ApiResponse {
         if req.header("authorization") != Some(&aws_authorization(req)) {
             let session = req.header("x-amz-security-token").unwrap_or_default();
             return aws_error(
@@ -344,7 +344,7 @@ impl Account {
     }
 }
 
-pub(super) fn aws_error(status: u16, code: &str, message: &str) -> Answer {
+pub(super) fn aws_error(status: u16, code: &str, message: &str) -> ApiResponse {
     (
         status,
         format!(

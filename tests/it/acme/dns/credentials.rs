@@ -1,7 +1,7 @@
 //! Where the credentials of a provider come from, and where they must not appear.
 
 use super::apis::{SESSION, TOKEN};
-use super::{Hosted, PROVIDERS, variables};
+use super::{DnsFixture, PROVIDERS, variables};
 use crate::acme::dgate;
 use dgate_tests::client::get;
 use dgate_tests::process::Place;
@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 const WRONG: &str = "a-token-that-was-revoked";
 
-fn check(place: Place, hook: Value) -> (Option<i32>, String) {
+fn check(dir: Place, hook: Value) -> (Option<i32>, String) {
     let tls = json!({"listen": "127.0.0.1:0", "acme": {"dns_hook": hook}});
     let config = json!({"version": 1, "storage": {}, "proxy": {"tls": tls}});
-    let done = place
+    let output = dir
         .file("dgate.yaml", &config.to_string())
         .run(&["check", "dgate.yaml"]);
-    (done.code, done.stdout + &done.stderr)
+    (output.code, output.stdout + &output.stderr)
 }
 
 #[test]
@@ -80,15 +80,15 @@ fn unusable_settings_say_what_to_do() {
 
 #[tokio::test]
 async fn the_environment_gives_the_credentials_and_a_reload_reads_their_file() {
-    let mut hosted = Hosted::at("cloudflare").await;
+    let mut hosted = DnsFixture::at("cloudflare").await;
     hosted.hook().as_object_mut().unwrap().remove("env");
-    let place = Place::new()
+    let dir = Place::new()
         .file("dgate.yaml", &hosted.world.config.to_string())
         .file("key", WRONG)
         .variable("CLOUDFLARE_BASE_URL", &format!("{}/", hosted.api.url()))
         .variable("CLOUDFLARE_EMAIL", "ops@shop.test\n")
         .variable("CF_API_KEY_FILE", "key");
-    hosted.world.process = Some(place.serve(&[]));
+    hosted.world.process = Some(dir.serve(&[]));
     assert!(hosted.error().await.contains("403"));
     hosted
         .world
@@ -96,13 +96,13 @@ async fn the_environment_gives_the_credentials_and_a_reload_reads_their_file() {
         .place()
         .write("key", &format!("{TOKEN}\r\n"));
     hosted.world.process().signal("HUP");
-    hosted.world.served("a.shop.test").await;
+    hosted.world.wait_for_certificate("a.shop.test").await;
 }
 
 #[tokio::test]
 async fn refused_credentials_appear_nowhere_and_corrected_ones_are_tried_at_once() {
     join_all(PROVIDERS.map(async |provider| {
-        let mut hosted = Hosted::at(provider).await;
+        let mut hosted = DnsFixture::at(provider).await;
         hosted.hook()["env"] = variables(provider, &hosted.api.url(), WRONG);
         hosted.world.config["log"]["level"] = "trace".into();
         hosted.world.start();

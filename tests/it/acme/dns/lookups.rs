@@ -1,7 +1,7 @@
 //! Tests of CNAME delegation for DNS challenges, and of waiting for DNS propagation.
 
 use super::name_server::NameServer;
-use super::{CHALLENGE, Hosted, PROVIDERS};
+use super::{CHALLENGE, DnsFixture, PROVIDERS};
 use crate::acme::pebble::problem;
 use dgate_tests::process::Reserved;
 use futures_util::future::join_all;
@@ -9,7 +9,7 @@ use serde_json::json;
 use std::net::Ipv4Addr;
 
 /// Makes the CA reject a challenge that is submitted before this server has served the record.
-fn expect_wait_for(hosted: &Hosted, server: &NameServer) {
+fn expect_wait_for(hosted: &DnsFixture, server: &NameServer) {
     let has_shown_records = server.witness();
     hosted.world.pebble.before(move |path, _| {
         let is_early = path.starts_with("/chalZ") && !has_shown_records();
@@ -25,7 +25,7 @@ fn own_address(last: u8) -> Ipv4Addr {
 #[tokio::test]
 async fn aliases_lead_to_the_top_of_another_zone() {
     join_all(PROVIDERS.map(async |provider| {
-        let mut hosted = Hosted::at(provider).await;
+        let mut hosted = DnsFixture::at(provider).await;
         // The name server of Pebble follows one alias only.
         hosted.alias(CHALLENGE, "other.test").await;
         hosted.resolver.zone().aliases = vec![
@@ -45,7 +45,7 @@ async fn aliases_lead_to_the_top_of_another_zone() {
 #[tokio::test]
 async fn the_alias_of_a_wildcard_is_not_followed() {
     for target in ["balancer.cloud.test", "shop.test"] {
-        let mut hosted = Hosted::at("cloudflare").await;
+        let mut hosted = DnsFixture::at("cloudflare").await;
         hosted.resolver.zone().aliases.push(("*.shop.test", target));
         hosted.obtain().await;
         assert_eq!(hosted.account().added[0].1, CHALLENGE);
@@ -54,7 +54,7 @@ async fn the_alias_of_a_wildcard_is_not_followed() {
 
 #[tokio::test]
 async fn an_alias_beside_that_of_a_wildcard_is_followed() {
-    let mut hosted = Hosted::at("cloudflare").await;
+    let mut hosted = DnsFixture::at("cloudflare").await;
     hosted.alias(CHALLENGE, "shop.other.test").await;
     hosted
         .resolver
@@ -71,7 +71,7 @@ async fn unusable_aliases_are_errors() {
         (CHALLENGE, "check them for a loop"),
         ("a/b.other.test", "is not a host name"),
     ] {
-        let mut hosted = Hosted::at("hetzner").await;
+        let mut hosted = DnsFixture::at("hetzner").await;
         hosted.resolver.zone().aliases.push((CHALLENGE, target));
         hosted.world.start();
         let error = hosted.error().await;
@@ -83,7 +83,7 @@ async fn unusable_aliases_are_errors() {
 #[tokio::test]
 #[ignore = "needs root for port 53"]
 async fn waits_for_the_slowest_name_server_of_the_zone_behind_the_alias() {
-    let mut hosted = Hosted::at("cloudflare").await;
+    let mut hosted = DnsFixture::at("cloudflare").await;
     let [fast, slow, dead] = [1, 2, 3].map(own_address);
     let _fast = NameServer::start((fast, 53).into(), &hosted.account)
         .await
@@ -103,7 +103,7 @@ async fn waits_for_the_slowest_name_server_of_the_zone_behind_the_alias() {
 
 #[tokio::test]
 async fn waits_for_the_resolver_if_no_name_server_is_reachable() {
-    let mut hosted = Hosted::at("cloudflare").await;
+    let mut hosted = DnsFixture::at("cloudflare").await;
     hosted.resolver.zone().delegation = Some(("shop.test", vec![own_address(1)]));
     hosted.resolver.zone().lag = 2;
     expect_wait_for(&hosted, &hosted.resolver);
@@ -113,7 +113,7 @@ async fn waits_for_the_resolver_if_no_name_server_is_reachable() {
 
 #[tokio::test]
 async fn a_dead_resolver_is_skipped() {
-    let mut hosted = Hosted::at("cloudflare").await;
+    let mut hosted = DnsFixture::at("cloudflare").await;
     let dead = Reserved::any();
     hosted.hook()["resolvers"] = json!([dead.addr(), hosted.resolver.addr]);
     hosted.alias(CHALLENGE, "shop.other.test").await;
@@ -124,7 +124,7 @@ async fn a_dead_resolver_is_skipped() {
 async fn a_network_that_hides_the_record_only_delays_the_order() {
     let dead = Reserved::any();
     for has_resolver in [true, false] {
-        let mut hosted = Hosted::at("cloudflare").await;
+        let mut hosted = DnsFixture::at("cloudflare").await;
         hosted.resolver.zone().lag = usize::MAX;
         if !has_resolver {
             hosted.hook()["resolvers"] = json!(dead.addr());

@@ -7,7 +7,7 @@ mod name_server;
 mod records;
 mod turns;
 
-use super::World;
+use super::AcmeFixture;
 use apis::{Account, KEY_ID, SESSION, TOKEN};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::call;
@@ -22,16 +22,16 @@ const PROVIDERS: [&str; 4] = ["cloudflare", "digitalocean", "hetzner", "route53"
 const CHALLENGE: &str = "_acme-challenge.shop.test";
 
 /// A gateway for `*.shop.test`, whose zone is hosted by a mock DNS provider.
-struct Hosted {
-    world: World,
+struct DnsFixture {
+    world: AcmeFixture,
     api: TestUpstream,
     account: Arc<Mutex<Account>>,
     resolver: NameServer,
 }
 
-impl Hosted {
+impl DnsFixture {
     async fn at(provider: &'static str) -> Self {
-        let mut world = World::new(json!(["*.shop.test"])).await;
+        let mut world = AcmeFixture::new(json!(["*.shop.test"])).await;
         let account = Arc::<Mutex<Account>>::default();
         account.lock().unwrap().zones = vec!["other.test", "shop.test"];
         let api = serve_api(provider, account.clone(), world.pebble.names);
@@ -60,7 +60,7 @@ impl Hosted {
         let before = self.account().values(CHALLENGE);
         let count = self.account().records.len();
         self.world.start();
-        self.world.served("a.shop.test").await;
+        self.world.wait_for_certificate("a.shop.test").await;
         poll_until(DEADLINE, "the cleanup", async || {
             self.account().records.len() == count
         })

@@ -1,8 +1,8 @@
 //! How the providers find the zone, and add and remove a value.
 
 use super::apis::aws_error;
-use super::{CHALLENGE, Hosted, PROVIDERS};
-use crate::acme::served;
+use super::{CHALLENGE, DnsFixture, PROVIDERS};
+use crate::acme::wait_for_certificate;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::process::{Process, Reserved};
 use futures_util::future::join_all;
@@ -11,13 +11,16 @@ use serde_json::json;
 #[tokio::test]
 async fn each_provider_adds_its_record_to_the_longest_zone_and_removes_it() {
     join_all(PROVIDERS.map(async |provider| {
-        let mut hosted = Hosted::at(provider).await;
+        let mut hosted = DnsFixture::at(provider).await;
         hosted.world.config["resources"]["domains"][0]["patterns"] = json!(["*.eu.dev.shop.test"]);
         hosted.account().zones.push("dev.shop.test");
         // The name server of Pebble knows no zones.
         hosted.hook()["resolvers"] = json!(hosted.world.pebble.name_server());
         hosted.world.start();
-        hosted.world.served("a.eu.dev.shop.test").await;
+        hosted
+            .world
+            .wait_for_certificate("a.eu.dev.shop.test")
+            .await;
         poll_until(DEADLINE, provider, async || {
             hosted.account().records.is_empty()
         })
@@ -39,7 +42,7 @@ async fn each_provider_adds_its_record_to_the_longest_zone_and_removes_it() {
 #[tokio::test]
 async fn other_values_stay_also_if_they_fill_pages_and_datagrams() {
     join_all(PROVIDERS.map(async |provider| {
-        let mut hosted = Hosted::at(provider).await;
+        let mut hosted = DnsFixture::at(provider).await;
         for number in 0..45 {
             hosted
                 .account()
@@ -53,7 +56,7 @@ async fn other_values_stay_also_if_they_fill_pages_and_datagrams() {
 #[tokio::test]
 async fn a_rate_limit_and_a_lost_response_add_the_value_once() {
     join_all(PROVIDERS.map(async |provider| {
-        let mut hosted = Hosted::at(provider).await;
+        let mut hosted = DnsFixture::at(provider).await;
         let refusal = match provider {
             "route53" => aws_error(400, "Throttling", "Rate exceeded"),
             "hetzner" => (
@@ -62,7 +65,7 @@ async fn a_rate_limit_and_a_lost_response_add_the_value_once() {
             ),
             _ => (429, String::new()),
         };
-        hosted.account().refusals.push_back(refusal);
+        hosted.account().rejections.push_back(refusal);
         hosted.account().loses_response = true;
         hosted.obtain().await;
         assert_eq!(hosted.account().added.len(), 1, "{provider}");
@@ -73,11 +76,11 @@ async fn a_rate_limit_and_a_lost_response_add_the_value_once() {
 
 #[tokio::test]
 async fn route53_keeps_a_value_that_another_client_adds_at_the_same_time() {
-    let mut hosted = Hosted::at("route53").await;
+    let mut hosted = DnsFixture::at("route53").await;
     hosted.account().insert(CHALLENGE, "old");
-    hosted.account().rival = Some((CHALLENGE, "new"));
+    hosted.account().concurrent_write = Some((CHALLENGE, "new"));
     hosted.world.start();
-    hosted.world.served("a.shop.test").await;
+    hosted.world.wait_for_certificate("a.shop.test").await;
     poll_until(DEADLINE, "the cleanup", async || {
         hosted.account().values(CHALLENGE) == ["old", "new"]
     })
@@ -86,7 +89,7 @@ async fn route53_keeps_a_value_that_another_client_adds_at_the_same_time() {
 
 #[tokio::test]
 async fn route53_needs_the_id_of_a_zone_that_exists_twice() {
-    let mut hosted = Hosted::at("route53").await;
+    let mut hosted = DnsFixture::at("route53").await;
     hosted.account().zones.push("shop.test");
     hosted.world.start();
     assert!(
@@ -101,13 +104,13 @@ async fn route53_needs_the_id_of_a_zone_that_exists_twice() {
 
 #[tokio::test]
 async fn a_refused_change_is_not_repeated() {
-    let mut hosted = Hosted::at("route53").await;
+    let mut hosted = DnsFixture::at("route53").await;
     let denied = aws_error(
         403,
         "AccessDenied",
         "not authorized to perform: route53:ChangeResourceRecordSets",
     );
-    hosted.account().refusals.push_back(denied);
+    hosted.account().rejections.push_back(denied);
     hosted.world.start();
     assert!(hosted.error().await.contains("not authorized to perform"));
     let requests = hosted.api.requests();
@@ -120,7 +123,7 @@ async fn a_refused_change_is_not_repeated() {
 #[tokio::test]
 async fn the_status_names_a_missing_zone() {
     join_all(PROVIDERS.map(async |provider| {
-        let mut hosted = Hosted::at(provider).await;
+        let mut hosted = DnsFixture::at(provider).await;
         hosted.account().zones.pop();
         hosted.world.start();
         let error = hosted.error().await;
@@ -133,7 +136,7 @@ async fn the_status_names_a_missing_zone() {
 
 #[tokio::test]
 async fn a_reload_during_the_wait_removes_the_record() {
-    let mut hosted = Hosted::at("cloudflare").await;
+    let mut hosted = DnsFixture::at("cloudflare").await;
     hosted.resolver.zone().lag = usize::MAX;
     hosted.world.start();
     poll_until(DEADLINE, "the record", async || {
@@ -142,7 +145,7 @@ async fn a_reload_during_the_wait_removes_the_record() {
     .await;
     hosted.hook()["resolvers"] = json!(hosted.world.pebble.name_server());
     hosted.world.process().reload(hosted.world.config.clone());
-    hosted.world.served("a.shop.test").await;
+    hosted.world.wait_for_certificate("a.shop.test").await;
     poll_until(DEADLINE, "the cleanup", async || {
         hosted.account().records.is_empty()
     })
@@ -151,7 +154,7 @@ async fn a_reload_during_the_wait_removes_the_record() {
 
 #[tokio::test]
 async fn one_node_of_a_cluster_sets_the_record() {
-    let mut hosted = Hosted::at("digitalocean").await;
+    let mut hosted = DnsFixture::at("digitalocean").await;
     let ports = [(); 3].map(|()| Reserved::any());
     let [leader_port, follower_port, follower_tls] = ports.each_ref().map(Reserved::addr);
     let secret = "a secret of the test cluster";
@@ -166,7 +169,11 @@ async fn one_node_of_a_cluster_sets_the_record() {
         json!({"listen": leader_port, "secret": secret, "bootstrap": true});
     hosted.world.start();
     let _follower = Process::start(follower);
-    let certificate = served(follower_tls, &hosted.world.pebble.root, "a.shop.test", None).await;
-    assert_eq!(hosted.world.served("a.shop.test").await, certificate);
+    let certificate =
+        wait_for_certificate(follower_tls, &hosted.world.pebble.root, "a.shop.test", None).await;
+    assert_eq!(
+        hosted.world.wait_for_certificate("a.shop.test").await,
+        certificate
+    );
     assert_eq!(hosted.account().added.len(), 1);
 }

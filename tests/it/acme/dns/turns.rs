@@ -1,13 +1,13 @@
 //! Tests of which DNS challenges are serialized, and of the effect of a DNS provider outage.
 
-use super::Hosted;
+use super::DnsFixture;
 use crate::acme::pebble::problem;
 use dgate_tests::client::{DEADLINE, poll_until};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-async fn with_two_zones() -> Hosted {
-    let mut hosted = Hosted::at("cloudflare").await;
+async fn with_two_zones() -> DnsFixture {
+    let mut hosted = DnsFixture::at("cloudflare").await;
     hosted.world.config["resources"]["domains"][0]["patterns"] =
         json!(["*.shop.test", "*.other.test"]);
     hosted
@@ -32,8 +32,8 @@ async fn a_second_proof_under_one_name_waits_for_the_ttl_of_the_first() {
         None
     });
     hosted.world.start();
-    hosted.world.served("a.shop.test").await;
-    hosted.world.served("a.other.test").await;
+    hosted.world.wait_for_certificate("a.shop.test").await;
+    hosted.world.wait_for_certificate("a.other.test").await;
     assert_eq!(hosted.world.pebble.ordered().len(), 2);
 }
 
@@ -50,10 +50,10 @@ async fn proofs_under_different_names_do_not_wait_for_each_other() {
 
 #[tokio::test]
 async fn an_outage_that_outlasts_a_call_delays_the_order_only_briefly() {
-    let mut hosted = Hosted::at("cloudflare").await;
+    let mut hosted = DnsFixture::at("cloudflare").await;
     hosted
         .account()
-        .refusals
+        .rejections
         .extend(vec![(503, String::new()); 4]);
     hosted.obtain().await;
     hosted
@@ -65,9 +65,9 @@ async fn an_outage_that_outlasts_a_call_delays_the_order_only_briefly() {
 #[tokio::test]
 async fn a_long_retry_after_postpones_the_order() {
     for value in ["1800", "Fri, 01 Jan 2100 00:00:00 GMT"] {
-        let mut hosted = Hosted::at("cloudflare").await;
+        let mut hosted = DnsFixture::at("cloudflare").await;
         hosted.account().retry_after = Some(value);
-        hosted.account().refusals.push_back((429, String::new()));
+        hosted.account().rejections.push_back((429, String::new()));
         hosted.world.start();
         let error = hosted.error().await;
         assert!(

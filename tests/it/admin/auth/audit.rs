@@ -5,11 +5,11 @@ use dgate_tests::process::Process;
 use jsonwebtoken::{Algorithm, EncodingKey};
 use serde_json::{Value, json};
 
-use super::{BCRYPT, KEY, Open, PASSWORD, SECRET, basic, token};
+use super::{BCRYPT, KEY, PASSWORD, SECRET, TestAdmin, basic, token};
 
 #[tokio::test]
 async fn revisions_name_the_authenticated_author() {
-    let put = async |open: &Open, headers: &[(&str, &str)], name: &str| {
+    let put = async |open: &TestAdmin, headers: &[(&str, &str)], name: &str| {
         let path = format!("/api/v1/namespace/{name}");
         let put = call(open.admin, "PUT", &path, headers, Some(json!({}))).await;
         assert_eq!(put.status, 201, "{}", put.text());
@@ -20,12 +20,12 @@ async fn revisions_name_the_authenticated_author() {
             .to_owned()
     };
     let users = json!([{"username": "ops", "password_hash": BCRYPT}]);
-    let open = Open::by(json!({"type": "basic", "users": users})).await;
+    let open = TestAdmin::by(json!({"type": "basic", "users": users})).await;
     let auth = basic("ops", PASSWORD);
     assert_eq!(put(&open, &[("Authorization", &auth)], "a").await, "ops");
-    let open = Open::by(json!({"type": "key", "keys": [{"name": "ci", "key": KEY}]})).await;
+    let open = TestAdmin::by(json!({"type": "key", "keys": [{"name": "ci", "key": KEY}]})).await;
     assert_eq!(put(&open, &[("X-DGate-Key", KEY)], "a").await, "ci");
-    let open = Open::by(json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET})).await;
+    let open = TestAdmin::by(json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET})).await;
     let key = EncodingKey::from_secret(SECRET.as_bytes());
     let named = |sub: Value| {
         format!(
@@ -41,7 +41,7 @@ async fn revisions_name_the_authenticated_author() {
         put(&open, &[("Authorization", &named(Value::Null))], "b").await,
         "jwt"
     );
-    let open = Open::by(json!({"type": "none"})).await;
+    let open = TestAdmin::by(json!({"type": "none"})).await;
     assert_eq!(put(&open, &[], "a").await, "admin");
 }
 

@@ -10,7 +10,7 @@ use dgate_tests::gateway::call;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use serde_json::{Value, json};
 
-use super::problem;
+use super::assert_problem;
 
 mod audit;
 mod settings;
@@ -24,12 +24,12 @@ const KEY: &str = "key-of-ci-1234567890";
 const SECRET: &str = "a-shared-secret-of-at-least-32-bytes";
 
 /// An Admin API in this process.
-struct Open {
+struct TestAdmin {
     admin: SocketAddr,
     _running: dgate::admin::Running,
 }
 
-impl Open {
+impl TestAdmin {
     async fn with(admin: Admin) -> Self {
         let gateway = DGate::builder().build().await.unwrap();
         let running = admin.start(&gateway).await.unwrap();
@@ -83,7 +83,7 @@ fn token(algorithm: Algorithm, kid: Option<&str>, key: &EncodingKey, claims: Val
 #[tokio::test]
 async fn accepts_passwords_with_all_supported_hashes() {
     let users = json!([{"username": "ops", "password_hash": BCRYPT}, {"username": "dev", "password_hash": ARGON2}]);
-    let open = Open::by(json!({"type": "basic", "users": users})).await;
+    let open = TestAdmin::by(json!({"type": "basic", "users": users})).await;
     for user in ["ops", "dev"] {
         // The second request uses the cached result.
         for _ in 0..2 {
@@ -102,7 +102,7 @@ async fn accepts_passwords_with_all_supported_hashes() {
     }
     for value in ["Basic !!", "Basic", "Bearer x", "basic"] {
         let refused = open.get(&[("Authorization", value)]).await;
-        problem(&refused, 401, "unauthorized");
+        assert_problem(&refused, 401, "unauthorized");
         let challenge = refused.header("www-authenticate").unwrap();
         assert!(challenge.starts_with("Basic realm="), "{challenge}");
     }
@@ -118,7 +118,7 @@ async fn accepts_passwords_with_all_supported_hashes() {
 #[tokio::test]
 async fn many_wrong_passwords_lock_nobody_out() {
     let users = json!([{"username": "dev", "password_hash": BCRYPT}]);
-    let open = Open::by(json!({"type": "basic", "users": users})).await;
+    let open = TestAdmin::by(json!({"type": "basic", "users": users})).await;
     let guesses = (0..100).map(|n| {
         let admin = open.admin;
         tokio::spawn(async move {
@@ -140,14 +140,14 @@ async fn many_wrong_passwords_lock_nobody_out() {
 async fn accepts_keys_in_their_header_and_as_bearer_tokens() {
     let keys =
         json!([{"name": "ci", "key": KEY}, {"name": "other", "key": "another-key-1234567890"}]);
-    let open = Open::by(json!({"type": "key", "keys": keys})).await;
+    let open = TestAdmin::by(json!({"type": "key", "keys": keys})).await;
     assert_eq!(open.get(&[("X-DGate-Key", KEY)]).await.status, 200);
     assert_eq!(open.bearer(KEY).await, 200);
     assert_eq!(open.bearer("another-key-1234567890").await, 200);
     let shorter = &KEY[1..];
     for wrong in ["", shorter, "KEY-OF-CI-1234567890"] {
         let refused = open.get(&[("X-DGate-Key", wrong)]).await;
-        problem(&refused, 401, "unauthorized");
+        assert_problem(&refused, 401, "unauthorized");
         assert!(refused.header("www-authenticate").is_some());
     }
     // Browsers do not send keys automatically, so requests of web pages and other hosts are allowed.
@@ -157,7 +157,7 @@ async fn accepts_keys_in_their_header_and_as_bearer_tokens() {
 
 #[tokio::test]
 async fn only_health_endpoints_need_no_credentials() {
-    let open = Open::with(Admin::on("127.0.0.1:0").token(KEY)).await;
+    let open = TestAdmin::with(Admin::on("127.0.0.1:0").token(KEY)).await;
     let status = async |path: &str| call(open.admin, "GET", path, &[], None).await.status;
     for path in ["/healthz", "/readyz"] {
         assert_eq!(status(path).await, 200, "{path}");
@@ -178,10 +178,10 @@ async fn only_health_endpoints_need_no_credentials() {
     assert_eq!(open.bearer(KEY).await, 200);
     // Load balancers may have any address.
     let far = Admin::on("127.0.0.1:0").allow(["10.0.0.0/8".parse().unwrap()]);
-    let far = Open::with(far).await;
+    let far = TestAdmin::with(far).await;
     for (path, wanted) in [("/healthz", 200), ("/readyz", 200), ("/metrics", 403)] {
-        let answer = call(far.admin, "GET", path, &[], None).await;
-        assert_eq!(answer.status, wanted, "{path}");
+        let response = call(far.admin, "GET", path, &[], None).await;
+        assert_eq!(response.status, wanted, "{path}");
     }
     let short = Admin::on("127.0.0.1:0").token("short");
     let gateway = DGate::builder().build().await.unwrap();
@@ -203,7 +203,7 @@ async fn requires_authentication_on_public_addresses() {
 
 #[tokio::test]
 async fn a_rejected_write_keeps_the_connection() {
-    let open = Open::with(Admin::on("127.0.0.1:0").token(KEY)).await;
+    let open = TestAdmin::with(Admin::on("127.0.0.1:0").token(KEY)).await;
     let mut conn = Conn::open(open.admin).await;
     let head = "PUT /api/v1/namespace/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
     for _ in 0..3 {

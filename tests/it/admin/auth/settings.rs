@@ -103,14 +103,14 @@ fn check_and_serve_reject_invalid_public_keys() {
         "version": 1,
         "admin": {"auth": {"type": "jwt", "algorithm": "RS256", "public_key": pem}},
     });
-    let place = Place::new().file("dgate.json", &config.to_string());
+    let dir = Place::new().file("dgate.json", &config.to_string());
     for command in [&["serve"][..], &["check", "dgate.json"]] {
-        let done = place.run(command);
-        assert_eq!(done.code, Some(78), "{done:?}");
+        let output = dir.run(command);
+        assert_eq!(output.code, Some(78), "{output:?}");
         assert!(
-            done.stderr.contains("dgate.json:1:") && done.stderr.contains("RSA public key"),
+            output.stderr.contains("dgate.json:1:") && output.stderr.contains("RSA public key"),
             "{}",
-            done.stderr
+            output.stderr
         );
     }
 }
@@ -162,8 +162,8 @@ async fn reload_keeps_authentication_on_public_addresses() {
         .to_string()
     };
     let key = json!({"type": "key", "keys": [{"name": "ci", "key": KEY}]});
-    let place = Place::new().file("dgate.json", &config("0.0.0.0:0", key));
-    let process = place.serve(&[]);
+    let dir = Place::new().file("dgate.json", &config("0.0.0.0:0", key));
+    let process = dir.serve(&[]);
     let admin = SocketAddr::from(([127, 0, 0, 1], process.admin_addr().port()));
     let ask = async || {
         call(admin, "GET", "/api/v1/namespace", &[], None)

@@ -6,13 +6,13 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 
-use super::{Open, SECRET, in_seconds, token};
-use crate::admin::problem;
+use super::{SECRET, TestAdmin, in_seconds, token};
+use crate::admin::assert_problem;
 
 #[tokio::test]
 async fn validates_signature_time_and_claims_of_tokens() {
     let config = json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET, "audience": "dgate", "issuer": "us"});
-    let open = Open::by(config).await;
+    let open = TestAdmin::by(config).await;
     let key = EncodingKey::from_secret(SECRET.as_bytes());
     let good = json!({"aud": "dgate", "iss": "us"});
     let sign = |more: Value| {
@@ -68,7 +68,8 @@ async fn does_not_use_public_keys_as_shared_secrets() {
     let pair = KeyPair::generate().unwrap();
     let pem = pair.public_key_pem();
     let open =
-        Open::by(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem.clone()})).await;
+        TestAdmin::by(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem.clone()}))
+            .await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     assert_eq!(
         open.bearer(&token(Algorithm::ES256, None, &key, json!({})))
@@ -85,7 +86,7 @@ async fn the_public_key_can_be_a_certificate() {
     let pair = KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new(["issuer.test".to_owned()]).unwrap();
     let pem = params.self_signed(&pair).unwrap().pem();
-    let open = Open::by(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem})).await;
+    let open = TestAdmin::by(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem})).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     let token = token(Algorithm::ES256, None, &key, json!({}));
     assert_eq!(open.bearer(&token).await, 200);
@@ -96,7 +97,7 @@ async fn a_secret_of_32_bytes_is_valid_for_every_algorithm() {
     let key = EncodingKey::from_secret(SECRET.as_bytes());
     for (name, algorithm) in [("HS384", Algorithm::HS384), ("HS512", Algorithm::HS512)] {
         let config = json!({"type": "jwt", "algorithm": name, "secret": SECRET});
-        let open = Open::by(config).await;
+        let open = TestAdmin::by(config).await;
         let token = token(algorithm, None, &key, json!({}));
         assert_eq!(open.bearer(&token).await, 200, "{name}");
     }
@@ -120,7 +121,7 @@ async fn fetches_keys_of_an_issuer_but_not_for_every_unknown_token() {
     let pair = KeyPair::generate().unwrap();
     let issuer = issuer("k1", &pair);
     let url = format!("{}/.well-known/jwks.json?v=1", issuer.url());
-    let open = Open::by(json!({"type": "jwt", "algorithm": "ES256", "jwks_url": url})).await;
+    let open = TestAdmin::by(json!({"type": "jwt", "algorithm": "ES256", "jwks_url": url})).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     let sign = |kid| token(Algorithm::ES256, kid, &key, json!({}));
     assert_eq!(open.bearer(&sign(Some("k1"))).await, 200);
@@ -140,13 +141,13 @@ async fn responds_with_503_without_the_keys_of_the_issuer() {
     let pair = KeyPair::generate().unwrap();
     let config =
         json!({"type": "jwt", "algorithm": "ES256", "jwks_url": "http://127.0.0.1:9/keys"});
-    let open = Open::by(config).await;
+    let open = TestAdmin::by(config).await;
     let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     let value = format!(
         "Bearer {}",
         token(Algorithm::ES256, Some("k"), &key, json!({}))
     );
     let refused = open.get(&[("Authorization", &value)]).await;
-    problem(&refused, 503, "auth_unavailable");
+    assert_problem(&refused, 503, "auth_unavailable");
     assert!(refused.header("retry-after").is_some());
 }

@@ -13,7 +13,7 @@ use dgate_tests::gateway::call;
 use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use serde_json::{Value, json};
 
-use crate::client::{client, does, ends, fails, json_of};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 
 const OPS: &str = "the-key-of-ops-1234567890";
 const SHOP: &str = "the-key-of-shop-1234567890";
@@ -40,7 +40,7 @@ impl Site {
         Self(Process::start(config()))
     }
 
-    async fn ask(&self, key: &str, method: &str, path: &str, body: Option<Value>) -> Reply {
+    async fn call_as(&self, key: &str, method: &str, path: &str, body: Option<Value>) -> Reply {
         let path = format!("/api/v1/{path}");
         call(
             self.0.admin_addr(),
@@ -53,20 +53,20 @@ impl Site {
     }
 
     async fn read(&self, key: &str, path: &str) -> Value {
-        ok(self.ask(key, "GET", path, None).await)
+        ok(self.call_as(key, "GET", path, None).await)
     }
 
     async fn post(&self, path: &str, body: Value) -> Value {
-        ok(self.ask(OPS, "POST", path, Some(body)).await)
+        ok(self.call_as(OPS, "POST", path, Some(body)).await)
     }
 
-    async fn back(&self, key: &str, query: &str, body: Value) -> Reply {
-        self.ask(key, "POST", &format!("rollback{query}"), Some(body))
+    async fn roll_back(&self, key: &str, query: &str, body: Value) -> Reply {
+        self.call_as(key, "POST", &format!("rollback{query}"), Some(body))
             .await
     }
 
     async fn undo(&self, id: u64) -> Reply {
-        self.back(OPS, "", json!({"undo": id})).await
+        self.roll_back(OPS, "", json!({"undo": id})).await
     }
 
     async fn head(&self) -> u64 {
@@ -79,7 +79,7 @@ impl Site {
     async fn tag(&self, namespace: &str, tag: &str) -> u64 {
         let path = format!("service/{namespace}/api?message=for-{tag}");
         let changed = ok(self
-            .ask(OPS, "PATCH", &path, Some(json!({"tags": [tag]})))
+            .call_as(OPS, "PATCH", &path, Some(json!({"tags": [tag]})))
             .await);
         changed["revision"].as_u64().unwrap()
     }
@@ -148,7 +148,7 @@ fn ok(reply: Reply) -> Value {
 
 /// Asserts the status and error code, and returns the response body.
 #[track_caller]
-fn refused(reply: Reply, status: u16, code: &str) -> String {
+fn assert_rejected(reply: Reply, status: u16, code: &str) -> String {
     assert_eq!(
         (reply.status, &reply.json()["code"]),
         (status, &json!(code)),
@@ -191,7 +191,7 @@ async fn undo_reverts_creations_updates_and_deletions_and_keeps_later_changes() 
         ["ops", "Undo revision 3"]
     );
     // A pipeline that repeats its request does not undo the undo.
-    assert!(refused(site.undo(3).await, 409, "revision_mismatch").contains("revision 5"));
+    assert!(assert_rejected(site.undo(3).await, 409, "revision_mismatch").contains("revision 5"));
     ok(site.undo(5).await);
     assert_eq!(site.tags("shop").await, json!(["bad"]));
 }
@@ -201,7 +201,7 @@ async fn undo_names_the_newer_revision_and_works_after_that_is_undone() {
     let site = Site::start();
     let first = site.tag("shop", "a").await;
     let second = site.tag("shop", "b").await;
-    let text = refused(site.undo(first).await, 409, "revision_mismatch");
+    let text = assert_rejected(site.undo(first).await, 409, "revision_mismatch");
     assert!(
         text.contains("shop/api") && text.contains("revision 3"),
         "{text}"
@@ -211,8 +211,8 @@ async fn undo_names_the_newer_revision_and_works_after_that_is_undone() {
     assert!(site.tags("shop").await.as_array().is_none_or(Vec::is_empty));
 
     let changed = site.tag("shop", "c").await;
-    ok(site.ask(OPS, "DELETE", "service/shop/api", None).await);
-    refused(site.undo(changed).await, 409, "revision_mismatch");
+    ok(site.call_as(OPS, "DELETE", "service/shop/api", None).await);
+    assert_rejected(site.undo(changed).await, 409, "revision_mismatch");
 }
 
 #[tokio::test]
@@ -231,20 +231,20 @@ async fn undo_breaks_no_references_and_deletes_no_documents() {
     )
     .await;
     ok(site
-        .ask(
+        .call_as(
             OPS,
             "PUT",
             "document/shop/carts/1",
             Some(json!({"data": 1})),
         )
         .await);
-    assert!(refused(site.undo(2).await, 409, "referenced").contains("shop/later"));
-    refused(site.undo(3).await, 409, "referenced");
+    assert!(assert_rejected(site.undo(2).await, 409, "referenced").contains("shop/later"));
+    assert_rejected(site.undo(3).await, 409, "referenced");
     for absent in [0, 9, u64::MAX] {
-        refused(site.undo(absent).await, 404, "not_found");
+        assert_rejected(site.undo(absent).await, 404, "not_found");
     }
-    refused(
-        site.back(OPS, "", json!({"to": 1, "undo": 2})).await,
+    assert_rejected(
+        site.roll_back(OPS, "", json!({"to": 1, "undo": 2})).await,
         422,
         "invalid",
     );
@@ -262,7 +262,7 @@ async fn undo_warns_about_secrets_and_removed_credentials_that_stay_as_they_are(
     let path = "consumer/shop/ann/credential";
     let id = site.read(OPS, path).await["items"][0]["id"].take();
     ok(site
-        .ask(
+        .call_as(
             OPS,
             "DELETE",
             &format!("{path}/{}", id.as_str().unwrap()),
@@ -276,8 +276,11 @@ async fn undo_warns_about_secrets_and_removed_credentials_that_stay_as_they_are(
             (&json!([]), &json!(key))
         );
     }
-    let done = ends(site.commands(OPS).run(&["undo", "3"]), 0);
-    assert!(done.stderr.contains("does not change secrets"), "{done:?}");
+    let output = assert_exit_code(site.commands(OPS).run(&["undo", "3"]), 0);
+    assert!(
+        output.stderr.contains("does not change secrets"),
+        "{output:?}"
+    );
 }
 
 #[tokio::test]
@@ -301,10 +304,10 @@ async fn undo_and_rollback_restore_owners() {
         ["orders", "carts"]
     );
     // The resource has changed since revision 4.
-    refused(site.undo(4).await, 409, "revision_mismatch");
+    assert_rejected(site.undo(4).await, 409, "revision_mismatch");
     ok(site.undo(5).await);
     assert_eq!(owner().await, "orders");
-    ok(site.back(OPS, "", json!({"to": 5})).await);
+    ok(site.roll_back(OPS, "", json!({"to": 5})).await);
     assert_eq!(owner().await, "carts");
 }
 
@@ -350,22 +353,26 @@ async fn a_team_undoes_only_revisions_within_its_namespaces() {
         ("", json!({"to": 4})),
         ("?dry_run=true", json!({"to": 1})),
     ] {
-        let text = refused(site.back(SHOP, query, body).await, 403, "forbidden");
+        let text = assert_rejected(site.roll_back(SHOP, query, body).await, 403, "forbidden");
         assert!(!text.contains("blog"), "{text}");
     }
     for body in [json!({"undo": own}), json!({"to": 1})] {
-        refused(site.back(GUEST, "", body.clone()).await, 403, "forbidden");
-        ok(site.back(GUEST, "?dry_run=true", body).await);
+        assert_rejected(
+            site.roll_back(GUEST, "", body.clone()).await,
+            403,
+            "forbidden",
+        );
+        ok(site.roll_back(GUEST, "?dry_run=true", body).await);
     }
     assert_eq!(
-        ok(site.back(SHOP, "", json!({"undo": own})).await)["revision"],
+        ok(site.roll_back(SHOP, "", json!({"undo": own})).await)["revision"],
         6
     );
 
     let namespace = json!({"namespaces": [{"name": "shop", "tags": ["by ops"]}]});
     site.post("apply", namespace).await;
-    refused(
-        site.back(SHOP, "", json!({"undo": 7})).await,
+    assert_rejected(
+        site.roll_back(SHOP, "", json!({"undo": 7})).await,
         403,
         "forbidden",
     );
@@ -375,34 +382,36 @@ async fn a_team_undoes_only_revisions_within_its_namespaces() {
 async fn rollback_takes_a_dry_run_a_message_and_a_condition() {
     let site = Site::start();
     site.tag("shop", "a").await;
-    let tried = ok(site.back(OPS, "?dry_run=true", json!({"to": 1})).await);
+    let tried = ok(site.roll_back(OPS, "?dry_run=true", json!({"to": 1})).await);
     assert_eq!(tried["changes"][0]["before"]["tags"], json!(["a"]));
     site.tag("blog", "after-the-review").await;
-    let late = site.back(OPS, "?unchanged_since=2", json!({"to": 1})).await;
-    assert!(refused(late, 409, "revision_mismatch").contains("blog/api"));
-    let twice = site
-        .back(OPS, "?message=a", json!({"to": 1, "message": "b"}))
+    let late = site
+        .roll_back(OPS, "?unchanged_since=2", json!({"to": 1}))
         .await;
-    refused(twice, 422, "invalid");
-    let unknown = site.back(OPS, "?unchanged_since=9", json!({"undo": 2}));
-    refused(unknown.await, 409, "revision_mismatch");
+    assert!(assert_rejected(late, 409, "revision_mismatch").contains("blog/api"));
+    let twice = site
+        .roll_back(OPS, "?message=a", json!({"to": 1, "message": "b"}))
+        .await;
+    assert_rejected(twice, 422, "invalid");
+    let unknown = site.roll_back(OPS, "?unchanged_since=9", json!({"undo": 2}));
+    assert_rejected(unknown.await, 409, "revision_mismatch");
     let commands = site.commands(OPS);
-    fails(
+    assert_fails(
         &commands,
         &["rollback", "1", "--expect", "2"],
         1,
         &["blog/api"],
     );
-    fails(&commands, &["undo", "3", "--expect", "2"], 1, &["blog/api"]);
-    assert!(does(&commands, &["undo", "2", "--dry-run"]).contains("dry run"));
+    assert_fails(&commands, &["undo", "3", "--expect", "2"], 1, &["blog/api"]);
+    assert!(assert_succeeds(&commands, &["undo", "2", "--dry-run"]).contains("dry run"));
     assert_eq!(site.head().await, 3);
 
-    does(
+    assert_succeeds(
         &commands,
         &["undo", "2", "--expect", "2", "-m", "-1 from ann"],
     );
     ok(site
-        .back(OPS, "?unchanged_since=3&message=why", json!({"to": 1}))
+        .roll_back(OPS, "?unchanged_since=3&message=why", json!({"to": 1}))
         .await);
     let page = site.read(OPS, "revision").await;
     assert_eq!(
@@ -445,8 +454,8 @@ async fn filtered_pages_are_full_and_have_each_revision_once() {
         "kind=route&key=shop/",
         "kind=document",
     ] {
-        refused(
-            site.ask(OPS, "GET", &format!("revision?{wrong}"), None)
+        assert_rejected(
+            site.call_as(OPS, "GET", &format!("revision?{wrong}"), None)
                 .await,
             400,
             "malformed",
@@ -482,7 +491,11 @@ async fn a_team_sees_nothing_of_others_in_revisions() {
         "revision?namespace=blog",
         "revision?kind=service&key=blog/api",
     ] {
-        refused(site.ask(SHOP, "GET", path, None).await, 403, "forbidden");
+        assert_rejected(
+            site.call_as(SHOP, "GET", path, None).await,
+            403,
+            "forbidden",
+        );
     }
 }
 
@@ -492,9 +505,9 @@ async fn the_history_of_a_resource_shows_its_lines_and_outlasts_it() {
     site.tag("shop", "first").await;
     site.tag("blog", "noise").await;
     site.tag("shop", "second").await;
-    ok(site.ask(SHOP, "DELETE", "service/shop/api", None).await);
+    ok(site.call_as(SHOP, "DELETE", "service/shop/api", None).await);
     let commands = site.commands(GUEST);
-    let text = does(&commands, &["revisions", "service", "shop/api"]);
+    let text = assert_succeeds(&commands, &["revisions", "service", "shop/api"]);
     for line in [
         "author: shop",
         "- service shop/api",
@@ -508,16 +521,16 @@ async fn the_history_of_a_resource_shows_its_lines_and_outlasts_it() {
         );
     }
     assert!(!text.contains("noise") && !text.contains("blog"), "{text}");
-    let found = json_of(&commands, &["revisions", "--namespace", "blog", "-n", "1"]);
+    let found = json_output(&commands, &["revisions", "--namespace", "blog", "-n", "1"]);
     assert_eq!((found[0]["id"].as_u64(), found.get(1)), (Some(3), None));
-    fails(
+    assert_fails(
         &commands,
         &["revisions", "2", "--follow"],
         2,
         &["cannot be combined"],
     );
     assert!(
-        ends(commands.run(&["revisions", "rout", "a"]), 2)
+        assert_exit_code(commands.run(&["revisions", "rout", "a"]), 2)
             .stderr
             .contains("route")
     );

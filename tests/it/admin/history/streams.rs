@@ -54,7 +54,7 @@ async fn a_follower_that_reads_late_gets_large_revisions_in_order() {
         );
         let module = json!({"source": source, "type": "javascript"});
         ok(site
-            .ask(OPS, "PUT", "module/shop/large", Some(module))
+            .call_as(OPS, "PUT", "module/shop/large", Some(module))
             .await);
     }
     assert_eq!(late.ids(4), [2, 3, 4, 5]);
@@ -84,7 +84,7 @@ async fn a_stream_ends_when_its_key_is_removed_or_gets_other_rights() {
         {"name": "guest", "key": GUEST, "role": "viewer", "namespaces": ["blog"]},
     ]);
     site.0.reload(config);
-    let is_removed = async || site.ask(SHOP, "GET", "revision", None).await.status == 401;
+    let is_removed = async || site.call_as(SHOP, "GET", "revision", None).await.status == 401;
     dgate_tests::client::poll_until(DEADLINE, "the reload", is_removed).await;
     let id = site.tag("shop", "later").await;
     assert_eq!(
@@ -144,7 +144,7 @@ async fn the_command_follows_across_restarts_and_ends_when_its_key_is_removed() 
     let site = Site(Process::start(config.clone()));
     let address = site.0.admin_addr().to_string();
     let commands = site.commands(GUEST);
-    let restart = |place: Place| Site(place.variable("DGATE_ADMIN__LISTEN", &address).serve(&[]));
+    let restart = |dir: Place| Site(dir.variable("DGATE_ADMIN__LISTEN", &address).serve(&[]));
     let args = ["revisions", "--follow", "-n", "1", "-o", "json"];
     let mut child = commands.spawn(&args, Stdio::piped());
     let stdout = BufReader::new(child.stdout.take().unwrap());
@@ -157,11 +157,10 @@ async fn the_command_follows_across_restarts_and_ends_when_its_key_is_removed() 
     assert_eq!(following.next()["message"], "for-a");
 
     // A new history reaches the same number before the command connects again.
-    let place = site.0.kill();
-    std::fs::remove_dir_all(place.path().join("data")).unwrap();
+    let dir = site.0.kill();
+    std::fs::remove_dir_all(dir.path().join("data")).unwrap();
     let elsewhere = Site(
-        place
-            .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        dir.variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
             .serve(&[]),
     );
     elsewhere.tag("shop", "anew").await;

@@ -25,8 +25,8 @@ impl Gateway {
     /// Returns the error code and JSON pointers of a rejected change.
     async fn refusal(&self, query: &str, bundle: &Value) -> String {
         let url = format!("/api/v1/apply?{query}");
-        let answer = call(self.0.admin_addr(), "POST", &url, &[], Some(bundle.clone())).await;
-        let problem = answer.json();
+        let response = call(self.0.admin_addr(), "POST", &url, &[], Some(bundle.clone())).await;
+        let problem = response.json();
         let errors = problem["errors"].as_array().into_iter().flatten();
         let pointers = errors.map(|error| error["pointer"].as_str());
         let words = [problem["code"].as_str()].into_iter().chain(pointers);
@@ -49,8 +49,8 @@ async fn only_listed_resources_of_the_owner_are_deleted() {
     let foreign = json!({"services": [service("foreign")]});
     let revision = gateway.apply("owner=other", &foreign).await["revision"].take();
     for unchanged in [json!({}), deleting(&[]), deleting(&["route missing"]), all] {
-        let answer = gateway.apply(CHANGES, &unchanged).await;
-        assert_eq!(answer, json!({"revision": revision, "changes": []}));
+        let response = gateway.apply(CHANGES, &unchanged).await;
+        assert_eq!(response, json!({"revision": revision, "changes": []}));
     }
 
     let mut bundle = deleting(&[
@@ -65,13 +65,15 @@ async fn only_listed_resources_of_the_owner_are_deleted() {
     bundle["routes"] = json!([route_to("c", "b")]);
     for bundle in [&bundle, &json!({})] {
         let outdated = format!("{CHANGES}&expected_revision=1");
-        gateway.refuse(&outdated, bundle, "revision_mismatch").await;
+        gateway
+            .assert_conflict(&outdated, bundle, "revision_mismatch")
+            .await;
     }
     for mode in [
         "dry_run=true".to_owned(),
         format!("expected_revision={revision}"),
     ] {
-        let answer = gateway.apply(&format!("{CHANGES}&{mode}"), &bundle).await;
+        let response = gateway.apply(&format!("{CHANGES}&{mode}"), &bundle).await;
         let expected = [
             "create route default/c",
             "delete route default/a",
@@ -79,8 +81,8 @@ async fn only_listed_resources_of_the_owner_are_deleted() {
             "delete secret default/token",
             "update service default/shared",
         ];
-        assert_eq!(changes(&answer), expected);
-        assert_eq!(listed(&answer, "warnings"), ["service default/shared"]);
+        assert_eq!(changes(&response), expected);
+        assert_eq!(listed(&response, "warnings"), ["service default/shared"]);
     }
     assert_eq!(gateway.owner("service/default/shared").await, Value::Null);
     assert_eq!(gateway.owner("route/default/b").await, "k8s");
@@ -150,8 +152,8 @@ async fn the_data_of_a_secret_replaces_a_value_set_by_hand() {
         .put("secret/default/s", json!({"data": "by hand"}))
         .await;
     for (data, count) in [("a", 1), ("a", 0), ("b", 1), ("b", 0)] {
-        let answer = gateway.apply(CHANGES, &secret(data)).await;
-        assert_eq!(changes(&answer).len(), count, "{data}");
+        let response = gateway.apply(CHANGES, &secret(data)).await;
+        assert_eq!(changes(&response).len(), count, "{data}");
         assert_eq!(get(gateway.0.addr(), "/").await.text(), data);
     }
 }

@@ -16,7 +16,13 @@ impl Gateway {
         Self(Process::start(json!({})))
     }
 
-    async fn ask(&self, method: &str, path: &str, body: Option<Value>, status: u16) -> Value {
+    async fn expect_status(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+        status: u16,
+    ) -> Value {
         let url = format!("/api/v1/{path}");
         let answer = call(self.0.admin_addr(), method, &url, &[], body).await;
         let is_expected = answer.status == status || (status == 200 && answer.status / 100 == 2);
@@ -25,22 +31,25 @@ impl Gateway {
     }
 
     async fn get(&self, path: &str) -> Value {
-        self.ask("GET", path, None, 200).await
+        self.expect_status("GET", path, None, 200).await
     }
 
     async fn put(&self, path: &str, body: Value) -> Value {
-        self.ask("PUT", path, Some(body), 200).await
+        self.expect_status("PUT", path, Some(body), 200).await
     }
 
     async fn apply(&self, query: &str, files: &Value) -> Value {
         let path = format!("apply?{query}");
-        self.ask("POST", &path, Some(files.clone()), 200).await
+        self.expect_status("POST", &path, Some(files.clone()), 200)
+            .await
     }
 
     /// Asserts that applying `files` fails with 409 and this code, and returns the error detail.
-    async fn refuse(&self, query: &str, files: &Value, code: &str) -> String {
+    async fn assert_conflict(&self, query: &str, files: &Value, code: &str) -> String {
         let path = format!("apply?{query}");
-        let problem = self.ask("POST", &path, Some(files.clone()), 409).await;
+        let problem = self
+            .expect_status("POST", &path, Some(files.clone()), 409)
+            .await;
         assert_eq!(problem["code"], code, "{problem}");
         problem["detail"].as_str().unwrap().to_owned()
     }
@@ -69,7 +78,7 @@ fn site(namespace: &str, names: &[&str]) -> Value {
     json!({"namespaces": [{"name": namespace}], "services": services})
 }
 
-fn with(mut files: Value, kind: &str, item: Value) -> Value {
+fn with_resource(mut files: Value, kind: &str, item: Value) -> Value {
     match files[kind].as_array_mut() {
         Some(items) => items.push(item),
         None => files[kind] = json!([item]),
@@ -78,12 +87,12 @@ fn with(mut files: Value, kind: &str, item: Value) -> Value {
 }
 
 /// The items of `changes` or `warnings`, as `delete service shop/cart`.
-fn listed(answer: &Value, field: &str) -> Vec<String> {
+fn listed(response: &Value, field: &str) -> Vec<String> {
     let line = |item: &Value| {
         let words = ["op", "kind", "key"].map(|name| item[name].as_str());
         words.into_iter().flatten().collect::<Vec<_>>().join(" ")
     };
-    answer[field]
+    response[field]
         .as_array()
         .into_iter()
         .flatten()
@@ -91,8 +100,8 @@ fn listed(answer: &Value, field: &str) -> Vec<String> {
         .collect()
 }
 
-fn changes(answer: &Value) -> Vec<String> {
-    listed(answer, "changes")
+fn changes(response: &Value) -> Vec<String> {
+    listed(response, "changes")
 }
 
 /// A consumer, a secret and a counter with these values.
@@ -124,7 +133,10 @@ async fn the_last_resource_of_a_namespace_is_deleted_and_other_namespaces_stay()
     gateway.apply("", &site("other", &["by-hand"])).await;
     let old = json!({"namespace": "other", "name": "old", "urls": [URL]});
     gateway
-        .apply("owner=web", &with(site("shop", &["cart"]), "services", old))
+        .apply(
+            "owner=web",
+            &with_resource(site("shop", &["cart"]), "services", old),
+        )
         .await;
     let run = gateway.apply("owner=web", &site("shop", &["cart"])).await;
     assert_eq!(changes(&run), ["delete service other/old"]);
@@ -152,12 +164,14 @@ async fn an_owner_that_leaves_keeps_what_other_teams_and_programs_need() {
     orders["namespaces"][0]["tags"] = json!(["of orders"]);
     gateway.apply("owner=orders", &orders).await;
     let route = json!({"namespace": "shop", "name": "find", "paths": ["/"], "service": "pay"});
-    let search = with(site("shop", &[]), "routes", route);
+    let search = with_resource(site("shop", &[]), "routes", route);
     let run = gateway.apply("owner=search&take=true", &search).await;
     assert_eq!(changes(&run), ["create route shop/find"]);
     gateway.put("consumer/shop/ann", json!({})).await;
 
-    let detail = gateway.refuse("owner=orders", &json!({}), "owned").await;
+    let detail = gateway
+        .assert_conflict("owner=orders", &json!({}), "owned")
+        .await;
     assert!(
         detail.contains("shop/cart") && detail.contains("--take"),
         "{detail}"
@@ -180,7 +194,7 @@ async fn a_resource_is_adopted_and_moved_without_being_created_again() {
     gateway.apply("", &files).await;
     let created = gateway.get("service/shop/cart").await["created_at"].take();
     gateway.apply("owner=old", &files).await;
-    let detail = gateway.refuse("owner=new", &files, "owned").await;
+    let detail = gateway.assert_conflict("owner=new", &files, "owned").await;
     assert!(
         detail.contains("shop/cart") && detail.contains("`old`"),
         "{detail}"
@@ -223,7 +237,9 @@ async fn a_rollback_restores_owners_and_nothing_else_changes_them() {
     );
 
     let to = json!({"to": first["revision"]});
-    gateway.ask("POST", "rollback", Some(to), 200).await;
+    gateway
+        .expect_status("POST", "rollback", Some(to), 200)
+        .await;
     assert_eq!(gateway.owner("service/shop/cart").await, "old");
     assert_eq!(gateway.owner("service/shop/pay").await, "old");
     let history = gateway.get("revision").await;
@@ -274,7 +290,7 @@ async fn a_move_out_of_the_configuration_file_keeps_rotated_values_and_ignores_t
     let before = hash().await;
     assert!(
         gateway
-            .refuse("owner=web", &files, "owned")
+            .assert_conflict("owner=web", &files, "owned")
             .await
             .contains("config file")
     );
@@ -301,7 +317,7 @@ async fn secrets_and_documents_that_leave_the_files_stay_with_a_warning() {
     let documents = json!({"documents": files["documents"]});
     assert!(
         gateway
-            .refuse("owner=other", &documents, "owned")
+            .assert_conflict("owner=other", &documents, "owned")
             .await
             .contains("visits/hits")
     );
@@ -336,20 +352,24 @@ async fn secrets_and_documents_that_leave_the_files_stay_with_a_warning() {
 async fn a_rollout_keeps_owners_and_a_new_owner_does_not_end_it() {
     let gateway = Gateway::new();
     let route = |tag: &str| json!({"namespace": "shop", "name": "r", "paths": ["/"], "service": "cart", "tags": [tag]});
-    let files = with(site("shop", &["cart"]), "routes", route("live"));
+    let files = with_resource(site("shop", &["cart"]), "routes", route("live"));
     gateway.apply("", &files).await;
     let rollout = json!({"namespace": "shop", "changes": {"routes": [route("new")]}});
     gateway
-        .ask(
+        .expect_status(
             "POST",
             "rollout/apply?owner=web",
             Some(rollout.clone()),
             400,
         )
         .await;
-    gateway.ask("POST", "rollout", Some(rollout), 201).await;
+    gateway
+        .expect_status("POST", "rollout", Some(rollout), 201)
+        .await;
     gateway.apply("owner=web", &files).await;
-    gateway.ask("POST", "rollout/1/promote", None, 200).await;
+    gateway
+        .expect_status("POST", "rollout/1/promote", None, 200)
+        .await;
     let route = gateway.get("route/shop/r").await;
     assert_eq!([&route["tags"][0], &route["owner"]], ["new", "web"]);
 }
@@ -367,7 +387,7 @@ async fn invalid_owners_and_combinations_are_rejected() {
         "owner=a&prune=true",
     ] {
         gateway
-            .ask("POST", &format!("apply?{query}"), Some(json!({})), 400)
+            .expect_status("POST", &format!("apply?{query}"), Some(json!({})), 400)
             .await;
     }
 }
@@ -381,10 +401,12 @@ async fn unchanged_since_finds_updates_deletions_and_new_versions_of_what_change
     let refuse = async |since: u64, names: &[&str]| {
         let query = format!("owner=web&unchanged_since={since}");
         gateway
-            .refuse(&query, &site("shop", names), "revision_mismatch")
+            .assert_conflict(&query, &site("shop", names), "revision_mismatch")
             .await
     };
-    gateway.ask("DELETE", "service/shop/pay", None, 200).await;
+    gateway
+        .expect_status("DELETE", "service/shop/pay", None, 200)
+        .await;
     let detail = refuse(1, &["cart", "pay"]).await;
     assert!(
         detail.contains("shop/pay") && detail.contains("revision 2"),
@@ -428,7 +450,7 @@ async fn a_dry_run_shows_both_versions_without_sensitive_values() {
     let tried = gateway
         .apply(
             "dry_run=true",
-            &with(files, "services", json!({"name": "s", "urls": []})),
+            &with_resource(files, "services", json!({"name": "s", "urls": []})),
         )
         .await;
     let text = tried.to_string();
@@ -452,7 +474,7 @@ async fn a_dry_run_shows_both_versions_without_sensitive_values() {
     );
 
     let path = "collection/default/visits?cascade=true&dry_run=true";
-    let tried = gateway.ask("DELETE", path, None, 200).await;
+    let tried = gateway.expect_status("DELETE", path, None, 200).await;
     let document = &tried["changes"][1];
     assert!(
         document["before"]["data"] == 0 && document["after"].is_null(),

@@ -29,7 +29,7 @@ async fn only_callers_of_all_namespaces_see_the_lists_of_global_plugins() {
         assert!(!text.contains("10.1."), "{path}: {text}");
     }
     teams
-        .refused("shop", "GET access?namespace=blog", Value::Null)
+        .assert_forbidden("shop", "GET access?namespace=blog", Value::Null)
         .await;
 }
 
@@ -45,7 +45,7 @@ async fn a_side_door_between_two_teams_is_shown_to_neither() {
         "routes": [route],
         "streams": [{"namespace": "shop", "name": "tunnel", "ports": [5432], "service": "raw"}],
     });
-    teams.allowed("ops", "POST apply", bundle).await;
+    teams.assert_allowed("ops", "POST apply", bundle).await;
     let of_payroll = "references/route?key=blog/payroll";
     for path in ["access", "status", of_payroll] {
         let text = teams.read("ops", path).await;

@@ -1,7 +1,7 @@
 //! Tests of manual changes to owned resources. `ops` makes the changes, and the `shop` team's pipeline `web` is the owner.
 
 use super::*;
-use crate::client::{client, does, ends, json_of};
+use crate::client::{assert_exit_code, assert_succeeds, client, json_output};
 use dgate_tests::fixtures::{route, with_fields};
 use dgate_tests::process::Place;
 
@@ -38,22 +38,22 @@ impl Teams {
 
     /// Returns the warnings of a command of `ops`.
     fn by_hand(&self, args: &[&str]) -> String {
-        ends(self.terminal("ops").run(args), 0).stderr
+        assert_exit_code(self.terminal("ops").run(args), 0).stderr
     }
 
     fn run(&self, verb: &str, files: &Value) -> String {
-        let place = self.terminal("shop").file("web.json", &files.to_string());
-        does(&place, &[&[verb][..], &RUN].concat())
+        let dir = self.terminal("shop").file("web.json", &files.to_string());
+        assert_succeeds(&dir, &[&[verb][..], &RUN].concat())
     }
 }
 
 #[test]
 fn the_author_of_a_fix_is_warned_and_the_run_names_the_fix() {
     let teams = Teams::after_a_run(json!({}));
-    let said = teams.by_hand(&FIX);
+    let message = teams.by_hand(&FIX);
     assert!(
-        said.contains("belongs to `web`, whose next run reverts"),
-        "{said}"
+        message.contains("belongs to `web`, whose next run reverts"),
+        "{message}"
     );
     let line =
         "~ route shop/export\n    ! reverts revision 3, in which ops changed plugins by hand\n";
@@ -73,11 +73,11 @@ fn the_author_of_a_fix_is_warned_and_the_run_names_the_fix() {
 fn a_viewer_reads_the_reverts_as_json_without_changing_anything() {
     let teams = Teams::after_a_run(json!({}));
     teams.by_hand(&FIX);
-    let place = teams
+    let dir = teams
         .terminal("intern")
         .file("web.json", &first_files().to_string());
     for _ in 0..2 {
-        let diff = json_of(&place, &[&["diff"][..], &RUN].concat());
+        let diff = json_output(&dir, &[&["diff"][..], &RUN].concat());
         let fix = json!({"revision": 3, "author": "ops", "fields": ["plugins"]});
         assert_eq!(diff["changes"][0]["reverts"], json!([fix]));
     }
@@ -109,7 +109,7 @@ fn each_fix_is_named_among_other_changes_after_a_restart_and_without_its_revisio
 async fn an_unchanged_resource_and_an_adopted_fix_are_not_reported() {
     let teams = Teams::after_a_run(json!({}));
     let saved = teams
-        .allowed("ops", "PUT route/shop/export", export_route(json!({})))
+        .assert_allowed("ops", "PUT route/shop/export", export_route(json!({})))
         .await;
     assert!(!saved.contains("warnings"), "{saved}");
     teams.by_hand(&FIX);
@@ -139,10 +139,10 @@ fn a_generated_key_outlasts_runs_and_the_run_that_replaces_it_says_so() {
 #[test]
 fn a_deletion_by_hand_is_warned_of_and_named_but_not_one_of_the_owner() {
     let teams = Teams::after_a_run(json!({}));
-    let said = teams.by_hand(&["delete", "route", "shop/export"]);
+    let message = teams.by_hand(&["delete", "route", "shop/export"]);
     assert!(
-        said.contains("warning: route shop/export: belongs to `web`"),
-        "{said}"
+        message.contains("warning: route shop/export: belongs to `web`"),
+        "{message}"
     );
     for verb in ["diff", "apply"] {
         let printed = teams.run(verb, &first_files());
@@ -174,11 +174,14 @@ async fn each_way_to_write_warns_of_the_owner() {
             json!({"namespace": "shop", "changes": {"routes": [tagged("rollout")]}}),
         ),
     ] {
-        let answer = teams.allowed("ops", request, body).await;
-        assert!(answer.contains("belongs to `web`"), "{request}: {answer}");
+        let response = teams.assert_allowed("ops", request, body).await;
+        assert!(
+            response.contains("belongs to `web`"),
+            "{request}: {response}"
+        );
     }
     teams
-        .allowed("ops", "POST rollout/1/promote", Value::Null)
+        .assert_allowed("ops", "POST rollout/1/promote", Value::Null)
         .await;
     let printed = teams.run("diff", &first_files());
     assert!(
@@ -190,19 +193,22 @@ async fn each_way_to_write_warns_of_the_owner() {
 #[tokio::test]
 async fn the_configuration_file_and_a_controller_are_owners_like_others() {
     let teams = Teams::after_a_run(json!({}));
-    let said = teams.by_hand(&["patch", "route", "shop/app", "tags=urgent"]);
-    assert!(said.contains("belongs to the configuration file"), "{said}");
+    let message = teams.by_hand(&["patch", "route", "shop/app", "tags=urgent"]);
+    assert!(
+        message.contains("belongs to the configuration file"),
+        "{message}"
+    );
     let mut resources = config(keys())["resources"].take();
     resources["routes"][0]["paths"] = json!(["/moved"]);
     let reload = teams
-        .allowed("ops", "POST apply?reload=true&dry_run=true", resources)
+        .assert_allowed("ops", "POST apply?reload=true&dry_run=true", resources)
         .await;
     assert!(reload.contains(r#""author":"ops""#), "{reload}");
 
     teams.by_hand(&FIX);
     let part = json!({"routes": [export_route(json!({}))]});
     let run = teams
-        .allowed("shop", "POST apply?owner=web&part=changes", part)
+        .assert_allowed("shop", "POST apply?owner=web&part=changes", part)
         .await;
     assert!(run.contains(r#""fields":["plugins"]"#), "{run}");
 }

@@ -47,35 +47,39 @@ async fn only_an_admin_changes_a_secret_of_a_global_plugin() {
             ("POST apply?owner=old&part=changes", deletion.clone()),
             ("POST rollout/apply", json!({"changes": bundle})),
         ] {
-            let detail = teams.refused(who, request, body).await;
+            let detail = teams.assert_forbidden(who, request, body).await;
             assert!(detail.contains("a global plugin"), "{request}: {detail}");
         }
         teams
-            .refused(who, "DELETE namespace/default?cascade=true", Value::Null)
+            .assert_forbidden(who, "DELETE namespace/default?cascade=true", Value::Null)
             .await;
-        teams.refused(who, "POST rollback", json!({"to": 1})).await;
+        teams
+            .assert_forbidden(who, "POST rollback", json!({"to": 1}))
+            .await;
     }
     let other = json!({"secrets": [{"name": "own", "data": "free"}]});
     teams
-        .allowed("legacy", "POST apply?prune=true", other)
+        .assert_allowed("legacy", "POST apply?prune=true", other)
         .await;
     assert_eq!(teams.visit("shop").await, "one");
 
-    let detail = teams.refused("shop", "POST apply", bundle.clone()).await;
+    let detail = teams
+        .assert_forbidden("shop", "POST apply", bundle.clone())
+        .await;
     assert!(!detail.contains("global"), "{detail}");
     teams
-        .allowed("shop", "PUT secret/shop/office", elsewhere)
+        .assert_allowed("shop", "PUT secret/shop/office", elsewhere)
         .await;
     teams
-        .allowed("guest", "POST apply?dry_run=true", bundle.clone())
+        .assert_allowed("guest", "POST apply?dry_run=true", bundle.clone())
         .await;
     assert_eq!(teams.visit("shop").await, "one");
 
-    teams.allowed("ops", "POST apply", bundle).await;
+    teams.assert_allowed("ops", "POST apply", bundle).await;
     let locked = teams.visit("shop").await;
     assert_ne!(locked, "one");
     teams
-        .allowed("legacy", "POST rollback", json!({"undo": 4}))
+        .assert_allowed("legacy", "POST rollback", json!({"undo": 4}))
         .await;
     assert_ne!(teams.visit("shop").await, "one");
 }
@@ -85,18 +89,20 @@ async fn a_team_cannot_create_the_secret_but_may_go_on_declaring_it() {
     let teams = start(Some(json!({})));
     let files = json!({"secrets": [secret(OFFICE)]});
     teams
-        .refused("legacy", "POST apply?owner=old", files.clone())
+        .assert_forbidden("legacy", "POST apply?owner=old", files.clone())
         .await;
     teams
-        .allowed("ops", "POST apply?owner=old", files.clone())
+        .assert_allowed("ops", "POST apply?owner=old", files.clone())
         .await;
-    teams.allowed("legacy", "POST apply", files.clone()).await;
     teams
-        .allowed("ops", "PUT secret/default/office", secret("192.0.2.0/24"))
+        .assert_allowed("legacy", "POST apply", files.clone())
+        .await;
+    teams
+        .assert_allowed("ops", "PUT secret/default/office", secret("192.0.2.0/24"))
         .await;
     let run = teams
-        .allowed("legacy", "POST apply?owner=old", files.clone())
+        .assert_allowed("legacy", "POST apply?owner=old", files.clone())
         .await;
     assert!(run.contains(r#""changes":[]"#), "{run}");
-    teams.refused("legacy", "POST apply", files).await;
+    teams.assert_forbidden("legacy", "POST apply", files).await;
 }

@@ -129,11 +129,11 @@ fn check_refuses_entries_that_would_allow_more_than_they_say() {
         ),
     ] {
         let text = format!("version: 1\nadmin:\n  auth: {auth}\n");
-        let done = Place::new()
+        let output = Place::new()
             .file("dgate.yaml", &text)
             .run(&["check", "dgate.yaml"]);
-        assert_eq!(done.code, Some(78), "{auth}: {done:?}");
-        let has = |part| done.stderr.contains(part);
-        assert!(has("dgate.yaml:3:") && has(words), "{auth}: {done:?}");
+        assert_eq!(output.code, Some(78), "{auth}: {output:?}");
+        let has = |part| output.stderr.contains(part);
+        assert!(has("dgate.yaml:3:") && has(words), "{auth}: {output:?}");
     }
 }

@@ -34,7 +34,7 @@ fn jwt(url: &str) -> Value {
 }
 
 async fn logs_at(admin: SocketAddr, args: &[&str]) -> CommandOutput {
-    let place = Place::new()
+    let dir = Place::new()
         .variable("DGATE_ADMIN_API", &format!("http://{admin}"))
         .variable("DGATE_ADMIN_KEY", &key("ops"));
     let args: Vec<String> = ["logs"]
@@ -42,20 +42,21 @@ async fn logs_at(admin: SocketAddr, args: &[&str]) -> CommandOutput {
         .chain(args)
         .map(|arg| (*arg).to_owned())
         .collect();
-    let run = move || place.run(&Vec::from_iter(args.iter().map(String::as_str)));
+    let run = move || dir.run(&Vec::from_iter(args.iter().map(String::as_str)));
     tokio::task::spawn_blocking(run).await.unwrap()
 }
 
 impl Teams {
     async fn set_plugin(&self, team: &str, plugin: Value) {
         let request = format!("PATCH route/{team}/app");
-        self.allowed(team, &request, json!({"plugins": [plugin]}))
+        self.assert_allowed(team, &request, json!({"plugins": [plugin]}))
             .await;
     }
 
     async fn set_secret(&self, team: &str, data: &str) {
         let request = format!("PUT secret/{team}/app");
-        self.allowed(team, &request, json!({"data": data})).await;
+        self.assert_allowed(team, &request, json!({"data": data}))
+            .await;
     }
 
     async fn visit_with(&self, team: &str, headers: &str) -> Reply {
@@ -75,7 +76,7 @@ impl Teams {
     }
 
     async fn debug_header(&self, who: &str) -> String {
-        let reply = self.ask(who, "POST explain/token", Value::Null).await;
+        let reply = self.call_as(who, "POST explain/token", Value::Null).await;
         format!(
             "X-DGate-Debug: {}\r\n",
             reply.json()["token"].as_str().unwrap()
@@ -134,7 +135,7 @@ async fn a_team_reads_the_requests_that_end_before_the_router() {
     assert_eq!(ask(teams.0.addr(), long).await.status, 414);
     let redirect = json!({"redirect_https": true});
     teams
-        .allowed("ops", "PATCH domain/shop/app", redirect)
+        .assert_allowed("ops", "PATCH domain/shop/app", redirect)
         .await;
     assert_eq!(teams.visit_with("shop", "").await.status, 308);
     for status in [431, 400, 414, 308] {
@@ -150,7 +151,7 @@ async fn the_charts_of_a_team_have_only_its_requests() {
     let teams = Teams::start();
     teams.visit("blog").await;
     let peak = async |who: &str| {
-        let reply = teams.ask(who, "GET stats", Value::Null).await.json();
+        let reply = teams.call_as(who, "GET stats", Value::Null).await.json();
         let steps = reply["figures"]["history"].as_array().unwrap().iter();
         let rates = steps.map(|step| step["per_second"]["requests"].as_f64().unwrap());
         rates.reduce(f64::max)
@@ -288,16 +289,20 @@ async fn requests_modules_and_checks_do_not_confirm_the_guess_of_a_global_secret
         "export function requestHandler(ctx) {{ console.log('{guess}'); ctx.log.guess = '{guess}'; return 'ok' }}"
     );
     teams
-        .allowed("shop", "PUT module/shop/app", json!({"source": source}))
+        .assert_allowed("shop", "PUT module/shop/app", json!({"source": source}))
         .await;
     let headers = format!("User-Agent: {guess}\r\nReferer: /{guess}\r\n");
     assert_eq!(teams.visit_with("shop", &headers).await.text(), "ok");
     let log = teams.log_with("intern", "user_agent").await;
     let request = json!({"url": format!("http://shop.test/{guess}")});
-    let explanation = teams.allowed("intern", "POST explain", request).await;
+    let explanation = teams
+        .assert_allowed("intern", "POST explain", request)
+        .await;
     let plugin = json!({"name": "key-auth", "config": {guess: true}});
     let route = json!({"namespace": "shop", "name": "new", "paths": ["/new"], "modules": ["app"], "plugins": [plugin]});
-    let checked = teams.allowed("shop", "POST check/route", route).await;
+    let checked = teams
+        .assert_allowed("shop", "POST check/route", route)
+        .await;
     for text in [log, explanation, checked] {
         assert!(text.contains(guess) && !text.contains("<hidden>"), "{text}");
     }
@@ -332,7 +337,9 @@ async fn the_cut_of_a_long_text_leaves_no_start_of_a_secret() {
     }";
     // A debug build on a busy machine needs more than the default limit to hide so many secrets.
     let module = json!({"source": source, "limits": {"cpu": "10s"}});
-    teams.allowed("ops", "PUT module/shop/app", module).await;
+    teams
+        .assert_allowed("ops", "PUT module/shop/app", module)
+        .await;
     let plugin = json!({"name": "request-transform", "config": {"add": {"headers": {"x-key": "${secret:app}"}}}});
     teams.set_plugin("shop", plugin).await;
     assert_eq!(teams.visit("shop").await, "ok");
@@ -353,9 +360,13 @@ async fn a_team_reads_that_an_accepted_upload_has_stalled() {
     });
     let teams = Teams::start();
     let service = json!({"urls": [upstream.url()], "timeouts": {"idle": "1s"}});
-    teams.allowed("shop", "PUT service/shop/app", service).await;
+    teams
+        .assert_allowed("shop", "PUT service/shop/app", service)
+        .await;
     let route = json!({"paths": ["/**"], "service": "app"});
-    teams.allowed("shop", "PUT route/shop/app", route).await;
+    teams
+        .assert_allowed("shop", "PUT route/shop/app", route)
+        .await;
     let mut conn = Conn::open(teams.0.addr()).await;
     conn.send("POST / HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 9\r\n\r\nstart")
         .await;
@@ -370,17 +381,17 @@ async fn filters_take_names_as_status_prints_them() {
     for team in BOTH {
         let urls = json!({"urls": [upstream.url()]});
         teams
-            .allowed(team, &format!("PATCH service/{team}/app"), urls)
+            .assert_allowed(team, &format!("PATCH service/{team}/app"), urls)
             .await;
         let route = json!({"paths": ["/**"], "service": "app"});
         teams
-            .allowed(team, &format!("PUT route/{team}/app"), route)
+            .assert_allowed(team, &format!("PUT route/{team}/app"), route)
             .await;
         teams.visit(team).await;
         teams.log_with(team, "answered").await;
     }
     teams
-        .allowed("shop", "DELETE route/shop/app", Value::Null)
+        .assert_allowed("shop", "DELETE route/shop/app", Value::Null)
         .await;
     for option in ["--route", "--service"] {
         let lines = teams
@@ -422,18 +433,18 @@ async fn since_takes_durations_and_times_and_refuses_the_future() {
         teams.visit("shop").await;
     }
     let count = async |since: &str| {
-        let done = teams.logs(&["--route", "shop/app", "--since", since]).await;
-        assert_eq!(done.code, Some(0), "{done:?}");
-        done.stdout.lines().count()
+        let output = teams.logs(&["--route", "shop/app", "--since", since]).await;
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stdout.lines().count()
     };
     // Each request has a line of the module and an access record.
     poll_until(DEADLINE, "all lines", async || count("1h").await == 120).await;
     assert_eq!(count("2020-01-31T12:00:00+02:00").await, 120);
     assert_eq!(count("0s").await, 0);
     for (since, cause) in [("2999-01-01T00:00:00Z", "future"), ("yesterday", "invalid")] {
-        let done = teams.logs(&["--follow", "--since", since]).await;
-        assert_eq!(done.code, Some(2), "{done:?}");
-        assert!(done.stderr.contains(cause), "{done:?}");
+        let output = teams.logs(&["--follow", "--since", since]).await;
+        assert_eq!(output.code, Some(2), "{output:?}");
+        assert!(output.stderr.contains(cause), "{output:?}");
     }
 }
 
@@ -455,9 +466,12 @@ async fn an_older_gateway_that_ignores_or_refuses_a_filter_is_an_error() {
             response.status(status).body(body).unwrap()
         });
         for filter in [["--since", "1m"], ["--service", "app"]] {
-            let done = logs_at(older.addr(), &filter).await;
-            assert_eq!(done.stdout, "");
-            assert!(done.stderr.contains("older than this command"), "{done:?}");
+            let output = logs_at(older.addr(), &filter).await;
+            assert_eq!(output.stdout, "");
+            assert!(
+                output.stderr.contains("older than this command"),
+                "{output:?}"
+            );
         }
     }
 }

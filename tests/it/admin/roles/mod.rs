@@ -79,7 +79,7 @@ impl Teams {
     }
 
     /// Calls the Admin API as `who`. `request` is a method and a path, which is relative to `/api/v1/` unless it starts with a slash. A `null` body is omitted.
-    async fn ask(&self, who: &str, request: &str, body: Value) -> Reply {
+    async fn call_as(&self, who: &str, request: &str, body: Value) -> Reply {
         let (method, path) = request.split_once(' ').unwrap();
         let base = if path.starts_with('/') {
             ""
@@ -93,19 +93,20 @@ impl Teams {
         call(admin, method, &path, &[("X-DGate-Key", &key)], body).await
     }
 
-    async fn allowed(&self, who: &str, request: &str, body: Value) -> String {
-        let reply = self.ask(who, request, body).await;
+    async fn assert_allowed(&self, who: &str, request: &str, body: Value) -> String {
+        let reply = self.call_as(who, request, body).await;
         assert!(reply.status < 300, "{who}: {request}: {}", reply.text());
         reply.text()
     }
 
     async fn read(&self, who: &str, path: &str) -> String {
-        self.allowed(who, &format!("GET {path}"), Value::Null).await
+        self.assert_allowed(who, &format!("GET {path}"), Value::Null)
+            .await
     }
 
     /// Asserts that the request is forbidden, and returns the error's `detail`.
-    async fn refused(&self, who: &str, request: &str, body: Value) -> String {
-        let reply = self.ask(who, request, body).await;
+    async fn assert_forbidden(&self, who: &str, request: &str, body: Value) -> String {
+        let reply = self.call_as(who, request, body).await;
         assert_eq!(reply.status, 403, "{who}: {request}: {}", reply.text());
         assert_eq!(reply.json()["code"], "forbidden");
         reply.json()["detail"].as_str().unwrap().to_owned()
@@ -118,7 +119,8 @@ impl Teams {
 
     /// Starts a rollout of a team's module.
     async fn roll_out(&self, who: &str, team: &str) {
-        self.allowed(who, "POST rollout", rollout(team)).await;
+        self.assert_allowed(who, "POST rollout", rollout(team))
+            .await;
     }
 }
 

@@ -13,7 +13,7 @@ async fn teams_see_only_their_modules_and_viewers_cannot_probe_secrets() {
             .contains("module/app")
     );
     teams
-        .refused("blog", "GET plugin?namespace=shop", Value::Null)
+        .assert_forbidden("blog", "GET plugin?namespace=shop", Value::Null)
         .await;
 
     let entry = json!({"name": "module/app", "config": {"key": "${secret:app}"}});
@@ -21,19 +21,19 @@ async fn teams_see_only_their_modules_and_viewers_cannot_probe_secrets() {
     let edit = json!({"modules": [module("shop", "two")]});
     let both = json!({"modules": edit["modules"], "routes": [route]});
     let dry_run = "POST apply?dry_run=true";
-    teams.allowed("intern", dry_run, edit.clone()).await;
+    teams.assert_allowed("intern", dry_run, edit.clone()).await;
     assert!(
         teams
-            .refused("intern", dry_run, both)
+            .assert_forbidden("intern", dry_run, both)
             .await
             .contains("with secrets")
     );
     teams
-        .allowed("shop", "POST apply", json!({"routes": [route]}))
+        .assert_allowed("shop", "POST apply", json!({"routes": [route]}))
         .await;
     assert!(
         teams
-            .refused("intern", dry_run, edit)
+            .assert_forbidden("intern", dry_run, edit)
             .await
             .contains("with secrets")
     );
@@ -44,29 +44,33 @@ async fn teams_see_only_their_modules_and_viewers_cannot_probe_secrets() {
 async fn only_admins_edit_a_module_that_the_namespace_lists() {
     let teams = Teams::start();
     teams
-        .allowed(
+        .assert_allowed(
             "ops",
             "PUT namespace/shop",
             json!({"plugins": ["module/app"]}),
         )
         .await;
     let edit = json!({"modules": [module("shop", "two")]});
-    teams.refused("shop", "POST apply", edit.clone()).await;
-    teams.refused("shop", "POST rollout", rollout("shop")).await;
     teams
-        .refused(
+        .assert_forbidden("shop", "POST apply", edit.clone())
+        .await;
+    teams
+        .assert_forbidden("shop", "POST rollout", rollout("shop"))
+        .await;
+    teams
+        .assert_forbidden(
             "shop",
             "PUT module/shop/own",
             json!({"source": "import './app';"}),
         )
         .await;
     teams
-        .allowed(
+        .assert_allowed(
             "shop",
             "PUT module/shop/own",
             json!({"source": "export const a = 1;"}),
         )
         .await;
-    teams.allowed("ops", "POST apply", edit).await;
+    teams.assert_allowed("ops", "POST apply", edit).await;
     assert_eq!(teams.visit("shop").await, "two");
 }

@@ -33,7 +33,7 @@ async fn logs_and_figures_have_the_own_requests_only() {
     assert_eq!(status["resources"]["namespaces"], 1);
     for list in ["logs", "route", "document", "export", "search", "rollout"] {
         let request = format!("GET {list}?namespace=blog");
-        let detail = teams.refused("shop", &request, Value::Null).await;
+        let detail = teams.assert_forbidden("shop", &request, Value::Null).await;
         assert!(detail.contains("namespace `blog`"), "{detail}");
     }
     // Denied reads are logged for operators.
@@ -67,14 +67,14 @@ async fn a_refusal_does_not_tell_whether_a_resource_exists() {
             let mut details = Vec::new();
             for name in ["app", "missing"] {
                 let request = format!("{method} {}", path.replace("NAME", name));
-                let detail = teams.refused("shop", &request, json!({})).await;
+                let detail = teams.assert_forbidden("shop", &request, json!({})).await;
                 details.push(detail.replace(name, "").replace("app", ""));
             }
             assert_eq!(details[0], details[1]);
         }
     }
     let records = "GET document?namespace=plugins.dgate.internal";
-    teams.refused("shop", records, Value::Null).await;
+    teams.assert_forbidden("shop", records, Value::Null).await;
 }
 
 #[tokio::test]
@@ -91,21 +91,25 @@ async fn pages_of_a_team_are_full() {
 async fn explanations_errors_and_warnings_name_no_other_team() {
     let teams = Teams::start();
     let url = json!({"url": "http://shop.test/blog"});
-    let all = teams.allowed("ops", "POST explain", url.clone()).await;
+    let all = teams
+        .assert_allowed("ops", "POST explain", url.clone())
+        .await;
     assert!(all.contains(r#""namespace":"blog""#), "{all}");
-    let own = parsed(&teams.allowed("shop", "POST explain", url).await);
+    let own = parsed(&teams.assert_allowed("shop", "POST explain", url).await);
     assert!(!own["other_routes"].to_string().contains("blog"), "{own}");
 
     let taken = json!({"patterns": ["news.shop.test"]});
     teams
-        .allowed("ops", "PUT domain/blog/news", taken.clone())
+        .assert_allowed("ops", "PUT domain/blog/news", taken.clone())
         .await;
     let route = json!({"hosts": ["news.shop.test"], "paths": ["/"], "modules": ["app"]});
-    let warned = teams.allowed("shop", "PUT route/shop/news", route).await;
+    let warned = teams
+        .assert_allowed("shop", "PUT route/shop/news", route)
+        .await;
     assert!(
         warned.contains("another team") && !warned.contains("blog"),
         "{warned}"
     );
-    let conflict = teams.ask("shop", "PUT domain/shop/news", taken).await;
+    let conflict = teams.call_as("shop", "PUT domain/shop/news", taken).await;
     assert!(!conflict.text().contains("blog"), "{}", conflict.text());
 }

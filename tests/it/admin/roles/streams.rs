@@ -8,7 +8,9 @@ const PUT: &str = "PUT stream/shop/db";
 async fn with_service() -> Teams {
     let teams = Teams::start();
     let service = json!({"urls": ["tcp://127.0.0.1:9"]});
-    teams.allowed("shop", "PUT service/shop/db", service).await;
+    teams
+        .assert_allowed("shop", "PUT service/shop/db", service)
+        .await;
     teams
 }
 
@@ -22,20 +24,22 @@ async fn only_an_admin_assigns_ports() {
     let teams = with_service().await;
     let on_port = stream(json!({"ports": [5432]}));
     for who in ["shop", "dev"] {
-        let detail = teams.refused(who, PUT, on_port.clone()).await;
+        let detail = teams.assert_forbidden(who, PUT, on_port.clone()).await;
         assert!(detail.contains("assigns `ports`"), "{detail}");
     }
     let dry_run = format!("{PUT}?dry_run=true");
-    teams.allowed("guest", &dry_run, on_port.clone()).await;
-    teams.allowed("ops", PUT, on_port).await;
+    teams
+        .assert_allowed("guest", &dry_run, on_port.clone())
+        .await;
+    teams.assert_allowed("ops", PUT, on_port).await;
 
     let narrower = stream(json!({"ports": [5432], "clients": ["10.0.0.0/8"]}));
-    teams.allowed("shop", PUT, narrower).await;
+    teams.assert_allowed("shop", PUT, narrower).await;
     teams
-        .refused("shop", PUT, stream(json!({"ports": [5432, 22]})))
+        .assert_forbidden("shop", PUT, stream(json!({"ports": [5432, 22]})))
         .await;
     teams
-        .allowed("shop", "DELETE stream/shop/db", Value::Null)
+        .assert_allowed("shop", "DELETE stream/shop/db", Value::Null)
         .await;
 }
 
@@ -43,18 +47,18 @@ async fn only_an_admin_assigns_ports() {
 async fn a_team_has_only_its_own_names_also_on_a_port_that_it_shares() {
     let teams = with_service().await;
     teams
-        .allowed("shop", PUT, stream(json!({"hosts": ["db.shop.test"]})))
+        .assert_allowed("shop", PUT, stream(json!({"hosts": ["db.shop.test"]})))
         .await;
     for foreign in ["db.blog.test", "*", "/db/"] {
         let detail = teams
-            .refused("shop", PUT, stream(json!({"hosts": [foreign]})))
+            .assert_forbidden("shop", PUT, stream(json!({"hosts": [foreign]})))
             .await;
         assert!(detail.contains("not within your hosts"), "{detail}");
     }
     let shared = stream(json!({"ports": [5432], "hosts": ["db.shop.test"]}));
-    teams.allowed("ops", PUT, shared).await;
+    teams.assert_allowed("ops", PUT, shared).await;
     let detail = teams
-        .refused("shop", PUT, stream(json!({"ports": [5432]})))
+        .assert_forbidden("shop", PUT, stream(json!({"ports": [5432]})))
         .await;
     assert!(detail.contains("all other connections"), "{detail}");
 

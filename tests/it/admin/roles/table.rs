@@ -116,7 +116,9 @@ async fn busy() -> Teams {
     let teams = Teams::start();
     let made = rcgen::generate_simple_self_signed(["blog.test".to_owned()]).unwrap();
     let tls = json!({"cert": made.cert.pem(), "key": made.signing_key.serialize_pem()});
-    teams.allowed("ops", "PATCH domain/blog/app", tls).await;
+    teams
+        .assert_allowed("ops", "PATCH domain/blog/app", tls)
+        .await;
     teams.roll_out("blog", "blog").await;
     teams.visit("blog").await;
     teams
@@ -130,10 +132,10 @@ async fn no_endpoint_gives_a_team_anything_of_another() {
         let (expected, query, body) = case(&id, &path);
         let request = format!("{method} {}{query}", of_blog(&path));
         if let Expected::ForAdmins = expected {
-            teams.refused("dev", &request, body.clone()).await;
+            teams.assert_forbidden("dev", &request, body.clone()).await;
         }
         if let Expected::Nothing = expected {
-            let reply = teams.ask("shop", &request, body).await;
+            let reply = teams.call_as("shop", &request, body).await;
             let status = reply.status;
             let text = reply.text();
             assert!([200, 404].contains(&status), "{request}: {text}");
@@ -142,13 +144,13 @@ async fn no_endpoint_gives_a_team_anything_of_another() {
             assert!(is_manual || !text.contains("blog"), "{request}: {text}");
             continue;
         }
-        teams.refused("shop", &request, body.clone()).await;
+        teams.assert_forbidden("shop", &request, body.clone()).await;
         let dry = format!(
             "{request}{}dry_run=true",
             if query.is_empty() { '?' } else { '&' }
         );
         for who in ["shop", "intern"] {
-            let reply = teams.ask(who, &dry, body.clone()).await;
+            let reply = teams.call_as(who, &dry, body.clone()).await;
             let has_none = reply.status == 400 && reply.text().contains("dry_run");
             assert!(reply.status == 403 || has_none, "{dry}: {}", reply.text());
         }
@@ -167,7 +169,7 @@ async fn a_viewer_reads_everything_and_changes_nothing() {
         let is_for_admins = matches!(expected, Expected::ForAdmins);
         if method == "GET" && !is_for_admins || ["check", "explain", "debug_token"].contains(&&*id)
         {
-            let reply = teams.ask("guest", &request, body).await;
+            let reply = teams.call_as("guest", &request, body).await;
             assert!(
                 [200, 404].contains(&reply.status),
                 "{request}: {}",
@@ -175,11 +177,13 @@ async fn a_viewer_reads_everything_and_changes_nothing() {
             );
             assert!(!reply.text().contains("hush-"), "{request}");
         } else {
-            let detail = teams.refused("guest", &request, body.clone()).await;
+            let detail = teams
+                .assert_forbidden("guest", &request, body.clone())
+                .await;
             assert!(detail.contains("`viewer`"), "{detail}");
             // An endpoint either has a dry run, or refuses the flag.
             let dry = format!("{request}?dry_run=true");
-            teams.ask("guest", &dry, body).await;
+            teams.call_as("guest", &dry, body).await;
         }
     }
     assert_eq!(state().await, before);

@@ -33,5 +33,7 @@ async fn a_team_traces_only_its_own_requests_and_is_audited() {
         "{record}"
     );
     assert!(teams.0.wait_for_line("trace started").contains("shop"));
-    teams.refused("intern", "POST trace", json!({})).await;
+    teams
+        .assert_forbidden("intern", "POST trace", json!({}))
+        .await;
 }

@@ -24,15 +24,15 @@ async fn a_team_does_its_daily_work() {
         ("POST rollout/1/pause", Value::Null),
         ("POST rollout/1/promote", Value::Null),
     ] {
-        teams.allowed("shop", request, body).await;
+        teams.assert_allowed("shop", request, body).await;
     }
     assert_eq!(teams.visit("shop").await, "two");
     teams
-        .allowed("shop", "POST rollback", json!({"undo": 3}))
+        .assert_allowed("shop", "POST rollback", json!({"undo": 3}))
         .await;
     assert_eq!(teams.visit("shop").await, "one");
     teams
-        .refused("shop", "POST rollback", json!({"undo": 1}))
+        .assert_forbidden("shop", "POST rollback", json!({"undo": 1}))
         .await;
 }
 
@@ -40,41 +40,53 @@ async fn a_team_does_its_daily_work() {
 async fn the_plugins_of_a_namespace_stay_with_the_admins() {
     let teams = Teams::start();
     let guarded = json!({"plugins": [{"name": "request-id"}]});
-    teams.allowed("ops", "PUT namespace/shop", guarded).await;
+    teams
+        .assert_allowed("ops", "PUT namespace/shop", guarded)
+        .await;
     let mut files = rollout("shop");
     files["changes"]["namespaces"] = json!([{"name": "shop"}]);
     for who in ["dev", "shop"] {
         let bare = json!({"namespaces": [{"name": "shop"}]});
-        teams.allowed(who, "POST apply", bare).await;
+        teams.assert_allowed(who, "POST apply", bare).await;
         for request in ["POST rollout?dry_run=true", "POST rollout/apply"] {
-            teams.allowed(who, request, files.clone()).await;
-            teams.ask("ops", "POST rollout/1/abort", Value::Null).await;
-        }
-        teams.ask("ops", "POST rollout/2/abort", Value::Null).await;
-        let tagged = json!({"namespaces": [{"name": "shop", "tags": ["ours"]}]});
-        for request in ["POST apply", "POST apply?dry_run=true"] {
-            teams.refused(who, request, tagged.clone()).await;
+            teams.assert_allowed(who, request, files.clone()).await;
+            teams
+                .call_as("ops", "POST rollout/1/abort", Value::Null)
+                .await;
         }
         teams
-            .refused(who, "DELETE namespace/shop?cascade=true", Value::Null)
+            .call_as("ops", "POST rollout/2/abort", Value::Null)
             .await;
-        teams.refused(who, "PUT namespace/shop", json!({})).await;
+        let tagged = json!({"namespaces": [{"name": "shop", "tags": ["ours"]}]});
+        for request in ["POST apply", "POST apply?dry_run=true"] {
+            teams.assert_forbidden(who, request, tagged.clone()).await;
+        }
+        teams
+            .assert_forbidden(who, "DELETE namespace/shop?cascade=true", Value::Null)
+            .await;
+        teams
+            .assert_forbidden(who, "PUT namespace/shop", json!({}))
+            .await;
     }
     let stored = teams.read("ops", "namespace/shop").await;
     assert!(stored.contains("request-id"), "{stored}");
     // The key of pull requests compares the files of admins too.
     let new = json!({"namespaces": [{"name": "new"}]});
-    teams.allowed("guest", "POST apply?dry_run=true", new).await;
+    teams
+        .assert_allowed("guest", "POST apply?dry_run=true", new)
+        .await;
 }
 
 #[tokio::test]
 async fn a_resource_without_a_namespace_is_in_default() {
     let teams = Teams::start();
     let bundle = json!({"services": [{"name": "app", "urls": []}]});
-    let detail = teams.refused("shop", "POST apply", bundle).await;
+    let detail = teams.assert_forbidden("shop", "POST apply", bundle).await;
     assert!(detail.contains("default/app"), "{detail}");
     let reload = "POST apply?reload=true&dry_run=true";
-    teams.refused("shop", reload, json!({"version": 1})).await;
+    teams
+        .assert_forbidden("shop", reload, json!({"version": 1}))
+        .await;
 }
 
 #[tokio::test]
@@ -88,7 +100,7 @@ async fn domains_stay_within_the_hosts() {
         "a.b.shop.test",
     ] {
         teams
-            .allowed("shop", put, json!({"patterns": [pattern]}))
+            .assert_allowed("shop", put, json!({"patterns": [pattern]}))
             .await;
     }
     let wider = [
@@ -103,7 +115,7 @@ async fn domains_stay_within_the_hosts() {
         .chain(["/.shop.test/", "shop.test.blog.test"])
     {
         let body = json!({"patterns": ["a.shop.test", pattern]});
-        let detail = teams.refused("shop", put, body).await;
+        let detail = teams.assert_forbidden("shop", put, body).await;
         assert!(
             detail.contains("shop/more") && detail.contains(pattern),
             "{detail}"
@@ -111,16 +123,18 @@ async fn domains_stay_within_the_hosts() {
     }
     // Without its domain, the requests of a host go to `default`.
     teams
-        .refused("blog", "DELETE domain/blog/app", Value::Null)
+        .assert_forbidden("blog", "DELETE domain/blog/app", Value::Null)
         .await;
     let only_module = json!({"modules": [module("blog", "one")]});
     let detail = teams
-        .refused("blog", "POST apply?prune=true", only_module)
+        .assert_forbidden("blog", "POST apply?prune=true", only_module)
         .await;
     assert!(detail.contains("domain `blog/app`"), "{detail}");
     // The `hosts` of a route only choose among the requests of its namespace.
     let route = json!({"hosts": ["*"], "paths": ["/**"], "priority": 9, "service": "app"});
-    teams.allowed("shop", "PUT route/shop/all", route).await;
+    teams
+        .assert_allowed("shop", "PUT route/shop/all", route)
+        .await;
     assert_eq!(teams.visit("blog").await, "one");
 }
 
@@ -150,24 +164,24 @@ async fn a_team_opens_no_files_and_sockets_of_the_machine() {
             json!({"urls": ["unix:/missing/app.sock"]}),
         ),
     ] {
-        let detail = teams.refused("shop", request, body).await;
+        let detail = teams.assert_forbidden("shop", request, body).await;
         assert!(detail.contains("machine of the gateway"), "{detail}");
     }
     let mut files = rollout("shop");
     files["changes"] = json!({"routes": [route("files", json!({"root": "."}))]});
     files["changes"]["routes"][0]["name"] = "new".into();
     for request in ["POST rollout", "POST rollout/apply"] {
-        teams.refused("shop", request, files.clone()).await;
+        teams.assert_forbidden("shop", request, files.clone()).await;
     }
     // What an admin has set up stays, and the team maintains the rest of the route.
     teams
-        .allowed("ops", put, route("files", json!({"root": "site"})))
+        .assert_allowed("ops", put, route("files", json!({"root": "site"})))
         .await;
     teams
-        .allowed("shop", "PATCH route/shop/new", json!({"paths": ["/y/**"]}))
+        .assert_allowed("shop", "PATCH route/shop/new", json!({"paths": ["/y/**"]}))
         .await;
     teams
-        .refused("shop", put, route("files", json!({"root": "site/.."})))
+        .assert_forbidden("shop", put, route("files", json!({"root": "site/.."})))
         .await;
 }
 
@@ -216,14 +230,14 @@ async fn a_reader_runs_no_code_with_secrets() {
             ("guest", "forbidden")
         };
         for (request, body) in attempts() {
-            let reply = teams.ask(who, request, body).await;
+            let reply = teams.call_as(who, request, body).await;
             assert_eq!(reply.json()["code"], code, "{request}: {}", reply.text());
         }
         let apart =
             json!({"modules": [{"namespace": "shop", "name": "new", "source": "export {}"}]});
         for harmless in [stored, apart] {
             teams
-                .allowed(who, "POST apply?dry_run=true", harmless)
+                .assert_allowed(who, "POST apply?dry_run=true", harmless)
                 .await;
         }
         // `permissions.secrets` does not apply at the top level.
@@ -231,7 +245,7 @@ async fn a_reader_runs_no_code_with_secrets() {
             "import * as secrets from 'dgate/secrets'; throw new Error(await secrets.get('app'));";
         let body = json!({"source": source, "permissions": {"secrets": ["app"]}});
         let reply = teams
-            .ask(who, "PUT module/shop/new?dry_run=true", body)
+            .call_as(who, "PUT module/shop/new?dry_run=true", body)
             .await;
         assert!(!reply.text().contains("hush"), "{}", reply.text());
     }
@@ -242,14 +256,14 @@ async fn errors_hide_only_the_names_of_others() {
     let teams = Teams::start();
     let domain = json!({"patterns": ["api.shop.test"]});
     teams
-        .allowed("ops", "PUT domain/blog/hidden", domain.clone())
+        .assert_allowed("ops", "PUT domain/blog/hidden", domain.clone())
         .await;
-    let conflict = teams.ask("shop", "PUT domain/shop/api", domain).await;
+    let conflict = teams.call_as("shop", "PUT domain/shop/api", domain).await;
     let text = conflict.text();
     assert!(text.contains("a domain of another team"), "{text}");
     assert!(!text.contains("hidden"), "{text}");
     let source = json!({"source": "import './lib/util';"});
-    let missing = teams.ask("shop", "PUT module/shop/new", source).await;
+    let missing = teams.call_as("shop", "PUT module/shop/new", source).await;
     assert!(
         missing.text().contains("`./lib/util`"),
         "{}",
@@ -263,7 +277,7 @@ async fn a_team_cannot_block_the_owner_of_another() {
     let service = |team| json!({"services": [{"namespace": team, "name": "new", "urls": []}]});
     let document = json!({"namespace": "blog", "collection": "app", "id": "new", "data": 1});
     let run = "POST apply?owner=web";
-    teams.allowed("shop", run, service("shop")).await;
+    teams.assert_allowed("shop", run, service("shop")).await;
     for part in [
         "",
         "&take=true",
@@ -272,16 +286,20 @@ async fn a_team_cannot_block_the_owner_of_another() {
         "&part=changes",
     ] {
         for files in [service("blog"), json!({"documents": [document]})] {
-            let detail = teams.refused("blog", &format!("{run}{part}"), files).await;
+            let detail = teams
+                .assert_forbidden("blog", &format!("{run}{part}"), files)
+                .await;
             assert!(detail.contains("owner `web`"), "{detail}");
             assert!(!detail.contains("shop"), "{detail}");
         }
     }
-    teams.allowed("shop", run, service("shop")).await;
+    teams.assert_allowed("shop", run, service("shop")).await;
     let changes = format!("{run}&part=changes");
     let deletion = json!({"x-delete": [{"kind": "service", "key": "shop/new"}]});
-    teams.refused("blog", &changes, deletion.clone()).await;
-    teams.allowed("shop", &changes, deletion).await;
+    teams
+        .assert_forbidden("blog", &changes, deletion.clone())
+        .await;
+    teams.assert_allowed("shop", &changes, deletion).await;
 }
 
 #[tokio::test]
@@ -294,13 +312,13 @@ async fn a_team_shows_no_more_of_a_folder_than_an_admin_has() {
     let put = "PUT route/shop/new";
     let downloads = route(json!({"root": "site", "accel_redirect": "/protected/"}));
     let public = route(json!({"root": "site"}));
-    teams.allowed("ops", put, downloads.clone()).await;
+    teams.assert_allowed("ops", put, downloads.clone()).await;
     // The team could name any file of the folder in `X-Accel-Redirect` anyway.
-    teams.allowed("shop", put, public).await;
+    teams.assert_allowed("shop", put, public).await;
     let listed = route(json!({"root": "site", "listing": true}));
-    let detail = teams.refused("shop", put, listed).await;
+    let detail = teams.assert_forbidden("shop", put, listed).await;
     assert!(detail.contains("with `listing`"), "{detail}");
-    teams.allowed("shop", put, downloads).await;
+    teams.assert_allowed("shop", put, downloads).await;
 }
 
 #[tokio::test]
@@ -315,15 +333,17 @@ async fn no_write_adds_a_socket_to_a_plugin_but_a_file_keeps_its_own() {
     let teams = Teams(Process::start(file));
     teams.0.wait_for_line("names a Unix socket");
     let kept = route("/kept", socket);
-    let written = teams.allowed("shop", "PUT route/shop/app", kept).await;
+    let written = teams
+        .assert_allowed("shop", "PUT route/shop/app", kept)
+        .await;
     assert!(written.contains("names a Unix socket"), "{written}");
 
     let secret = "PUT secret/shop/address";
     let by_secret = route("/secret", "${secret:address}");
     let url = json!({"data": "http://127.0.0.1:9/check"});
-    teams.allowed("shop", secret, url).await;
+    teams.assert_allowed("shop", secret, url).await;
     teams
-        .allowed("shop", "PUT route/shop/secret", by_secret)
+        .assert_allowed("shop", "PUT route/shop/secret", by_secret)
         .await;
     let mut candidate = route("/new", socket);
     candidate["name"] = "new".into();
@@ -335,7 +355,7 @@ async fn no_write_adds_a_socket_to_a_plugin_but_a_file_keeps_its_own() {
         (secret, json!({"data": socket})),
         ("POST rollout", rollout),
     ] {
-        let reply = teams.ask("shop", request, body).await;
+        let reply = teams.call_as("shop", request, body).await;
         assert_eq!(reply.status, 422, "{request}: {}", reply.text());
         assert!(
             reply.text().contains("names a Unix socket"),
@@ -352,17 +372,21 @@ async fn a_restore_names_revoked_credentials_only_to_their_team() {
         json!({"hmac": {"id": "signer", "secret": "a shared secret of at least 32 bytes"}});
     let bundle =
         json!({"consumers": [{"namespace": "shop", "name": "ann", "credentials": [credential]}]});
-    teams.allowed("shop", "POST apply", bundle.clone()).await;
     teams
-        .allowed(
+        .assert_allowed("shop", "POST apply", bundle.clone())
+        .await;
+    teams
+        .assert_allowed(
             "shop",
             "DELETE consumer/shop/ann/credential/signer",
             Value::Null,
         )
         .await;
     let restore = "POST apply?bypass_document_validation=true";
-    teams.refused("blog", restore, bundle.clone()).await;
-    let response = teams.allowed("shop", restore, bundle).await;
+    teams
+        .assert_forbidden("blog", restore, bundle.clone())
+        .await;
+    let response = teams.assert_allowed("shop", restore, bundle).await;
     assert!(
         response.contains("`signer` (hmac) is not restored"),
         "{response}"

@@ -15,17 +15,17 @@ async fn reports_the_connection_limit_and_hanging_requests() {
         let mut open = Conn::open(process.addr()).await;
         open.send("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
         clients.push(open);
-        until(&process, "status", "/requests_in_flight", count.min(5)).await;
+        wait_for_value(&process, "status", "/requests_in_flight", count.min(5)).await;
     }
-    let status = until(&process, "status", "/problems/0/code", "connection_limit").await;
+    let status = wait_for_value(&process, "status", "/problems/0/code", "connection_limit").await;
     assert_eq!(status["in_flight"]["items"][0]["url"], upstream.url());
     assert_eq!(status["in_flight"]["items"][0]["awaiting_response"], 5);
     let stats = admin(&process, "GET", "stats", None).await;
     assert_eq!(stats["services"][0]["inflight"], 5);
     assert_eq!(stats["endpoints"][0]["inflight"], 5);
-    assert!(does(&client(&process), &["status"]).contains(", 5 in flight\n"));
+    assert!(assert_succeeds(&client(&process), &["status"]).contains(", 5 in flight\n"));
     process.wait_for_line("condition raised");
-    until(&process, "status", "/problems/1/code", "requests_hanging").await;
+    wait_for_value(&process, "status", "/problems/1/code", "requests_hanging").await;
 }
 
 #[tokio::test]
@@ -42,9 +42,9 @@ async fn a_plugin_condition_reaches_its_team_the_log_and_the_metric_until_it_cle
         ]}},
         "resources": {"routes": [{"name": "all", "paths": ["/**"], "plugins": plugins}]},
     }));
-    let place = client(&process);
+    let dir = client(&process);
     let problems =
-        |name: &str| json_of(&place, &["status", "--key", &key(name)])["problems"].take();
+        |name: &str| json_output(&dir, &["status", "--key", &key(name)])["problems"].take();
     let bearer = format!("Bearer {}", key("ops"));
     let has_metric = async |value: u8| {
         let reply = call(
@@ -110,7 +110,7 @@ async fn shows_module_memory_and_why_an_endpoint_is_unreachable() {
     resources["routes"][0]["modules"] = json!(["leak"]);
     let process = Process::start(json!({"resources": resources}));
     assert_eq!(get(process.addr(), "/").await.status, 502);
-    let status = until(&process, "status", "/requests_in_flight", 0).await;
+    let status = wait_for_value(&process, "status", "/requests_in_flight", 0).await;
     let reason = status["endpoints_down"]["items"][0]["reason"]
         .as_str()
         .unwrap();
@@ -138,7 +138,7 @@ async fn an_unresolved_endpoint_is_counted_once() {
     let process = Process::start(
         json!({"proxy": proxy, "resources": proxy_to("http://orders.shop.test:3000")}),
     );
-    until(
+    wait_for_value(
         &process,
         "status",
         "/endpoints_down/items/0/state",
@@ -162,9 +162,9 @@ async fn an_unavailable_key_set_is_reported_until_its_plugin_is_removed() {
         "Bearer eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJhIiwiYXVkIjoiYiIsImV4cCI6OTk5OTk5OTk5OX0.AAAA",
     )];
     call(process.addr(), "GET", "/", &token, None).await;
-    until(&process, "status", "/problems/0/code", "jwks_unavailable").await;
+    wait_for_value(&process, "status", "/problems/0/code", "jwks_unavailable").await;
     admin(&process, "DELETE", "route/default/all", None).await;
-    until(&process, "status", "/health", "ok").await;
+    wait_for_value(&process, "status", "/health", "ok").await;
 }
 
 async fn find_problem(process: &Process, code: &str) -> Option<serde_json::Value> {

@@ -1,6 +1,6 @@
 //! Tests of the `figures` endpoint, which provides the dashboard's recent request statistics.
 
-use super::{admin, by_path, until};
+use super::{admin, status_by_path_upstream, wait_for_value};
 use axum_core::body::Body;
 use bytes::Bytes;
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
@@ -17,7 +17,7 @@ const FIGURES: &str = "stats/figures";
 const REQUEST: &str = "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 async fn counted(process: &Process, requests: u64) -> Value {
-    until(process, FIGURES, "/total/requests", requests).await
+    wait_for_value(process, FIGURES, "/total/requests", requests).await
 }
 
 fn number(value: &Value) -> f64 {
@@ -49,7 +49,7 @@ fn unreliable() -> TestUpstream {
 
 #[tokio::test]
 async fn they_agree_with_the_figures_of_a_rollout() {
-    let live = by_path();
+    let live = status_by_path_upstream();
     let next = unreliable();
     let process = Process::start(json!({"resources": proxy_to(live.url())}));
     let changes =
@@ -102,7 +102,7 @@ async fn a_response_that_breaks_off_is_an_error_and_a_client_that_leaves_is_none
 
 #[tokio::test]
 async fn the_history_fills_while_a_stream_is_open_and_its_lifetime_is_no_latency() {
-    let plain = by_path();
+    let plain = status_by_path_upstream();
     let end = Arc::new(tokio::sync::Notify::new());
     let ended = end.clone();
     let stream = RawUpstream::start(move |mut conn| {
@@ -190,7 +190,7 @@ async fn many_routes_give_short_lists_and_exact_counts() {
     assert_eq!(stats["routes"][30]["figures"]["requests"], 3);
 
     // The status of a large configuration is reused, but not after a change.
-    until(&process, "status", "/resources/routes", 1000).await;
+    wait_for_value(&process, "status", "/resources/routes", 1000).await;
     let path = "/api/v1/route/default/r999";
     call(process.admin_addr(), "DELETE", path, &[], None).await;
     let status = admin(&process, "GET", "status", None).await;

@@ -5,7 +5,7 @@ mod figures;
 #[cfg(target_os = "linux")]
 mod progress;
 
-use crate::client::{client, does, ends, fails, json_of};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::{call, proxy_to};
 use dgate_tests::process::{Place, Process};
@@ -22,7 +22,12 @@ async fn admin(process: &Process, method: &str, path: &str, body: Option<Value>)
 }
 
 /// Polls until the response contains `wanted` at `pointer`, because a client may receive its response before the request is counted.
-async fn until(process: &Process, path: &str, pointer: &str, wanted: impl Into<Value>) -> Value {
+async fn wait_for_value(
+    process: &Process,
+    path: &str,
+    pointer: &str,
+    wanted: impl Into<Value>,
+) -> Value {
     let wanted = wanted.into();
     let mut last = Value::Null;
     poll_until(DEADLINE, &format!("{pointer} is {wanted}"), async || {
@@ -34,7 +39,7 @@ async fn until(process: &Process, path: &str, pointer: &str, wanted: impl Into<V
 }
 
 /// Responds with the status that ends the path.
-fn by_path() -> TestUpstream {
+fn status_by_path_upstream() -> TestUpstream {
     TestUpstream::with(async |request| {
         let status = request.path().rsplit('/').next().unwrap();
         let response = Response::builder().status(status.parse().unwrap_or(200));
@@ -48,14 +53,14 @@ fn url(port: &ClosedPort) -> String {
 
 #[tokio::test]
 async fn a_healthy_gateway_says_so_and_names_its_listeners() {
-    let upstream = by_path();
+    let upstream = status_by_path_upstream();
     let process = Process::start(json!({
         "proxy": {"tls": {"listen": "127.0.0.1:0", "self_signed": true}},
         "admin": {"status_listen": "127.0.0.1:0"},
         "resources": proxy_to(upstream.url()),
     }));
-    let place = client(&process);
-    let status = json_of(&place, &["status", "--exit-code"]);
+    let dir = client(&process);
+    let status = json_output(&dir, &["status", "--exit-code"]);
     assert_eq!(status["health"], "ok");
     assert_eq!(status["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(status["traffic"]["error_rate"], Value::Null);
@@ -81,8 +86,8 @@ async fn a_healthy_gateway_says_so_and_names_its_listeners() {
     for path in ["/200", "/200", "/404", "/500"] {
         get(process.addr(), path).await;
     }
-    until(&process, "status", "/traffic/requests", 4).await;
-    let text = does(&place, &["status"]);
+    wait_for_value(&process, "status", "/traffic/requests", 4).await;
+    let text = assert_succeeds(&dir, &["status"]);
     assert!(text.starts_with("All is well\n\n"), "{text}");
     for part in [
         "revision: 1 (1 route, 1 service, 0 modules)\n",
@@ -101,9 +106,9 @@ async fn it_needs_credentials_and_says_who_asks_and_whether_it_may_write() {
     for path in ["/api/v1/status", "/api/v1/stats/figures"] {
         assert_eq!(get(process.admin_addr(), path).await.status, 401);
     }
-    let place = client(&process);
-    fails(&place, &["status", "--exit-code"], 1, &["key"]);
-    let status = json_of(&place, &["status", "--key", key]);
+    let dir = client(&process);
+    assert_fails(&dir, &["status", "--exit-code"], 1, &["key"]);
+    let status = json_output(&dir, &["status", "--key", key]);
     let grants = [json!({"role": "admin", "namespaces": null, "hosts": []})];
     let caller = json!({"name": "ann", "auth": "key", "can_write": false, "grants": grants});
     assert_eq!(status["caller"], caller);
@@ -112,7 +117,7 @@ async fn it_needs_credentials_and_says_who_asks_and_whether_it_may_write() {
 
 #[tokio::test]
 async fn a_dead_endpoint_shows_without_health_checks_although_retries_hide_it() {
-    let alive = by_path();
+    let alive = status_by_path_upstream();
     let dead = ClosedPort::new();
     let mut resources = proxy_to(alive.url());
     resources["services"][0]["urls"] = json!([url(&dead), alive.url()]);
@@ -120,7 +125,7 @@ async fn a_dead_endpoint_shows_without_health_checks_although_retries_hide_it() 
     for _ in 0..4 {
         assert_eq!(get(process.addr(), "/").await.status, 200);
     }
-    let status = until(&process, "status", "/traffic/requests", 4).await;
+    let status = wait_for_value(&process, "status", "/traffic/requests", 4).await;
     assert_eq!(status["summary"], "1 problem: 1 endpoint is down");
     let reason = std::net::TcpStream::connect(dead.addr())
         .unwrap_err()
@@ -129,17 +134,17 @@ async fn a_dead_endpoint_shows_without_health_checks_although_retries_hide_it() 
     assert_eq!(status["endpoints_down"]["items"], down);
     assert_eq!(status["traffic"]["errors"], 0);
     assert_eq!(status["traffic"]["upstream_errors"], 1);
-    ends(client(&process).run(&["status", "--exit-code"]), 3);
+    assert_exit_code(client(&process).run(&["status", "--exit-code"]), 3);
 
     // Another endpoint does not make it healthy, and its removal ends the problem.
-    let other = by_path();
+    let other = status_by_path_upstream();
     let urls = json!({"urls": [url(&dead), alive.url(), other.url()]});
     admin(&process, "PATCH", "service/default/svc", Some(urls)).await;
     let status = admin(&process, "GET", "status", None).await;
     assert_eq!(status["endpoints_down"]["items"], down);
     let urls = json!({"urls": [alive.url()]});
     admin(&process, "PATCH", "service/default/svc", Some(urls)).await;
-    until(&process, "status", "/health", "ok").await;
+    wait_for_value(&process, "status", "/health", "ok").await;
 }
 
 #[tokio::test]
@@ -156,7 +161,7 @@ async fn an_invalid_upload_is_no_failure_of_the_endpoint() {
     .await;
     conn.send("zz\r\n").await;
     assert_eq!(conn.read_response().await.status, 400);
-    let status = until(&process, "status", "/traffic/requests", 1).await;
+    let status = wait_for_value(&process, "status", "/traffic/requests", 1).await;
     assert_eq!(status["summary"], "All is well");
     assert_eq!(status["traffic"]["upstream_errors"], 0);
 }
@@ -166,15 +171,15 @@ async fn an_endpoint_is_up_again_with_its_first_response() {
     let port = ClosedPort::new();
     let process = Process::start(json!({"resources": proxy_to(url(&port))}));
     assert_eq!(get(process.addr(), "/").await.status, 502);
-    until(&process, "status", "/health", "warning").await;
+    wait_for_value(&process, "status", "/health", "warning").await;
     let _upstream = port.open();
     assert_eq!(get(process.addr(), "/").await.status, 200);
-    until(&process, "status", "/health", "ok").await;
+    wait_for_value(&process, "status", "/health", "ok").await;
 }
 
 #[tokio::test]
 async fn services_that_share_an_endpoint_have_their_own_health_and_circuit() {
-    let upstream = by_path();
+    let upstream = status_by_path_upstream();
     let service = |name, path| json!({"name": name, "urls": [upstream.url()], "health_check": {"active": {"path": path, "interval": "100ms"}}});
     let breaker = json!({"consecutive_failures": 2, "scope": "service", "open_for": "1m"});
     let process = Process::start(json!({"resources": {
@@ -188,17 +193,17 @@ async fn services_that_share_an_endpoint_have_their_own_health_and_circuit() {
     }
     let down = json!([{"namespace": "default", "service": "sick", "url": upstream.url(), "state": "unhealthy",
         "reason": format!("health check returned status 500 Internal Server Error for GET /500 with Host {}", upstream.addr())}]);
-    let status = until(&process, "status", "/endpoints_down/items", down).await;
+    let status = wait_for_value(&process, "status", "/endpoints_down/items", down).await;
     let open = json!([{"namespace": "default", "service": "cut", "url": null, "state": "open"}]);
     assert_eq!(status["open_circuits"]["items"], open);
-    let text = does(&client(&process), &["status"]);
+    let text = assert_succeeds(&client(&process), &["status"]);
     assert!(text.starts_with("2 problems: 1 endpoint is down; 1 circuit is open\n"));
     assert!(text.contains("\ndefault/cut  open\n"), "{text}");
 }
 
 #[tokio::test]
 async fn a_busy_route_does_not_hide_a_broken_one() {
-    let upstream = by_path();
+    let upstream = status_by_path_upstream();
     let mut resources = proxy_to(upstream.url());
     let cart = json!({"name": "cart", "paths": ["/cart/**"], "service": "svc"});
     resources["routes"].as_array_mut().unwrap().push(cart);
@@ -206,7 +211,7 @@ async fn a_busy_route_does_not_hide_a_broken_one() {
     for path in [["/200"; 120].as_slice(), &["/cart/500"; 5]].concat() {
         get(process.addr(), path).await;
     }
-    let status = until(&process, "status", "/traffic/requests", 125).await;
+    let status = wait_for_value(&process, "status", "/traffic/requests", 125).await;
     assert_eq!(status["traffic"]["error_rate"], 0.04);
     assert_eq!(status["health"], "error");
     assert_eq!(
@@ -222,14 +227,14 @@ async fn a_refused_reload_shows_with_its_cause_until_the_next_one_succeeds() {
         .map(|n| json!({"name": format!("r{n}"), "paths": ["/"], "\u{1b}[2J<b>": 1}))
         .collect();
     process.reload(json!({"resources": {"routes": routes}}));
-    let status = until(&process, "status", "/health", "error").await;
+    let status = wait_for_value(&process, "status", "/health", "error").await;
     let detail = status["problems"][0]["detail"].as_str().unwrap();
     assert!(detail.contains("<b>") && detail.chars().count() <= 2001);
-    let text = does(&client(&process), &["status"]);
+    let text = assert_succeeds(&client(&process), &["status"]);
     assert!(text.starts_with("1 problem: the configuration was refused\n"));
     assert!(text.contains("<b>") && !text.contains('\u{1b}'), "{text}");
     process.reload(json!({}));
-    until(&process, "status", "/health", "ok").await;
+    wait_for_value(&process, "status", "/health", "ok").await;
 }
 
 #[tokio::test]
@@ -251,19 +256,19 @@ async fn a_long_list_starts_with_the_most_urgent_and_says_how_many_are_left_out(
     assert_eq!(status["health"], "error");
     assert_eq!(status["certificates"]["items"][0]["name"], "d99");
     assert_eq!(status["certificates"]["items"][19]["name"], "d80");
-    assert!(does(&client(&process), &["status"]).ends_with("… and 11 more\n"));
+    assert!(assert_succeeds(&client(&process), &["status"]).ends_with("… and 11 more\n"));
 }
 
 #[tokio::test]
 async fn rollouts_are_listed_until_they_end_and_a_pause_on_request_is_no_problem() {
-    let live = by_path();
-    let next = by_path();
+    let live = status_by_path_upstream();
+    let next = status_by_path_upstream();
     let process = Process::start(json!({"resources": proxy_to(live.url())}));
     let changes = json!({"services": [{"name": "svc", "urls": [next.url()]}]});
     let rollout = json!({"changes": changes, "steps": ["10%", "50%"], "interval": "1h"});
     admin(&process, "POST", "rollout", Some(rollout)).await;
     admin(&process, "POST", "rollout/1/pause", None).await;
-    let text = does(&client(&process), &["status", "--exit-code"]);
+    let text = assert_succeeds(&client(&process), &["status", "--exit-code"]);
     let row = "\n1        default    paused  10%    1 of 2\n";
     assert!(text.ends_with(row), "{text}");
     admin(&process, "POST", "rollout/1/abort", None).await;
@@ -274,8 +279,8 @@ async fn rollouts_are_listed_until_they_end_and_a_pause_on_request_is_no_problem
 #[test]
 fn another_server_is_not_healthy() {
     let server = TestUpstream::echo();
-    let place = Place::new().variable("DGATE_ADMIN_API", &server.url());
-    fails(&place, &["status", "--exit-code"], 1, &[]);
+    let dir = Place::new().variable("DGATE_ADMIN_API", &server.url());
+    assert_fails(&dir, &["status", "--exit-code"], 1, &[]);
 }
 
 #[tokio::test]

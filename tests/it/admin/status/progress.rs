@@ -1,7 +1,7 @@
 //! The progress of long commands, on a pseudo-terminal of `script` from util-linux. A command takes long because its
 //! gateway is stopped, or holds back a response, until the test has seen the progress.
 
-use super::{admin, by_path};
+use super::{admin, status_by_path_upstream};
 use crate::client::client;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
@@ -25,14 +25,14 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn run(place: &Place, admin: &str, line: &str) -> Self {
+    fn run(dir: &Place, admin: &str, line: &str) -> Self {
         let mut child = Command::new("script")
             .args([
                 "-qec",
                 &format!("stty cols 100 rows 24; {line}"),
                 "/dev/null",
             ])
-            .current_dir(place.path())
+            .current_dir(dir.path())
             .env_clear()
             .envs([
                 ("PATH", "/usr/bin:/bin"),
@@ -112,16 +112,16 @@ fn screen(written: &str) -> Vec<String> {
         .collect()
 }
 
-fn file(place: &Place, name: &str) -> String {
-    std::fs::read_to_string(place.path().join(name)).unwrap()
+fn file(dir: &Place, name: &str) -> String {
+    std::fs::read_to_string(dir.path().join(name)).unwrap()
 }
 
 #[tokio::test]
 async fn only_a_terminal_gets_progress_and_nothing_of_it_remains() {
     let process = Process::start(json!({"storage": {}}));
-    let place = client(&process).file("a.yaml", "namespaces: [{ name: shop }]\n");
+    let dir = client(&process).file("a.yaml", "namespaces: [{ name: shop }]\n");
     let address = process.admin_addr().to_string();
-    let run = |line: &str| Terminal::run(&place, &address, line);
+    let run = |line: &str| Terminal::run(&dir, &address, line);
     process.signal("STOP");
     let piped = run("$D export >piped.out 2>piped.err");
     let dumb = run("TERM=dumb $D export >/dev/null");
@@ -133,14 +133,14 @@ async fn only_a_terminal_gets_progress_and_nothing_of_it_remains() {
     apply.shows_progress("apply", "1 resource to http://").await;
     process.signal("CONT");
 
-    assert_eq!(piped.ends(0).await + &file(&place, "piped.err"), "");
-    assert!(!file(&place, "piped.out").contains(['\r', '\x1b']));
+    assert_eq!(piped.ends(0).await + &file(&dir, "piped.err"), "");
+    assert!(!file(&dir, "piped.out").contains(['\r', '\x1b']));
     assert_eq!(dumb.ends(0).await, "");
     for line in narrow.ends(0).await.split('\r') {
         assert!(line.replace("\x1b[K", "").chars().count() < 24, "{line:?}");
     }
     assert!(export.ends(0).await.ends_with(ERASE));
-    serde_json::from_str::<serde_json::Value>(&file(&place, "export.json")).unwrap();
+    serde_json::from_str::<serde_json::Value>(&file(&dir, "export.json")).unwrap();
     let written = apply.ends(0).await;
     assert_eq!(screen(&written), ["+ namespace shop", "revision 1"]);
     // Ctrl-C would leave a hidden cursor or another mode behind.
@@ -162,8 +162,8 @@ async fn an_export_shows_what_has_arrived_and_its_failure_gets_a_clean_line() {
             conn.close().await
         }
     });
-    let place = Place::new();
-    let export = Terminal::run(&place, &server.url(), "$D export");
+    let dir = Place::new();
+    let export = Terminal::run(&dir, &server.url(), "$D export");
     export.shows(" s: 3 KiB received").await;
     go.notify_one();
     let lines = screen(&export.ends(1).await);
@@ -198,8 +198,8 @@ async fn a_large_apply_counts_its_documents() {
     });
     let document = |id: u32| json!({"collection": "c", "id": id.to_string(), "data": id});
     let bundle = json!({"collections": [{"name": "c"}], "documents": (0..1500).map(document).collect::<Vec<_>>()});
-    let place = Place::new().file("a.json", &bundle.to_string());
-    let apply = Terminal::run(&place, &server.url(), "$D apply -f a.json");
+    let dir = Place::new().file("a.json", &bundle.to_string());
+    let apply = Terminal::run(&dir, &server.url(), "$D apply -f a.json");
     apply
         .shows("[##############......] 1000 of 1500 documents applied")
         .await;
@@ -226,9 +226,9 @@ async fn adding_a_node_shows_how_far_it_has_caught_up() {
             response.body(body.to_string()).unwrap()
         }
     });
-    let place = Place::new();
+    let dir = Place::new();
     let line = format!("$D cluster add 2 {} -q", server.addr());
-    let add = Terminal::run(&place, &server.url(), &line);
+    let add = Terminal::run(&dir, &server.url(), &line);
     add.shows("node 2 is catching up, with a lag of 250").await;
     go.notify_one();
     assert!(screen(&add.ends(0).await).is_empty());
@@ -236,16 +236,16 @@ async fn adding_a_node_shows_how_far_it_has_caught_up() {
 
 #[tokio::test]
 async fn a_watch_shows_its_progress_beside_records_and_not_beside_its_panel() {
-    let live = by_path();
-    let next = by_path();
+    let live = status_by_path_upstream();
+    let next = status_by_path_upstream();
     let process = Process::start(json!({"resources": proxy_to(live.url())}));
     let changes = json!({"services": [{"name": "svc", "urls": [next.url()]}]});
     let rollout = json!({"changes": changes, "steps": ["50%"], "interval": "1h"});
     admin(&process, "POST", "rollout", Some(rollout)).await;
-    let place = Place::new();
+    let dir = Place::new();
     let address = process.admin_addr().to_string();
-    let panel = Terminal::run(&place, &address, "$D rollout watch 1");
-    let records = Terminal::run(&place, &address, "$D rollout watch 1 -o json");
+    let panel = Terminal::run(&dir, &address, "$D rollout watch 1");
+    let records = Terminal::run(&dir, &address, "$D rollout watch 1 -o json");
     records
         .shows_progress("rollout watch", "[##########..........] 50%")
         .await;

@@ -57,13 +57,13 @@ fn assert_names(output: &str, ids: &[String], outcome: &str) {
 async fn revoked_credentials_of_every_type_stay_out() {
     let gateway = Process::start(json!({}));
     apply(&gateway, credentials_bundle()).await;
-    let place = operator(&gateway).file("backup", &back_up(&gateway));
+    let dir = operator(&gateway).file("backup", &back_up(&gateway));
     let revoked = revoke_all(&gateway).await;
     let successor = json!({"basic": {"username": "user", "password": "new"}});
     admin_ok(&gateway, "POST", CREDENTIALS, successor).await;
     for command in ["diff -f backup", "apply -f backup", "restore backup"] {
         let arguments: Vec<_> = command.split(' ').collect();
-        let output = ends(place.run(&arguments), 0).stderr;
+        let output = assert_exit_code(dir.run(&arguments), 0).stderr;
         assert_names(&output, &revoked, "is not restored");
         assert_eq!(ids(&gateway).await, ["user"]);
     }
@@ -140,9 +140,9 @@ async fn a_bundle_names_the_revoked_credentials_that_it_adds() {
         !response.to_string().contains("adds it again"),
         "{response}"
     );
-    let place = client(&gateway).file("bundle.json", &credentials_bundle().to_string());
+    let dir = client(&gateway).file("bundle.json", &credentials_bundle().to_string());
     for command in ["diff", "apply"] {
-        let output = ends(place.run(&[command, "-f", "bundle.json"]), 0).stderr;
+        let output = assert_exit_code(dir.run(&[command, "-f", "bundle.json"]), 0).stderr;
         assert_names(&output, &revoked, "adds it again");
     }
     assert_eq!(ids(&gateway).await, revoked);

@@ -239,23 +239,23 @@ async fn only_an_admin_reads_or_sets_the_key_and_the_owners() {
     };
     let editor = user("the-key-of-the-editor");
     let admin = user("the-key-of-the-admin");
-    let owner = || json_of(&admin, &["get", "route", "old"])["owner"].clone();
-    let restored = ends(editor.run(&["apply", "-f", "backup"]), 0);
+    let owner = || json_output(&admin, &["get", "route", "old"])["owner"].clone();
+    let restored = assert_exit_code(editor.run(&["apply", "-f", "backup"]), 0);
     assert!(
         restored.stderr.contains("needs the role `admin`"),
         "{restored:?}"
     );
     assert_eq!(owner(), Value::Null);
-    fails(
+    assert_fails(
         &editor,
         &["export", "--with-secrets", "copy"],
         1,
         &["role `admin`"],
     );
-    let mut shown = does(&admin, &["diff", "-f", "backup", "-o", "json"]);
-    shown += &does(&admin, &["apply", "-f", "backup", "-o", "json"]);
+    let mut shown = assert_succeeds(&admin, &["diff", "-f", "backup", "-o", "json"]);
+    shown += &assert_succeeds(&admin, &["apply", "-f", "backup", "-o", "json"]);
     assert_eq!(owner(), "shop");
-    shown += &does(&admin, &["export"]);
+    shown += &assert_succeeds(&admin, &["export"]);
     assert!(!(shown + &new.output() + &backup).contains(key));
 }
 
@@ -276,13 +276,13 @@ async fn rejects_an_invalid_identity_without_repeating_it() {
     ] {
         let path = format!("/api/v1/apply?restore=true{query}");
         let body = Some(json!({"x-identity": identity}));
-        let answer = call(gateway.admin_addr(), "POST", &path, &[], body).await;
+        let response = call(gateway.admin_addr(), "POST", &path, &[], body).await;
         // The random request ID can contain the same digits as the key.
-        let mut problem = answer.json();
+        let mut problem = response.json();
         problem["request_id"] = Value::Null;
         let text = problem.to_string();
         assert!(
-            answer.status == 400 && text.contains(says) && !text.contains("abab"),
+            response.status == 400 && text.contains(says) && !text.contains("abab"),
             "{text}"
         );
     }
@@ -305,8 +305,8 @@ async fn earlier_releases_find_only_a_bundle_in_a_backup() {
     let new = Process::start(json!({}));
     restore(&new, &backup);
     assert_eq!(
-        does(&client(&new), &["export"]),
-        does(&client(&old), &["export"])
+        assert_succeeds(&client(&new), &["export"]),
+        assert_succeeds(&client(&old), &["export"])
     );
     let records = admin_ok(
         &new,

@@ -42,17 +42,14 @@ fn scripted(answers: Vec<(u16, Vec<u8>)>) -> (RawUpstream, Place) {
             conn.close().await
         }
     });
-    let place = Place::new().variable("DGATE_ADMIN_API", &server.url());
-    (
-        server,
-        place.variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE),
-    )
+    let dir = Place::new().variable("DGATE_ADMIN_API", &server.url());
+    (server, dir.variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE))
 }
 
 #[tokio::test]
 async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     let from = Process::start(json!({}));
-    apply(&from, everything()).await;
+    apply(&from, full_bundle()).await;
     apply(
         &from,
         json!({"collections": [{"name": "big"}], "documents": documents(18, 1_000_000)}),
@@ -60,9 +57,9 @@ async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     .await;
     let owned = json!({"documents": [{"collection": "links", "id": "owned", "data": 0}]});
     admin_ok(&from, "POST", "apply?owner=shop", owned).await;
-    let place = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
-    does(&place, &["export", "--with-secrets", "b.dgate"]);
-    let sealed = fs::read(place.path().join("b.dgate")).unwrap();
+    let dir = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);
+    let sealed = fs::read(dir.path().join("b.dgate")).unwrap();
     assert!(sealed.starts_with(b"dgate-backup.v2."));
 
     // Damage near the end is found before anything is written.
@@ -72,16 +69,16 @@ async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     let restore = ["apply", "-f", "b.dgate"];
     let cut = &sealed[..sealed.len() - 32];
     fs::write(&file, cut).unwrap();
-    fails(&other, &restore, 1, &["incomplete or damaged"]);
+    assert_fails(&other, &restore, 1, &["incomplete or damaged"]);
     assert!(!has(&to, "collection/default/big").await);
 
     fs::write(&file, &sealed).unwrap();
-    let applied = does(&other, &restore);
+    let applied = assert_succeeds(&other, &restore);
     assert!(
         applied.contains("+ document default/big/0017\n"),
         "{applied}"
     );
-    assert_eq!(read(&to).await, wanted());
+    assert_eq!(read(&to).await, expected_reader_response());
     let export = async |gateway: &Process| {
         call(gateway.admin_addr(), "GET", "/api/v1/export", &[], None)
             .await
@@ -96,15 +93,15 @@ async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     assert!(restored == export(&from).await);
 
     // A download that ends early without an error does not replace the last backup.
-    let (_server, place) = scripted(vec![(200, cut.to_vec())]);
-    place.write("old", "the last one");
-    fails(
-        &place,
+    let (_server, dir) = scripted(vec![(200, cut.to_vec())]);
+    dir.write("old", "the last one");
+    assert_fails(
+        &dir,
         &["export", "--with-secrets", "old"],
         1,
         &["incomplete"],
     );
-    assert_eq!(fs::read(place.path().join("old")).unwrap(), b"the last one");
+    assert_eq!(fs::read(dir.path().join("old")).unwrap(), b"the last one");
 }
 
 #[tokio::test]
@@ -118,14 +115,17 @@ async fn backups_in_one_piece_are_restored_in_parts_above_max_body() {
     let body = Some(json!({"passphrase": PASSPHRASE}));
     let sealed = call(from.admin_addr(), "POST", "/api/v1/backup", &[], body).await;
     let to = limited("32KiB");
-    let place = client(&to).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
-    place.write("b", &sealed.text());
-    let diff = does(&place, &["diff", "-f", "b"]);
+    let dir = client(&to).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    dir.write("b", &sealed.text());
+    let diff = assert_succeeds(&dir, &["diff", "-f", "b"]);
     assert!(diff.contains("+ data: xxx") && diff.ends_with("… and 50 more documents\n"));
     assert!(!has(&to, "collection/default/big").await);
-    does(&place, &["apply", "-f", "b"]);
-    assert_eq!(does(&place, &["export"]), does(&client(&from), &["export"]));
-    let again = does(&place, &["apply", "-f", "b"]);
+    assert_succeeds(&dir, &["apply", "-f", "b"]);
+    assert_eq!(
+        assert_succeeds(&dir, &["export"]),
+        assert_succeeds(&client(&from), &["export"])
+    );
+    let again = assert_succeeds(&dir, &["apply", "-f", "b"]);
     assert_eq!(again, "nothing to change, revision 1\n");
 }
 
@@ -137,17 +137,17 @@ async fn large_files_are_checked_first_and_prune_as_one_change_does() {
         json!({"collections": [{"name": "big"}, {"name": "unused"}]}),
     )
     .await;
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let mut bundle = json!({"namespaces": [{"name": "n"}], "documents": documents(100, 1000),
         "collections": [{"namespace": "n", "name": "new", "schema": {"type": "integer"}}]});
     let last = json!({"namespace": "n", "collection": "new", "id": "a", "data": "text"});
     bundle["documents"][99] = last;
     let command = ["apply", "--prune", "-f", "b.json"];
     let text = format!("{bundle:#}");
-    place.write("b.json", &text);
+    dir.write("b.json", &text);
     let line = text.lines().position(|l| l.contains("\"text\"")).unwrap() + 1;
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &command,
         78,
         &[&format!("b.json:{line}:"), "nothing was changed"],
@@ -155,12 +155,12 @@ async fn large_files_are_checked_first_and_prune_as_one_change_does() {
     bundle["documents"][99]["data"] = 1.into();
     let mut twice = bundle.clone();
     twice["documents"][98] = bundle["documents"][1].clone();
-    place.write("b.json", &twice.to_string());
-    fails(&place, &command, 78, &["appears twice"]);
+    dir.write("b.json", &twice.to_string());
+    assert_fails(&dir, &command, 78, &["appears twice"]);
     assert!(!has(&gateway, "namespace/n").await);
 
-    place.write("b.json", &bundle.to_string());
-    does(&place, &command);
+    dir.write("b.json", &bundle.to_string());
+    assert_succeeds(&dir, &command);
     assert!(!has(&gateway, "collection/default/unused").await);
     assert!(has(&gateway, "document/n/new/a").await);
     assert!(has(&gateway, "document/default/big/0098").await);
@@ -192,12 +192,12 @@ fn repeats_a_part_after_a_leader_change_and_says_how_to_go_on_after_a_failure() 
         bad(507, "storage_full"),
     ]);
     place.write("b", &sealed);
-    let says = [
+    let expected = [
         "storage_full",
         "1000 documents are applied",
         "run the same command again",
     ];
-    fails(&place, &["apply", "-f", "b"], 1, &says);
+    assert_fails(&place, &["apply", "-f", "b"], 1, &expected);
     assert_eq!(server.received(3), server.received(5));
 }
 
@@ -222,9 +222,9 @@ async fn routes_above_max_body_arrive_together_and_after_their_documents() {
         admin_ok(&from, "PUT", &format!("route/default/r{id}"), route).await;
     }
     let to = limited("1KiB");
-    let place = operator(&to).file("b", &back_up(&from));
-    assert!(does(&place, &["diff", "-f", "b"]).contains("+ route default/r19"));
-    let listed = does(&place, &["apply", "-f", "b", "--expect", "0"]);
+    let dir = operator(&to).file("b", &back_up(&from));
+    assert!(assert_succeeds(&dir, &["diff", "-f", "b"]).contains("+ route default/r19"));
+    let listed = assert_succeeds(&dir, &["apply", "-f", "b", "--expect", "0"]);
     assert!(
         listed.rfind("+ document").unwrap() < listed.find("+ route").unwrap(),
         "{listed}"
@@ -247,7 +247,7 @@ async fn only_an_admin_can_exceed_max_body() {
     ] {
         let body = json!({"secrets": [{"name": "long", "data": "x".repeat(2000)}]});
         let path = format!("/api/v1/{path}");
-        let answer = call(
+        let response = call(
             gateway.admin_addr(),
             "POST",
             &path,
@@ -255,7 +255,7 @@ async fn only_an_admin_can_exceed_max_body() {
             Some(body),
         )
         .await;
-        assert_eq!(answer.status, status, "{key}, {path}");
+        assert_eq!(response.status, status, "{key}, {path}");
     }
 }
 
@@ -272,10 +272,10 @@ async fn the_configuration_file_has_its_logins_after_a_restore_that_was_cut_off(
     // The restore ends at this document, which is too large.
     let invalid =
         json!({"documents": [{"collection": "big", "id": "z", "data": "x".repeat(1 << 20)}]});
-    let place = operator(&new)
+    let dir = operator(&new)
         .file("b", &backup)
         .file("z.json", &invalid.to_string());
-    let failed = place.run(&["apply", "-f", "b", "z.json"]);
+    let failed = dir.run(&["apply", "-f", "b", "z.json"]);
     assert!(has(&new, "collection/default/big").await, "{failed:?}");
     assert!(!has(&new, "route/default/all").await);
     new.reload(file);

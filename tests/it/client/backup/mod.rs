@@ -22,7 +22,7 @@ const READER: &str = "import { get } from 'dgate/secrets';\nimport { collection 
     return Response.json({ secret: await get('token'), kept: kept && kept.data });\n}\n";
 
 /// Everything that a backup must contain.
-fn everything() -> Value {
+fn full_bundle() -> Value {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["shop.test".to_owned()]).unwrap();
     let cert = params.self_signed(&key).unwrap().pem();
@@ -44,17 +44,17 @@ fn everything() -> Value {
 }
 
 async fn read(gateway: &Process) -> Value {
-    let answer = call(gateway.addr(), "GET", "/read", &[], None).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()
+    let response = call(gateway.addr(), "GET", "/read", &[], None).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()
 }
 
-fn wanted() -> Value {
+fn expected_reader_response() -> Value {
     json!({"secret": SECRET, "kept": {"text": "${HOME} $${X} ${secret:token}"}})
 }
 
 async fn apply(gateway: &Process, bundle: Value) {
-    let answer = call(
+    let response = call(
         gateway.admin_addr(),
         "POST",
         "/api/v1/apply",
@@ -62,7 +62,7 @@ async fn apply(gateway: &Process, bundle: Value) {
         Some(bundle),
     )
     .await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 fn operator(gateway: &Process) -> Place {
@@ -70,31 +70,31 @@ fn operator(gateway: &Process) -> Place {
 }
 
 fn back_up(gateway: &Process) -> String {
-    does(&operator(gateway), &["export", "--with-secrets", "-"])
+    assert_succeeds(&operator(gateway), &["export", "--with-secrets", "-"])
 }
 
 /// Restores a backup and returns the warnings.
 fn restore(gateway: &Process, backup: &str) -> String {
-    let place = operator(gateway).file("backup", backup);
-    ends(place.run(&["apply", "-f", "backup"]), 0).stderr
+    let dir = operator(gateway).file("backup", backup);
+    assert_exit_code(dir.run(&["apply", "-f", "backup"]), 0).stderr
 }
 
 /// Sends a request to the Admin API that must succeed.
 async fn admin_ok(gateway: &Process, method: &str, path: &str, body: Value) -> Value {
     let body = Some(body).filter(|body| !body.is_null());
-    let answer = gateway.call_api(method, path, body).await;
-    assert!(answer.status < 300, "{path}: {}", answer.text());
-    serde_json::from_str(&answer.text()).unwrap_or_default()
+    let response = gateway.call_api(method, path, body).await;
+    assert!(response.status < 300, "{path}: {}", response.text());
+    serde_json::from_str(&response.text()).unwrap_or_default()
 }
 
 #[tokio::test]
 async fn backup_restores_everything_into_an_empty_gateway() {
     let from = Process::start(json!({}));
-    apply(&from, everything()).await;
-    let place = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
-    let done = does(&place, &["export", "--with-secrets", "b.dgate"]);
+    apply(&from, full_bundle()).await;
+    let dir = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    let done = assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);
     assert!(done.starts_with("encrypted backup in b.dgate, "), "{done}");
-    let path = place.path().join("b.dgate");
+    let path = dir.path().join("b.dgate");
     let sealed = fs::read_to_string(&path).unwrap();
     assert!(sealed.starts_with("dgate-backup.v1."), "{sealed}");
     assert!(!sealed.contains(SECRET) && !sealed.contains("links"));
@@ -103,7 +103,7 @@ async fn backup_restores_everything_into_an_empty_gateway() {
         0o600
     );
     assert_eq!(
-        fs::read_dir(place.path()).unwrap().count(),
+        fs::read_dir(dir.path()).unwrap().count(),
         1,
         "nothing is left beside it"
     );
@@ -113,31 +113,37 @@ async fn backup_restores_everything_into_an_empty_gateway() {
         .file("b.dgate", &sealed)
         .file("pass", &format!("{PASSPHRASE}\nnot this\n"));
     let with = ["--passphrase-file", "pass"];
-    let diff = does(&other, &[&["diff", "-f", "b.dgate"][..], &with].concat());
+    let diff = assert_succeeds(&other, &[&["diff", "-f", "b.dgate"][..], &with].concat());
     assert!(
         diff.contains("+ secret default/token") && !diff.contains(SECRET),
         "{diff}"
     );
-    let applied = does(&other, &[&["apply", "-f", "b.dgate"][..], &with].concat());
+    let applied = assert_succeeds(&other, &[&["apply", "-f", "b.dgate"][..], &with].concat());
     assert!(applied.ends_with("revision 1\n"), "{applied}");
-    assert_eq!(read(&to).await, wanted());
-    assert_eq!(does(&other, &["export"]), does(&place, &["export"]));
-    let expiry = |place| json_of(place, &["credential", "list", "ann"])[0]["expires_at"].clone();
-    assert_eq!(expiry(&other), expiry(&place));
+    assert_eq!(read(&to).await, expected_reader_response());
+    assert_eq!(
+        assert_succeeds(&other, &["export"]),
+        assert_succeeds(&dir, &["export"])
+    );
+    let expiry = |dir| json_output(dir, &["credential", "list", "ann"])[0]["expires_at"].clone();
+    assert_eq!(expiry(&other), expiry(&dir));
     // This also compares the sensitive fields.
-    let again = does(&other, &[&["apply", "-f", "b.dgate"][..], &with].concat());
+    let again = assert_succeeds(&other, &[&["apply", "-f", "b.dgate"][..], &with].concat());
     assert_eq!(again, "nothing to change, revision 1\n");
     // Documents are restored even if the schema of their collection has changed since they were written.
     let schema = json!({"collections": [{"name": "links", "schema": {"type": "string"}}]});
     apply(&from, schema).await;
-    does(&place, &["export", "--with-secrets", "b.dgate"]);
+    assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);
     let empty = Process::start(json!({}));
     let third = client(&empty)
         .file("b.dgate", &fs::read_to_string(&path).unwrap())
         .file("pass", PASSPHRASE);
-    does(&third, &[&["diff", "-f", "b.dgate"][..], &with].concat());
-    does(&third, &[&["apply", "-f", "b.dgate"][..], &with].concat());
-    assert_eq!(does(&third, &["export"]), does(&place, &["export"]));
+    assert_succeeds(&third, &[&["diff", "-f", "b.dgate"][..], &with].concat());
+    assert_succeeds(&third, &[&["apply", "-f", "b.dgate"][..], &with].concat());
+    assert_eq!(
+        assert_succeeds(&third, &["export"]),
+        assert_succeeds(&dir, &["export"])
+    );
     let line = from.wait_for_line("/api/v1/backup");
     assert!(
         line.contains("audit") && !from.output().contains(PASSPHRASE),
@@ -148,36 +154,36 @@ async fn backup_restores_everything_into_an_empty_gateway() {
 #[test]
 fn failed_backups_report_the_reason_and_keep_the_last_one() {
     let gateway = gateway();
-    let place = client(&gateway)
+    let test_dir = client(&gateway)
         .file("old", "the last one")
         .file("none", "\n");
     let short = ["export", "--with-secrets", "old"];
-    fails(
-        &place,
+    assert_fails(
+        &test_dir,
         &short,
         2,
         &["without a terminal", "DGATE_BACKUP_PASSPHRASE"],
     );
-    fails(
-        &place,
+    assert_fails(
+        &test_dir,
         &[&short[..], &["--passphrase-file", "none"]].concat(),
         2,
         &["is empty"],
     );
-    place.write("pass", "too short");
-    fails(
-        &place,
+    test_dir.write("pass", "too short");
+    assert_fails(
+        &test_dir,
         &[&short[..], &["--passphrase-file", "pass"]].concat(),
         78,
         &["at least 12 characters"],
     );
-    fails(
-        &place,
+    assert_fails(
+        &test_dir,
         &[&short[..], &["--passphrase-file", "absent"]].concat(),
         1,
         &["absent"],
     );
-    place.write("pass", PASSPHRASE);
+    test_dir.write("pass", PASSPHRASE);
     let dir = [
         "export",
         "--with-secrets",
@@ -185,30 +191,30 @@ fn failed_backups_report_the_reason_and_keep_the_last_one() {
         "--passphrase-file",
         "pass",
     ];
-    fails(&place, &dir, 1, &["no/such/dir"]);
+    assert_fails(&test_dir, &dir, 1, &["no/such/dir"]);
     assert_eq!(
-        fs::read_to_string(place.path().join("old")).unwrap(),
+        fs::read_to_string(test_dir.path().join("old")).unwrap(),
         "the last one"
     );
-    let made = does(
-        &place,
+    let made = assert_succeeds(
+        &test_dir,
         &[&short[..], &["--passphrase-file", "pass", "-q"]].concat(),
     );
     assert_eq!(made, "");
-    place.write("pass", "battery staple correct");
-    fails(
-        &place,
+    test_dir.write("pass", "battery staple correct");
+    assert_fails(
+        &test_dir,
         &["apply", "-f", "old", "--passphrase-file", "pass"],
         1,
         &["old: wrong passphrase"],
     );
-    let whole = fs::read_to_string(place.path().join("old")).unwrap();
+    let whole = fs::read_to_string(test_dir.path().join("old")).unwrap();
     for cut in [60, whole.len() / 2, whole.len() - 5] {
-        place.write("cut", &whole[..cut]);
+        test_dir.write("cut", &whole[..cut]);
         let apply = ["apply", "-f", "cut", "--passphrase-file", "pass"];
-        fails(&place, &apply, 1, &["incomplete or damaged"]);
+        assert_fails(&test_dir, &apply, 1, &["incomplete or damaged"]);
     }
-    let checked = place.run(&["check", "old"]);
+    let checked = test_dir.run(&["check", "old"]);
     assert_eq!(checked.code, Some(78));
     assert!(
         checked.stderr.contains("an encrypted backup"),
@@ -249,36 +255,36 @@ async fn documents_above_max_body_come_only_from_a_backup() {
             .collect::<Vec<_>>()}),
     )
     .await;
-    let place = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
-    does(&place, &["export", "--with-secrets", "b.dgate"]);
-    let sealed = fs::read_to_string(place.path().join("b.dgate")).unwrap();
+    let dir = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);
+    let sealed = fs::read_to_string(dir.path().join("b.dgate")).unwrap();
     let to = Process::start(json!({"admin": {"max_body": "512KiB"}}));
     let other = client(&to)
         .variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
         .file("b.dgate", &sealed);
-    let says = ["more than admin.max_body: 524288", "DGATE_ADMIN__MAX_BODY"];
-    let export = does(&place, &["export", "-o", "json"]);
+    let expected = ["more than admin.max_body: 524288", "DGATE_ADMIN__MAX_BODY"];
+    let export = assert_succeeds(&dir, &["export", "-o", "json"]);
     other.write("export.json", &export);
-    fails(&other, &["apply", "-f", "export.json"], 1, &says);
-    fails(&other, &["restore", "export.json"], 1, &["is not a backup"]);
+    assert_fails(&other, &["apply", "-f", "export.json"], 1, &expected);
+    assert_fails(&other, &["restore", "export.json"], 1, &["is not a backup"]);
     // A module can write such documents, whatever the limit of the Admin API is.
-    does(&other, &["restore", "b.dgate"]);
-    assert!(does(&other, &["export", "-o", "json"]) == export);
+    assert_succeeds(&other, &["restore", "b.dgate"]);
+    assert!(assert_succeeds(&other, &["export", "-o", "json"]) == export);
 }
 
 #[tokio::test]
 async fn exports_can_be_checked_and_applied_unchanged() {
     let gateway = Process::start(json!({}));
-    apply(&gateway, everything()).await;
-    let place = client(&gateway);
+    apply(&gateway, full_bundle()).await;
+    let dir = client(&gateway);
     for form in ["yaml", "json"] {
         let file = format!("export.{form}");
-        let text = does(&place, &["export", "-o", form]);
+        let text = assert_succeeds(&dir, &["export", "-o", form]);
         assert!(!text.contains(SECRET), "{text}");
-        place.write(&file, &text);
-        let applied = does(&place, &["apply", "-f", &file]);
+        dir.write(&file, &text);
+        let applied = assert_succeeds(&dir, &["apply", "-f", &file]);
         assert_eq!(applied, "nothing to change, revision 1\n");
-        let checked = ends(place.run(&["check", &file]), 0);
+        let checked = assert_exit_code(dir.run(&["check", &file]), 0);
         for warning in ["no `data`", "`cert` without `key`", "`client_cert` without"] {
             assert!(checked.stderr.contains(warning), "{warning}: {checked:?}");
         }
@@ -286,7 +292,7 @@ async fn exports_can_be_checked_and_applied_unchanged() {
 }
 
 /// A configuration whose storage is kept after the gateway ends.
-fn stored(dir: &Path) -> Value {
+fn persistent_config(dir: &Path) -> Value {
     json!({"version": 1, "storage": {"path": dir.join("state")}})
 }
 
@@ -300,7 +306,7 @@ fn stop(mut gateway: Process) {
     );
 }
 
-fn holds(dir: &Path, what: &str) -> bool {
+fn database_contains(dir: &Path, what: &str) -> bool {
     let bytes = fs::read(dir.join("state/state/db")).unwrap();
     bytes
         .windows(what.len())
@@ -310,30 +316,30 @@ fn holds(dir: &Path, what: &str) -> bool {
 #[tokio::test]
 async fn rotates_a_key_with_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let config = stored(dir.path());
-    let place = Place::new().file("dgate.yaml", &config.to_string());
+    let config = persistent_config(dir.path());
+    let test_dir = Place::new().file("dgate.yaml", &config.to_string());
     let rotate = ["storage", "rotate-key"];
     let finish = ["storage", "rotate-key", "--finish"];
-    fails(&place, &rotate, 1, &["secret.key", "first start"]);
-    fails(&place, &finish, 1, &["secret.key", "first start"]);
+    assert_fails(&test_dir, &rotate, 1, &["secret.key", "first start"]);
+    assert_fails(&test_dir, &finish, 1, &["secret.key", "first start"]);
 
     let gateway = Process::start(config.clone());
-    apply(&gateway, everything()).await;
+    apply(&gateway, full_bundle()).await;
     // While the gateway is running.
-    let said = does(&place, &rotate);
-    let id = said.split_whitespace().nth(1).unwrap().to_owned();
-    assert!(!holds(dir.path(), &format!("v1.{id}.")));
-    fails(&place, &finish, 1, &["in use", "no key was removed"]);
-    assert_eq!(read(&gateway).await, wanted());
+    let message = assert_succeeds(&test_dir, &rotate);
+    let id = message.split_whitespace().nth(1).unwrap().to_owned();
+    assert!(!database_contains(dir.path(), &format!("v1.{id}.")));
+    assert_fails(&test_dir, &finish, 1, &["in use", "no key was removed"]);
+    assert_eq!(read(&gateway).await, expected_reader_response());
     stop(gateway);
 
     let gateway = Process::start(config.clone());
     gateway.wait_for_line("sealed with the new key");
-    assert_eq!(read(&gateway).await, wanted());
-    assert!(holds(dir.path(), &format!("v1.{id}.")));
+    assert_eq!(read(&gateway).await, expected_reader_response());
+    assert!(database_contains(dir.path(), &format!("v1.{id}.")));
     stop(gateway);
 
-    assert!(does(&place, &finish).starts_with("removed one old key from "));
+    assert!(assert_succeeds(&test_dir, &finish).starts_with("removed one old key from "));
     let keys = fs::read_to_string(dir.path().join("state/secret.key")).unwrap();
     assert_eq!(
         keys.lines().filter(|l| !l.starts_with('#')).count(),
@@ -341,27 +347,27 @@ async fn rotates_a_key_with_a_restart() {
         "{keys}"
     );
     let gateway = Process::start(config.clone());
-    assert_eq!(read(&gateway).await, wanted());
+    assert_eq!(read(&gateway).await, expected_reader_response());
     stop(gateway);
 
     // Both steps without a start in between: the second one encrypts the values again.
-    does(&place, &rotate);
-    does(&place, &finish);
+    assert_succeeds(&test_dir, &rotate);
+    assert_succeeds(&test_dir, &finish);
     let gateway = Process::start(config);
-    assert_eq!(read(&gateway).await, wanted());
+    assert_eq!(read(&gateway).await, expected_reader_response());
 }
 
 #[test]
 fn does_not_rotate_keys_outside_the_key_file() {
     let memory = Place::new().file("dgate.yaml", "version: 1\n");
-    fails(
+    assert_fails(
         &memory,
         &["storage", "rotate-key"],
         1,
         &["has no `storage`"],
     );
     let variable = Place::new().variable("DGATE_SECRET_KEY", "x");
-    fails(
+    assert_fails(
         &variable,
         &["storage", "rotate-key"],
         1,
@@ -372,25 +378,25 @@ fn does_not_rotate_keys_outside_the_key_file() {
 #[test]
 fn documents_and_secrets_can_be_put_shown_and_listed() {
     let gateway = gateway();
-    let place = client(&gateway).file("token", SECRET);
-    does(
-        &place,
+    let dir = client(&gateway).file("token", SECRET);
+    assert_succeeds(
+        &dir,
         &["put", "col", "links", "visibility=public", "ttl=1h"],
     );
     let put = ["put", "doc", "default/links/a", "data:={\"n\":1}"];
     assert_eq!(
-        does(&place, &put),
+        assert_succeeds(&dir, &put),
         "created document default/links/a, version 1\n"
     );
     assert_eq!(
-        does(&place, &put),
+        assert_succeeds(&dir, &put),
         "updated document default/links/a, version 2\n"
     );
     assert_eq!(
-        json_of(&place, &["get", "doc", "links/a"])["data"],
+        json_output(&dir, &["get", "doc", "links/a"])["data"],
         json!({"n": 1})
     );
-    let table = does(&place, &["list", "documents", "--collection", "links"]);
+    let table = assert_succeeds(&dir, &["list", "documents", "--collection", "links"]);
     let head: Vec<_> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(
         head,
@@ -404,29 +410,29 @@ fn documents_and_secrets_can_be_put_shown_and_listed() {
             "UPDATED"
         ]
     );
-    let none = json_of(&place, &["list", "doc", "--collection", "other"]);
+    let none = json_output(&dir, &["list", "doc", "--collection", "other"]);
     assert_eq!(none, json!([]));
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["list", "svc", "--collection", "links"],
         2,
         &["services"],
     );
     assert!(
-        does(&place, &["put", "secret", "token", "data=@token"])
+        assert_succeeds(&dir, &["put", "secret", "token", "data=@token"])
             .starts_with("created secret default/token")
     );
     for form in ["table", "json", "yaml"] {
-        let text = does(&place, &["list", "sec", "-o", form])
-            + &does(&place, &["get", "secret", "token", "-o", form]);
+        let text = assert_succeeds(&dir, &["list", "sec", "-o", form])
+            + &assert_succeeds(&dir, &["get", "secret", "token", "-o", form]);
         assert!(text.contains("token") && !text.contains(SECRET), "{text}");
     }
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["delete", "col", "links"],
         1,
         &["still used by document `default/links/a`"],
     );
-    does(&place, &["delete", "doc", "links/a"]);
-    does(&place, &["delete", "col", "links"]);
+    assert_succeeds(&dir, &["delete", "doc", "links/a"]);
+    assert_succeeds(&dir, &["delete", "col", "links"]);
 }

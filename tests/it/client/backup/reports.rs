@@ -59,8 +59,8 @@ async fn a_restore_keeps_what_other_systems_have_lost() {
         "Basic {}",
         data_encoding::BASE64.encode(b"ann:her password")
     );
-    let answer = call(new.addr(), "GET", "/", &[("authorization", &login)], None).await;
-    assert_eq!(answer.status, 200);
+    let response = call(new.addr(), "GET", "/", &[("authorization", &login)], None).await;
+    assert_eq!(response.status, 200);
 }
 
 #[test]

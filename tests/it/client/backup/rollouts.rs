@@ -17,7 +17,7 @@ async fn roll_out(gateway: &Process, changes: &Value) {
 async fn each_change_that_ends_a_rollout_says_so() {
     let gateway = Process::start(json!({}));
     apply(&gateway, says("yesterday")).await;
-    let place = operator(&gateway).file("backup", &back_up(&gateway));
+    let dir = operator(&gateway).file("backup", &back_up(&gateway));
     let commands = [
         "restore backup",
         "put route a paths=/b plugins.mock.body=b",
@@ -28,10 +28,10 @@ async fn each_change_that_ends_a_rollout_says_so() {
     for (id, command) in (1..).zip(commands) {
         apply(&gateway, says("today")).await;
         roll_out(&gateway, &says("candidate")).await;
-        let done = ends(place.run(&Vec::from_iter(command.split(' '))), 0);
+        let output = assert_exit_code(dir.run(&Vec::from_iter(command.split(' '))), 0);
         assert!(
-            done.stderr.contains(&format!("ends rollout {id}")),
-            "{command}: {done:?}"
+            output.stderr.contains(&format!("ends rollout {id}")),
+            "{command}: {output:?}"
         );
     }
 }

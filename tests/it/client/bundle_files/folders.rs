@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 #[test]
 fn a_folder_is_one_change_without_the_files_of_other_tools() {
     let gateway = gateway();
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("shop.yaml", SHOP)
         .file("teams/deep/a.YML", &cart_route_yaml("a"))
         .file("code/m.yml", "modules: [{namespace: shop, name: m, source_file: m.ts}]")
@@ -17,20 +17,17 @@ fn a_folder_is_one_change_without_the_files_of_other_tools() {
         .file(".gitlab-ci.yml", "stages: [a]")
         .file("shop.yaml~", SHOP)
         .file("b.json", r#"{"routes": [{"namespace": "shop", "name": "b", "paths": ["/b"], "service": "cart"}]}"#);
-    does(&place, &["check", ".", "b.json"]);
-    let keys = changed(
-        &place,
-        &["apply", "-f", ".", "b.json", "shop.yaml", "teams"],
-    );
+    assert_succeeds(&dir, &["check", ".", "b.json"]);
+    let keys = changed_keys(&dir, &["apply", "-f", ".", "b.json", "shop.yaml", "teams"]);
     assert_eq!(keys, ["shop", "shop/a", "shop/b", "shop/cart", "shop/m"]);
     // As released, files without a folder are checked one by one.
-    ends(place.run(&["check", "shop.yaml", "b.json"]), 78);
+    assert_exit_code(dir.run(&["check", "shop.yaml", "b.json"]), 78);
 }
 
 #[test]
 fn a_mounted_config_map_is_read_once() {
     let gateway = gateway();
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("map/..2026_01/shop.yaml", SHOP)
         .file("map/..2026_01/routes/a.yaml", &cart_route_yaml("a"))
         .file("map/..2025_12/shop.yaml", SHOP);
@@ -39,17 +36,17 @@ fn a_mounted_config_map_is_read_once() {
         ("shop.yaml", "..data/shop.yaml"),
         ("routes", "..data/routes"),
     ] {
-        symlink(target, place.path().join("map").join(link)).unwrap();
+        symlink(target, dir.path().join("map").join(link)).unwrap();
     }
     assert_eq!(
-        changed(&place, &["apply", "-f", "map"]),
+        changed_keys(&dir, &["apply", "-f", "map"]),
         ["shop", "shop/a", "shop/cart"]
     );
 }
 
 #[test]
 fn links_bring_each_file_once_and_a_broken_one_is_an_error() {
-    let place = Place::new()
+    let dir = Place::new()
         .file(
             "repo/z/shop.yaml",
             &format!("{SHOP}modules: [{{namespace: shop, name: m, source_file: m.js}}]"),
@@ -63,42 +60,42 @@ fn links_bring_each_file_once_and_a_broken_one_is_an_error() {
             &cart_route_yaml("a").replace("cart", "ghost"),
         )
         .file("beside.yaml", "no: bundle");
-    let link = |name: &str, target| symlink(target, place.path().join("repo").join(name)).unwrap();
+    let link = |name: &str, target| symlink(target, dir.path().join("repo").join(name)).unwrap();
     link("a.yaml", "z/shop.yaml");
     link("again", ".");
     link("up", "..");
-    does(&place, &["check", "repo"]);
+    assert_succeeds(&dir, &["check", "repo"]);
     link("shared", "../shared");
-    let said = ends(place.run(&["check", "repo"]), 78).stderr;
-    assert!(said.starts_with("repo/shared/a.yaml:2:"), "{said}");
+    let message = assert_exit_code(dir.run(&["check", "repo"]), 78).stderr;
+    assert!(message.starts_with("repo/shared/a.yaml:2:"), "{message}");
     for (name, target) in [
         ("gone.yaml", "nowhere"),
         ("team", "../team"),
         ("loop", "loop"),
     ] {
         link(name, target);
-        let says = format!("repo/{name}: a broken link");
-        fails(
-            &place,
+        let expected = format!("repo/{name}: a broken link");
+        assert_fails(
+            &dir,
             &["apply", "--owner", "o", "-f", "repo"],
             1,
-            &[&says],
+            &[&expected],
         );
-        std::fs::remove_file(place.path().join("repo").join(name)).unwrap();
+        std::fs::remove_file(dir.path().join("repo").join(name)).unwrap();
     }
 }
 
 #[test]
 fn a_folder_without_bundles_deletes_nothing() {
     let gateway = gateway();
-    let place = client(&gateway).file("wrong/README.md", "");
-    fails(
-        &place,
+    let dir = client(&gateway).file("wrong/README.md", "");
+    assert_fails(
+        &dir,
         &["apply", "--prune", "-f", "wrong"],
         1,
         &["wrong: the folder has no .yaml"],
     );
-    ends(place.run(&["check", "wrong"]), 78);
+    assert_exit_code(dir.run(&["check", "wrong"]), 78);
 }
 
 #[test]
@@ -108,10 +105,10 @@ fn all_yaml_documents_count_and_empty_ones_are_skipped() {
         "# a header\n---\n# only a comment\n---\n{SHOP}---\n---\n{}...\n---\n",
         cart_route_yaml("a")
     );
-    let place = client(&gateway).file("all.yaml", &text);
-    does(&place, &["check", "all.yaml"]);
+    let dir = client(&gateway).file("all.yaml", &text);
+    assert_succeeds(&dir, &["check", "all.yaml"]);
     assert_eq!(
-        changed(&place, &["apply", "-f", "all.yaml"]),
+        changed_keys(&dir, &["apply", "-f", "all.yaml"]),
         ["shop", "shop/a", "shop/cart"]
     );
 }
@@ -119,7 +116,7 @@ fn all_yaml_documents_count_and_empty_ones_are_skipped() {
 #[test]
 fn errors_name_the_file_the_line_and_the_column() {
     let gateway = gateway();
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("r/a.yaml", &SHOP.replace('\n', "\r\n"))
         .file("r/c.yaml", &cart_route_yaml("c"));
     let documents = "collections: [{namespace: shop, name: c, schema: {properties: {n: {type: integer}}}}]\n\
@@ -156,10 +153,10 @@ fn errors_name_the_file_the_line_and_the_column() {
         ),
         (documents.into(), &["r/b.yaml:3:63: "]),
     ] {
-        place.write("r/b.yaml", &text);
-        all_reject(&place, &["r"], says);
+        dir.write("r/b.yaml", &text);
+        assert_all_reject(&dir, &["r"], says);
     }
-    let printed = ends(place.run(&["check", "r", "-o", "json"]), 78).stdout;
+    let printed = assert_exit_code(dir.run(&["check", "r", "-o", "json"]), 78).stdout;
     let error = &serde_json::from_str::<Value>(&printed).unwrap()["errors"][0];
     assert_eq!(
         (&error["file"], &error["line"]),
@@ -171,18 +168,14 @@ fn errors_name_the_file_the_line_and_the_column() {
 fn files_share_a_namespace_if_only_one_describes_it() {
     let gateway = gateway();
     let bare = "namespaces: [{name: shop}]";
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("r/a.yaml", bare)
         .file("r/b.yaml", "namespaces: [{name: shop, tags: [b]}]")
         .file("r/c.yaml", bare);
-    does(&place, &["apply", "-f", "r"]);
-    assert_eq!(stored(&place, "namespace", "shop")["tags"], json!(["b"]));
-    place.write("r/c.yaml", "namespaces: [{name: shop, tags: [c]}]");
-    all_reject(
-        &place,
-        &["r"],
-        &["r/c.yaml:1:14: ", "first at r/b.yaml:1:14"],
-    );
+    assert_succeeds(&dir, &["apply", "-f", "r"]);
+    assert_eq!(stored(&dir, "namespace", "shop")["tags"], json!(["b"]));
+    dir.write("r/c.yaml", "namespaces: [{name: shop, tags: [c]}]");
+    assert_all_reject(&dir, &["r"], &["r/c.yaml:1:14: ", "first at r/b.yaml:1:14"]);
 }
 
 #[test]
@@ -190,8 +183,8 @@ fn check_finds_errors_in_any_batch_of_documents() {
     let document = |id: usize| format!("  - {{collection: c, id: d{id}, data: {id}}}\n");
     let head = "namespaces: [{name: default}]\ncollections: [{name: c, schema: {type: integer}}]\ndocuments:\n";
     let text = head.to_owned() + &(0..1500).map(document).collect::<String>();
-    let place = Place::new().file("a.yaml", &text);
-    does(&place, &["check", "a.yaml"]);
+    let dir = Place::new().file("a.yaml", &text);
+    assert_succeeds(&dir, &["check", "a.yaml"]);
     for (last, says) in [
         (
             document(3),
@@ -199,24 +192,24 @@ fn check_finds_errors_in_any_batch_of_documents() {
         ),
         ("  - {collection: c, id: x, data: x}".into(), "integer"),
     ] {
-        place.write("a.yaml", &format!("{text}{last}"));
-        let said = ends(place.run(&["check", "a.yaml"]), 78).stderr;
+        dir.write("a.yaml", &format!("{text}{last}"));
+        let message = assert_exit_code(dir.run(&["check", "a.yaml"]), 78).stderr;
         assert!(
-            said.starts_with("a.yaml:1504:") && said.contains(says),
-            "{said}"
+            message.starts_with("a.yaml:1504:") && message.contains(says),
+            "{message}"
         );
     }
 }
 
 #[test]
 fn a_configuration_file_beside_a_folder_gets_its_own_check() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("r/a.yaml", SHOP)
         .file("dgate.yaml", "version: 1");
-    does(&place, &["check", "dgate.yaml", "r"]);
-    place.write("dgate.yaml", "version: 1\nproxy: {listne: x}");
+    assert_succeeds(&dir, &["check", "dgate.yaml", "r"]);
+    dir.write("dgate.yaml", "version: 1\nproxy: {listne: x}");
     assert!(
-        ends(place.run(&["check", "dgate.yaml", "r"]), 78)
+        assert_exit_code(dir.run(&["check", "dgate.yaml", "r"]), 78)
             .stderr
             .contains("dgate.yaml:2:9: ")
     );
@@ -228,21 +221,21 @@ fn fields_for_editors_and_anchors_are_ignored() {
     let bundle =
         "{namespaces: [{name: default}], services: [{<<: *base, name: s, tags: [b]}], x-more: 1}";
     let gateway = gateway();
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file(
             "config.yaml",
             &format!("{top}version: 1\nresources: {bundle}"),
         )
         .file("bundle.yaml", &format!("{top}<<: {bundle}"));
-    does(&place, &["check", "config.yaml", "bundle.yaml"]);
-    does(&place, &["apply", "-f", "bundle.yaml"]);
-    assert_eq!(stored(&place, "service", "s")["tags"], json!(["b"]));
-    assert!(changed(&place, &["diff", "-f", "config.yaml"]).is_empty());
-    place.write(
+    assert_succeeds(&dir, &["check", "config.yaml", "bundle.yaml"]);
+    assert_succeeds(&dir, &["apply", "-f", "bundle.yaml"]);
+    assert_eq!(stored(&dir, "service", "s")["tags"], json!(["b"]));
+    assert!(changed_keys(&dir, &["diff", "-f", "config.yaml"]).is_empty());
+    dir.write(
         "bundle.yaml",
         "services: [{name: s, urls: ['http://127.0.0.1:9'], x-note: 1}]",
     );
-    all_reject(&place, &["bundle.yaml"], &["unknown field `x-note`"]);
+    assert_all_reject(&dir, &["bundle.yaml"], &["unknown field `x-note`"]);
 }
 
 #[test]
@@ -259,24 +252,24 @@ fn null_counts_as_left_out_except_in_data() {
         "documents": [{"collection": "c", "id": "a", "data": {"a": null}}, {"collection": "c", "id": "b", "data": null}],
     });
     let config = json!({"version": 1, "log": {"level": null}, "proxy": {"limits": null}, "resources": bundle});
-    let place = client(&gateway).file("a.json", &config.to_string());
-    does(&place, &["check", "a.json"]);
-    does(&place, &["apply", "-f", "a.json"]);
-    assert!(!stored(&place, "service", "s").to_string().contains("null"));
+    let dir = client(&gateway).file("a.json", &config.to_string());
+    assert_succeeds(&dir, &["check", "a.json"]);
+    assert_succeeds(&dir, &["apply", "-f", "a.json"]);
+    assert!(!stored(&dir, "service", "s").to_string().contains("null"));
     assert_eq!(
-        stored(&place, "consumer", "ann")["metadata"],
+        stored(&dir, "consumer", "ann")["metadata"],
         json!({"a": null})
     );
     assert_eq!(
-        stored(&place, "document", "default/c/a")["data"],
+        stored(&dir, "document", "default/c/a")["data"],
         json!({"a": null})
     );
-    place.write(
+    dir.write(
         "a.json",
         r#"{"services": [{"name": "s", "urls": null, "nmae": null}]}"#,
     );
-    all_reject(
-        &place,
+    assert_all_reject(
+        &dir,
         &["a.json"],
         &["expected a list", "unknown field `nmae`"],
     );
@@ -291,17 +284,17 @@ fn check_finds_the_errors_of_a_later_yaml_document() {
             "more than one YAML document",
         ),
     ] {
-        let said = ends(
+        let message = assert_exit_code(
             Place::new().file("a.yaml", text).run(&["check", "a.yaml"]),
             78,
         )
         .stderr;
-        assert!(said.contains(says), "{said}");
+        assert!(message.contains(says), "{message}");
     }
 }
 
 #[test]
 fn a_merge_key_can_have_the_tag_that_yq_writes() {
     let text = "x-a: &a {name: n}\nnamespaces:\n- !!merge <<: *a\n";
-    does(&Place::new().file("a.yaml", text), &["check", "a.yaml"]);
+    assert_succeeds(&Place::new().file("a.yaml", text), &["check", "a.yaml"]);
 }

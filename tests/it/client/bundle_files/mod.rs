@@ -5,7 +5,7 @@ mod overlays;
 mod secrets;
 mod variables;
 
-use crate::client::{client, does, ends, fails, json_of};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
 
@@ -30,9 +30,9 @@ fn cart_route_yaml(name: &str) -> String {
 }
 
 /// The keys that a command changes.
-fn changed(place: &Place, args: &[&str]) -> Vec<String> {
-    let answer = json_of(place, args);
-    let keys = answer["changes"].as_array().unwrap().iter();
+fn changed_keys(dir: &Place, args: &[&str]) -> Vec<String> {
+    let response = json_output(dir, args);
+    let keys = response["changes"].as_array().unwrap().iter();
     let mut keys: Vec<_> = keys
         .map(|change| change["key"].as_str().unwrap().to_owned())
         .collect();
@@ -40,18 +40,18 @@ fn changed(place: &Place, args: &[&str]) -> Vec<String> {
     keys
 }
 
-fn stored(place: &Place, kind: &str, key: &str) -> Value {
-    json_of(place, &["get", kind, key])
+fn stored(dir: &Place, kind: &str, key: &str) -> Value {
+    json_output(dir, &["get", kind, key])
 }
 
 /// Asserts that `check`, `diff` and `apply` reject the files with errors that contain every given fragment.
 #[track_caller]
-fn all_reject(place: &Place, args: &[&str], says: &[&str]) {
+fn assert_all_reject(dir: &Place, args: &[&str], expected: &[&str]) {
     for command in [&["check"][..], &["diff", "-f"], &["apply", "-f"]] {
-        let said = ends(place.run(&[command, args].concat()), 78).stderr;
+        let message = assert_exit_code(dir.run(&[command, args].concat()), 78).stderr;
         assert!(
-            says.iter().all(|word| said.contains(word)),
-            "{command:?} {says:?}\n{said}"
+            expected.iter().all(|word| message.contains(word)),
+            "{command:?} {expected:?}\n{message}"
         );
     }
 }

@@ -6,16 +6,16 @@ use super::*;
 fn overlays_merge_maps_replace_lists_and_remove_with_null() {
     let gateway = gateway();
     let base = SHOP.replace("http://127.0.0.1:9", "${ONLY_IN_STAGING}");
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .variable("TEAM", "shop")
         .file("r/shop.yaml", &base)
         .file("r/one.yaml", "services: [{namespace: '${TEAM}', name: cart, urls: ['http://127.0.0.1:10'], timeouts: {request: 8s}}]")
         .file("two.json", r#"{"services": [{"namespace": "shop", "name": "cart", "tags": null, "timeouts": {"request": "9s"}}]}"#);
     // The folder leaves out the overlay that lies in it.
     let args = ["r", "--overlay", "r/one.yaml", "--overlay", "two.json"];
-    does(&place, &[&["check"][..], &args].concat());
-    does(&place, &[&["apply", "-f"][..], &args].concat());
-    let cart = stored(&place, "service", "shop/cart");
+    assert_succeeds(&dir, &[&["check"][..], &args].concat());
+    assert_succeeds(&dir, &[&["apply", "-f"][..], &args].concat());
+    let cart = stored(&dir, "service", "shop/cart");
     assert_eq!(cart["urls"], json!(["http://127.0.0.1:10"]));
     assert_eq!(cart["timeouts"], json!({"request": "9s", "connect": "1s"}));
     assert_eq!(cart.get("tags"), None);
@@ -25,7 +25,7 @@ fn overlays_merge_maps_replace_lists_and_remove_with_null() {
 fn an_overlay_that_drops_plugins_gets_a_warning_with_their_names() {
     let gateway = gateway();
     let base = format!("{SHOP}    plugins: [key-auth, request-id, {{name: request-id}}]\n");
-    let place = client(&gateway).file("base.yaml", &base);
+    let dir = client(&gateway).file("base.yaml", &base);
     for (fields, dropped) in [
         ("tags: [live]", None),
         ("plugins: [request-id, request-id, {name: key-auth}]", None),
@@ -40,19 +40,19 @@ fn an_overlay_that_drops_plugins_gets_a_warning_with_their_names() {
         ("plugins: null", Some("`key-auth`")),
         ("plugins: []", Some("`key-auth`")),
     ] {
-        place.write(
+        dir.write(
             "o.yaml",
             &format!("services: [{{namespace: shop, name: cart, {fields}}}]"),
         );
         for command in [&["check"][..], &["diff", "-f"], &["apply", "-f"]] {
             let args = [command, &["base.yaml", "--overlay", "o.yaml"]].concat();
-            let said = ends(place.run(&args), 0).stderr;
-            let is_warned = said.contains("o.yaml:1:42: warning: the overlay drops");
-            assert_eq!(is_warned, dropped.is_some(), "{fields}: {said}");
-            assert!(said.contains(dropped.unwrap_or_default()), "{said}");
+            let message = assert_exit_code(dir.run(&args), 0).stderr;
+            let is_warned = message.contains("o.yaml:1:42: warning: the overlay drops");
+            assert_eq!(is_warned, dropped.is_some(), "{fields}: {message}");
+            assert!(message.contains(dropped.unwrap_or_default()), "{message}");
         }
     }
-    assert_eq!(stored(&place, "service", "shop/cart")["plugins"], json!([]));
+    assert_eq!(stored(&dir, "service", "shop/cart")["plugins"], json!([]));
 }
 
 #[test]
@@ -62,25 +62,25 @@ fn overlays_change_documents_and_name_files_beside_themselves() {
         documents: [{collection: c, id: a, data: {kept: null, gone: 1, n: 1}}]";
     let overlay = "modules: [{name: m, source_file: m.js}, {name: n, source_file: m.js}]\n---\n\
         documents: [{collection: c, id: a, data: {gone: null, n: 2}}]";
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("base.yaml", base)
         .file("live/o.yaml", overlay)
         .file(
             "live/m.js",
             "export function requestHandler() { return 'live' }",
         );
-    does(
-        &place,
+    assert_succeeds(
+        &dir,
         &["apply", "-f", "base.yaml", "--overlay", "live/o.yaml"],
     );
     assert!(
-        stored(&place, "module", "n")["source"]
+        stored(&dir, "module", "n")["source"]
             .as_str()
             .unwrap()
             .contains("live")
     );
     assert_eq!(
-        stored(&place, "document", "default/c/a")["data"],
+        stored(&dir, "document", "default/c/a")["data"],
         json!({"kept": null, "n": 2})
     );
 }
@@ -88,7 +88,7 @@ fn overlays_change_documents_and_name_files_beside_themselves() {
 #[test]
 fn errors_are_in_the_file_that_has_the_value() {
     let gateway = gateway();
-    let place = client(&gateway).file("base.yaml", SHOP);
+    let dir = client(&gateway).file("base.yaml", SHOP);
     let args = ["base.yaml", "--overlay", "o.yaml"];
     for (overlay, says) in [
         (
@@ -118,9 +118,9 @@ fn errors_are_in_the_file_that_has_the_value() {
             &["o.yaml:1:62: "],
         ),
     ] {
-        place.write("o.yaml", overlay);
-        all_reject(&place, &args, says);
+        dir.write("o.yaml", overlay);
+        assert_all_reject(&dir, &args, says);
     }
-    place.write("base.yaml", &SHOP.replace("1s", "never"));
-    all_reject(&place, &args, &["o.yaml:1:62: ", "base.yaml:7:38: "]);
+    dir.write("base.yaml", &SHOP.replace("1s", "never"));
+    assert_all_reject(&dir, &args, &["o.yaml:1:62: ", "base.yaml:7:38: "]);
 }

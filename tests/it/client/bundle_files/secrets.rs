@@ -3,7 +3,7 @@
 use super::*;
 
 /// All output of a diff that hides variables, as a table and as JSON.
-fn hidden(place: &Place, code: i32) -> [String; 2] {
+fn hidden(dir: &Place, code: i32) -> [String; 2] {
     ["table", "json"].map(|form| {
         let args = [
             "diff",
@@ -14,8 +14,8 @@ fn hidden(place: &Place, code: i32) -> [String; 2] {
             "-o",
             form,
         ];
-        let done = ends(place.run(&args), code);
-        done.stdout + &done.stderr
+        let output = assert_exit_code(dir.run(&args), code);
+        output.stdout + &output.stderr
     })
 }
 
@@ -27,16 +27,16 @@ fn a_diff_hides_the_new_and_the_old_value() {
     let old = client(&gateway)
         .variable("TOKEN", "old-token")
         .file("a.yaml", &(file("['http://127.0.0.1:9/${TOKEN}']") + gone));
-    does(&old, &["apply", "-f", "a.yaml"]);
-    let place = client(&gateway).variable("TOKEN", "new-token");
+    assert_succeeds(&old, &["apply", "-f", "a.yaml"]);
+    let dir = client(&gateway).variable("TOKEN", "new-token");
     // The value stays in its place, moves in its list, and gets the long form.
     for urls in [
         "['http://127.0.0.1:9/${TOKEN}']",
         "['http://127.0.0.1:8', 'http://127.0.0.1:9/${TOKEN}']",
         "[{url: 'http://127.0.0.1:9/${TOKEN}', weight: 2}]",
     ] {
-        place.write("a.yaml", &file(urls));
-        for said in hidden(&place, 0) {
+        dir.write("a.yaml", &file(urls));
+        for said in hidden(&dir, 0) {
             assert!(
                 said.contains("${TOKEN} (old value)") && said.contains("default/gone"),
                 "{said}"
@@ -44,7 +44,7 @@ fn a_diff_hides_the_new_and_the_old_value() {
             assert!(!said.contains("-token"), "{said}");
         }
     }
-    assert!(does(&place, &["diff", "-f", "a.yaml"]).contains("new-token"));
+    assert!(assert_succeeds(&dir, &["diff", "-f", "a.yaml"]).contains("new-token"));
 }
 
 #[test]
@@ -55,13 +55,13 @@ fn a_diff_hides_only_the_fields_with_variables() {
             "services: [{{name: 'x-${{X}}', urls: [{{url: 'http://127.0.0.1:1', weight: '${{ONE}}'}}], tags: [{tag}]}}]"
         )
     };
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .variable("X", "a")
         .variable("ONE", "1")
         .file("a.yaml", &file("a1"));
-    does(&place, &["apply", "-f", "a.yaml"]);
-    place.write("a.yaml", &file("banana1"));
-    let change = &json_of(&place, &["diff", "--hide-variables", "-f", "a.yaml"])["changes"][0];
+    assert_succeeds(&dir, &["apply", "-f", "a.yaml"]);
+    dir.write("a.yaml", &file("banana1"));
+    let change = &json_output(&dir, &["diff", "--hide-variables", "-f", "a.yaml"])["changes"][0];
     assert_eq!(change["key"], "default/x-${X}");
     for (side, tag) in [("before", "a1"), ("after", "banana1")] {
         assert_eq!(
@@ -78,7 +78,7 @@ fn a_diff_hides_values_in_documents_and_errors() {
     let token = "s3cr3t\n".repeat(40);
     let documents =
         "collections: [{name: c}]\ndocuments: [{collection: c, id: a, data: {key: '${TOKEN}'}}]";
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .variable("TOKEN", &token)
         .variable("PIN", "k9z");
     for (text, code, name) in [
@@ -94,8 +94,8 @@ fn a_diff_hides_values_in_documents_and_errors() {
             "${PIN}",
         ),
     ] {
-        place.write("a.yaml", text);
-        for said in hidden(&place, code) {
+        dir.write("a.yaml", text);
+        for said in hidden(&dir, code) {
             assert!(
                 said.contains(name) && !said.contains("s3cr3t") && !said.contains("k9z"),
                 "{said}"
@@ -120,15 +120,18 @@ fn check_and_diff_leave_out_sensitive_fields_without_their_variables() {
     // GitHub passes an empty text for a secret that it withholds.
     let fork = files().variable("ANN", "");
     for args in [&["check", "a.yaml"][..], &["diff", "-f", "a.yaml"]] {
-        let said = ends(fork.run(args), 0).stderr;
+        let message = assert_exit_code(fork.run(args), 0).stderr;
         let warnings = ["a.yaml:2:27: warning: `data`", "`DATA`", "`ANN`", "`TLS`"];
-        assert!(warnings.iter().all(|word| said.contains(word)), "{said}");
+        assert!(
+            warnings.iter().all(|word| message.contains(word)),
+            "{message}"
+        );
     }
     assert_eq!(
-        changed(&fork, &["diff", "-f", "a.yaml"]),
+        changed_keys(&fork, &["diff", "-f", "a.yaml"]),
         ["default/ann", "default/d", "default/r", "default/s"]
     );
-    fails(
+    assert_fails(
         &fork,
         &["apply", "-f", "a.yaml"],
         78,
@@ -138,19 +141,19 @@ fn check_and_diff_leave_out_sensitive_fields_without_their_variables() {
         .variable("DATA", "data")
         .variable("ANN", "0123456789abcdef")
         .variable("TLS", &made.signing_key.serialize_pem());
-    does(&main, &["apply", "-f", "a.yaml"]);
-    assert!(changed(&fork, &["diff", "-f", "a.yaml"]).is_empty());
+    assert_succeeds(&main, &["apply", "-f", "a.yaml"]);
+    assert!(changed_keys(&fork, &["diff", "-f", "a.yaml"]).is_empty());
     fork.write(
         "a.yaml",
         "secrets: [{name: s, data: '${DATA}', tags: ['${TAG}']}]",
     );
-    all_reject(&fork, &["a.yaml"], &["`TAG` is not set"]);
+    assert_all_reject(&fork, &["a.yaml"], &["`TAG` is not set"]);
 }
 
 #[test]
 fn a_diff_hides_values_in_errors_that_it_finds_itself() {
     let gateway = gateway();
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .variable("TOKEN", "s3cr3t-token")
         .variable("PIN", "k9z")
         .file("empty.yaml", "{}");
@@ -174,22 +177,22 @@ fn a_diff_hides_values_in_errors_that_it_finds_itself() {
             &["-c", "a.yaml"][..],
         ),
     ] {
-        place.write("a.yaml", text);
-        let done = ends(
-            place.run(&[&["diff", "--hide-variables", "-o", "json"], args].concat()),
+        dir.write("a.yaml", text);
+        let output = assert_exit_code(
+            dir.run(&[&["diff", "--hide-variables", "-o", "json"], args].concat()),
             78,
         );
-        let said = done.stdout + &done.stderr;
+        let message = output.stdout + &output.stderr;
         assert!(
-            said.contains("${") && !said.contains("s3cr3t") && !said.contains("k9z"),
-            "{said}"
+            message.contains("${") && !message.contains("s3cr3t") && !message.contains("k9z"),
+            "{message}"
         );
     }
 }
 
 #[test]
 fn a_private_key_in_the_place_of_its_path_is_not_printed() {
-    let place = Place::new()
+    let dir = Place::new()
         .variable(
             "KEY",
             "-----BEGIN PRIVATE KEY-----\ns3cr3t\n-----END PRIVATE KEY-----",
@@ -198,10 +201,10 @@ fn a_private_key_in_the_place_of_its_path_is_not_printed() {
             "a.yaml",
             "domains: [{name: d, patterns: [a.test], key_file: '${KEY}'}]",
         );
-    let said = ends(place.run(&["check", "a.yaml"]), 78).stderr;
+    let message = assert_exit_code(dir.run(&["check", "a.yaml"]), 78).stderr;
     assert!(
-        said.contains("write `key`") && !said.contains("s3cr3t"),
-        "{said}"
+        message.contains("write `key`") && !message.contains("s3cr3t"),
+        "{message}"
     );
 }
 
@@ -209,8 +212,8 @@ fn a_private_key_in_the_place_of_its_path_is_not_printed() {
 fn an_empty_field_does_not_open_the_admin_api() {
     for field in ["allow", "auth"] {
         let text = format!("version: 1\nadmin:\n  {field}:\n    # commented out\n");
-        let place = Place::new().file("a.yaml", &text);
-        let said = ends(place.run(&["check", "a.yaml"]), 78).stderr;
-        assert!(said.contains("this field is empty"), "{said}");
+        let dir = Place::new().file("a.yaml", &text);
+        let message = assert_exit_code(dir.run(&["check", "a.yaml"]), 78).stderr;
+        assert!(message.contains("this field is empty"), "{message}");
     }
 }

@@ -63,7 +63,7 @@ fn an_unknown_form_gets_a_warning_without_its_text() {
         "routes": [{"name": "r", "paths": ["/"], "plugins": [{"name": "mock", "config": {"body": "${secret:s}"}}]}],
     });
     let gateway = Process::start(json!({"resources": resources}));
-    let place = client(&gateway)
+    let dir = client(&gateway)
         .file("a.json", &resources.to_string())
         .file(
             "c.json",
@@ -75,7 +75,7 @@ fn an_unknown_form_gets_a_warning_without_its_text() {
         &["check", "c.json"],
         &["apply", "-f", "a.json"],
     ] {
-        outputs.push(ends(place.run(args), 0).stderr);
+        outputs.push(assert_exit_code(dir.run(args), 0).stderr);
     }
     for said in outputs {
         assert_eq!(said.matches("is not a variable").count(), 1, "{said}");
@@ -85,9 +85,9 @@ fn an_unknown_form_gets_a_warning_without_its_text() {
         );
     }
     // An export has the escape.
-    place.write("export.yaml", &does(&place, &["export"]));
-    let done = ends(place.run(&["diff", "--exit-code", "-f", "export.yaml"]), 0);
-    assert!(!done.stderr.contains("is not a variable"), "{done:?}");
+    dir.write("export.yaml", &assert_succeeds(&dir, &["export"]));
+    let output = assert_exit_code(dir.run(&["diff", "--exit-code", "-f", "export.yaml"]), 0);
+    assert!(!output.stderr.contains("is not a variable"), "{output:?}");
 }
 
 #[test]
@@ -102,18 +102,18 @@ fn a_text_that_probably_is_no_variable_gets_a_warning() {
     ];
     let tags = [&doubtful[..], &clear].concat();
     let bundle = json!({"namespaces": [{"name": "default", "tags": tags}]});
-    let place = Place::new()
+    let dir = Place::new()
         .variable("SET", "1")
         .file("a.json", &bundle.to_string());
-    let said = ends(place.run(&["check", "a.json"]), 0).stderr;
+    let message = assert_exit_code(dir.run(&["check", "a.json"]), 0).stderr;
     assert_eq!(
-        said.matches("is read as the variable").count(),
+        message.matches("is read as the variable").count(),
         doubtful.len(),
-        "{said}"
+        "{message}"
     );
     assert!(
-        said.contains("`${MAX:-…}`") && !said.contains("USED"),
-        "{said}"
+        message.contains("`${MAX:-…}`") && !message.contains("USED"),
+        "{message}"
     );
 }
 
@@ -128,14 +128,14 @@ fn typed_resources() -> Value {
     })
 }
 
-fn with_values(place: Place) -> Place {
-    place.variable("AGENT", "007").variable("ON", "true")
+fn with_values(dir: Place) -> Place {
+    dir.variable("AGENT", "007").variable("ON", "true")
 }
 
 #[track_caller]
-fn assert_typed(place: &Place) {
-    let service = stored(place, "service", "s");
-    let route = stored(place, "route", "r");
+fn assert_typed(dir: &Place) {
+    let service = stored(dir, "service", "s");
+    let route = stored(dir, "route", "r");
     assert_eq!(
         (&service["urls"][0]["weight"], &service["tags"]),
         (&json!(7), &json!(["007", "true"]))
@@ -154,27 +154,27 @@ fn assert_typed(place: &Place) {
 #[test]
 fn the_field_decides_whether_a_variable_is_a_number_in_bundles() {
     let gateway = gateway();
-    let place = with_values(client(&gateway)).file("a.json", &typed_resources().to_string());
-    does(&place, &["check", "a.json"]);
-    does(&place, &["apply", "-f", "a.json"]);
-    assert_typed(&place);
-    does(&place, &["delete", "route", "r"]);
-    place.write("r.json", &typed_resources()["routes"][0].to_string());
-    does(&place, &["put", "route", "r", "-f", "r.json"]);
-    assert_typed(&place);
+    let dir = with_values(client(&gateway)).file("a.json", &typed_resources().to_string());
+    assert_succeeds(&dir, &["check", "a.json"]);
+    assert_succeeds(&dir, &["apply", "-f", "a.json"]);
+    assert_typed(&dir);
+    assert_succeeds(&dir, &["delete", "route", "r"]);
+    dir.write("r.json", &typed_resources()["routes"][0].to_string());
+    assert_succeeds(&dir, &["put", "route", "r", "-f", "r.json"]);
+    assert_typed(&dir);
     for (weight, says) in [
         ("'7'", "the string `7`"),
         ("${ON}", "the string `true`"),
         ("${NO:--1}", "at least"),
         ("${NO:-}", "expected"),
     ] {
-        place.write(
+        dir.write(
             "a.yaml",
             &format!(
                 "services:\n- name: s\n  urls:\n  - url: http://127.0.0.1:9\n    weight: {weight}"
             ),
         );
-        all_reject(&place, &["a.yaml"], &["a.yaml:5:13: ", says]);
+        assert_all_reject(&dir, &["a.yaml"], &["a.yaml:5:13: ", says]);
     }
 }
 
@@ -186,17 +186,20 @@ fn the_configuration_file_has_numbers_at_the_start_and_after_a_reload() {
             "plugins": [{"name": "rate-limit", "config": {"limit": "${AGENT}"}}]},
         "resources": typed_resources(),
     });
-    let place = with_values(Place::new()).file("dgate.yaml", &config.to_string());
-    does(&place, &["check", "dgate.yaml"]);
-    let gateway = place.serve(&[]);
+    let dir = with_values(Place::new()).file("dgate.yaml", &config.to_string());
+    assert_succeeds(&dir, &["check", "dgate.yaml"]);
+    let gateway = dir.serve(&[]);
     config["resources"]["routes"][0]["tags"] = json!(["new"]);
-    let place = with_values(client(&gateway)).file("next.yaml", &config.to_string());
-    assert_typed(&place);
-    assert_eq!(changed(&place, &["diff", "-c", "next.yaml"]), ["default/r"]);
+    let dir = with_values(client(&gateway)).file("next.yaml", &config.to_string());
+    assert_typed(&dir);
+    assert_eq!(
+        changed_keys(&dir, &["diff", "-c", "next.yaml"]),
+        ["default/r"]
+    );
     gateway.place().write("dgate.yaml", &config.to_string());
-    does(&place, &["reload", &gateway.id().to_string()]);
-    assert_eq!(stored(&place, "route", "r")["tags"], json!(["new"]));
-    assert_typed(&place);
+    assert_succeeds(&dir, &["reload", &gateway.id().to_string()]);
+    assert_eq!(stored(&dir, "route", "r")["tags"], json!(["new"]));
+    assert_typed(&dir);
 }
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -226,16 +229,16 @@ fn plugins_of_a_program_get_numbers_too() {
     let file = Node::from_json(&json!({"version": 1, "resources": bundle}));
     let loaded = check("test".as_ref(), file, &Environment::default()).unwrap();
     let gateway = TestGateway::serving(DGate::builder().loaded(loaded).plugin::<Own>());
-    let place = Place::new()
+    let dir = Place::new()
         .variable(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
         )
         .variable("SHARE", "0.25")
         .file("a.json", &bundle.to_string());
-    let share = || stored(&place, "namespace", "default")["plugins"][0]["config"]["share"].clone();
+    let share = || stored(&dir, "namespace", "default")["plugins"][0]["config"]["share"].clone();
     assert_eq!(share(), 0.5);
-    does(&place, &["apply", "-f", "a.json"]);
+    assert_succeeds(&dir, &["apply", "-f", "a.json"]);
     assert_eq!(share(), 0.25);
 }
 
@@ -245,15 +248,15 @@ fn braces_in_a_default_get_a_warning() {
     assert_eq!(expand("${A:-{x}} ${NO:-{x}}").as_deref(), Ok("a} {x}"));
     for (tag, count) in [("${A:-{x}}", 1), ("{${A:-${B:-x}}}", 0)] {
         let text = format!("namespaces: [{{name: n, tags: ['{tag}']}}]");
-        let said = ends(
+        let message = assert_exit_code(
             Place::new().file("a.yaml", &text).run(&["check", "a.yaml"]),
             0,
         )
         .stderr;
         assert_eq!(
-            said.matches("ends at its first `}`").count(),
+            message.matches("ends at its first `}`").count(),
             count,
-            "{said}"
+            "{message}"
         );
     }
 }

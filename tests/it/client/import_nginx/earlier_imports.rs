@@ -1,7 +1,7 @@
 //! Files that earlier releases have imported have settings that imitate nginx exactly. These keep working.
 
 use super::Imported;
-use crate::tables::diagnoses;
+use crate::tables::assert_diagnostics;
 use dgate_tests::client::ask;
 use dgate_tests::process::Place;
 use serde_json::json;
@@ -39,10 +39,10 @@ async fn the_settings_of_an_earlier_import_keep_working() {
         config: json!({}),
         notes: String::new(),
     };
-    let place = Place::new()
+    let dir = Place::new()
         .file("www/a/index.html", &"a".repeat(200))
         .file("www/a/index.html.gz", "packed");
-    let gateway = earlier.serve(place);
+    let gateway = earlier.serve(dir);
     let folder = format!("http://a.test:{}/a/", gateway.addr().port());
     for (request, name, expected) in [
         ("GET /a", "location", Some(folder.as_str())),
@@ -60,5 +60,5 @@ async fn the_settings_of_an_earlier_import_keep_working() {
         assert!(reply.status != 200 || reply.header("expires").is_some());
     }
     let rows = json!([[{"root": ".", "redirect_origin": "https://a.test/"}, "/redirect_origin", "without a path"]]);
-    diagnoses("files", rows).await;
+    assert_diagnostics("files", rows).await;
 }

@@ -20,11 +20,11 @@ async fn assert_bodies(site: &str, cases: &[(&str, &str)]) {
     let site = site
         .replace("UPSTREAM", &upstream.addr().to_string())
         .replace("CLOSED", &closed.addr().to_string());
-    let place = Place::new()
+    let dir = Place::new()
         .file("site.conf", &format!("server {{ root www; {site} }}"))
         .file("www/index.html", "page");
-    let imported = Imported::from_file(&place, "site.conf");
-    let gateway = imported.serve(place);
+    let imported = Imported::from_file(&dir, "site.conf");
+    let gateway = imported.serve(dir);
     for (request, expected) in cases {
         let text = format!("{request} HTTP/1.1\r\nHost: a.test\r\nContent-Length: 1\r\n\r\nx");
         let reply = ask(gateway.addr(), text).await;

@@ -18,7 +18,7 @@ async fn files_in_the_folder_of_a_host_or_a_constant_come_before_the_upstream() 
         location /blog/ { try_files /closed.html @app; }
         location @app { proxy_pass http://UPSTREAM; }
     }";
-    let place = Place::new()
+    let dir = Place::new()
         .file("www/a.test/a.txt", "a")
         .file("www/b.test/a.txt", "b")
         .file("www/d.test/a.txt", "d")
@@ -35,7 +35,7 @@ async fn files_in_the_folder_of_a_host_or_a_constant_come_before_the_upstream() 
         ("GET a.test/shop/a", "/shop/a"),
         ("GET a.test/blog/a", "/blog/a"),
     ];
-    assert_outcomes(place, site, &cases).await;
+    assert_outcomes(dir, site, &cases).await;
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn internal_locations_become_downloads_or_get_a_note() {
 }
 
 fn folders() -> Place {
-    let mut place = Place::new();
+    let mut dir = Place::new();
     for name in [
         "index.html",
         "page.html",
@@ -76,9 +76,9 @@ fn folders() -> Place {
         "sub/a.txt",
         "api/index.html",
     ] {
-        place = place.file(&format!("www/{name}"), name);
+        dir = dir.file(&format!("www/{name}"), name);
     }
-    place
+    dir
 }
 
 #[tokio::test]

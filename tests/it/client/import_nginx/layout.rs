@@ -23,10 +23,10 @@ async fn a_login_stays_on_its_routes_while_shared_headers_move() {
         location /a/ { proxy_pass http://UPSTREAM; }
         location /b/ { proxy_set_header Authorization 'Basic YW5uOnRlc3Q='; proxy_pass http://UPSTREAM; }
     }";
-    let place = Place::new()
+    let dir = Place::new()
         .file("users", "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=\n")
         .file("site.conf", site);
-    let imported = Imported::from_file(&place, "site.conf");
+    let imported = Imported::from_file(&dir, "site.conf");
     assert_eq!(imported.route("a")["plugins"][0]["name"], "basic-auth");
     assert_eq!(
         imported.resource("namespaces", "default")["plugins"][0]["config"]["statuses"],
@@ -41,7 +41,7 @@ async fn a_login_stays_on_its_routes_while_shared_headers_move() {
         ("GET a.test/a/../c", "400"),
         ("GET a.test/a/ Authorization: Basic YW5uOnRlc3Q=", "/a/"),
     ];
-    assert_outcomes(place, site, &cases).await;
+    assert_outcomes(dir, site, &cases).await;
 }
 
 #[tokio::test]
@@ -68,8 +68,8 @@ async fn texts_of_the_source_stay_text() {
 
     let kong = r#"{"_format_version": "3.0", "routes": [{"paths": ["/"], "plugins": [
         {"name": "request-termination", "config": {"status_code": 200, "body": "${id} ${secret:x}"}}]}]}"#;
-    let place = Place::new().file("kong.json", kong);
-    let gateway = Imported::from_file(&place, "kong.json").serve(place);
+    let dir = Place::new().file("kong.json", kong);
+    let gateway = Imported::from_file(&dir, "kong.json").serve(dir);
     let reply = dgate_tests::client::ask(
         gateway.addr(),
         "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n".to_owned(),
@@ -84,10 +84,10 @@ fn each_note_is_said_once() {
         location /a { ssi on; }
         location /b { ssi on; }
     }";
-    let done = Place::new()
+    let output = Place::new()
         .file("site.conf", site)
         .run(&["import", "site.conf"]);
-    for text in [&done.stdout, &done.stderr] {
+    for text in [&output.stdout, &output.stderr] {
         for note in ["pages lose their includes", "(also site.conf:3)", "Certbot"] {
             assert_eq!(text.matches(note).count(), 1, "{text}");
         }
@@ -104,9 +104,9 @@ fn files_without_an_import_are_led_to_the_manual() {
         ),
         ("http:\n  routers: {}\n", "Traefik"),
     ] {
-        let done = Place::new().file("a.yml", text).run(&["import", "a.yml"]);
-        assert_eq!(done.code, Some(78), "{done:?}");
-        assert!(done.stderr.contains(advice), "{done:?}");
+        let output = Place::new().file("a.yml", text).run(&["import", "a.yml"]);
+        assert_eq!(output.code, Some(78), "{output:?}");
+        assert!(output.stderr.contains(advice), "{output:?}");
     }
 }
 

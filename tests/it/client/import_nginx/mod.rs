@@ -34,14 +34,14 @@ struct Imported {
 
 impl Imported {
     #[track_caller]
-    fn from_file(place: &Place, file: &str) -> Self {
-        let done = place.run(&["import", file]);
-        assert_eq!(done.code, Some(0), "{done:?}");
-        assert!(!done.stderr.contains("does not pass"), "{done:?}");
+    fn from_file(dir: &Place, file: &str) -> Self {
+        let output = dir.run(&["import", file]);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert!(!output.stderr.contains("does not pass"), "{output:?}");
         Self {
-            config: parse(&done.stdout, Format::Yaml).unwrap().to_json(),
-            text: done.stdout,
-            notes: done.stderr,
+            config: parse(&output.stdout, Format::Yaml).unwrap().to_json(),
+            text: output.stdout,
+            notes: output.stderr,
         }
     }
 
@@ -50,10 +50,9 @@ impl Imported {
         Self::from_file(&Place::new().file("site.conf", text), "site.conf")
     }
 
-    /// Serves the translation on free ports, with the files of `place`.
-    fn serve(&self, place: Place) -> Process {
-        place
-            .file("dgate.yaml", &self.text)
+    /// Serves the translation on free ports, with the files of `dir`.
+    fn serve(&self, dir: Place) -> Process {
+        dir.file("dgate.yaml", &self.text)
             .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
             .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
             .variable("DGATE_LOG__FORMAT", "json")

@@ -71,11 +71,11 @@ async fn an_invalid_request_gets_the_page_and_the_headers_of_its_server() {
         }}",
         url = upstream.url()
     );
-    let place = Place::new()
+    let dir = Place::new()
         .file("www/e.html", "page")
         .file("site.conf", &site);
-    let imported = Imported::from_file(&place, "site.conf");
-    let gateway = imported.serve(place);
+    let imported = Imported::from_file(&dir, "site.conf");
+    let gateway = imported.serve(dir);
     for (line, status) in [
         ("GET /a%zz", 400),
         ("GET /own/%00", 400),

@@ -13,11 +13,11 @@ fn body_of(directives: &str) -> String {
 }
 
 #[track_caller]
-fn error_of(place: &Place) -> String {
-    let done = place.run(&["import", "site.conf", "--from", "nginx"]);
-    assert_eq!(done.code, Some(78), "{done:?}");
-    assert_eq!(done.stdout, "");
-    done.stderr
+fn error_of(dir: &Place) -> String {
+    let output = dir.run(&["import", "site.conf", "--from", "nginx"]);
+    assert_eq!(output.code, Some(78), "{output:?}");
+    assert_eq!(output.stdout, "");
+    output.stderr
 }
 
 #[test]
@@ -100,12 +100,12 @@ fn a_site_or_a_location_needs_no_block_around_it() {
 
 #[test]
 fn an_empty_folder_includes_nothing() {
-    let place = Place::new().file("conf.d/notes.txt", "}");
-    place.write(
+    let dir = Place::new().file("conf.d/notes.txt", "}");
+    dir.write(
         "nginx.conf",
         "http { include conf.d/*.conf; server { return 200; } }",
     );
-    assert_eq!(Imported::from_file(&place, "nginx.conf").notes, "");
+    assert_eq!(Imported::from_file(&dir, "nginx.conf").notes, "");
 }
 
 #[test]
@@ -126,9 +126,9 @@ allow 10.0.0.0/8;
 
 #[test]
 fn the_includes_of_a_site_start_above_its_folder() {
-    let place = Place::new().file("snippets/gone.conf", "return 410;");
-    place.write("sites-enabled/a", "server { include snippets/gone.conf; }");
-    let imported = Imported::from_file(&place, "sites-enabled/a");
+    let dir = Place::new().file("snippets/gone.conf", "return 410;");
+    dir.write("sites-enabled/a", "server { include snippets/gone.conf; }");
+    let imported = Imported::from_file(&dir, "sites-enabled/a");
     assert_eq!(imported.answer("root")["status"], 410);
 }
 
@@ -150,19 +150,19 @@ fn a_missing_include_closes_its_block_unless_it_is_well_known() {
 
 #[test]
 fn a_missing_folder_includes_nothing_if_nginx_could_run_here() {
-    let place = Place::new();
-    let here = place.path().display();
+    let dir = Place::new();
+    let here = dir.path().display();
     let cases = [
         ("conf.d/*.conf".to_owned(), false),
         (format!("{here}/extra/*.conf"), false),
         (format!("{here}/elsewhere/conf.d/*.conf"), true),
     ];
     for (pattern, is_closed) in cases {
-        place.write(
+        dir.write(
             "site.conf",
             &format!("server {{ include {pattern}; return 200; }}"),
         );
-        let imported = Imported::from_file(&place, "site.conf");
+        let imported = Imported::from_file(&dir, "site.conf");
         assert_eq!(imported.is_closed("root"), is_closed, "{pattern}");
         assert!(imported.notes.contains("another machine"), "{pattern}");
     }
@@ -170,11 +170,11 @@ fn a_missing_folder_includes_nothing_if_nginx_could_run_here() {
 
 #[test]
 fn other_encodings_and_line_ends_give_the_same() {
-    let place = Place::new();
+    let dir = Place::new();
     let file = b"\xef\xbb\xbf# caf\xe9\r\nserver {\r\n  return 410;\r\n}\r\n";
-    std::fs::write(place.path().join("site.conf"), file).unwrap();
+    std::fs::write(dir.path().join("site.conf"), file).unwrap();
     let plain = Imported::from_text("\nserver { return 410; }");
-    assert_eq!(Imported::from_file(&place, "site.conf").text, plain.text);
+    assert_eq!(Imported::from_file(&dir, "site.conf").text, plain.text);
 }
 
 #[test]
@@ -210,20 +210,20 @@ fn a_broken_file_gets_its_line() {
 #[test]
 fn a_word_has_a_limit() {
     let text = format!("server {{\nlocation ~ {} {{}} }}", "[:".repeat(5000));
-    let done = Place::new()
+    let output = Place::new()
         .file("site.conf", &text)
         .run(&["import", "site.conf"]);
-    assert!(done.stderr.contains("site.conf:2: a word"), "{done:?}");
+    assert!(output.stderr.contains("site.conf:2: a word"), "{output:?}");
 }
 
 #[test]
 fn includes_have_limits() {
-    let place = Place::new().file("site.conf", "include 0;");
+    let dir = Place::new().file("site.conf", "include 0;");
     for number in 0..20 {
-        place.write(&number.to_string(), &format!("include {};", number + 1));
+        dir.write(&number.to_string(), &format!("include {};", number + 1));
     }
-    assert!(error_of(&place).contains("nested more than 16 deep"));
-    place.write("0", &"include 1;".repeat(20));
-    place.write("1", &format!("#{}", "-".repeat(1 << 20)));
-    assert!(error_of(&place).contains("more than 16 MiB"));
+    assert!(error_of(&dir).contains("nested more than 16 deep"));
+    dir.write("0", &"include 1;".repeat(20));
+    dir.write("1", &format!("#{}", "-".repeat(1 << 20)));
+    assert!(error_of(&dir).contains("more than 16 MiB"));
 }

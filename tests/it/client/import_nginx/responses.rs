@@ -9,13 +9,13 @@ use dgate_tests::upstream::TestUpstream;
 async fn assert_headers(site: &str, names: &[&str], cases: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
     let site = site.replace("UPSTREAM", &upstream.addr().to_string());
-    let place = Place::new()
+    let dir = Place::new()
         .file("site.conf", &format!("server {{ root www; {site} }}"))
         .file("www/index.html", "page")
         .file("www/a.js", "script")
         .file("www/.well-known/acme-challenge/token", "token");
-    let imported = Imported::from_file(&place, "site.conf");
-    let gateway = imported.serve(place);
+    let imported = Imported::from_file(&dir, "site.conf");
+    let gateway = imported.serve(dir);
     for (request, expected) in cases {
         let (method, rest) = request.split_once(' ').unwrap();
         let (target, header) = rest.split_once(' ').unwrap_or((rest, "Accept: */*"));

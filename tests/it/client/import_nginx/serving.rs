@@ -7,14 +7,14 @@ use dgate_tests::upstream::TestUpstream;
 
 /// A case has a request as `METHOD host/target`, with an optional header after it. Its outcome is the target that the
 /// upstream gets, or else the status with the `Location` or the body of a success.
-pub(super) async fn assert_outcomes(place: Place, site: &str, cases: &[(&str, &str)]) {
+pub(super) async fn assert_outcomes(dir: Place, site: &str, cases: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
-    place.write(
+    dir.write(
         "site.conf",
         &site.replace("UPSTREAM", &upstream.addr().to_string()),
     );
-    let imported = Imported::from_file(&place, "site.conf");
-    let gateway = imported.serve(place);
+    let imported = Imported::from_file(&dir, "site.conf");
+    let gateway = imported.serve(dir);
     for (request, expected) in cases {
         let (method, rest) = request.split_once(' ').unwrap();
         let (url, header) = rest.split_once(' ').unwrap_or((rest, "Accept: */*"));
@@ -90,7 +90,7 @@ async fn paths_are_rewritten_and_files_come_first() {
             location ~ ^/build/[0-9]+/ { rewrite ^/build/[0-9]+/(.*) /cut/$1 last; }
             location /spa/ { try_files $uri /spa/index.html; }
         }";
-    let place = Place::new()
+    let dir = Place::new()
         .file("www/a.txt", "a")
         .file("www/spa/index.html", "spa");
     let cases = [
@@ -111,7 +111,7 @@ async fn paths_are_rewritten_and_files_come_first() {
         ("GET a.test/build/7/a", "/a"),
         ("GET a.test/spa/orders", "200 spa"),
     ];
-    assert_outcomes(place, site, &cases).await;
+    assert_outcomes(dir, site, &cases).await;
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn conditions_and_access_rules_refuse_the_same_requests() {
             location /near/ { satisfy any; allow 127.0.0.1; deny all; auth_basic a; proxy_pass http://UPSTREAM; }
             location /far/ { satisfy any; allow 10.0.0.1; deny all; auth_basic a; proxy_pass http://UPSTREAM; }
         }"#;
-    let place = Place::new().file("users", "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=\n");
+    let dir = Place::new().file("users", "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=\n");
     let cases = [
         ("GET www.a.test/a?b=c", "301 https://a.test/a?b=c"),
         ("GET a.test/near/a User-Agent: A Crawler", "403"),
@@ -146,7 +146,7 @@ async fn conditions_and_access_rules_refuse_the_same_requests() {
             "/far/a",
         ),
     ];
-    assert_outcomes(place, site, &cases).await;
+    assert_outcomes(dir, site, &cases).await;
 }
 
 #[tokio::test]

@@ -30,11 +30,11 @@ fn a_stream_ends_tls_unless_it_asks_for_client_certificates() {
         server { listen 8883 ssl; proxy_pass 10.0.0.1:1883; }
         server { listen 8884 ssl; ssl_verify_client on; proxy_pass 10.0.0.1:1883; }
     }";
-    let place = Place::new()
+    let dir = Place::new()
         .file("a.pem", &pair.cert.pem())
         .file("a.key", &pair.signing_key.serialize_pem())
         .file("site.conf", site);
-    let imported = Imported::from_file(&place, "site.conf");
+    let imported = Imported::from_file(&dir, "site.conf");
     let expected = json!([{"name": "port-8883", "hosts": ["*"], "ports": [8883], "service": "port-8883", "tls": "terminate"}]);
     assert_eq!(imported.config["resources"]["streams"], expected);
     assert_eq!(

@@ -95,7 +95,7 @@ fn tls_settings_that_refuse_nothing_more_leave_a_server_open() {
 #[test]
 fn the_depth_of_client_certificates_is_kept() {
     let authority = rcgen::generate_simple_self_signed(["ca.test".to_owned()]).unwrap();
-    let place = Place::new().file("ca.pem", &authority.cert.pem());
+    let dir = Place::new().file("ca.pem", &authority.cert.pem());
     for (depth, expected) in [
         ("", json!(1)),
         ("ssl_verify_depth 2;", json!(2)),
@@ -104,8 +104,8 @@ fn the_depth_of_client_certificates_is_kept() {
         let site = format!(
             "server {{ listen 443 ssl; ssl_verify_client on; ssl_client_certificate ca.pem; {depth} return 200; }}"
         );
-        place.write("site.conf", &site);
-        let imported = Imported::from_file(&place, "site.conf");
+        dir.write("site.conf", &site);
+        let imported = Imported::from_file(&dir, "site.conf");
         let mtls = &imported.config["resources"]["domains"][0]["mtls"];
         assert_eq!(mtls["max_depth"], expected, "{}", imported.text);
         assert!(!imported.is_closed("root"), "{}", imported.text);

@@ -25,9 +25,9 @@ fn serve(site: &str) -> (Process, TestUpstream) {
         response.body(req.path().to_owned()).unwrap()
     });
     let site = site.replace("UPSTREAM", &upstream.addr().to_string());
-    let place = files().file("site.conf", &format!("server {{ root www; {site} }}"));
-    let imported = Imported::from_file(&place, "site.conf");
-    let gateway = imported.serve(place);
+    let dir = files().file("site.conf", &format!("server {{ root www; {site} }}"));
+    let imported = Imported::from_file(&dir, "site.conf");
+    let gateway = imported.serve(dir);
     (gateway, upstream)
 }
 

@@ -7,7 +7,7 @@ use dgate_tests::upstream::TestUpstream;
 
 /// The upstream sends each `X-Send-NAME` of the request as `NAME`, with the status in `X-Status`. It sends the text in
 /// `X-Body` in frames of one byte.
-fn obedient_upstream() -> TestUpstream {
+fn header_driven_upstream() -> TestUpstream {
     const NAMES: &str =
         "location refresh set-cookie content-type cache-control server x-frame-options x-old etag";
     TestUpstream::with(|request| async move {
@@ -33,12 +33,12 @@ fn obedient_upstream() -> TestUpstream {
 
 /// A case has the target with the request's headers after it, and the values of `names`. All are separated by ` | `.
 async fn assert_responses(site: &str, names: &[&str], cases: &[(&str, &str)]) {
-    let upstream = obedient_upstream();
+    let upstream = header_driven_upstream();
     let address = upstream.addr().to_string();
-    let place = Place::new().file("site.conf", &site.replace("UPSTREAM", &address));
-    let imported = Imported::from_file(&place, "site.conf");
+    let dir = Place::new().file("site.conf", &site.replace("UPSTREAM", &address));
+    let imported = Imported::from_file(&dir, "site.conf");
     assert!(!imported.notes.contains("left out"), "{}", imported.notes);
-    let gateway = imported.serve(place);
+    let gateway = imported.serve(dir);
     for (request, expected) in cases {
         let lines = request.replace("UPSTREAM", &address).replace(" | ", "\r\n");
         let (target, headers) = lines.split_once("\r\n").unwrap_or((&lines, "Accept: */*"));

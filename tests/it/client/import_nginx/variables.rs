@@ -2,7 +2,7 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use crate::tables::diagnoses;
+use crate::tables::assert_diagnostics;
 use dgate_tests::client::ask;
 use dgate_tests::process::Place;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
@@ -88,11 +88,11 @@ async fn a_new_path_has_single_slashes_and_a_new_query_keeps_its_order() {
 #[tokio::test]
 async fn the_settings_for_queries_and_zones_are_validated() {
     let rows = json!([[{"query_string": "?a=b"}, "/query_string", "without `?`"]]);
-    diagnoses("request-transform", rows).await;
+    assert_diagnostics("request-transform", rows).await;
     let rows = json!([
         [{"limit": 5, "reserve": 1}, "/reserve", "set `zone`"],
         [{"limit": 5, "reserve": 5, "zone": "a"}, "/reserve", "below `burst`"],
         [{"limit": 5, "reserve": 1, "zone": "a", "scope": "cluster"}, "/reserve", "`scope: node`"],
     ]);
-    diagnoses("rate-limit", rows).await;
+    assert_diagnostics("rate-limit", rows).await;
 }

@@ -30,7 +30,7 @@ async fn gateway(max_body: &str, is_cluster: bool) -> Process {
         config["cluster"] = json!({"listen": free_address(), "secret": SECRET, "bootstrap": true});
     }
     let process = Process::start(config);
-    ready(&process).await;
+    wait_until_ready(&process).await;
     process
 }
 
@@ -153,9 +153,9 @@ async fn make_history(process: &Process, seed: u64) {
         }
         random.shuffle(&mut all);
         for (line, body) in all {
-            let answer = request(process, random.choice(AUTHORS).unwrap(), &line, body).await;
-            let is_expected = answer.status < 300 || [404, 409].contains(&answer.status);
-            assert!(is_expected, "seed {seed}: {line}: {}", answer.text());
+            let response = request(process, random.choice(AUTHORS).unwrap(), &line, body).await;
+            let is_expected = response.status < 300 || [404, 409].contains(&response.status);
+            assert!(is_expected, "seed {seed}: {line}: {}", response.text());
         }
     }
     // A restore ends a rollout in progress, which `client::backup::rollouts` tests.
@@ -201,9 +201,9 @@ async fn observe(process: &Process) -> BTreeMap<String, Value> {
     );
     let mut shown = BTreeMap::new();
     for (line, body) in reads.chain([next_run]) {
-        let answer = request(process, RESTORER, &line, body).await;
-        assert_eq!(answer.status, 200, "{line}: {}", answer.text());
-        let mut json = answer.json();
+        let response = request(process, RESTORER, &line, body).await;
+        assert_eq!(response.status, 200, "{line}: {}", response.text());
+        let mut json = response.json();
         assert_ne!(json["items"], json!([]), "nothing is stored for {line}");
         make_comparable(&mut json);
         shown.insert(line, json);
@@ -224,18 +224,18 @@ async fn a_random_history_looks_the_same_after_a_restore() {
         let old = gateway(max_body, false).await;
         make_history(&old, seed).await;
         let at = |process| operator(process).variable("DGATE_ADMIN_KEY", &key_of(RESTORER));
-        let backup = does(&at(&old), &["backup", "-"]);
+        let backup = assert_succeeds(&at(&old), &["backup", "-"]);
         let new = gateway(max_body, is_cluster).await;
-        let place = at(&new).file("backup", &backup);
-        does(&place, &["restore", "backup"]);
-        let again = does(&place, &["restore", "backup", "--dry-run"]);
+        let dir = at(&new).file("backup", &backup);
+        assert_succeeds(&dir, &["restore", "backup"]);
+        let again = assert_succeeds(&dir, &["restore", "backup", "--dry-run"]);
         // Records that have arrived before the key would be encrypted again.
         let changed = again
             .lines()
             .filter(|line| !line.starts_with("nothing") && !line.contains(".sealed/"));
         assert!(changed.count() == 0, "seed {seed}: {again}");
         let new = new.kill().serve(&[]);
-        ready(&new).await;
+        wait_until_ready(&new).await;
         let restored = observe(&new).await;
         for (line, before) in observe(&old).await {
             assert_eq!(

@@ -42,8 +42,8 @@ fn listed_records(name: &str) -> (Item, Fate) {
 
 /// All that a gateway has stored, by key and field.
 fn stored(process: Process) -> BTreeMap<(String, String), Found> {
-    let place = process.kill();
-    let store = SledStore::open(&place.path().join("data"), DEADLINE).unwrap();
+    let dir = process.kill();
+    let store = SledStore::open(&dir.path().join("data"), DEADLINE).unwrap();
     let mut records = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut visit = |key: &[u8], value: &[u8]| {
@@ -83,12 +83,12 @@ fn stored(process: Process) -> BTreeMap<(String, String), Found> {
 }
 
 async fn single_node(resources: &Value) -> Process {
-    let place = configured(Place::new(), 1, &free_address(), json!({"bootstrap": true}));
-    let text = std::fs::read_to_string(place.path().join("dgate.yaml")).unwrap();
+    let dir = configured(Place::new(), 1, &free_address(), json!({"bootstrap": true}));
+    let text = std::fs::read_to_string(dir.path().join("dgate.yaml")).unwrap();
     let mut config: Value = serde_json::from_str(&text).unwrap();
     config["resources"] = resources.clone();
-    let process = place.file("dgate.yaml", &config.to_string()).serve(&[]);
-    ready(&process).await;
+    let process = dir.file("dgate.yaml", &config.to_string()).serve(&[]);
+    wait_until_ready(&process).await;
     process
 }
 

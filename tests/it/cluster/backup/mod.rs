@@ -5,7 +5,7 @@ mod inventory;
 mod seeded;
 
 use super::*;
-use crate::client::{client, does, ends, fails};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client};
 
 const PASSPHRASE: &str = "correct horse battery";
 const BACK_UP: [&str; 3] = ["export", "--with-secrets", "backup"];
@@ -16,26 +16,26 @@ fn operator(process: &Process) -> Place {
 
 async fn back_up(process: &Process) -> String {
     let body = json!({"passphrase": PASSPHRASE});
-    let answer = process.call_api("POST", "backup", Some(body)).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    assert_eq!(answer.header("x-dgate-warning"), None);
-    answer.text()
+    let response = process.call_api("POST", "backup", Some(body)).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert_eq!(response.header("x-dgate-warning"), None);
+    response.text()
 }
 
 fn restore(process: &Process, backup: &str) {
-    let place = operator(process).file("backup", backup);
-    let done = ends(place.run(&["apply", "-f", "backup"]), 0);
-    assert!(!done.stderr.contains("warning: backup"), "{done:?}");
+    let dir = operator(process).file("backup", backup);
+    let output = assert_exit_code(dir.run(&["apply", "-f", "backup"]), 0);
+    assert!(!output.stderr.contains("warning: backup"), "{output:?}");
 }
 
 async fn succeeds(process: &Process, method: &str, path: &str, body: Option<Value>) {
-    let answer = insist(process, method, path, body).await;
-    assert!(answer.status < 300, "{path}: {}", answer.text());
+    let response = call_with_retry(process, method, path, body).await;
+    assert!(response.status < 300, "{path}: {}", response.text());
 }
 
 /// The hash of all resources. It depends on the key of the state if there are secrets.
 async fn state_hash(process: &Process) -> Value {
-    let current = insist(process, "GET", "namespace?consistent=true", None).await;
+    let current = call_with_retry(process, "GET", "namespace?consistent=true", None).await;
     let path = format!("revision/{}", current.header("x-dgate-revision").unwrap());
     process.call_api("GET", &path, None).await.json()["state_hash"].take()
 }
@@ -46,9 +46,9 @@ async fn voters<const N: usize>() -> [Process; N] {
         0 => node(1, &seed, json!({"bootstrap": true})),
         _ => node(at as u64 + 1, &free_address(), json!({"seeds": [seed]})),
     });
-    has_voters(&nodes[0], N).await;
+    wait_for_voters(&nodes[0], N).await;
     for node in &nodes {
-        ready(node).await;
+        wait_until_ready(node).await;
     }
     nodes
 }
@@ -58,17 +58,17 @@ async fn a_removed_node_makes_no_backup_and_a_node_without_a_majority_warns() {
     let [first, second, third] = voters().await;
     change(&first, "secret/default/word", json!({"data": "hush"})).await;
     let removed = operator(&third);
-    assert_eq!(ends(removed.run(&BACK_UP), 0).stderr, "");
+    assert_eq!(assert_exit_code(removed.run(&BACK_UP), 0).stderr, "");
     let last = std::fs::read(removed.path().join("backup")).unwrap();
-    members(&first, "remove", json!({"id": 3})).await;
-    not_ready(&third, "was removed").await;
-    fails(&removed, &BACK_UP, 1, &["was removed", "ask another node"]);
+    change_membership(&first, "remove", json!({"id": 3})).await;
+    wait_until_not_ready(&third, "was removed").await;
+    assert_fails(&removed, &BACK_UP, 1, &["was removed", "ask another node"]);
     assert_eq!(std::fs::read(removed.path().join("backup")).unwrap(), last);
 
     let hash = state_hash(&second).await;
     first.kill();
     let alone = operator(&second);
-    let made = ends(alone.run(&[&BACK_UP[..], &["-q"]].concat()), 0);
+    let made = assert_exit_code(alone.run(&[&BACK_UP[..], &["-q"]].concat()), 0);
     assert!(made.stderr.contains("may lack the latest"), "{made:?}");
     let backup = std::fs::read_to_string(alone.path().join("backup")).unwrap();
     let new = Process::start(json!({}));
@@ -89,8 +89,8 @@ async fn all_nodes_get_a_restore_through_a_follower_and_so_does_a_later_member()
     restore(&second, &back_up(&old).await);
     let address = free_address();
     let third = node(3, &address, json!({}));
-    members(&first, "add", json!({"id": 3, "address": address})).await;
-    ready(&third).await;
+    change_membership(&first, "add", json!({"id": 3, "address": address})).await;
+    wait_until_ready(&third).await;
     succeeds(&third, "POST", "apply?owner=shop", Some(files)).await;
     for node in [&first, &second, &third] {
         assert_eq!(state_hash(node).await, state_hash(&old).await);
@@ -98,7 +98,7 @@ async fn all_nodes_get_a_restore_through_a_follower_and_so_does_a_later_member()
     let backup = back_up(&third).await;
     let plain = dgate::store::seal::open_with_passphrase(PASSPHRASE.as_bytes(), &backup).unwrap();
     assert!(String::from_utf8_lossy(&plain).contains(r#""data":"private""#));
-    let shown = does(&operator(&third), &["get", "secret", "token"]);
+    let shown = assert_succeeds(&operator(&third), &["get", "secret", "token"]);
     assert!(shown.contains("shop"), "{shown}");
 }
 
@@ -119,19 +119,19 @@ async fn a_large_restore_reaches_all_nodes_as_one_change_or_not_at_all() {
         json!({"paths": ["/e"], "plugins": ["mock"]}),
     )
     .await;
-    let place = operator(&second).file("backup", &backup);
-    let refused = place.run(&["restore", "backup"]);
+    let dir = operator(&second).file("backup", &backup);
+    let refused = dir.run(&["restore", "backup"]);
     assert!(refused.stderr.contains("rival"), "{refused:?}");
     assert_eq!(get(first.addr(), "/a").await.status, 404);
 
-    let restored = does(&place, &["restore", "backup", "--prune", "--wait", "60s"]);
+    let restored = assert_succeeds(&dir, &["restore", "backup", "--prune", "--wait", "60s"]);
     assert!(restored.contains("revision 2"), "{restored}");
     let pieces = "document?namespace=plugins.dgate.internal&consistent=true";
     for node in [&first, &second] {
         assert_eq!(state_hash(node).await, state_hash(&old).await);
         assert!(get(node.addr(), "/e").await.text() == text);
         assert_eq!(
-            insist(node, "GET", pieces, None).await.json()["items"],
+            call_with_retry(node, "GET", pieces, None).await.json()["items"],
             json!([])
         );
     }

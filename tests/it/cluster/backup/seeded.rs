@@ -118,9 +118,9 @@ async fn a_backup_under_writes_restores_a_state_that_the_cluster_had() {
             for (method, path, body) in round {
                 let node = &nodes[random.usize(..nodes.len())];
                 let body = Some(body).filter(|body| !body.is_null());
-                let answer = node.call_api(method, &path, body).await;
-                let is_mistake = [400, 405, 422, 500].contains(&answer.status);
-                assert!(!is_mistake, "{path}: {}", answer.text());
+                let response = node.call_api(method, &path, body).await;
+                let is_mistake = [400, 405, 422, 500].contains(&response.status);
+                assert!(!is_mistake, "{path}: {}", response.text());
                 states.push(observe(node).await);
             }
             rounds.set(rounds.get() + 1);

@@ -1,6 +1,6 @@
 //! Tests that a node catches up over a slow, stalled or broken link while writes continue.
 
-use crate::cluster::{change, free_address, members, node};
+use crate::cluster::{change, change_membership, free_address, node};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
@@ -15,7 +15,7 @@ const KB: usize = 1 << 10;
 
 /// A throttled link to a node. The limits apply per connection, so that short connections always succeed.
 #[derive(Default)]
-struct Line {
+struct ThrottledLink {
     /// A connection stalls after this many bytes.
     open_for: AtomicUsize,
     /// The pause after each 4 KiB, in milliseconds.
@@ -24,7 +24,7 @@ struct Line {
     passed: AtomicUsize,
 }
 
-impl Line {
+impl ThrottledLink {
     /// Returns the link and its address. The link stops with the runtime.
     async fn to(node: String, open_for: usize) -> (Arc<Self>, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -96,7 +96,7 @@ async fn log_size(node: &Process) -> usize {
 }
 
 /// A leader with 2 MiB of documents and a log of 256 KiB, and a learner whose snapshot transfer stalls halfway.
-async fn halfway() -> (Process, Process, Arc<Line>) {
+async fn halfway() -> (Process, Process, Arc<ThrottledLink>) {
     let settings = json!({"bootstrap": true, "max_log": "256KiB"});
     let leader = node(1, &free_address(), settings);
     change(&leader, "collection/default/c", json!({})).await;
@@ -104,9 +104,9 @@ async fn halfway() -> (Process, Process, Arc<Line>) {
         write(&leader, &format!("old-{id}"), 256 * KB).await;
     }
     let own = free_address();
-    let (line, address) = Line::to(own.clone(), 1024 * KB).await;
+    let (line, address) = ThrottledLink::to(own.clone(), 1024 * KB).await;
     let learner = node(2, &own, json!({"advertise": address}));
-    members(&leader, "add", json!({"id": 2, "address": address})).await;
+    change_membership(&leader, "add", json!({"id": 2, "address": address})).await;
     poll_until(DEADLINE, "the transfer", async || snapshots(&learner) == 1).await;
     (leader, learner, line)
 }
@@ -136,7 +136,7 @@ async fn one_snapshot_is_enough_while_writes_go_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_dies_during_its_snapshot_holds_neither_the_log_nor_a_file() {
     let (leader, learner, line) = halfway().await;
-    let place = learner.kill();
+    let dir = learner.kill();
     line.open_for.store(usize::MAX, Relaxed);
     for id in 0..10 {
         write(&leader, &format!("new-{id}"), 64 * KB).await;
@@ -145,7 +145,7 @@ async fn a_node_that_dies_during_its_snapshot_holds_neither_the_log_nor_a_file()
         log_size(&leader).await <= 256 * KB && snapshots(&leader) == 0
     })
     .await;
-    let learner = place.serve(&[]);
+    let learner = dir.serve(&[]);
     wait_for(&learner, "new-9").await;
     poll_until(DEADLINE, "no file", async || snapshots(&learner) == 0).await;
 }

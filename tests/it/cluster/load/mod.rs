@@ -54,8 +54,8 @@ fn exchange(mut stream: TcpStream, line: &str, headers: &str, body: &str) -> Opt
 }
 
 impl Node {
-    pub(super) fn start(&self, place: Place) {
-        let process = self.namespace.inside(|| place.serve(&[])).unwrap();
+    pub(super) fn start(&self, dir: Place) {
+        let process = self.namespace.inside(|| dir.serve(&[])).unwrap();
         *self.proxy.lock().unwrap() = Some(process.addr());
         *self.process.lock().unwrap() = Some(process);
     }
@@ -85,7 +85,7 @@ impl Node {
     }
 
     /// Calls the Admin API from any thread, and returns the body on success.
-    fn ask(&self, method: &str, path: &str, body: &str) -> Option<Value> {
+    fn try_call(&self, method: &str, path: &str, body: &str) -> Option<Value> {
         let (status, body) = self
             .namespace
             .inside(|| self.call(method, path, "", body))
@@ -95,9 +95,9 @@ impl Node {
 }
 
 /// Stops the clients on drop, even during a panic.
-struct Stop<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Stop<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Relaxed);
     }
@@ -128,11 +128,11 @@ impl Load {
         let bundle = json!({"collections": [{"name": "c"}], "routes": [route]}).to_string();
         for node in &load.nodes {
             node.start(place(node.id));
-            load.until("the resources", || node.ask("POST", "apply", &bundle));
+            load.until("the resources", || node.try_call("POST", "apply", &bundle));
         }
         load.leader();
         std::thread::scope(|scope| {
-            let _stop = Stop(&load.stopped);
+            let _stop = StopOnDrop(&load.stopped);
             for node in &load.nodes {
                 scope.spawn(move || load.repeat(node, Self::update));
                 scope.spawn(move || load.repeat(node, Self::update));
@@ -179,7 +179,7 @@ impl Load {
     pub(super) fn leader(&self) -> &Node {
         let id = self.until("three voters that agree", || {
             let own = |node: &Node| {
-                let status = node.ask("GET", "cluster", "")?;
+                let status = node.try_call("GET", "cluster", "")?;
                 let all = status["nodes"].as_array().filter(|all| all.len() == 3)?;
                 let votes = all.iter().all(|other| other["role"] != "learner");
                 votes.then_some((
@@ -199,7 +199,7 @@ impl Load {
     pub(super) fn transfer_to(&self, node: &Node) {
         let body = json!({"id": node.id}).to_string();
         self.until("the new leader", || {
-            node.ask("POST", "cluster/transfer-leader", &body)
+            node.try_call("POST", "cluster/transfer-leader", &body)
         });
     }
 
@@ -238,8 +238,8 @@ impl Load {
     fn request(&self, node: &Node) {
         let proxy = node.proxy.lock().unwrap();
         if let Some(address) = *proxy {
-            let answer = exchange(TcpStream::connect(address).unwrap(), "GET /", "", "");
-            assert_eq!(answer, Some((200, json!({}))), "node {}", node.id);
+            let response = exchange(TcpStream::connect(address).unwrap(), "GET /", "", "");
+            assert_eq!(response, Some((200, json!({}))), "node {}", node.id);
             self.requests.fetch_add(1, Relaxed);
         }
     }

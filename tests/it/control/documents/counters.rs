@@ -10,25 +10,28 @@ const INCREMENT: &str = "document/default/col/d/increment";
 const MAX: i64 = (1 << 53) - 1;
 
 async fn add(admin: SocketAddr, body: Value) -> Value {
-    ask(admin, "POST", INCREMENT, Some(body), 200).await
+    expect_status(admin, "POST", INCREMENT, Some(body), 200).await
 }
 
 #[tokio::test]
 async fn increments_create_documents_and_fields() {
     let gateway = gateway(json!({}));
     let admin = gateway.admin_addr();
-    assert_eq!(ask(admin, "POST", INCREMENT, None, 200).await["value"], 1);
+    assert_eq!(
+        expect_status(admin, "POST", INCREMENT, None, 200).await["value"],
+        1
+    );
     let second = add(admin, json!({"by": -5})).await;
     assert_eq!(
         [&second["value"], &second["data"], &second["version"]],
         [-4, -4, 2]
     );
-    ask(admin, "DELETE", DOC, None, 204).await;
+    expect_status(admin, "DELETE", DOC, None, 204).await;
     assert_eq!(
         add(admin, json!({"field": "a"})).await["data"],
         json!({"a": 1})
     );
-    ask(
+    expect_status(
         admin,
         "PUT",
         DOC,
@@ -44,10 +47,13 @@ async fn increments_create_documents_and_fields() {
     let tag = format!("\"{}\"", last["version"]);
     for status in [200, 412] {
         let body = Some(json!({"field": "a"}));
-        let answer = call(admin, "POST", &path, &[("If-Match", &tag)], body).await;
-        assert_eq!(answer.status, status);
+        let response = call(admin, "POST", &path, &[("If-Match", &tag)], body).await;
+        assert_eq!(response.status, status);
     }
-    assert_eq!(ask(admin, "GET", DOC, None, 200).await["data"]["a"], 6);
+    assert_eq!(
+        expect_status(admin, "GET", DOC, None, 200).await["data"]["a"],
+        6
+    );
 }
 
 #[tokio::test]
@@ -86,15 +92,15 @@ async fn rejected_increments_say_why_and_change_nothing() {
         ),
     ] {
         let before = put_if(admin, ("X-Test", "1"), data).await.json();
-        let refused = ask(admin, "POST", INCREMENT, Some(body), 422).await;
+        let refused = expect_status(admin, "POST", INCREMENT, Some(body), 422).await;
         assert_eq!(pointers(&refused), [pointer], "{refused}");
         assert!(refused.to_string().contains(says), "{refused}");
-        assert_eq!(ask(admin, "GET", DOC, None, 200).await, before);
+        assert_eq!(expect_status(admin, "GET", DOC, None, 200).await, before);
     }
     for (path, pointer) in [("none/d", "/collection"), ("col/a%00b", "/id")] {
         let path = format!("document/default/{path}/increment");
         assert_eq!(
-            pointers(&ask(admin, "POST", &path, None, 422).await),
+            pointers(&expect_status(admin, "POST", &path, None, 422).await),
             [pointer]
         );
     }
@@ -127,7 +133,7 @@ export const requestHandler = async () => Response.json(await collection('col').
 
 #[tokio::test]
 async fn concurrent_increments_all_count_once_and_survive_a_kill() {
-    let process = stored(
+    let process = start_persistent(
         json!({"collections": [{"name": "col"}], "modules": [{"name": "m", "source": COUNTER}],
         "routes": [{"name": "r", "paths": ["/**"], "modules": ["m"]}]}),
     );
@@ -139,7 +145,7 @@ async fn concurrent_increments_all_count_once_and_survive_a_kill() {
     let mut values: Vec<_> = values.iter().map(|v| v.as_i64().unwrap()).collect();
     values.sort_unstable();
     assert_eq!(values, Vec::from_iter(1..=40));
-    let process = crate::control::again(process.kill());
+    let process = crate::control::serve_again(process.kill());
     assert_eq!(add(process.admin_addr(), json!({})).await["value"], 41);
 }
 
@@ -158,7 +164,7 @@ test("counts", async () => {
   expect(await col.increment("e", { field: "n", by: -2, ttl: "1h" })).toBe(-2);
 });
 "#;
-    let place = Place::new().file("counter.ts", COUNTER);
-    let done = place.file("counter.test.ts", test).run(&["module", "test"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let dir = Place::new().file("counter.ts", COUNTER);
+    let output = dir.file("counter.test.ts", test).run(&["module", "test"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
 }

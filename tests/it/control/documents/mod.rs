@@ -10,7 +10,7 @@ use dgate_tests::client::Reply;
 use dgate_tests::gateway::{TestGateway, call, call_api};
 use serde_json::{Value, json};
 
-use super::{ask, pointers, stored};
+use super::{expect_status, pointers, start_persistent};
 
 const DOC: &str = "document/default/col/d";
 
@@ -29,11 +29,12 @@ async fn put_if(admin: SocketAddr, header: (&str, &str), data: Value) -> Reply {
 async fn versions_count_writes_and_are_used_by_if_match() {
     let gateway = gateway(json!({}));
     let admin = gateway.admin_addr();
-    let before = ask(admin, "GET", "namespace/default", None, 200).await["revision"].clone();
+    let before =
+        expect_status(admin, "GET", "namespace/default", None, 200).await["revision"].clone();
     for version in 1..=3 {
         // Writing the same data still counts as a write.
         let status = if version == 1 { 201 } else { 200 };
-        let put = ask(admin, "PUT", DOC, Some(json!({"data": 1})), status).await;
+        let put = expect_status(admin, "PUT", DOC, Some(json!({"data": 1})), status).await;
         assert_eq!(put["version"], version);
     }
     let read = call(admin, "GET", &format!("/api/v1/{DOC}"), &[], None).await;
@@ -48,14 +49,14 @@ async fn versions_count_writes_and_are_used_by_if_match() {
     );
     let put = put_if(admin, ("If-Match", "\"3\""), json!(2)).await;
     assert_eq!((put.status, &put.json()["version"]), (200, &json!(4)));
-    let patched = ask(admin, "PATCH", DOC, Some(json!({"data": {"a": 1}})), 200).await;
+    let patched = expect_status(admin, "PATCH", DOC, Some(json!({"data": {"a": 1}})), 200).await;
     assert_eq!(
         (&patched["version"], &patched["data"]),
         (&json!(5), &json!({"a": 1}))
     );
     // A new document with the same id starts at version 1.
-    ask(admin, "DELETE", DOC, None, 204).await;
-    ask(admin, "DELETE", DOC, None, 404).await;
+    expect_status(admin, "DELETE", DOC, None, 204).await;
+    expect_status(admin, "DELETE", DOC, None, 404).await;
     assert_eq!(
         put_if(admin, ("If-Match", "\"5\""), json!(2)).await.status,
         412
@@ -65,7 +66,7 @@ async fn versions_count_writes_and_are_used_by_if_match() {
         201
     );
     // Documents do not create revisions.
-    let newest = ask(admin, "GET", "revision?limit=1", None, 200).await;
+    let newest = expect_status(admin, "GET", "revision?limit=1", None, 200).await;
     assert_eq!(newest["items"][0]["id"], before);
 }
 
@@ -75,28 +76,28 @@ async fn rejects_data_that_does_not_match_the_schema() {
         "properties": {"n": {"type": "integer"}, "list": {"items": {"maxLength": 2}}}});
     let gateway = gateway(json!({"schema": schema}));
     let admin = gateway.admin_addr();
-    ask(admin, "PUT", DOC, Some(json!({"data": {"n": 1}})), 201).await;
+    expect_status(admin, "PUT", DOC, Some(json!({"data": {"n": 1}})), 201).await;
     let wrong = json!({"data": {"n": "x", "list": ["ok", "long"]}});
-    let refused = ask(admin, "PUT", DOC, Some(wrong), 422).await;
+    let refused = expect_status(admin, "PUT", DOC, Some(wrong), 422).await;
     let mut found = pointers(&refused);
     found.sort_unstable();
     assert_eq!(found, ["/data/list/1", "/data/n"]);
     let bundle = json!({"documents": [{"collection": "col", "id": "good", "data": {"n": 1}},
         {"collection": "col", "id": "bad", "data": {}}, {"collection": "none", "id": "x", "data": 1}]});
-    let refused = ask(admin, "POST", "apply", Some(bundle), 422).await;
+    let refused = expect_status(admin, "POST", "apply", Some(bundle), 422).await;
     assert_eq!(
         pointers(&refused),
         ["/documents/1/data", "/documents/2/collection"]
     );
-    let all = ask(admin, "GET", "document", None, 200).await;
+    let all = expect_status(admin, "GET", "document", None, 200).await;
     assert_eq!(all["items"].as_array().unwrap().len(), 1);
     assert_eq!(all["items"][0]["data"], json!({"n": 1}));
     // A changed schema applies to later writes.
     let other = json!({"schema": {"type": "string"}});
-    ask(admin, "PUT", "collection/default/col", Some(other), 200).await;
-    ask(admin, "GET", DOC, None, 200).await;
-    ask(admin, "PUT", DOC, Some(json!({"data": {"n": 1}})), 422).await;
-    ask(admin, "PUT", DOC, Some(json!({"data": "text"})), 200).await;
+    expect_status(admin, "PUT", "collection/default/col", Some(other), 200).await;
+    expect_status(admin, "GET", DOC, None, 200).await;
+    expect_status(admin, "PUT", DOC, Some(json!({"data": {"n": 1}})), 422).await;
+    expect_status(admin, "PUT", DOC, Some(json!({"data": "text"})), 200).await;
 }
 
 /// Repeats the request until the response has this status.
@@ -112,22 +113,22 @@ async fn until(admin: SocketAddr, path: &str, status: u16) {
 async fn documents_expire_and_restart_at_version_1() {
     let gateway = gateway(json!({"ttl": "150ms"}));
     let admin = gateway.admin_addr();
-    let put = ask(admin, "PUT", DOC, Some(json!({"data": 1})), 201).await;
+    let put = expect_status(admin, "PUT", DOC, Some(json!({"data": 1})), 201).await;
     assert!(put["expires_at"].is_string(), "{put}");
     // A write may set another expiry.
     let far = json!({"data": 1, "expires_at": "2999-01-01T00:00:00Z"});
-    let kept = ask(admin, "PUT", "document/default/col/kept", Some(far), 201).await;
+    let kept = expect_status(admin, "PUT", "document/default/col/kept", Some(far), 201).await;
     assert_eq!(kept["expires_at"], "2999-01-01T00:00:00Z");
     until(admin, DOC, 404).await;
-    let all = ask(admin, "GET", "document", None, 200).await;
+    let all = expect_status(admin, "GET", "document", None, 200).await;
     assert_eq!(all["items"].as_array().unwrap().len(), 1, "{all}");
     assert_eq!(put_if(admin, ("If-Match", "*"), json!(1)).await.status, 412);
-    ask(admin, "DELETE", DOC, None, 404).await;
+    expect_status(admin, "DELETE", DOC, None, 404).await;
     let put = put_if(admin, ("If-None-Match", "*"), json!(1)).await;
     assert_eq!((put.status, &put.json()["version"]), (201, &json!(1)));
     until(admin, DOC, 404).await;
     let past = json!({"data": 1, "expires_at": "2001-01-01T00:00:00Z"});
-    let refused = ask(admin, "PUT", DOC, Some(past.clone()), 422).await;
+    let refused = expect_status(admin, "PUT", DOC, Some(past.clone()), 422).await;
     assert_eq!(pointers(&refused), ["/expires_at"]);
     // In a bundle, which may be an old export, an expired document is ignored.
     let mut old = past;
@@ -139,21 +140,21 @@ async fn documents_expire_and_restart_at_version_1() {
 
 #[tokio::test]
 async fn parents_of_documents_are_deleted_only_with_cascade() {
-    let process = stored(json!({}));
+    let process = start_persistent(json!({}));
     let admin = process.admin_addr();
     let bundle = json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "col"}],
         "secrets": [{"namespace": "n", "name": "s", "data": "x"}],
         "documents": [{"namespace": "n", "collection": "col", "id": "a", "data": 1},
             {"namespace": "n", "collection": "col", "id": "b/ü", "data": 2}]});
-    ask(admin, "POST", "apply", Some(bundle.clone()), 200).await;
-    let refused = ask(admin, "DELETE", "collection/n/col", None, 409).await;
+    expect_status(admin, "POST", "apply", Some(bundle.clone()), 200).await;
+    let refused = expect_status(admin, "DELETE", "collection/n/col", None, 409).await;
     let named =
         json!([{"kind": "document", "key": "n/col/a"}, {"kind": "document", "key": "n/col/b/ü"}]);
     assert_eq!(refused["referrers"], named);
     // Pruning deletes neither documents and secrets nor their parents, and reports this.
     let bare = json!({"namespaces": [{"name": "n"}]});
     for path in ["apply?prune=true&dry_run=true", "apply?prune=true"] {
-        let kept = ask(admin, "POST", path, Some(bare.clone()), 200).await;
+        let kept = expect_status(admin, "POST", path, Some(bare.clone()), 200).await;
         assert_eq!(kept["changes"], json!([]));
         let warning = &kept["warnings"][0];
         assert_eq!(
@@ -167,29 +168,29 @@ async fn parents_of_documents_are_deleted_only_with_cascade() {
     // A collection that is used by a document in the bundle also stays.
     let mut into = bare.clone();
     into["documents"] = bundle["documents"].clone();
-    let kept = ask(admin, "POST", "apply?prune=true", Some(into), 200).await;
+    let kept = expect_status(admin, "POST", "apply?prune=true", Some(into), 200).await;
     assert_eq!(kept["changes"], json!([]));
-    ask(admin, "DELETE", "namespace/n", None, 409).await;
+    expect_status(admin, "DELETE", "namespace/n", None, 409).await;
     for id in ["a", "b%2F%C3%BC"] {
-        ask(admin, "DELETE", &format!("document/n/col/{id}"), None, 204).await;
+        expect_status(admin, "DELETE", &format!("document/n/col/{id}"), None, 204).await;
     }
-    let pruned = ask(admin, "POST", "apply?prune=true", Some(bare), 200).await;
+    let pruned = expect_status(admin, "POST", "apply?prune=true", Some(bare), 200).await;
     assert_eq!(
         pruned["changes"],
         json!([{"op": "delete", "kind": "collection", "key": "n/col"}])
     );
-    ask(admin, "GET", "secret/n/s", None, 200).await;
+    expect_status(admin, "GET", "secret/n/s", None, 200).await;
 
-    ask(admin, "POST", "apply", Some(bundle.clone()), 200).await;
-    ask(admin, "DELETE", "collection/n/col?cascade=true", None, 204).await;
-    ask(admin, "GET", "document/n/col/a", None, 404).await;
-    ask(admin, "POST", "apply", Some(bundle.clone()), 200).await;
-    ask(admin, "DELETE", "namespace/n?cascade=true", None, 204).await;
-    ask(admin, "GET", "document/n/col/a", None, 404).await;
-    let none = ask(admin, "GET", "document", None, 200).await;
+    expect_status(admin, "POST", "apply", Some(bundle.clone()), 200).await;
+    expect_status(admin, "DELETE", "collection/n/col?cascade=true", None, 204).await;
+    expect_status(admin, "GET", "document/n/col/a", None, 404).await;
+    expect_status(admin, "POST", "apply", Some(bundle.clone()), 200).await;
+    expect_status(admin, "DELETE", "namespace/n?cascade=true", None, 204).await;
+    expect_status(admin, "GET", "document/n/col/a", None, 404).await;
+    let none = expect_status(admin, "GET", "document", None, 200).await;
     assert_eq!(none["items"], json!([]));
     // A new namespace with the same name does not contain the old documents.
-    ask(
+    expect_status(
         admin,
         "POST",
         "apply",
@@ -198,15 +199,15 @@ async fn parents_of_documents_are_deleted_only_with_cascade() {
         200,
     )
     .await;
-    let process = super::again(process.kill());
-    ask(process.admin_addr(), "GET", "document/n/col/a", None, 404).await;
+    let process = super::serve_again(process.kill());
+    expect_status(process.admin_addr(), "GET", "document/n/col/a", None, 404).await;
 }
 
 #[tokio::test]
 async fn one_of_several_writers_with_the_same_version_succeeds() {
     let gateway = gateway(json!({}));
     let admin = gateway.admin_addr();
-    ask(admin, "PUT", DOC, Some(json!({"data": 0})), 201).await;
+    expect_status(admin, "PUT", DOC, Some(json!({"data": 0})), 201).await;
     for round in 1..=8 {
         let tag = format!("\"{round}\"");
         let writers = (0..16).map(|n| put_if(admin, ("If-Match", &tag), json!([round, n])));
@@ -214,7 +215,7 @@ async fn one_of_several_writers_with_the_same_version_succeeds() {
         let won: Vec<_> = answers.iter().filter(|a| a.status == 200).collect();
         assert_eq!(won.len(), 1, "round {round}");
         assert!(answers.iter().all(|a| [200, 412].contains(&a.status)));
-        let stored = ask(admin, "GET", DOC, None, 200).await;
+        let stored = expect_status(admin, "GET", DOC, None, 200).await;
         assert_eq!(
             (&stored["version"], &stored["data"]),
             (&json!(round + 1), &won[0].json()["data"])
@@ -226,9 +227,9 @@ async fn one_of_several_writers_with_the_same_version_succeeds() {
 async fn all_unconditional_patches_are_applied() {
     let gateway = gateway(json!({}));
     let admin = gateway.admin_addr();
-    ask(admin, "PUT", DOC, Some(json!({"data": {}})), 201).await;
+    expect_status(admin, "PUT", DOC, Some(json!({"data": {}})), 201).await;
     let patches = (0..8).map(|n| {
-        ask(
+        expect_status(
             admin,
             "PATCH",
             DOC,
@@ -237,7 +238,7 @@ async fn all_unconditional_patches_are_applied() {
         )
     });
     futures_util::future::join_all(patches).await;
-    let stored = ask(admin, "GET", DOC, None, 200).await;
+    let stored = expect_status(admin, "GET", DOC, None, 200).await;
     assert_eq!(
         (
             &stored["version"],
@@ -251,12 +252,12 @@ async fn all_unconditional_patches_are_applied() {
 async fn logs_store_errors_of_modules_with_positions() {
     let source = "import { collection } from 'dgate/state';\nexport async function requestHandler() {\n  await null;\n  \
         return await collection('ghost').put('a', 1);\n}\n";
-    let process = stored(
+    let process = start_persistent(
         json!({"namespaces": [{"name": "default"}], "modules": [{"name": "m", "source": source}],
         "routes": [{"name": "r", "paths": ["/**"], "modules": ["m"]}]}),
     );
-    let answer = dgate_tests::client::get(process.addr(), "/").await;
-    assert_eq!(answer.status, 500, "{}", answer.text());
+    let response = dgate_tests::client::get(process.addr(), "/").await;
+    assert_eq!(response.status, 500, "{}", response.text());
     let line = process.wait_for_line("m.ts:4:");
     assert!(line.contains("ghost"), "{line}");
 }
@@ -272,7 +273,7 @@ async fn a_long_reference_chain_does_not_overflow_the_stack() {
     let gateway = gateway(json!({"schema": schema}));
     for (innermost, status) in [(json!([]), 201), (json!(1), 422)] {
         let data = (0..20).fold(innermost, |inner, _| json!([inner]));
-        ask(
+        expect_status(
             gateway.admin_addr(),
             "PUT",
             DOC,

@@ -228,29 +228,29 @@ async fn sweeps_the_same_documents_however_far_the_removal_is() {
 
 #[tokio::test]
 async fn readers_do_not_see_documents_that_wait_for_their_removal() {
-    let place = dgate_tests::process::Place::new();
+    let dir = dgate_tests::process::Place::new();
     let config = json!({"version": 1, "storage": {"path": "data"}, "proxy": {"listen": "127.0.0.1:0", "workers": 1},
         "admin": {"listen": "127.0.0.1:0"}});
-    let process = place.file("dgate.yaml", &config.to_string()).serve(&[]);
+    let process = dir.file("dgate.yaml", &config.to_string()).serve(&[]);
     let admin = process.admin_addr();
     let resources =
         json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "col"}]});
     let mut bundle = resources.clone();
     bundle["documents"] = (0..300).map(|n| item("col", n)).collect();
-    ask(admin, "POST", "apply", Some(bundle), 200).await;
+    expect_status(admin, "POST", "apply", Some(bundle), 200).await;
     let reader = async {
         loop {
-            let page = ask(admin, "GET", "document?limit=1", None, 200).await;
+            let page = expect_status(admin, "GET", "document?limit=1", None, 200).await;
             match page["items"].get(0) {
                 Some(first) => assert_eq!(first["id"], "000"),
                 None => break,
             }
         }
-        ask(admin, "POST", "apply", Some(resources), 200).await;
-        ask(admin, "GET", "document/n/col/299", None, 404).await;
+        expect_status(admin, "POST", "apply", Some(resources), 200).await;
+        expect_status(admin, "GET", "document/n/col/299", None, 404).await;
     };
     tokio::join!(
-        ask(admin, "DELETE", "namespace/n?cascade=true", None, 204),
+        expect_status(admin, "DELETE", "namespace/n?cascade=true", None, 204),
         reader
     );
     let line = process.wait_for_line("and more");

@@ -4,7 +4,7 @@ use super::*;
 use dgate_ledger::{Entry, RolloutCommand};
 use dgate_tests::fixtures::route;
 
-impl Follower {
+impl IncrementalBuild {
     /// Returns whether the changes give a candidate that serves requests. Otherwise nothing has changed.
     fn start_rollout(&mut self, change: ChangeSet) -> bool {
         let settings = json!({"namespace": change.ops[0].key().namespace, "steps": ["100%"]});
@@ -89,7 +89,7 @@ async fn random_changes_give_the_candidates_of_a_full_compilation() {
     let mut compared = 0;
     let seeds = dgate_core::fuzz::sample_size(3);
     for seed in 1..=seeds {
-        let mut follower = Follower::new(Vec::new()).await;
+        let mut follower = IncrementalBuild::new(Vec::new()).await;
         let mut random = Rng::with_seed(seed);
         for _ in 0..200 {
             follower.start_rollout(random_change(&mut random));
@@ -103,7 +103,7 @@ async fn random_changes_give_the_candidates_of_a_full_compilation() {
 
 #[tokio::test]
 async fn an_unrelated_change_compiles_no_route_of_the_candidate() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     assert!(follower.change(put_route("a", "s0", &[])));
     assert!(follower.start_rollout(service("s0", 2)));
     let before = candidate_route(&follower.snapshot, "a.test", "/a").unwrap();
@@ -129,7 +129,7 @@ async fn an_unrelated_change_compiles_no_route_of_the_candidate() {
 
 #[tokio::test]
 async fn both_versions_share_a_route_whose_module_chooses_services_and_has_a_secret() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     let secret = |data: &str| put(Kind::Secret, json!({"name": "x", "data": data}));
     let source =
         "export function requestHandler(ctx) { return ctx.next(ctx.request, { service: 's0' }); }";

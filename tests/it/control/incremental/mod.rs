@@ -30,7 +30,7 @@ const PATHS: [&str; 9] = [
 const KEYS: [&str; 4] = ["k0", "k1", "k2", "k3"];
 
 /// A state and its incrementally compiled snapshot.
-struct Follower {
+struct IncrementalBuild {
     compiler: Compiler,
     /// The ledger also accepts invalid states, because it does not compile them.
     ledger: Ledger,
@@ -38,7 +38,7 @@ struct Follower {
     snapshot: Snapshot,
 }
 
-impl Follower {
+impl IncrementalBuild {
     async fn new(plugins: Vec<PluginUse>) -> Self {
         let gateway = DGate::builder().build().await.unwrap();
         let registry = gateway.control().registry().clone();
@@ -288,7 +288,7 @@ async fn random_changes_give_the_result_of_a_full_compilation() {
     ];
     let changes = dgate_core::fuzz::sample_size(200) as usize;
     for (seed, plugins) in (1..).zip(globals) {
-        let mut follower = Follower::new(plugins).await;
+        let mut follower = IncrementalBuild::new(plugins).await;
         let mut random = Rng::with_seed(seed);
         let accepted = (0..changes)
             .filter(|_| follower.change(random_change(&mut random)))
@@ -302,7 +302,7 @@ async fn random_changes_give_the_result_of_a_full_compilation() {
 
 #[tokio::test]
 async fn changed_and_deleted_routes_stop_matching() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     let route = |name: &str, path: &str, mut more: Value| {
         more["name"] = name.into();
         more["paths"] = json!([path]);
@@ -366,7 +366,7 @@ async fn changed_and_deleted_routes_stop_matching() {
 
 #[tokio::test]
 async fn replaced_and_deleted_keys_stop_working() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     let guarded = json!({"name": "r", "paths": ["/a"], "service": "s0", "plugins": ["key-auth"]});
     assert!(follower.change(put(Kind::Route, guarded)));
     let consumer = |name: &str, keys: &[&str], group: &str| {
@@ -404,7 +404,7 @@ async fn replaced_and_deleted_keys_stop_working() {
 
 #[tokio::test]
 async fn a_change_compiles_only_the_routes_that_depend_on_it() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     let service =
         |name: &str, port: u16| json!({"name": name, "urls": [format!("http://127.0.0.1:{port}")]});
     let route =
@@ -424,7 +424,7 @@ async fn a_change_compiles_only_the_routes_that_depend_on_it() {
         (put(Kind::Consumer, json!({"name": "ann"})), &[]),
         (delete(Kind::Consumer, "ann"), &[]),
     ];
-    let all = |follower: &Follower| {
+    let all = |follower: &IncrementalBuild| {
         Vec::from_iter((0..=300).map(|n| follower.route("a.test", &format!("/r{n}"))))
     };
     for (change, expected) in changes {
@@ -440,7 +440,7 @@ async fn a_change_compiles_only_the_routes_that_depend_on_it() {
 
 #[tokio::test]
 async fn routes_follow_their_secrets_modules_fallbacks_and_namespace() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     let in_shop = |kind: Kind, mut resource: Value| {
         resource["namespace"] = "shop".into();
         put(kind, resource)
@@ -496,7 +496,7 @@ async fn routes_follow_their_secrets_modules_fallbacks_and_namespace() {
         (service("spare", 2, Value::Null), &["fallback"]),
         (tagged, &names),
     ];
-    let all = |follower: &Follower| {
+    let all = |follower: &IncrementalBuild| {
         names.map(|name| follower.route("shop.test", &format!("/{name}")).unwrap())
     };
     for (change, expected) in changes {
@@ -510,7 +510,7 @@ async fn routes_follow_their_secrets_modules_fallbacks_and_namespace() {
 
 #[tokio::test]
 async fn the_longest_path_can_be_added_and_deleted() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     // A change of the router recurses once per segment.
     let path = "/x".repeat(256);
     let route = json!({"name": "deep", "paths": [path], "service": "s0"});
@@ -522,7 +522,7 @@ async fn the_longest_path_can_be_added_and_deleted() {
 
 #[tokio::test]
 async fn a_route_that_a_program_keeps_still_watches_its_endpoints() {
-    let mut follower = Follower::new(Vec::new()).await;
+    let mut follower = IncrementalBuild::new(Vec::new()).await;
     assert!(follower.change(change_set(json!({
         "services": [{"name": "lent", "urls": ["http://127.0.0.1:1"], "health_check": {"passive": {}}}],
         "routes": [{"name": "r", "paths": ["/a"], "service": "lent"}],

@@ -14,22 +14,22 @@ fn config(module: &str) -> String {
     format!("{CONFIG}    - name: fn\n{module}")
 }
 
-fn said(done: &CommandOutput, code: i32, parts: &[&str]) {
-    assert_eq!(done.code, Some(code), "{done:?}");
+fn assert_output(output: &CommandOutput, code: i32, parts: &[&str]) {
+    assert_eq!(output.code, Some(code), "{output:?}");
     for part in parts {
-        assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+        assert!(output.stderr.contains(part), "{part} in {}", output.stderr);
     }
 }
 
 #[tokio::test]
 async fn reads_source_files_at_the_start_and_on_sighup() {
-    let place = Place::new()
+    let dir = Place::new()
         .file(
             "conf/dgate.yaml",
             &config("      source_file: modules/fn.ts\n"),
         )
         .file("conf/modules/fn.ts", HANDLER);
-    let process = place.serve(&["-c", "conf/dgate.yaml"]);
+    let process = dir.serve(&["-c", "conf/dgate.yaml"]);
     let source = async || {
         let path = "/api/v1/module/default/fn";
         let stored = call(process.admin_addr(), "GET", path, &[], None).await;
@@ -51,10 +51,10 @@ async fn reads_source_files_at_the_start_and_on_sighup() {
 
 #[test]
 fn reports_errors_of_source_files_with_positions() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("fn.ts", HANDLER)
         .file("conf/big.ts", &"x".repeat(8 * 1024 * 1024 + 1));
-    std::fs::write(place.path().join("conf/latin.ts"), b"// a\n// \xfc\n").unwrap();
+    std::fs::write(dir.path().join("conf/latin.ts"), b"// a\n// \xfc\n").unwrap();
     for (module, at, word) in [
         ("      source_file: ghost.ts\n", "9:20", "conf/ghost.ts"),
         ("      source_file: ''\n", "9:20", "path"),
@@ -69,19 +69,19 @@ fn reports_errors_of_source_files_with_positions() {
         ("      source_file: latin.ts\n", "9:20", "2:4"),
         ("      source_file: big.ts\n", "9:20", "8MiB"),
     ] {
-        place.write("conf/dgate.yaml", &config(module));
-        let done = place.run(&["check", "conf/dgate.yaml"]);
-        said(&done, 78, &[&format!("conf/dgate.yaml:{at}: "), word]);
-        assert_eq!(done.stderr.lines().count(), 1, "{}", done.stderr);
+        dir.write("conf/dgate.yaml", &config(module));
+        let output = dir.run(&["check", "conf/dgate.yaml"]);
+        assert_output(&output, 78, &[&format!("conf/dgate.yaml:{at}: "), word]);
+        assert_eq!(output.stderr.lines().count(), 1, "{}", output.stderr);
     }
-    place.write("conf/dgate.yaml", &config("      source_file: ../fn.ts\n"));
-    said(&place.run(&["check", "conf/dgate.yaml"]), 0, &["ok"]);
-    let absolute = place.path().join("fn.ts");
-    place.write(
+    dir.write("conf/dgate.yaml", &config("      source_file: ../fn.ts\n"));
+    assert_output(&dir.run(&["check", "conf/dgate.yaml"]), 0, &["ok"]);
+    let absolute = dir.path().join("fn.ts");
+    dir.write(
         "conf/dgate.yaml",
         &config(&format!("      source_file: {}\n", absolute.display())),
     );
-    said(&place.run(&["check", "conf/dgate.yaml"]), 0, &["ok"]);
+    assert_output(&dir.run(&["check", "conf/dgate.yaml"]), 0, &["ok"]);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn reports_errors_in_modules_with_lines() {
             .map(|l| format!("        {l}\n"))
             .collect::<String>()
     );
-    let place = Place::new()
+    let dir = Place::new()
         .file("inline.yaml", &config(&block))
         .file("file.yaml", &config("      source_file: fn.ts\n"))
         .file(
@@ -112,13 +112,13 @@ fn reports_errors_in_modules_with_lines() {
         ("quoted.yaml", &[&quoted, "2:"]),
         ("fn.ts", &["fn.ts:2:"]),
     ] {
-        said(&place.run(&["check", file]), 78, parts);
+        assert_output(&dir.run(&["check", file]), 78, parts);
     }
 }
 
 #[test]
 fn checks_module_files_with_their_imports() {
-    let place = Place::new()
+    let dir = Place::new()
         .file(
             "src/main.ts",
             "import { a } from './library';\nexport const requestHandler = () => a;\n",
@@ -130,23 +130,19 @@ fn checks_module_files_with_their_imports() {
             "import { a } from './ghost';\nexport const requestHandler = () => a;\n",
         )
         .file("src/user.ts", "import './unrelated';\n");
-    said(
-        &place.run(&["check", "src/main.ts"]),
-        0,
-        &["src/main.ts: ok"],
-    );
-    said(
-        &place.run(&["check", "src/alone.js"]),
+    assert_output(&dir.run(&["check", "src/main.ts"]), 0, &["src/main.ts: ok"]);
+    assert_output(
+        &dir.run(&["check", "src/alone.js"]),
         78,
         &["src/alone.js:1:", "ghost"],
     );
-    said(
-        &place.run(&["check", "src/user.ts"]),
+    assert_output(
+        &dir.run(&["check", "src/user.ts"]),
         78,
         &["src/unrelated.ts:2:"],
     );
-    said(
-        &place.run(&["check", "src/nowhere.ts"]),
+    assert_output(
+        &dir.run(&["check", "src/nowhere.ts"]),
         78,
         &["src/nowhere.ts"],
     );
@@ -154,9 +150,9 @@ fn checks_module_files_with_their_imports() {
 
 #[test]
 fn keeps_variable_syntax_in_sources() {
-    let place = Place::new().file(
+    let dir = Place::new().file(
         "dgate.yaml",
         &config("      source: 'export const requestHandler = (ctx) => `hello ${ctx}`;'\n"),
     );
-    said(&place.run(&["check", "dgate.yaml"]), 0, &["ok"]);
+    assert_output(&dir.run(&["check", "dgate.yaml"]), 0, &["ok"]);
 }

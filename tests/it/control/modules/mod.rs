@@ -34,9 +34,9 @@ async fn apply(gateway: &TestGateway, bundle: Value) -> Reply {
 }
 
 /// The errors in a 422 response as pointers and messages.
-fn errors(answer: &Reply) -> Vec<(String, String)> {
-    assert_eq!(answer.status, 422, "{}", answer.text());
-    let problem = answer.json();
+fn errors(response: &Reply) -> Vec<(String, String)> {
+    assert_eq!(response.status, 422, "{}", response.text());
+    let problem = response.json();
     let errors = problem["errors"].as_array().unwrap().iter();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     errors
@@ -138,8 +138,8 @@ async fn rejects_invalid_fields_of_modules_with_pointers() {
             "ignore",
         ),
     ] {
-        let answer = gateway.admin("PUT", MODULE, Some(fields.clone())).await;
-        let found = errors(&answer);
+        let response = gateway.admin("PUT", MODULE, Some(fields.clone())).await;
+        let found = errors(&response);
         assert!(
             found
                 .iter()
@@ -213,19 +213,19 @@ async fn modules_are_deleted_with_their_namespace_and_by_prune() {
     assert_eq!(gone.status, 204, "{}", gone.text());
     let mut pruned = handler_bundle();
     pruned["modules"].as_array_mut().unwrap().pop();
-    let answer = gateway
+    let response = gateway
         .admin("POST", "/api/v1/apply?prune=true", Some(pruned))
         .await;
     assert_eq!(
-        answer.json()["changes"],
+        response.json()["changes"],
         json!([{"op": "delete", "kind": "module", "key": "default/library"}])
     );
     // Pruning a module that a route lists is rejected, and nothing changes.
     let route = json!({"namespaces": [{"name": "default"}], "routes": handler_bundle()["routes"]});
-    let answer = gateway
+    let response = gateway
         .admin("POST", "/api/v1/apply?prune=true", Some(route))
         .await;
-    assert_eq!(errors(&answer)[0].0, "/routes/0/modules/0");
+    assert_eq!(errors(&response)[0].0, "/routes/0/modules/0");
     assert_eq!(gateway.admin("GET", MODULE, None).await.status, 200);
 }
 
@@ -322,8 +322,8 @@ async fn routes_are_recompiled_only_if_their_modules_change() {
     let put = async |name: &str, source: &str| {
         let path = format!("/api/v1/module/default/{name}");
         let body = json!({"source": source});
-        let answer = gateway.admin("PUT", &path, Some(body)).await;
-        assert!([200, 201].contains(&answer.status), "{}", answer.text());
+        let response = gateway.admin("PUT", &path, Some(body)).await;
+        assert!([200, 201].contains(&response.status), "{}", response.text());
     };
     put("library", "export const a = 2;\n").await;
     put("new", HANDLER).await;
@@ -345,10 +345,10 @@ async fn module_errors_include_the_cause_only_if_configured() {
         let gateway = DGate::builder().loaded(loaded(json!({}), config));
         let gateway = gateway.route("/x", stack).build().await.unwrap();
         let request = http::Request::get("/x").header("host", "h");
-        let answer = gateway.oneshot(request.body(Body::empty()).unwrap()).await;
-        let answer = answer.unwrap();
-        assert_eq!(answer.status(), 500);
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = gateway.oneshot(request.body(Body::empty()).unwrap()).await;
+        let response = response.unwrap();
+        assert_eq!(response.status(), 500);
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         let problem: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(problem["code"], "module_error");
         let detail = problem["detail"].as_str().unwrap();

@@ -179,9 +179,9 @@ async fn a_shutdown_waits_for_a_run() {
 async fn the_command_line_runs_a_function_only_if_it_is_asked_to() {
     let upstream = TestUpstream::echo();
     let bundle = scheduled_bundle(&upstream, &[EVERY_SECOND], "await tell(env.WORD)");
-    let place = Place::new().file("job.js", bundle["modules"][0]["source"].as_str().unwrap());
-    place.write("dgate.yaml", &config(bundle).to_string());
-    assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(0));
+    let dir = Place::new().file("job.js", bundle["modules"][0]["source"].as_str().unwrap());
+    dir.write("dgate.yaml", &config(bundle).to_string());
+    assert_eq!(dir.run(&["check", "dgate.yaml"]).code, Some(0));
     let url = format!("URL={}", upstream.url());
     let address = upstream.addr().to_string();
     let args = [
@@ -196,8 +196,8 @@ async fn the_command_line_runs_a_function_only_if_it_is_asked_to() {
         "--permit-net",
         &address,
     ];
-    let done = place.run(&args);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let output = dir.run(&args);
+    assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(told(&upstream), ["a=b"]);
 }
 

@@ -6,7 +6,7 @@ use super::*;
 async fn starts_with_the_defaults_and_without_a_revision() {
     let site = Site::new().await;
     let before = site.revision().await;
-    let body = json!({"changes": responds(200, "next")});
+    let body = json!({"changes": mock_bundle(200, "next")});
     let rollout = body_of(&site.admin("POST", "rollout", Some(body)).await, 201);
     let wanted = json!({"namespace": "default", "status": "running", "step": 0, "share": "1%", "author": "admin",
         "steps": ["1%", "10%", "50%"], "interval": "5m", "sticky": "client_ip", "on_failure": "rollback",
@@ -27,7 +27,7 @@ async fn a_good_candidate_becomes_one_ordinary_revision() {
     let done = site.drive(id).await;
     assert_eq!(done["status"], "completed", "{done}");
     assert_eq!(done["revision"], before + 1);
-    site.everybody_gets("/", "next").await;
+    site.wait_for_all_users("/", "next").await;
     assert_eq!(site.get("/", &[]).await.header("x-dgate-rollout"), None);
     let revision = site.read(&format!("revision/{}", before + 1)).await;
     assert_eq!(revision["rollout"], id);
@@ -86,7 +86,7 @@ async fn lists_the_newest_first_in_pages() {
 async fn rejects_invalid_input_with_a_pointer() {
     let site = Site::new().await;
     site.apply(json!({"namespaces": [{"name": "shop"}]})).await;
-    let and = |more: Value| json!({"changes": with_fields(responds(200, "next"), &more)});
+    let and = |more: Value| json!({"changes": with_fields(mock_bundle(200, "next"), &more)});
     for (fields, pointer) in [
         (json!({"steps": []}), "/steps"),
         (json!({"steps": ["10%", "10%"]}), "/steps"),
@@ -98,7 +98,7 @@ async fn rejects_invalid_input_with_a_pointer() {
             "/preview",
         ),
         (json!({"guard": {"eror_ratio": "1%"}}), "/guard"),
-        (json!({"changes": responds(200, "live")}), "/changes"),
+        (json!({"changes": mock_bundle(200, "live")}), "/changes"),
         (
             json!({"changes": {"services": [{"name": "unused", "urls": []}]}}),
             "/changes",

@@ -2,26 +2,26 @@
 
 use super::pipeline::words;
 use super::*;
-use crate::client::{client, does, ends, fails, json_of};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::process::Place;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-fn place(site: &Site) -> Place {
-    client(&site.0).file("next.json", &responds(200, "next").to_string())
+fn prepare_dir(site: &Site) -> Place {
+    client(&site.0).file("next.json", &mock_bundle(200, "next").to_string())
 }
 
 #[tokio::test]
 async fn starts_shows_and_controls_the_only_rollout() {
     let site = Site::new().await;
-    let place = place(&site);
-    let run = |line: &str| does(&place, &words(line));
+    let dir = prepare_dir(&site);
+    let run = |line: &str| assert_succeeds(&dir, &words(line));
     let id = run(
         "rollout start -f next.json --steps 0%,50% --interval 1h --sticky cookie:sid --preview x-preview=blue \
          --guard min_requests=5,error_ratio=2% --guard latency_p99=none --on-failure pause -m why",
     );
     let id: u64 = id.trim().parse().unwrap();
-    let rollout = json_of(&place, &["rollout", "status"]);
+    let rollout = json_output(&dir, &["rollout", "status"]);
     let wanted = json!({"id": id, "steps": ["0%", "50%"], "interval": "1h", "sticky": "cookie:sid", "on_failure": "pause",
         "message": "why", "guard": {"min_requests": 5, "error_ratio": "2%", "latency_p99": "none", "module_limits": 0}});
     assert_eq!(rollout, with_fields(rollout.clone(), &wanted));
@@ -33,8 +33,8 @@ async fn starts_shows_and_controls_the_only_rollout() {
     site.previews(1).await;
     let row = format!("default/all (rollout {id})  1 ");
     poll_until(DEADLINE, &row, async || run("stats").contains(&row)).await;
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &words("rollout start -f next.json"),
         1,
         &["rollout list"],
@@ -50,14 +50,14 @@ async fn starts_shows_and_controls_the_only_rollout() {
             "{line}"
         );
     }
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &["rollout", "promote"],
         1,
         &["no rollout is in progress", "dgate undo REVISION"],
     );
     assert!(
-        ends(place.run(&["rollout", "watch"]), 1)
+        assert_exit_code(dir.run(&["rollout", "watch"]), 1)
             .stdout
             .contains("aborted")
     );
@@ -70,35 +70,32 @@ async fn apply_uses_the_namespace_of_the_files_and_several_rollouts_need_an_id()
     site.apply(namespaces.clone()).await;
     let mut shop = with_fields(named_route_bundle("cart"), &namespaces);
     shop["routes"][0]["namespace"] = "shop".into();
-    let place = place(&site).file("shop.json", &shop.to_string());
-    let text = does(&place, &words("apply --rollout -f next.json"));
+    let dir = prepare_dir(&site).file("shop.json", &shop.to_string());
+    let text = assert_succeeds(&dir, &words("apply --rollout -f next.json"));
     assert!(text.starts_with("~ route default/all\nrollout "), "{text}");
     assert!(text.ends_with(" running at 1% (step 1 of 3)\n"), "{text}");
-    let rollout = json_of(&place, &words("apply --rollout -f shop.json -m why"));
+    let rollout = json_output(&dir, &words("apply --rollout -f shop.json -m why"));
     assert_eq!(
         [&rollout["namespace"], &rollout["message"]],
         ["shop", "why"]
     );
-    fails(&place, &["rollout", "abort"], 1, &["(shop)", "(default)"]);
+    assert_fails(&dir, &["rollout", "abort"], 1, &["(shop)", "(default)"]);
     let id = rollout["id"].to_string();
-    let done = ends(place.run(&["rollout", "promote", &id]), 0);
-    let (_, revision) = done.stdout.split_once("completed: revision ").unwrap();
+    let output = assert_exit_code(dir.run(&["rollout", "promote", &id]), 0);
+    let (_, revision) = output.stdout.split_once("completed: revision ").unwrap();
     let revision = revision.split([':', '\n']).next().unwrap();
     assert!(
-        done.stderr.contains(&format!("`dgate undo {revision}`")),
-        "{done:?}"
+        output.stderr.contains(&format!("`dgate undo {revision}`")),
+        "{output:?}"
     );
-    fails(&place, &["rollout", "abort", &id], 1, &["dgate undo"]);
-    ends(
-        place.run(&words("apply --rollout -f next.json --dry-run")),
-        2,
-    );
+    assert_fails(&dir, &["rollout", "abort", &id], 1, &["dgate undo"]);
+    assert_exit_code(dir.run(&words("apply --rollout -f next.json --dry-run")), 2);
 }
 
 #[tokio::test]
 async fn errors_name_the_line_or_the_option() {
     let site = Site::new().await;
-    let place = place(&site)
+    let dir = prepare_dir(&site)
         .file(
             "bad.yaml",
             "routes:\n  - name: bad\n    paths: [/bad]\n    service: ghost\n",
@@ -114,12 +111,9 @@ async fn errors_name_the_line_or_the_option() {
             "\n--guard error_ratio: ",
         ),
     ] {
-        fails(&place, &words(line), 78, &[says]);
+        assert_fails(&dir, &words(line), 78, &[says]);
     }
-    ends(
-        place.run(&words("rollout start -f next.json --preview x")),
-        2,
-    );
+    assert_exit_code(dir.run(&words("rollout start -f next.json --preview x")), 2);
 }
 
 #[tokio::test]
@@ -129,7 +123,7 @@ async fn watch_prints_each_change_and_survives_a_restart() {
         json!({"storage": {"path": "data"}, "admin": {"listen": port.addr().to_string()}}),
     )
     .await;
-    let place = place(&site);
+    let place = prepare_dir(&site);
     let mut child = place.spawn(&words("rollout start -f next.json --watch"), Stdio::piped());
     let stdout = BufReader::new(child.stdout.take().unwrap())
         .lines()
@@ -158,7 +152,7 @@ async fn watch_prints_each_change_and_survives_a_restart() {
 async fn watch_reports_a_failure_even_if_its_output_is_closed() {
     let site = Site::new().await;
     let id = site.start(json!({})).await;
-    let place = place(&site);
+    let place = prepare_dir(&site);
     let mut child = place.spawn(&words("rollout watch -o json"), Stdio::piped());
     let line = BufReader::new(child.stdout.take().unwrap()).lines().next();
     let first: Value = serde_json::from_str(&line.unwrap().unwrap()).unwrap();
@@ -182,8 +176,9 @@ async fn status_lists_the_worst_routes_first() {
     for name in &names {
         site.get(&format!("/{name}"), &[PREVIEW]).await;
     }
-    site.reaches(id, "/figures/candidate/requests", 12).await;
-    let status = does(&place(&site), &words("rollout status"));
+    site.wait_for_value(id, "/figures/candidate/requests", 12)
+        .await;
+    let status = assert_succeeds(&prepare_dir(&site), &words("rollout status"));
     let rows: Vec<_> = status
         .lines()
         .skip_while(|l| !l.starts_with("ROUTE"))
@@ -201,9 +196,10 @@ async fn watch_says_once_what_it_waits_for() {
     let id = site
         .start(json!({"interval": "1s", "preview": preview()}))
         .await;
-    site.reaches(id, "/waiting_for/code", "requests").await;
-    let place = place(&site);
-    let mut job = super::pipeline::Job::start(&place, "rollout watch");
+    site.wait_for_value(id, "/waiting_for/code", "requests")
+        .await;
+    let dir = prepare_dir(&site);
+    let mut job = super::pipeline::Job::start(&dir, "rollout watch");
     job.prints("waits for 20 more requests");
     site.previews(20).await;
     let between = job.prints("completed");
@@ -218,22 +214,25 @@ async fn a_repeated_start_with_watch_finds_nothing_to_do() {
     let site = Site::new().await;
     site.apply(json!({"namespaces": [{"name": "shop"}]})).await;
     let unused = json!({"services": [{"name": "unused", "urls": ["http://127.0.0.1:9"]}]});
-    let place = place(&site)
+    let dir = prepare_dir(&site)
         .file("unused.json", &unused.to_string())
         .file("cart.json", &named_route_bundle("cart").to_string())
         .file("empty.yaml", "");
     for files in ["next.json", "cart.json --namespace shop"] {
-        does(&place, &words(&format!("rollout start -f {files}")));
-        does(&place, &["rollout", "promote"]);
+        assert_succeeds(&dir, &words(&format!("rollout start -f {files}")));
+        assert_succeeds(&dir, &["rollout", "promote"]);
         let start = format!("rollout start -f {files} --watch");
         let revision = site.revision().await;
-        let repeated = does(&place, &words(&start));
+        let repeated = assert_succeeds(&dir, &words(&start));
         assert_eq!(
             repeated,
             format!("nothing to change, revision {revision}\n")
         );
-        assert_eq!(json_of(&place, &words(&start))["changes"], json!([]));
-        assert_eq!(does(&place, &words(&format!("{start} --quiet"))), "");
+        assert_eq!(json_output(&dir, &words(&start))["changes"], json!([]));
+        assert_eq!(
+            assert_succeeds(&dir, &words(&format!("{start} --quiet"))),
+            ""
+        );
         assert_eq!(site.revision().await, revision);
     }
     assert_eq!(
@@ -249,8 +248,8 @@ async fn a_repeated_start_with_watch_finds_nothing_to_do() {
         ("empty.yaml --watch", "affect no route"),
         ("next.json --watch --steps 5%,1%", "--steps: "),
     ] {
-        fails(
-            &place,
+        assert_fails(
+            &dir,
             &words(&format!("rollout start -f {rest}")),
             78,
             &[says],

@@ -7,21 +7,23 @@ use dgate_tests::client::Conn;
 async fn a_failing_candidate_is_rolled_back_without_a_revision() {
     let site = Site::new().await;
     let before = site.revision().await;
-    let id = site.start(json!({"changes": responds(500, "next")})).await;
+    let id = site
+        .start(json!({"changes": mock_bundle(500, "next")}))
+        .await;
     let ended = site.drive(id).await;
     assert_eq!(ended["status"], "rolled_back");
     assert!(reason(&ended).contains("error_ratio"), "{ended}");
-    site.everybody_gets("/", "live").await;
+    site.wait_for_all_users("/", "live").await;
     assert_eq!(site.revision().await, before);
 }
 
 #[tokio::test]
 async fn total_failure_counts_from_the_fiftieth_request() {
     let site = Site::new().await;
-    let fields = json!({"changes": responds(500, "next"), "preview": preview(), "guard": {"min_requests": 1000}});
+    let fields = json!({"changes": mock_bundle(500, "next"), "preview": preview(), "guard": {"min_requests": 1000}});
     let id = site.start(fields).await;
     site.previews(50).await;
-    site.reaches(id, "/status", "rolled_back").await;
+    site.wait_for_value(id, "/status", "rolled_back").await;
 }
 
 #[tokio::test]
@@ -29,7 +31,7 @@ async fn a_limit_of_none_is_not_checked() {
     let site = Site::new().await;
     let guard = json!({"min_requests": 60, "error_ratio": "none", "latency_p99": "none"});
     let id = site
-        .start(json!({"changes": responds(500, "next"), "interval": "1s", "guard": guard}))
+        .start(json!({"changes": mock_bundle(500, "next"), "interval": "1s", "guard": guard}))
         .await;
     assert_eq!(site.drive(id).await["status"], "completed");
 }
@@ -38,7 +40,7 @@ async fn a_limit_of_none_is_not_checked() {
 async fn a_failure_can_pause_the_rollout_and_resume_resets_the_figures() {
     let site = Site::new().await;
     let id = site
-        .start(json!({"changes": responds(500, "next"), "on_failure": "pause"}))
+        .start(json!({"changes": mock_bundle(500, "next"), "on_failure": "pause"}))
         .await;
     let paused = site.drive(id).await;
     assert_eq!(paused["status"], "paused");
@@ -68,7 +70,7 @@ async fn a_module_that_exceeds_its_limits_is_rolled_back() {
 #[tokio::test]
 async fn a_candidate_that_hangs_is_rolled_back_before_it_responds() {
     let site = Site::new().await;
-    let mut changes = responds(200, "next");
+    let mut changes = mock_bundle(200, "next");
     changes["routes"][0]["plugins"][0]["config"]["delay"] = "60s".into();
     let fields = json!({"changes": changes, "steps": ["0%"], "preview": preview(), "guard": {"min_requests": 20}});
     let id = site.start(fields).await;
@@ -80,14 +82,14 @@ async fn a_candidate_that_hangs_is_rolled_back_before_it_responds() {
             .await;
         waiting.push(conn);
     }
-    let ended = site.reaches(id, "/status", "rolled_back").await;
+    let ended = site.wait_for_value(id, "/status", "rolled_back").await;
     assert!(reason(&ended).contains("latency_p99"), "{ended}");
 }
 
 #[tokio::test]
 async fn requests_that_their_clients_abandon_do_not_complete_a_step() {
     let site = Site::new().await;
-    let mut changes = responds(200, "next");
+    let mut changes = mock_bundle(200, "next");
     changes["routes"][0]["plugins"][0]["config"]["delay"] = "60s".into();
     let fields = json!({"changes": changes, "steps": ["100%"], "interval": "1s"});
     let id = site.start(fields).await;
@@ -95,7 +97,8 @@ async fn requests_that_their_clients_abandon_do_not_complete_a_step() {
         let mut conn = Conn::open(site.0.addr()).await;
         conn.send("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     }
-    site.reaches(id, "/figures/candidate/requests", 20).await;
+    site.wait_for_value(id, "/figures/candidate/requests", 20)
+        .await;
     tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
     assert_eq!(site.rollout(id).await["status"], "running");
 }
@@ -105,7 +108,7 @@ async fn rejected_clients_count_only_if_the_rollout_changes_the_plugins_of_their
     let site = Site::new().await;
     // In the first case, the live version has no route for the requests.
     for (live_path, errors) in [("/other", 0), ("/new", 5)] {
-        let mut live = responds(200, "live");
+        let mut live = mock_bundle(200, "live");
         live["routes"][0]["paths"] = json!([live_path]);
         site.apply(live).await;
         let plugins = json!([{"name": "key-auth"}, {"name": "mock"}]);
@@ -116,8 +119,10 @@ async fn rejected_clients_count_only_if_the_rollout_changes_the_plugins_of_their
         for _ in 0..5 {
             assert_eq!(site.get("/new", &[]).await.status, 401);
         }
-        site.reaches(id, "/figures/candidate/requests", 5).await;
-        site.reaches(id, "/figures/candidate/errors", errors).await;
+        site.wait_for_value(id, "/figures/candidate/requests", 5)
+            .await;
+        site.wait_for_value(id, "/figures/candidate/errors", errors)
+            .await;
         site.act(id, "abort").await;
     }
 }

@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 const USERS: usize = 40;
 
 /// A bundle with the route `all`, which has this fixed response.
-fn responds(status: u16, body: &str) -> Value {
+fn mock_bundle(status: u16, body: &str) -> Value {
     let mock = json!({"name": "mock", "config": {"status": status, "body": body}});
     json!({"routes": [{"name": "all", "paths": ["/**"], "plugins": [mock]}]})
 }
@@ -40,7 +40,7 @@ fn named_route_bundle(name: &str) -> Value {
 }
 
 #[track_caller]
-fn has_both(versions: &[String]) {
+fn assert_both_versions(versions: &[String]) {
     let mut found = versions.to_vec();
     found.sort();
     found.dedup();
@@ -63,7 +63,7 @@ impl Site {
     async fn configured(mut config: Value) -> Self {
         config["proxy"] = json!({"workers": 2, "trusted_proxies": ["127.0.0.1/32"]});
         let site = Self(Process::start(config));
-        site.apply(responds(200, "live")).await;
+        site.apply(mock_bundle(200, "live")).await;
         site
     }
 
@@ -85,7 +85,7 @@ impl Site {
 
     /// Requests a rollout of `next` that stays at 50% of the users. `fields` overrides the defaults.
     async fn post(&self, fields: Value) -> Reply {
-        let usual = json!({"changes": responds(200, "next"), "steps": ["50%"], "interval": "1h",
+        let usual = json!({"changes": mock_bundle(200, "next"), "steps": ["50%"], "interval": "1h",
             "sticky": "header:x-user", "guard": {"min_requests": 20, "latency_p99": "none"}});
         self.admin("POST", "rollout", Some(with_fields(usual, &fields)))
             .await
@@ -123,7 +123,7 @@ impl Site {
         bodies
     }
 
-    async fn everybody_gets(&self, path: &str, body: &str) {
+    async fn wait_for_all_users(&self, path: &str, body: &str) {
         poll_until(DEADLINE, body, async || {
             self.versions(path).await == [body; USERS]
         })
@@ -131,7 +131,7 @@ impl Site {
     }
 
     /// Waits until the rollout has a value at a JSON Pointer.
-    async fn reaches(&self, id: u64, pointer: &str, value: impl Into<Value>) -> Value {
+    async fn wait_for_value(&self, id: u64, pointer: &str, value: impl Into<Value>) -> Value {
         let value = value.into();
         poll_until(DEADLINE, &format!("{pointer}: {value}"), async || {
             self.rollout(id).await.pointer(pointer) == Some(&value)

@@ -21,7 +21,7 @@ pub(super) async fn cluster() -> (Vec<Site>, [Reserved; 3]) {
 }
 
 /// Repeats a POST, because a busy machine can cause an election at any time.
-pub(super) async fn insist(site: &Site, path: &str, body: Value) {
+pub(super) async fn post_with_retry(site: &Site, path: &str, body: Value) {
     poll_until(DEADLINE, path, async || {
         let reply = site.admin("POST", path, Some(body.clone())).await;
         assert!(

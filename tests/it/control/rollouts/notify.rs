@@ -1,9 +1,9 @@
 //! Notifications and gauges. The receiver is a test upstream.
 
-use super::nodes::{cluster, insist};
+use super::nodes::{cluster, post_with_retry};
 use super::restart::leader;
 use super::*;
-use crate::client::{client, does, fails};
+use crate::client::{assert_fails, assert_succeeds, client};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use dgate_tests::upstream::{ClosedPort, RecordedRequest, TestUpstream};
 use jsonwebtoken::{Algorithm, EncodingKey};
@@ -98,7 +98,7 @@ fn verified(request: &RecordedRequest) -> Value {
 /// Waits until a rollout has no pending notifications and `count` delivered ones.
 async fn delivered(site: &Site, id: u64, count: u64) {
     let wanted = json!({"delivered": count, "pending": 0, "failed": 0});
-    site.reaches(id, "/notifications", wanted).await;
+    site.wait_for_value(id, "/notifications", wanted).await;
 }
 
 async fn metrics(site: &Site) -> String {
@@ -160,13 +160,13 @@ async fn each_change_of_state_is_posted_once_with_a_signature() {
 async fn every_way_to_end_or_pause_a_rollout_is_posted() {
     let receiver = Receiver::new(200);
     let site = Site::new().await;
-    let failing = json!({"notify": receiver.notify(), "changes": responds(500, "next"), "on_failure": "pause"});
+    let failing = json!({"notify": receiver.notify(), "changes": mock_bundle(500, "next"), "on_failure": "pause"});
     let id = site.start(failing).await;
     assert_eq!(site.drive(id).await["status"], "paused");
     for _ in 0..5 {
         site.versions("/").await;
     }
-    site.apply(responds(200, "other")).await;
+    site.apply(mock_bundle(200, "other")).await;
     let id = site
         .start(json!({"notify": receiver.notify(), "deadline": "1s"}))
         .await;
@@ -249,7 +249,7 @@ async fn a_refused_event_is_given_up_and_logged_without_the_url() {
     site.act(id, "abort").await;
     let wanted = json!({"delivered": 0, "pending": 0, "failed": 2});
     receiver.got(6).await;
-    site.reaches(id, "/notifications", wanted).await;
+    site.wait_for_value(id, "/notifications", wanted).await;
     assert_eq!(receiver.types(), [["started"; 3], ["aborted"; 3]].concat());
     let line = site.0.wait_for_line("notification given up");
     for part in ["\"rollout\":2", "rollout.started", "\"status\":404"] {
@@ -261,8 +261,8 @@ async fn a_refused_event_is_given_up_and_logged_without_the_url() {
         site.read("rollout").await.to_string(),
         metrics(&site).await,
     ];
-    let place = site.0.kill();
-    let mut paths = vec![place.path().join("data")];
+    let dir = site.0.kill();
+    let mut paths = vec![dir.path().join("data")];
     while let Some(path) = paths.pop() {
         match std::fs::read_dir(&path) {
             Ok(entries) => paths.extend(entries.map(|entry| entry.unwrap().path())),
@@ -281,7 +281,7 @@ async fn a_silent_receiver_holds_up_nothing_and_gets_the_last_event_after_a_rest
     let receiver = Receiver::new(0);
     let mut site = Site::configured(json!({"storage": {"path": "data"}})).await;
     let id = site
-        .start(json!({"notify": receiver.notify(), "changes": responds(500, "next")}))
+        .start(json!({"notify": receiver.notify(), "changes": mock_bundle(500, "next")}))
         .await;
     receiver.got(1).await;
     assert_eq!(site.drive(id).await["status"], "rolled_back");
@@ -318,15 +318,15 @@ async fn a_full_outbox_keeps_the_newest_events() {
 async fn a_cluster_posts_once_and_a_new_leader_takes_over() {
     let receiver = Receiver::new(200);
     let (mut nodes, _ports) = cluster().await;
-    insist(&nodes[2], "apply", responds(200, "live")).await;
-    let fields = json!({"changes": responds(200, "next"), "notify": receiver.notify()});
-    insist(&nodes[2], "rollout", fields).await;
-    insist(&nodes[1], "rollout/1/pause", json!({})).await;
+    post_with_retry(&nodes[2], "apply", mock_bundle(200, "live")).await;
+    let fields = json!({"changes": mock_bundle(200, "next"), "notify": receiver.notify()});
+    post_with_retry(&nodes[2], "rollout", fields).await;
+    post_with_retry(&nodes[1], "rollout/1/pause", json!({})).await;
     delivered(&nodes[2], 1, 2).await;
     assert_eq!(receiver.types(), ["started", "paused"]);
 
     receiver.status.store(0, SeqCst);
-    insist(&nodes[1], "rollout/1/promote", json!({})).await;
+    post_with_retry(&nodes[1], "rollout/1/promote", json!({})).await;
     receiver.got(3).await;
     let mut leading = None;
     poll_until(DEADLINE, "a leader", async || {
@@ -381,14 +381,14 @@ async fn errors_in_the_setting_do_not_repeat_it() {
 async fn the_command_line_takes_the_webhook_from_the_environment_or_from_secrets() {
     let receiver = Receiver::new(200);
     let site = Site::new().await;
-    let place = || client(&site.0).file("next.json", &responds(200, "next").to_string());
+    let place = || client(&site.0).file("next.json", &mock_bundle(200, "next").to_string());
     let set = place()
         .variable("DGATE_NOTIFY_URL", &receiver.url())
         .variable("DGATE_NOTIFY_SECRET", KEY);
-    let printed = does(&set, &["apply", "--rollout", "-f", "next.json"])
-        + &does(&set, &["rollout", "status"])
-        + &does(&set, &["rollout", "start", "--help"])
-        + &does(&set, &["rollout", "abort"]);
+    let printed = assert_succeeds(&set, &["apply", "--rollout", "-f", "next.json"])
+        + &assert_succeeds(&set, &["rollout", "status"])
+        + &assert_succeeds(&set, &["rollout", "start", "--help"])
+        + &assert_succeeds(&set, &["rollout", "abort"]);
     assert!(
         !printed.contains(TOKEN) && !printed.contains(KEY),
         "{printed}"
@@ -397,7 +397,7 @@ async fn the_command_line_takes_the_webhook_from_the_environment_or_from_secrets
     // The variables do not disturb a command without a rollout.
     let secrets = json!({"secrets": [{"name": "url", "data": receiver.url() + "\n"}, {"name": "key", "data": KEY}]});
     set.write("secrets.json", &secrets.to_string());
-    does(&set, &["apply", "-f", "secrets.json"]);
+    assert_succeeds(&set, &["apply", "-f", "secrets.json"]);
 
     let start = [
         "rollout",
@@ -408,13 +408,13 @@ async fn the_command_line_takes_the_webhook_from_the_environment_or_from_secrets
         "${secret:url}",
         "--notify-secret",
     ];
-    fails(
+    assert_fails(
         &place(),
         &[&start[..], &["short"]].concat(),
         78,
         &["--notify-secret: invalid signing key"],
     );
-    does(&place(), &[&start[..], &["${secret:key}"]].concat());
+    assert_succeeds(&place(), &[&start[..], &["${secret:key}"]].concat());
     delivered(&site, 2, 1).await;
     assert_eq!(receiver.types(), ["started", "aborted", "started"]);
 }

@@ -1,7 +1,7 @@
 //! `dgate apply --rollout` as the only command of a deployment pipeline.
 
 use super::*;
-use crate::client::{client, does, ends, fails, json_of};
+use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::process::Place;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -13,14 +13,14 @@ pub(super) fn words(line: &str) -> Vec<&str> {
 
 /// A directory with the files `live.json`, `next.json` and `third.json`.
 pub(super) fn repository(site: &Site) -> Place {
-    let place = client(&site.0);
+    let dir = client(&site.0);
     for version in ["live", "next", "third"] {
-        place.write(
+        dir.write(
             &format!("{version}.json"),
-            &responds(200, version).to_string(),
+            &mock_bundle(200, version).to_string(),
         );
     }
-    place
+    dir
 }
 
 /// A command that follows a rollout through a pipe.
@@ -30,8 +30,8 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn start(place: &Place, line: &str) -> Self {
-        let mut child = place.spawn(&words(line), Stdio::piped());
+    pub(super) fn start(dir: &Place, line: &str) -> Self {
+        let mut child = dir.spawn(&words(line), Stdio::piped());
         let mut stdout = BufReader::new(child.stdout.take().unwrap()).lines();
         let (sender, lines) = channel();
         std::thread::spawn(move || stdout.try_for_each(|line| sender.send(line.ok()?).ok()));
@@ -70,12 +70,12 @@ impl Drop for Job {
 const APPLY: &str =
     "apply --rollout --sticky header:x-user --guard latency_p99=none --steps 50%,90% -f";
 
-fn apply(place: &Place, rest: &str) -> String {
-    does(place, &words(&format!("{APPLY} {rest}")))
+fn apply(dir: &Place, rest: &str) -> String {
+    assert_succeeds(dir, &words(&format!("{APPLY} {rest}")))
 }
 
-fn watched(place: &Place, rest: &str) -> Job {
-    let mut job = Job::start(place, &format!("{APPLY} {rest} --watch"));
+fn watched(dir: &Place, rest: &str) -> Job {
+    let mut job = Job::start(dir, &format!("{APPLY} {rest} --watch"));
     job.prints(" running at 50% ");
     job
 }
@@ -89,12 +89,12 @@ async fn statuses(site: &Site) -> Vec<Value> {
 #[tokio::test]
 async fn newer_files_replace_the_rollout_and_start_in_the_first_step() {
     let site = Site::new().await;
-    let place = repository(&site);
+    let dir = repository(&site);
     let before = site.revision().await;
-    let mut older = watched(&place, "next.json");
+    let mut older = watched(&dir, "next.json");
     site.act(1, "next").await;
     site.versions("/").await;
-    let text = apply(&place, "third.json");
+    let text = apply(&dir, "third.json");
     assert!(text.starts_with("rollout 1 aborted at 90% "), "{text}");
     older.prints("replaced by rollout 2");
     assert_eq!(older.code(), Some(1));
@@ -113,24 +113,24 @@ async fn invalid_files_change_nothing_and_fail_at_once() {
     let site = Site::new().await;
     let bad = json!({"consumers": [{"name": "ann"}], "modules": [{"name": "m", "source": "export const = 1"}]});
     let auth = json!({"namespaces": [{"name": "default", "plugins": [{"name": "key-auth"}]}]});
-    let place = repository(&site)
+    let dir = repository(&site)
         .file("bad.json", &bad.to_string())
         .file("all.json", &auth.to_string());
-    apply(&place, "next.json");
+    apply(&dir, "next.json");
     let before = site.revision().await;
     for (file, says) in [
         ("bad.json", "bad.json:1:"),
         ("all.json", "plugins of a namespace"),
     ] {
-        fails(
-            &place,
+        assert_fails(
+            &dir,
             &words(&format!("{APPLY} third.json {file} --watch")),
             78,
             &[says],
         );
     }
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &words("apply -f third.json --steps 5%"),
         2,
         &["--steps needs --rollout"],
@@ -142,13 +142,13 @@ async fn invalid_files_change_nothing_and_fail_at_once() {
 #[tokio::test]
 async fn a_version_that_was_rolled_back_can_be_tried_again() {
     let site = Site::new().await;
-    let place = repository(&site).file("broken.json", &responds(500, "next").to_string());
+    let dir = repository(&site).file("broken.json", &mock_bundle(500, "next").to_string());
     for id in [1, 2] {
-        let job = watched(&place, "broken.json");
+        let job = watched(&dir, "broken.json");
         assert_eq!(site.drive(id).await["status"], "rolled_back");
         assert_eq!(job.code(), Some(1));
     }
-    let job = watched(&place, "broken.json --guard error_ratio=none");
+    let job = watched(&dir, "broken.json --guard error_ratio=none");
     site.act(3, "promote").await;
     assert_eq!(job.code(), Some(0));
 }
@@ -156,18 +156,18 @@ async fn a_version_that_was_rolled_back_can_be_tried_again() {
 #[tokio::test]
 async fn the_live_files_abort_the_rollout_and_change_nothing() {
     let site = Site::new().await;
-    let place = repository(&site);
+    let dir = repository(&site);
     let before = site.revision().await;
-    let mut older = watched(&place, "next.json");
+    let mut older = watched(&dir, "next.json");
     let nothing = format!("nothing to change, revision {before}\n");
-    let text = apply(&place, "live.json --watch");
+    let text = apply(&dir, "live.json --watch");
     assert!(
         text.starts_with(&nothing) && text.contains("rollout 1 aborted"),
         "{text}"
     );
     older.prints("whose files do not have this change");
     assert_eq!(older.code(), Some(1));
-    assert_eq!(apply(&place, "live.json --watch"), nothing);
+    assert_eq!(apply(&dir, "live.json --watch"), nothing);
     assert_eq!(statuses(&site).await, ["aborted"]);
     assert_eq!(site.versions("/").await, ["live"; USERS]);
 }
@@ -175,26 +175,26 @@ async fn the_live_files_abort_the_rollout_and_change_nothing() {
 #[tokio::test]
 async fn files_without_its_resources_name_the_rollout_and_prune_aborts_it() {
     let site = Site::new().await;
-    let place = repository(&site).file("new.json", &named_route_bundle("new").to_string());
-    apply(&place, "live.json new.json");
-    let done = ends(place.run(&words("apply --rollout -f live.json")), 0);
-    assert!(done.stderr.contains("rollout 1 goes on"), "{done:?}");
+    let dir = repository(&site).file("new.json", &named_route_bundle("new").to_string());
+    apply(&dir, "live.json new.json");
+    let output = assert_exit_code(dir.run(&words("apply --rollout -f live.json")), 0);
+    assert!(output.stderr.contains("rollout 1 goes on"), "{output:?}");
     assert_eq!(statuses(&site).await, ["running"]);
-    apply(&place, "live.json --prune");
+    apply(&dir, "live.json --prune");
     assert_eq!(statuses(&site).await, ["aborted"]);
 }
 
 #[tokio::test]
 async fn the_same_change_follows_its_rollout() {
     let site = Site::new().await;
-    let place = repository(&site).file("new.json", &named_route_bundle("new").to_string());
-    apply(&place, "next.json new.json");
+    let dir = repository(&site).file("new.json", &named_route_bundle("new").to_string());
+    apply(&dir, "next.json new.json");
     let before = site.act(1, "next").await;
     site.apply(named_route_bundle("unrelated")).await;
     let line = "apply --rollout -f new.json next.json --steps 5% -o json";
-    let done = ends(place.run(&words(line)), 0);
-    assert!(done.stderr.contains("keeps its steps"), "{done:?}");
-    let after: Value = serde_json::from_str(&done.stdout).unwrap();
+    let output = assert_exit_code(dir.run(&words(line)), 0);
+    assert!(output.stderr.contains("keeps its steps"), "{output:?}");
+    let after: Value = serde_json::from_str(&output.stdout).unwrap();
     for field in ["id", "step", "next_at", "steps"] {
         assert_eq!(after[field], before[field], "{field}");
     }
@@ -204,18 +204,18 @@ async fn the_same_change_follows_its_rollout() {
 #[tokio::test]
 async fn each_namespace_that_changes_gets_a_rollout() {
     let site = Site::new().await;
-    let shop = |text: &str| in_shop(responds(200, text)).to_string();
-    let place = repository(&site)
+    let shop = |text: &str| in_shop(mock_bundle(200, text)).to_string();
+    let dir = repository(&site)
         .file("shop1.json", &shop("1"))
         .file("shop2.json", &shop("2"));
-    let text = apply(&place, "live.json shop1.json");
+    let text = apply(&dir, "live.json shop1.json");
     assert!(
         text.contains("+ route shop/all\napplied without a rollout"),
         "{text}"
     );
-    let rollout = json_of(&place, &words(&format!("{APPLY} live.json shop2.json")));
+    let rollout = json_output(&dir, &words(&format!("{APPLY} live.json shop2.json")));
     assert_eq!(rollout["namespace"], "shop");
-    let mut job = watched(&place, "next.json shop2.json");
+    let mut job = watched(&dir, "next.json shop2.json");
     site.act(1, "promote").await;
     job.prints("rollout 1 completed");
     site.act(2, "abort").await;
@@ -228,19 +228,19 @@ async fn what_cannot_be_rolled_out_is_applied_first() {
     let shared = json!({"secrets": [{"name": "word", "data": "next"}], "consumers": [{"name": "ann"}],
         "collections": [{"name": "c"}], "documents": [{"collection": "c", "id": "d", "data": 1}]});
     let unused = json!({"services": [{"name": "unused", "urls": []}]});
-    let place = repository(&site)
+    let dir = repository(&site)
         .file(
             "all.json",
-            &with_fields(responds(200, "${secret:word}"), &shared).to_string(),
+            &with_fields(mock_bundle(200, "${secret:word}"), &shared).to_string(),
         )
         .file("unused.json", &unused.to_string());
-    let text = apply(&place, "all.json");
+    let text = apply(&dir, "all.json");
     assert!(text.contains("+ consumer default/ann\n"), "{text}");
     site.read("document/default/c/d").await;
-    has_both(&site.versions("/").await);
-    assert!(!apply(&place, "all.json").contains("without a rollout"));
+    assert_both_versions(&site.versions("/").await);
+    assert!(!apply(&dir, "all.json").contains("without a rollout"));
 
-    apply(&place, "live.json unused.json");
+    apply(&dir, "live.json unused.json");
     site.read("service/default/unused").await;
     assert_eq!(statuses(&site).await, ["aborted"]);
 }
@@ -258,7 +258,7 @@ async fn prune_deletes_a_route_with_what_it_needs_at_the_end() {
     let before = site.revision().await;
     apply(&repository(&site), "live.json --prune");
     let site = Site(site.0.kill().serve(&[]));
-    has_both(&site.versions("/old").await);
+    assert_both_versions(&site.versions("/old").await);
     apply(&repository(&site), "live.json --prune");
     assert_eq!(site.act(1, "promote").await["revision"], before + 1);
     assert_eq!(site.versions("/old").await, ["live"; USERS]);
@@ -270,11 +270,17 @@ async fn prune_deletes_a_route_with_what_it_needs_at_the_end() {
 #[tokio::test]
 async fn a_plain_apply_names_the_rollout_or_completes_it() {
     let site = Site::configured(json!({"storage": {}})).await;
-    let place = repository(&site);
-    let job = watched(&place, "next.json");
-    let done = ends(place.run(&words("apply -f live.json")), 0);
-    assert!(done.stderr.contains("`dgate rollout abort 1`"), "{done:?}");
-    assert_eq!(ends(place.run(&words("apply -f next.json")), 0).stderr, "");
+    let dir = repository(&site);
+    let job = watched(&dir, "next.json");
+    let output = assert_exit_code(dir.run(&words("apply -f live.json")), 0);
+    assert!(
+        output.stderr.contains("`dgate rollout abort 1`"),
+        "{output:?}"
+    );
+    assert_eq!(
+        assert_exit_code(dir.run(&words("apply -f next.json")), 0).stderr,
+        ""
+    );
     assert_eq!(job.code(), Some(0));
     let revision = site.revision().await;
     assert_eq!(site.rollout(1).await["revision"], revision);
@@ -287,16 +293,16 @@ async fn a_plain_apply_names_the_rollout_or_completes_it() {
 #[tokio::test]
 async fn a_rollback_reaches_everyone_at_once_and_ends_the_rollout() {
     let site = Site::new().await;
-    let place = repository(&site);
+    let dir = repository(&site);
     let before = site.revision().await;
-    apply(&place, "next.json");
+    apply(&dir, "next.json");
     site.act(1, "promote").await;
-    apply(&place, "third.json");
-    does(&place, &["rollback", &before.to_string()]);
+    apply(&dir, "third.json");
+    assert_succeeds(&dir, &["rollback", &before.to_string()]);
     assert_eq!(site.versions("/").await, ["live"; USERS]);
     assert_eq!(statuses(&site).await, ["completed", "rolled_back"]);
     assert!(
-        ends(place.run(&words("rollout watch 2")), 1)
+        assert_exit_code(dir.run(&words("rollout watch 2")), 1)
             .stdout
             .contains("has updated route")
     );
@@ -312,24 +318,24 @@ fn in_shop(mut bundle: Value) -> Value {
 #[tokio::test]
 async fn a_rollout_that_cannot_start_stops_all_other_changes() {
     let site = Site::new().await;
-    site.apply(in_shop(responds(200, "live"))).await;
+    site.apply(in_shop(mock_bundle(200, "live"))).await;
     let receiver = dgate_tests::upstream::TestUpstream::echo();
     let hook = |namespace: &str| {
         json!({"secrets": [{"name": "hook", "namespace": namespace, "data": receiver.url()}]})
             .to_string()
     };
-    let place = repository(&site)
-        .file("shop.json", &in_shop(responds(200, "next")).to_string())
+    let dir = repository(&site)
+        .file("shop.json", &in_shop(mock_bundle(200, "next")).to_string())
         .file("hook1.json", &hook("default"))
         .file("hook2.json", &hook("shop"));
     let before = site.revision().await;
     let rest = "next.json shop.json hook1.json --notify ${secret:hook}";
-    let says = "secret `hook` does not exist in namespace `shop`";
-    fails(&place, &words(&format!("{APPLY} {rest}")), 78, &[says]);
+    let expected = "secret `hook` does not exist in namespace `shop`";
+    assert_fails(&dir, &words(&format!("{APPLY} {rest}")), 78, &[expected]);
     assert_eq!(site.revision().await, before);
     assert!(statuses(&site).await.is_empty());
     // A secret of the files exists in time.
-    apply(&place, &format!("hook2.json {rest}"));
+    apply(&dir, &format!("hook2.json {rest}"));
     assert_eq!(statuses(&site).await, ["running", "running"]);
 }
 
@@ -358,11 +364,11 @@ async fn a_rollout_that_is_too_large_stops_all_other_changes() {
 async fn following_a_rollout_names_each_setting_without_effect() {
     let site = Site::configured(json!({"storage": {}})).await;
     let receiver = dgate_tests::upstream::TestUpstream::echo();
-    let place = repository(&site);
+    let dir = repository(&site);
     let url = receiver.url();
     let notes = |options: &str| {
         let line = format!("{APPLY} next.json {options}");
-        ends(place.run(&words(&line)), 0).stderr
+        assert_exit_code(dir.run(&words(&line)), 0).stderr
     };
     let first = format!("--guard min_requests=7 --preview a=b --notify {url}/a -m one");
     notes(&first);

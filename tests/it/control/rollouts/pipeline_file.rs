@@ -3,7 +3,7 @@
 use super::pipeline::words;
 use super::restart::membership;
 use super::*;
-use crate::client::{client, does};
+use crate::client::{assert_succeeds, client};
 
 const WARNING: &str = "were not applied, because the file has a change of rollout";
 
@@ -15,7 +15,7 @@ fn served(resources: &Value) -> Site {
 
 /// A bundle with the route `all` and more routes.
 fn and(text: &str, names: &[&str]) -> Value {
-    let mut bundle = responds(200, text);
+    let mut bundle = mock_bundle(200, text);
     let more = names
         .iter()
         .map(|name| named_route_bundle(name)["routes"][0].clone());
@@ -35,7 +35,7 @@ impl Site {
     /// Runs a command with the configuration file.
     fn with_file(&self, line: &str) {
         let path = self.0.place().path().join("dgate.yaml");
-        does(
+        assert_succeeds(
             &client(&self.0),
             &[&words(line)[..], &["-f", path.to_str().unwrap()]].concat(),
         );
@@ -130,7 +130,7 @@ async fn a_restart_does_not_undo_the_rollback_of_a_completed_rollout() {
     site.edit(&and("next", &[]));
     site.with_file(ROLL_OUT);
     site.act(1, "promote").await;
-    does(&client(&site.0), &["rollback", &before.to_string()]);
+    assert_succeeds(&client(&site.0), &["rollback", &before.to_string()]);
     let site = Site(site.0.kill().serve(&[]));
     assert_eq!(
         [site.live("/").await, site.live("/old").await],
@@ -149,11 +149,11 @@ async fn no_node_of_a_cluster_applies_the_candidate_from_its_file() {
         ))
     };
     let first = node(1, json!({"bootstrap": true}));
-    first.everybody_gets("/", "live").await;
+    first.wait_for_all_users("/", "live").await;
     first.edit(&and("next", &[]));
     first.with_file(ROLL_OUT);
     let second = node(2, json!({"seeds": [ports[0].addr().to_string()]}));
-    second.everybody_gets("/", "live").await;
+    second.wait_for_all_users("/", "live").await;
     // The second rollout replaces the first, and the files of the nodes have one version each.
     second.edit(&and("third", &[]));
     second.with_file(ROLL_OUT);
@@ -163,7 +163,7 @@ async fn no_node_of_a_cluster_applies_the_candidate_from_its_file() {
         assert_eq!(site.live("/").await, "live");
     }
     second.with_file("apply");
-    first.reaches(2, "/status", "completed").await;
+    first.wait_for_value(2, "/status", "completed").await;
     first.reload_file().await;
     assert_eq!(first.live("/").await, "third");
 }
@@ -181,7 +181,7 @@ async fn a_pruning_that_was_undone_stays_withheld_until_the_file_writes_the_reso
         if end == "abort" {
             site.apply(edited).await;
         } else {
-            does(&client(&site.0), &["rollback", &before.to_string()]);
+            assert_succeeds(&client(&site.0), &["rollback", &before.to_string()]);
         }
         for _ in 0..2 {
             site = Site(site.0.kill().serve(&[]));

@@ -2,47 +2,47 @@
 
 use super::pipeline::{Job, repository, words};
 use super::*;
-use crate::client::{does, fails};
+use crate::client::{assert_fails, assert_succeeds};
 
 #[tokio::test]
 async fn a_repeated_job_waits_in_the_same_hold_and_prints_each_state_once() {
     let site = Site::configured(json!({"storage": {"path": "data"}})).await;
     let line = "apply --rollout -f next.json --steps 0%,hold,50% --watch";
-    let place = repository(&site);
-    let mut job = Job::start(&place, line);
+    let dir = repository(&site);
+    let mut job = Job::start(&dir, line);
     job.prints("running at 0% (step 1 of 3)");
     site.act(1, "next").await;
     job.prints("running at 0% (step 2 of 3: hold)");
     drop(job);
 
     let site = Site(site.0.kill().serve(&[]));
-    let place = repository(&site);
-    let mut job = Job::start(&place, line);
+    let dir = repository(&site);
+    let mut job = Job::start(&dir, line);
     job.prints("rollout 1 running at 0% (step 2 of 3: hold)");
     assert!(
         job.prints("waits for `dgate rollout next 1 --step 2`")
             .is_empty()
     );
-    assert!(does(&place, &words("rollout list")).contains("0% (hold)"));
+    assert!(assert_succeeds(&dir, &words("rollout list")).contains("0% (hold)"));
     for (action, state) in [
         ("pause", "paused at 0% (step 2 of 3: hold)"),
         ("resume", "running at 0% (step 2 of 3: hold)"),
         ("next --step 2", "running at 50% (step 3 of 3)"),
     ] {
-        assert!(does(&place, &words(&format!("rollout {action}"))).contains(state));
+        assert!(assert_succeeds(&dir, &words(&format!("rollout {action}"))).contains(state));
         let between = job.prints(state);
         assert!(
             between.len() <= 1 && between.iter().all(|l| l.contains("waits for")),
             "{between:?}"
         );
     }
-    fails(
-        &place,
+    assert_fails(
+        &dir,
         &words("rollout next --step 2"),
         1,
         &["is in step 3 of 3"],
     );
-    assert!(does(&place, &words("rollout next")).contains("completed"));
+    assert!(assert_succeeds(&dir, &words("rollout next")).contains("completed"));
     assert_eq!(job.code(), Some(0));
 }
 
@@ -52,7 +52,7 @@ async fn next_ends_one_step_of_any_kind() {
     let id = site
         .start(json!({"steps": ["shadow", "hold", "50%"]}))
         .await;
-    let status = does(&repository(&site), &words("rollout status"));
+    let status = assert_succeeds(&repository(&site), &words("rollout status"));
     assert!(status.contains("at 0% (step 1 of 3: shadow)"), "{status}");
     site.act(id, "pause").await;
     assert_eq!(site.act(id, "next?step=0").await["status"], "running");
@@ -69,7 +69,7 @@ async fn next_ends_one_step_of_any_kind() {
 async fn a_candidate_that_fails_during_a_hold_is_rolled_back() {
     let site = Site::new().await;
     let id = site
-        .start(json!({"changes": responds(500, "next"), "steps": ["50%", "hold"]}))
+        .start(json!({"changes": mock_bundle(500, "next"), "steps": ["50%", "hold"]}))
         .await;
     site.act(id, "next").await;
     assert_eq!(site.drive(id).await["status"], "rolled_back");
@@ -86,7 +86,7 @@ async fn promote_completes_from_every_kind_of_wait() {
     ];
     for (status, actions) in waits {
         let before = site.revision().await;
-        let changes = responds(status, &before.to_string());
+        let changes = mock_bundle(status, &before.to_string());
         let id = site
             .start(
                 json!({"changes": changes, "steps": ["50%", "hold", "90%"], "on_failure": "pause"}),
@@ -105,25 +105,22 @@ async fn promote_completes_from_every_kind_of_wait() {
 #[tokio::test]
 async fn the_deadline_is_optional_and_validated() {
     let site = Site::new().await;
-    let place = repository(&site);
+    let dir = repository(&site);
     for time in ["0s", "400d", "soon"] {
         let line = format!("apply --rollout -f next.json --deadline {time}");
-        fails(&place, &words(&line), 78, &["\n--deadline: "]);
+        assert_fails(&dir, &words(&line), 78, &["\n--deadline: "]);
     }
-    does(
-        &place,
-        &words("apply --rollout -f next.json --deadline none"),
-    );
+    assert_succeeds(&dir, &words("apply --rollout -f next.json --deadline none"));
     assert_eq!(site.rollout(1).await.get("deadline"), Some(&Value::Null));
 }
 
 #[tokio::test]
 async fn each_rollout_is_aborted_at_its_own_deadline_even_in_a_hold() {
     let site = Site::new().await;
-    let place = repository(&site);
+    let dir = repository(&site);
     for id in [1, 2, 3] {
         let mut job = Job::start(
-            &place,
+            &dir,
             "apply --rollout -f next.json --steps hold,50% --deadline 1s --watch",
         );
         job.prints("deadline");
@@ -142,11 +139,11 @@ async fn each_rollout_is_aborted_at_its_own_deadline_even_in_a_hold() {
 async fn pauses_repetitions_and_restarts_do_not_move_the_deadline() {
     let site = Site::configured(json!({"storage": {"path": "data"}})).await;
     let line = words("apply --rollout -f next.json --deadline 1h");
-    does(&repository(&site), &line);
+    assert_succeeds(&repository(&site), &line);
     let first = site.act(1, "pause").await["deadline_at"].clone();
     site.act(1, "resume").await;
     let site = Site(site.0.kill().serve(&[]));
-    does(&repository(&site), &line);
+    assert_succeeds(&repository(&site), &line);
     assert!(first.is_string());
     assert_eq!(site.rollout(1).await["deadline_at"], first);
 }
@@ -155,19 +152,16 @@ async fn pauses_repetitions_and_restarts_do_not_move_the_deadline() {
 async fn the_deadline_of_an_ended_rollout_has_no_effect() {
     let site = Site::new().await;
     site.apply(json!({"namespaces": [{"name": "clock"}]})).await;
-    let place = repository(&site).file("new.json", &named_route_bundle("new").to_string());
-    does(&place, &words("apply --rollout -f next.json --deadline 5s"));
+    let dir = repository(&site).file("new.json", &named_route_bundle("new").to_string());
+    assert_succeeds(&dir, &words("apply --rollout -f next.json --deadline 5s"));
     site.act(1, "promote").await;
-    does(
-        &place,
-        &words("apply --rollout -f third.json --deadline 5s"),
-    );
-    does(&place, &words("apply --rollout -f new.json"));
+    assert_succeeds(&dir, &words("apply --rollout -f third.json --deadline 5s"));
+    assert_succeeds(&dir, &words("apply --rollout -f new.json"));
     // This one ends after both deadlines.
     let clock = site
         .start(json!({"namespace": "clock", "deadline": "5s"}))
         .await;
-    site.reaches(clock, "/status", "aborted").await;
+    site.wait_for_value(clock, "/status", "aborted").await;
     for (id, status) in [(1, "completed"), (3, "running")] {
         assert_eq!(site.rollout(id).await["status"], status);
     }

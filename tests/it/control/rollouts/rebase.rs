@@ -3,7 +3,7 @@
 use super::*;
 
 async fn assert_ended_by_last_revision(site: &Site, id: u64) {
-    let ended = site.reaches(id, "/status", "rolled_back").await;
+    let ended = site.wait_for_value(id, "/status", "rolled_back").await;
     let revision = format!("revision {}", site.revision().await);
     assert!(reason(&ended).contains(&revision), "{ended}");
 }
@@ -25,7 +25,7 @@ async fn another_change_reaches_both_versions_and_outlasts_the_commit() {
 async fn a_change_of_the_same_resource_ends_the_rollout() {
     let site = Site::new().await;
     let id = site.start(json!({})).await;
-    site.apply(responds(200, "newest")).await;
+    site.apply(mock_bundle(200, "newest")).await;
     assert_eq!(site.versions("/").await, ["newest"; USERS]);
     assert_ended_by_last_revision(&site, id).await;
 }

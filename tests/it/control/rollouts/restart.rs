@@ -12,9 +12,9 @@ async fn continues_in_the_same_step_after_a_crash() {
     let fields = json!({"changes": changes, "steps": ["0%", "50%"], "interval": "1s", "preview": preview(), "guard": guard});
     let id = site.start(fields).await;
     site.previews(USERS + 1).await;
-    site.reaches(id, "/step", 1).await;
+    site.wait_for_value(id, "/step", 1).await;
     let versions = site.versions("/").await;
-    has_both(&versions);
+    assert_both_versions(&versions);
 
     let site = Site(site.0.kill().serve(&[]));
     let rollout = site.rollout(id).await;
@@ -76,7 +76,7 @@ async fn cluster() -> (Vec<Site>, usize) {
     // Writes are repeated, because a busy machine can cause an election at any time.
     poll_until(DEADLINE, "the route", async || {
         nodes[2]
-            .admin("POST", "apply", Some(responds(200, "live")))
+            .admin("POST", "apply", Some(mock_bundle(200, "live")))
             .await
             .status
             == 200
@@ -92,7 +92,7 @@ async fn a_node_without_a_leader_stops_serving_a_candidate_that_fails() {
     poll_until(DEADLINE, "the start", async || {
         [201, 409].contains(
             &alone
-                .post(json!({"changes": responds(500, "next")}))
+                .post(json!({"changes": mock_bundle(500, "next")}))
                 .await
                 .status,
         )
@@ -103,8 +103,8 @@ async fn a_node_without_a_leader_stops_serving_a_candidate_that_fails() {
     })
     .await;
     drop(nodes);
-    has_both(&alone.versions("/").await);
-    alone.everybody_gets("/", "live").await;
+    assert_both_versions(&alone.versions("/").await);
+    alone.wait_for_all_users("/", "live").await;
     alone.0.wait_for_line("stops serving the candidate");
 }
 
@@ -119,7 +119,7 @@ async fn a_leader_that_was_frozen_follows_the_abort_of_the_others() {
     let id = frozen.read("rollout").await["items"][0]["id"]
         .as_u64()
         .unwrap();
-    has_both(&frozen.versions("/").await);
+    assert_both_versions(&frozen.versions("/").await);
     frozen.0.signal("STOP");
     poll_until(DEADLINE, "the abort", async || {
         [200, 409].contains(
@@ -132,10 +132,10 @@ async fn a_leader_that_was_frozen_follows_the_abort_of_the_others() {
     .await;
     frozen.0.signal("CONT");
     assert_eq!(
-        frozen.reaches(id, "/status", "aborted").await["revision"],
+        frozen.wait_for_value(id, "/status", "aborted").await["revision"],
         Value::Null
     );
-    frozen.everybody_gets("/", "live").await;
+    frozen.wait_for_all_users("/", "live").await;
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn nodes_choose_alike_and_a_new_leader_decides_by_the_figures_of_all() {
     }
     versions.dedup();
     assert_eq!(versions.len(), 1, "{versions:?}");
-    has_both(&versions[0]);
+    assert_both_versions(&versions[0]);
     let id = nodes[2].read("rollout").await["items"][0]["id"]
         .as_u64()
         .unwrap();
@@ -185,6 +185,6 @@ async fn nodes_choose_alike_and_a_new_leader_decides_by_the_figures_of_all() {
     })
     .await;
     for node in &nodes {
-        node.everybody_gets("/", "next").await;
+        node.wait_for_all_users("/", "next").await;
     }
 }

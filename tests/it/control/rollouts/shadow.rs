@@ -111,7 +111,7 @@ async fn copies_are_the_evidence_of_the_step_and_the_diff_outlasts_it() {
 #[tokio::test]
 async fn a_failing_candidate_is_rolled_back_before_a_client_sees_it() {
     let site = Site::new().await;
-    let fields = json!({"changes": responds(500, "next"), "steps": ["shadow", "50%"]});
+    let fields = json!({"changes": mock_bundle(500, "next"), "steps": ["shadow", "50%"]});
     let id = site.start(fields).await;
     poll_until(DEADLINE, "the rollback", async || {
         assert_eq!(site.versions("/").await, ["live"; USERS]);
@@ -135,7 +135,7 @@ async fn a_hanging_candidate_delays_nobody_and_its_copies_are_bounded_and_fail()
         .await;
         assert_eq!(conn.read_response().await.text(), "live");
     }
-    let rollout = site.reaches(id, "/status", "rolled_back").await;
+    let rollout = site.wait_for_value(id, "/status", "rolled_back").await;
     let figures = &rollout["figures"];
     assert_eq!(
         figures["candidate"]["errors"],
@@ -226,7 +226,10 @@ async fn only_reads_without_a_body_are_copied() {
     assert_eq!(methods, ["GET", "GET", "HEAD", "HEAD"]);
     let with_body = live.requests().into_iter().filter(|req| req.body == "hi");
     assert_eq!(with_body.count(), 3);
-    let figures = site.reaches(id, "/figures/candidate/requests", 4).await["figures"].take();
+    let figures = site
+        .wait_for_value(id, "/figures/candidate/requests", 4)
+        .await["figures"]
+        .take();
     assert_eq!(
         (
             &figures["live"]["requests"],

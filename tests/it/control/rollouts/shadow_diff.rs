@@ -3,7 +3,7 @@
 use super::restart::{leader, node};
 use super::shadow::{MARK, assert_same, plain, proxy};
 use super::*;
-use crate::client::{client, does, fails, json_of};
+use crate::client::{assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::upstream::TestUpstream;
 use flate2::{Compression, write::GzEncoder};
 use http::Response;
@@ -200,9 +200,9 @@ async fn hides_the_keys_of_an_object_in_which_many_differ_and_limits_the_paths()
 #[tokio::test]
 async fn the_command_shows_counts_and_ignores_names() {
     let site = Site::new().await;
-    let place = client(&site.0);
+    let dir = client(&site.0);
     let id = site.start(json!({})).await;
-    fails(&place, &["rollout", "diff"], 1, &["no step `shadow`"]);
+    assert_fails(&dir, &["rollout", "diff"], 1, &["no step `shadow`"]);
     site.act(id, "abort").await;
     let (id, _upstream) = differing(&site, |_, is_copy| {
         let value = json!({"at": is_copy, "meta": {"took": is_copy}, "items": [{"at": is_copy, "price": is_copy}]});
@@ -211,13 +211,13 @@ async fn the_command_shows_counts_and_ignores_names() {
         response.body(value.to_string().into_bytes()).unwrap()
     })
     .await;
-    assert!(does(&place, &["rollout", "diff"]).contains("no responses were compared"));
+    assert!(assert_succeeds(&dir, &["rollout", "diff"]).contains("no responses were compared"));
     site.get("/", &[]).await;
     site.get("/", &[]).await;
     site.get("/", &[("accept", "text/event-stream")]).await;
     site.compared(id, 2).await;
     assert_eq!(
-        does(&place, &["rollout", "diff", "--ignore", "at"]),
+        assert_succeeds(&dir, &["rollout", "diff", "--ignore", "at"]),
         "route all: 2 compared\n  2  status 200 -> 201\n  2  header etag\n  2  json   $.items[].price\n  \
          2  json   $.meta.took\n\nnot copied: 1 stream\n"
     );
@@ -229,7 +229,7 @@ async fn the_command_shows_counts_and_ignores_names() {
         "--ignore",
         "items[*].price",
     ];
-    let route = json_of(&place, &args)["routes"][0].take();
+    let route = json_output(&dir, &args)["routes"][0].take();
     assert_eq!(
         (paths(&route), &route["headers"]),
         (vec!["$.items[].at"], &json!([]))
@@ -252,7 +252,7 @@ async fn adds_up_all_nodes_and_names_those_that_are_missing() {
     .await;
     // Writes are repeated, because a busy machine can cause an election at any time.
     poll_until(DEADLINE, "the route", async || {
-        let live = Some(responds(200, "live"));
+        let live = Some(mock_bundle(200, "live"));
         nodes[0].admin("POST", "apply", live).await.status == 200
     })
     .await;

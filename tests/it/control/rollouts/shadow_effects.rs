@@ -202,7 +202,10 @@ async fn a_module_cannot_write_and_a_copy_that_tries_does_not_count() {
     }
     site.diff_with(id, "/routes/0/discarded", 8).await;
     site.compared(id, 1).await;
-    let figures = site.reaches(id, "/figures/candidate/requests", 1).await["figures"].take();
+    let figures = site
+        .wait_for_value(id, "/figures/candidate/requests", 1)
+        .await["figures"]
+        .take();
     assert_eq!(figures["live"]["requests"], 1);
     let [fetched] = &api.requests()[..] else {
         panic!("{:?}", api.requests());
@@ -238,7 +241,7 @@ async fn copies_do_not_change_the_globals_of_a_shared_module() {
 async fn a_copy_in_an_endless_loop_blocks_no_worker() {
     for isolation in ["shared", "request"] {
         let site = Site(Process::start(json!({"proxy": {"workers": 1}})));
-        site.apply(responds(200, "live")).await;
+        site.apply(mock_bundle(200, "live")).await;
         let source = "export function requestHandler() { console.log('looping'); for (;;) {} }";
         let mut next = module(source, &says(200, "ok"));
         next["modules"][0]["isolation"] = isolation.into();

@@ -1,6 +1,6 @@
 //! Tests that a rollout's live and candidate versions share the limits that protect an upstream. Previews select the candidate.
 
-use super::nodes::{cluster, insist};
+use super::nodes::{cluster, post_with_retry};
 use super::*;
 use dgate_tests::client::Conn;
 use dgate_tests::upstream::TestUpstream;
@@ -124,10 +124,10 @@ async fn the_versions_of_a_rate_limit_share_the_count_of_a_cluster() {
     // Below a limit of 10, nodes hold no reserve.
     let config = |limit: u32| json!({"limit": limit, "scope": "cluster"});
     let version = |limit: u32| proxy(&upstream, rates(&[config(limit)]), json!({}));
-    insist(&nodes[0], "apply", version(8)).await;
+    post_with_retry(&nodes[0], "apply", version(8)).await;
     assert_eq!(admitted(&nodes[0], LIVE, 3).await, 3);
     let fields = with_fields(previewed(version(9)), &json!({"interval": "1h"}));
-    insist(&nodes[1], "rollout", fields).await;
+    post_with_retry(&nodes[1], "rollout", fields).await;
     for node in &nodes {
         poll_until(DEADLINE, "the rollout", async || {
             node.read("rollout").await["items"][0]["id"] == 1
@@ -141,7 +141,7 @@ async fn the_versions_of_a_rate_limit_share_the_count_of_a_cluster() {
         }
     }
     assert!((4..=6).contains(&passed), "{passed}");
-    insist(&nodes[2], "rollout/1/promote", json!({})).await;
+    post_with_retry(&nodes[2], "rollout/1/promote", json!({})).await;
     assert_eq!(admitted(&nodes[2], LIVE, 5).await, 0);
 }
 
@@ -235,7 +235,7 @@ async fn each_version_has_its_own_queue_and_the_order_of_arrival_holds() {
     let live = allowance(1);
     let next = allowance(2).sharing_with(&live).limits_for(|| true);
     let live = live.limits_for(|| false);
-    let mut place = places.enter(live).await.unwrap();
+    let mut dir = places.enter(live).await.unwrap();
     let mut queue = Vec::new();
     for version in [next, next, live] {
         let shared = places.clone();
@@ -245,11 +245,11 @@ async fn each_version_has_its_own_queue_and_the_order_of_arrival_holds() {
     }
     assert!(places.enter(live).await.is_none() && places.enter(next).await.is_none());
     for waiting in queue {
-        drop(place);
-        place = waiting.await.unwrap().unwrap();
+        drop(dir);
+        dir = waiting.await.unwrap().unwrap();
         assert_eq!(places.taken(), 1);
     }
-    drop(place);
+    drop(dir);
     assert_eq!((places.taken(), places.waiting()), (0, 0));
 }
 
@@ -303,7 +303,7 @@ async fn changed_limits_of_requests_in_flight_share_their_places() {
         for conn in &mut conns {
             assert_eq!(conn.read_response().await.status, 200, "{case}");
         }
-        site.everybody_gets("/", "ok").await;
+        site.wait_for_all_users("/", "ok").await;
     }
 }
 

@@ -16,7 +16,7 @@ async fn assert_sticky(site: &Site, sticky: &str, header: &str, key: fn(usize, u
             versions.push(site.get("/", &headers).await.text());
         }
     }
-    has_both(&rounds[0]);
+    assert_both_versions(&rounds[0]);
     assert_eq!(rounds[0], rounds[1], "{sticky}");
     site.act(id, "abort").await;
 }
@@ -107,10 +107,10 @@ async fn the_consumer_of_a_second_login_does_not_reach_a_candidate_outside_its_r
         "Basic {}",
         data_encoding::BASE64.encode(b"bob:a long password")
     );
-    let answer = site
+    let response = site
         .get("/", &[("apikey", key), ("authorization", &login)])
         .await;
-    assert_eq!(answer.text(), "all");
+    assert_eq!(response.text(), "all");
 }
 
 #[tokio::test]
@@ -127,10 +127,10 @@ async fn a_plugin_that_the_candidate_adds_before_the_authentication_runs_there()
     let changes = version(json!([rename, key, mock]));
     site.start(json!({"changes": changes, "sticky": "consumer", "steps": ["100%"]}))
         .await;
-    let answer = site
+    let response = site
         .get("/", &[("x-token", "the-key-of-consumer-ann")])
         .await;
-    assert_eq!(answer.status, 200);
+    assert_eq!(response.status, 200);
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn without_stickiness_one_client_gets_both_versions() {
     for _ in 0..USERS {
         versions.push(site.get("/", &[]).await.text());
     }
-    has_both(&versions);
+    assert_both_versions(&versions);
 }
 
 #[tokio::test]
@@ -175,7 +175,7 @@ async fn users_of_the_candidate_keep_it_as_the_share_grows() {
     assert_eq!(site.rollout(id).await["step"], 0);
     site.previews(before.iter().filter(|v| *v == "live").count() + 1)
         .await;
-    site.reaches(id, "/share", "60%").await;
+    site.wait_for_value(id, "/share", "60%").await;
     for (before, after) in before.iter().zip(site.versions("/").await) {
         assert!(before == "live" || after == "next");
     }
@@ -199,8 +199,10 @@ async fn only_previews_of_changed_routes_get_the_candidate_at_zero_percent() {
     assert_eq!(site.get("/", &[(PREVIEW.0, "green")]).await.text(), "live");
     let reply = site.get("/", &[PREVIEW]).await;
     assert_eq!(reply.header("x-dgate-rollout"), Some(&*id.to_string()));
-    site.reaches(id, "/figures/candidate/requests", 1).await;
-    site.reaches(id, "/figures/live/requests", USERS + 1).await;
+    site.wait_for_value(id, "/figures/candidate/requests", 1)
+        .await;
+    site.wait_for_value(id, "/figures/live/requests", USERS + 1)
+        .await;
     poll_until(DEADLINE, "the label and the access record", async || {
         let metrics = call(site.0.admin_addr(), "GET", "/metrics", &[], None).await;
         let logs = site.read("logs").await;
@@ -219,6 +221,6 @@ async fn a_new_route_exists_only_in_the_candidate() {
     let site = Site::new().await;
     site.start(json!({"changes": named_route_bundle("next")}))
         .await;
-    has_both(&site.versions("/next").await);
+    assert_both_versions(&site.versions("/next").await);
     assert_eq!(site.versions("/").await, ["live"; USERS]);
 }

@@ -119,7 +119,7 @@ async fn one_client_whose_requests_fail_on_both_versions_decides_nothing() {
 #[tokio::test]
 async fn the_only_client_of_a_site_is_enough_for_a_broken_candidate() {
     let site = Site::new().await;
-    let fields = json!({"changes": responds(500, "next"), "steps": ["100%"], "sticky": "client_ip", "guard": {}});
+    let fields = json!({"changes": mock_bundle(500, "next"), "steps": ["100%"], "sticky": "client_ip", "guard": {}});
     let id = site.start(fields).await;
     assert_eq!(site.drive(id).await["status"], "rolled_back");
 }
@@ -166,8 +166,10 @@ async fn small_steps_end_without_traffic_and_the_last_one_does_not() {
     let id = site
         .start(json!({"steps": ["1%", "5%", "10%"], "interval": "1s"}))
         .await;
-    site.reaches(id, "/step", 2).await;
-    let waiting = site.reaches(id, "/waiting_for/code", "requests").await;
+    site.wait_for_value(id, "/step", 2).await;
+    let waiting = site
+        .wait_for_value(id, "/waiting_for/code", "requests")
+        .await;
     assert_eq!(
         waiting["waiting_for"]["detail"],
         "20 more requests on the candidate"
@@ -349,7 +351,7 @@ async fn lasting_slowness_is_rolled_back() {
 #[tokio::test]
 async fn caches_must_not_store_a_preview() {
     let site = Site::new().await;
-    let mut changes = responds(200, "next");
+    let mut changes = mock_bundle(200, "next");
     changes["routes"][0]["plugins"][0]["config"]["headers"] = json!({"cache-control": "public, s-maxage=600", "cdn-cache-control": "max-age=600", "surrogate-control": "max-age=600"});
     site.start(json!({"changes": changes, "steps": ["100%"], "preview": preview()}))
         .await;
@@ -391,18 +393,18 @@ async fn an_idle_route_is_deleted_without_requests_and_a_busy_one_pauses_the_rol
     for (is_busy, status) in [(false, "completed"), (true, "paused")] {
         let site = Site::new().await;
         site.apply(named_route_bundle("old")).await;
-        let mut files = responds(200, "live");
+        let mut files = mock_bundle(200, "live");
         files["routes"][0]["paths"] = json!(["/"]);
         site.apply(files.clone()).await;
         let interval = if is_busy { "1h" } else { "3s" };
         let body = json!({"changes": files, "steps": ["50%"], "interval": interval, "sticky": "header:x-user"});
-        let answer = body_of(
+        let response = body_of(
             &site
                 .admin("POST", "rollout/apply?prune=true", Some(body))
                 .await,
             200,
         );
-        let id = answer["started"][0].as_u64().unwrap();
+        let id = response["started"][0].as_u64().unwrap();
         let ended = site
             .decided(id, if is_busy { &["/old"] } else { &[] })
             .await;
@@ -413,7 +415,7 @@ async fn an_idle_route_is_deleted_without_requests_and_a_busy_one_pauses_the_rol
 #[tokio::test]
 async fn the_rejections_of_a_new_rate_limit_pause_the_rollout() {
     let site = Site::new().await;
-    let mut changes = responds(200, "next");
+    let mut changes = mock_bundle(200, "next");
     let limit =
         json!({"name": "rate-limit", "config": {"limit": 1, "window": "1h", "by": "global"}});
     changes["routes"][0]["plugins"]

@@ -45,7 +45,7 @@ async fn with_each_policy_a_backup_serves_only_if_all_primaries_refuse() {
                 json!({"urls": urls, "load_balancer": {"policy": policy}}),
             )
             .await;
-            assert_eq!(spread(gateway.addr(), 8).await, expected, "{policy}");
+            assert_eq!(distribution(gateway.addr(), 8).await, expected, "{policy}");
         }
     }
 }
@@ -80,7 +80,11 @@ async fn the_retry_at_a_backup_needs_neither_attempts_nor_budget() {
         let all = first.into_iter().map(Value::from);
         service["urls"] = all.chain([backup(standby.url())]).collect();
         let gateway = serve(service.clone());
-        assert_eq!(spread(gateway.addr(), 1).await, "standby=1", "{service}");
+        assert_eq!(
+            distribution(gateway.addr(), 1).await,
+            "standby=1",
+            "{service}"
+        );
     }
 }
 
@@ -104,9 +108,9 @@ async fn traffic_returns_to_a_primary_without_health_checks() {
     let [a, b, _] = servers();
     let gateway = serve(json!({"urls": [a.url(), backup(b.url())]}));
     a.respond(502);
-    assert_eq!(spread(gateway.addr(), 4).await, "b=4");
+    assert_eq!(distribution(gateway.addr(), 4).await, "b=4");
     a.respond(200);
-    assert_eq!(spread(gateway.addr(), 4).await, "a=4");
+    assert_eq!(distribution(gateway.addr(), 4).await, "a=4");
 }
 
 #[tokio::test]
@@ -114,7 +118,7 @@ async fn backups_share_by_weight_while_the_primaries_are_in_maintenance() {
     let [a, b, c] = servers();
     let urls = json!([{"url": a.url(), "weight": 0}, {"url": b.url(), "weight": 3, "backup": true}, backup(c.url())]);
     let gateway = serve(json!({"urls": urls}));
-    assert_eq!(spread(gateway.addr(), 8).await, "b=6 c=2");
+    assert_eq!(distribution(gateway.addr(), 8).await, "b=6 c=2");
 }
 
 #[tokio::test]
@@ -123,7 +127,7 @@ async fn active_checks_switch_to_a_backup_and_back() {
     let urls = json!([a.url(), backup(b.url())]);
     let gateway = serve(json!({"urls": urls, "health_check": quick_checks()}));
     a.respond(500);
-    until_spread(gateway.addr(), 4, "b=4").await;
+    wait_for_distribution(gateway.addr(), 4, "b=4").await;
     let request = Some(json!({"url": "http://localhost/"}));
     let report = gateway.admin("POST", "/api/v1/explain", request).await;
     assert!(
@@ -140,11 +144,11 @@ async fn active_checks_switch_to_a_backup_and_back() {
     assert!(stats.contains(r#""backup":true"#), "{stats}");
     // If nothing is healthy, the primary comes first again.
     b.respond(500);
-    until_spread(gateway.addr(), 4, "a=4").await;
+    wait_for_distribution(gateway.addr(), 4, "a=4").await;
     b.respond(200);
-    until_spread(gateway.addr(), 4, "b=4").await;
+    wait_for_distribution(gateway.addr(), 4, "b=4").await;
     a.respond(200);
-    until_spread(gateway.addr(), 4, "a=4").await;
+    wait_for_distribution(gateway.addr(), 4, "a=4").await;
 }
 
 #[tokio::test]
@@ -157,8 +161,8 @@ async fn a_passive_check_or_a_breaker_takes_out_the_only_primary() {
     ] {
         service["urls"] = json!([a.url(), backup(b.url())]);
         let gateway = serve(service);
-        assert_eq!(spread(gateway.addr(), 1).await, "a=1");
-        until_spread(gateway.addr(), 2, "b=2").await;
+        assert_eq!(distribution(gateway.addr(), 1).await, "a=1");
+        wait_for_distribution(gateway.addr(), 2, "b=2").await;
     }
 }
 
@@ -200,7 +204,7 @@ async fn a_backup_comes_after_all_that_dns_knows_about_the_primaries() {
         let standby = backup(format!("http://two.test:{}", b.port()));
         let service = json!({"urls": [primary, standby]});
         let gateway = TestGateway::configured(proxy_to_service(service), dns.config());
-        assert_eq!(spread(gateway.addr(), 4).await, expected, "{primary}");
+        assert_eq!(distribution(gateway.addr(), 4).await, expected, "{primary}");
     }
 }
 
@@ -214,7 +218,7 @@ async fn only_backups_serve_like_primaries_and_get_a_warning() {
         written.to_string().contains("`backup` has no effect"),
         "{written}"
     );
-    assert_eq!(spread(gateway.addr(), 4).await, "a=2 b=2");
+    assert_eq!(distribution(gateway.addr(), 4).await, "a=2 b=2");
     let export = gateway.admin("GET", "/api/v1/export", None).await.json();
     assert_eq!(export["services"][0]["urls"], urls);
 }
@@ -265,7 +269,7 @@ async fn a_maintenance_page_with_retry_after_keeps_requests_from_a_dead_primary(
     let urls = json!([url_of(&closed), backup(page.url())]);
     // Without retries, each request that tries the primary shows as a 502.
     let gateway = serve(json!({"urls": urls, "retry": {"attempts": 0}}));
-    assert_eq!(spread(gateway.addr(), 6).await, "502=1 page=5");
+    assert_eq!(distribution(gateway.addr(), 6).await, "502=1 page=5");
 }
 
 #[tokio::test]
@@ -304,9 +308,9 @@ async fn a_backup_does_not_replace_one_of_two_primaries() {
     let urls = json!([a.url(), b.url(), backup(c.url())]);
     let gateway = serve(json!({"urls": urls, "health_check": quick_checks()}));
     a.respond(500);
-    until_spread(gateway.addr(), 6, "b=6").await;
+    wait_for_distribution(gateway.addr(), 6, "b=6").await;
     b.respond(500);
-    until_spread(gateway.addr(), 6, "c=6").await;
+    wait_for_distribution(gateway.addr(), 6, "c=6").await;
 }
 
 #[tokio::test]
@@ -315,10 +319,10 @@ async fn a_new_backup_does_not_bring_an_unhealthy_primary_back() {
     let mut service = json!({"urls": [a.url(), backup(b.url())], "health_check": quick_checks()});
     let gateway = serve(service.clone());
     a.respond(500);
-    until_spread(gateway.addr(), 2, "b=2").await;
+    wait_for_distribution(gateway.addr(), 2, "b=2").await;
     service["urls"] = json!([a.url(), backup(b.url()), backup(c.url())]);
     change(&gateway, service).await;
-    assert_eq!(spread(gateway.addr(), 4).await, "b=2 c=2");
+    assert_eq!(distribution(gateway.addr(), 4).await, "b=2 c=2");
 }
 
 #[tokio::test]
@@ -327,5 +331,5 @@ async fn a_status_in_retry_on_leads_to_the_backup() {
     a.respond(500);
     let urls = json!([a.url(), backup(b.url())]);
     let gateway = serve(json!({"urls": urls, "retry": {"on": [500]}}));
-    assert_eq!(spread(gateway.addr(), 4).await, "b=4");
+    assert_eq!(distribution(gateway.addr(), 4).await, "b=4");
 }

@@ -163,9 +163,9 @@ async fn assert_verdicts(active: Value, cases: &[(Script, Script, &str)]) {
         if expected.is_empty() {
             servers[at].until_called_twice().await;
         } else {
-            until_health(&gateway, at, "unhealthy").await;
+            wait_for_health(&gateway, at, "unhealthy").await;
         }
-        let endpoint = &explained(&gateway).await["endpoints"][at];
+        let endpoint = &explain_service(&gateway).await["endpoints"][at];
         let reason = endpoint["reason"].as_str().unwrap_or_default();
         assert_eq!(
             endpoint["health"] == "healthy",
@@ -276,7 +276,7 @@ async fn a_server_gets_requests_only_while_it_is_serving() {
         line.contains("gRPC health check: the server reports NOT_SERVING"),
         "{line}"
     );
-    assert_eq!(spread(process.addr(), 4).await, "202=4");
+    assert_eq!(distribution(process.addr(), 4).await, "202=4");
     let admin = format!("http://{}", process.admin_addr());
     let run = |args: &[&str]| {
         process
@@ -296,7 +296,7 @@ async fn a_server_gets_requests_only_while_it_is_serving() {
     );
     assert!(explanation.contains("reports NOT_SERVING"), "{explanation}");
     *starting.on_call.lock().unwrap() = Script::Message(SERVING, "0");
-    until_spread(process.addr(), 4, "201=2 202=2").await;
+    wait_for_distribution(process.addr(), 4, "201=2 202=2").await;
 }
 
 #[tokio::test]

@@ -96,30 +96,30 @@ async fn counts(gateway: SocketAddr, requests: usize) -> BTreeMap<String, usize>
 }
 
 /// Sends requests and returns their distribution across servers, such as `a=6 b=2`.
-async fn spread(gateway: SocketAddr, requests: usize) -> String {
+async fn distribution(gateway: SocketAddr, requests: usize) -> String {
     let counts = counts(gateway, requests).await;
     let all: Vec<_> = counts.iter().map(|(k, n)| format!("{k}={n}")).collect();
     all.join(" ")
 }
 
-async fn until_spread(gateway: SocketAddr, requests: usize, expected: &str) {
+async fn wait_for_distribution(gateway: SocketAddr, requests: usize, expected: &str) {
     poll_until(DEADLINE, expected, async || {
-        spread(gateway, requests).await == expected
+        distribution(gateway, requests).await == expected
     })
     .await;
 }
 
 /// Returns the `service` section of an explain report.
-async fn explained(gateway: &TestGateway) -> Value {
+async fn explain_service(gateway: &TestGateway) -> Value {
     let request = json!({"url": "http://localhost/"});
     let reply = gateway.admin("POST", "/api/v1/explain", Some(request));
     reply.await.json()["service"].take()
 }
 
 /// Waits until the health checks have this result for an endpoint.
-async fn until_health(gateway: &TestGateway, at: usize, health: &str) {
+async fn wait_for_health(gateway: &TestGateway, at: usize, health: &str) {
     poll_until(DEADLINE, health, async || {
-        explained(gateway).await["endpoints"][at]["health"] == health
+        explain_service(gateway).await["endpoints"][at]["health"] == health
     })
     .await;
 }

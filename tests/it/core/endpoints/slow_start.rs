@@ -11,7 +11,7 @@ fn slow(urls: impl serde::Serialize) -> Value {
 
 /// For each endpoint, whether it is in its slow start.
 async fn starting(gateway: &TestGateway) -> Vec<bool> {
-    let service = explained(gateway).await;
+    let service = explain_service(gateway).await;
     let endpoints = service["endpoints"].as_array().unwrap().iter();
     endpoints
         .map(|e| !e["slow_start_percent"].is_null())
@@ -77,7 +77,7 @@ async fn the_endpoint_reaches_its_full_share() {
     let gateway = TestGateway::start(proxy_to_service(json!({"urls": [all[0].url()]})));
     let service = json!({"urls": urls(&all), "load_balancer": {"slow_start": "200ms"}});
     change(&gateway, service).await;
-    until_spread(gateway.addr(), 30, "a=10 b=10 c=10").await;
+    wait_for_distribution(gateway.addr(), 30, "a=10 b=10 c=10").await;
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn the_first_endpoints_do_not_start_slowly_but_later_records_do() {
     let dns = Dns::start(Zone::with_records(vec![(1, 1, b.port(), "node.test")])).await;
     let service = slow([a.url(), "http://_web._tcp.warm.test".to_owned()]);
     let gateway = TestGateway::configured(proxy_to_service(service), dns.config());
-    until_spread(gateway.addr(), 20, "a=10 b=10").await;
+    wait_for_distribution(gateway.addr(), 20, "a=10 b=10").await;
     assert_eq!(starting(&gateway).await, [false, false]);
     dns.edit(|zone| zone.srv.push((2, 1, c.port(), "node.test")));
     poll_until(DEADLINE, "the new record", async || {
@@ -107,7 +107,7 @@ async fn other_changes_neither_begin_nor_end_a_slow_start() {
     service["urls"][0] = json!({"url": all[0].url(), "weight": 2});
     change(&gateway, service).await;
     assert_eq!(starting(&gateway).await, [false, false, true]);
-    let shown = explained(&gateway).await;
+    let shown = explain_service(&gateway).await;
     assert_eq!(shown["slow_start"], "1h");
     let percent = shown["endpoints"][2]["slow_start_percent"].as_u64();
     assert!(percent.is_some_and(|percent| (10..20).contains(&percent)));
@@ -122,10 +122,10 @@ async fn a_recovered_endpoint_starts_slowly() {
     // No request notices the first outage.
     for (at, expected) in [(0, [true, false]), (1, [true, true])] {
         all[at].respond(500);
-        until_health(&gateway, at, "unhealthy").await;
+        wait_for_health(&gateway, at, "unhealthy").await;
         counts(gateway.addr(), at).await;
         all[at].respond(200);
-        until_health(&gateway, at, "healthy").await;
+        wait_for_health(&gateway, at, "healthy").await;
         get(gateway.addr(), "/").await;
         assert_eq!(starting(&gateway).await, expected);
     }
@@ -160,5 +160,5 @@ async fn it_has_no_effect_with_hash() {
     service["load_balancer"]["policy"] = "hash".into();
     let changed = change(&gateway, service).await;
     assert!(changed["warnings"].to_string().contains("no effect"));
-    assert!(explained(&gateway).await["slow_start"].is_null());
+    assert!(explain_service(&gateway).await["slow_start"].is_null());
 }

@@ -46,7 +46,11 @@ async fn the_first_requests_follow_ports_weights_and_priorities() {
     ] {
         let with_host = records.iter().map(|&(p, w, port)| (p, w, port, NODE));
         let (_dns, gateway) = serve_records(with_host.collect()).await;
-        assert_eq!(spread(gateway.addr(), 12).await, expected, "{records:?}");
+        assert_eq!(
+            distribution(gateway.addr(), 12).await,
+            expected,
+            "{records:?}"
+        );
     }
 }
 
@@ -64,17 +68,17 @@ async fn the_next_priority_serves_until_the_first_is_healthy_again() {
     let zone = Zone::with_records(vec![(10, 4, a.port(), NODE), (20, 1, b.port(), NODE)]);
     let service = json!({"urls": ["http://_tiers._tcp.shop.test"], "health_check": quick_checks()});
     let (_dns, gateway) = serve(zone, service).await;
-    assert_eq!(spread(gateway.addr(), 4).await, "a=4");
-    let shown = &explained(&gateway).await["endpoints"];
+    assert_eq!(distribution(gateway.addr(), 4).await, "a=4");
+    let shown = &explain_service(&gateway).await["endpoints"];
     assert_eq!([&shown[0]["priority"], &shown[1]["priority"]], [10, 20]);
     assert_eq!(shown[0]["weight"], 4);
     assert_eq!(shown[0]["host"], format!("shop.test:{}", a.port()));
     let stats = gateway.admin("GET", "/api/v1/stats", None).await.text();
     assert!(stats.contains(r#""priority":20"#), "{stats}");
     a.respond(500);
-    until_spread(gateway.addr(), 4, "b=4").await;
+    wait_for_distribution(gateway.addr(), 4, "b=4").await;
     a.respond(200);
-    until_spread(gateway.addr(), 4, "a=4").await;
+    wait_for_distribution(gateway.addr(), 4, "a=4").await;
 }
 
 #[tokio::test]
@@ -104,7 +108,7 @@ async fn passive_checks_eject_a_whole_priority_only_for_a_reserve() {
         let (_dns, gateway) = serve(Zone::with_records(records), service).await;
         counts(gateway.addr(), 6).await;
         assert_eq!(
-            spread(gateway.addr(), 4).await,
+            distribution(gateway.addr(), 4).await,
             expected,
             "{reserve_status:?} {passive}"
         );
@@ -126,9 +130,9 @@ async fn max_ejected_applies_to_the_last_priority_on_its_own() {
         json!({"urls": [URL], "retry": {"attempts": 0}, "health_check": {"passive": passive}});
     let (_dns, gateway) = serve(Zone::with_records(records), service).await;
     counts(gateway.addr(), 4).await;
-    assert_eq!(spread(gateway.addr(), 4).await, "c=4");
+    assert_eq!(distribution(gateway.addr(), 4).await, "c=4");
     c.respond(500);
-    assert_eq!(spread(gateway.addr(), 4).await, "c=4");
+    assert_eq!(distribution(gateway.addr(), 4).await, "c=4");
 }
 
 #[tokio::test]
@@ -152,7 +156,7 @@ async fn the_name_and_the_hosts_of_its_records_may_be_aliases() {
         zone.truncates = truncates;
         let (dns, gateway) = serve(zone, json!({"urls": [URL]})).await;
         assert_eq!(
-            spread(gateway.addr(), 1).await,
+            distribution(gateway.addr(), 1).await,
             "a=1",
             "{host} {stops_at_alias} {truncates}"
         );
@@ -170,7 +174,7 @@ async fn a_loop_of_aliases_is_reported_and_keeps_the_last_endpoints() {
     let mut config = dns.config();
     config["resources"] = proxy_to_service(json!({"urls": [URL]}));
     let gateway = Process::start(config);
-    until_spread(gateway.addr(), 1, "a=1").await;
+    wait_for_distribution(gateway.addr(), 1, "a=1").await;
     dns.edit(|zone| {
         zone.aliases = vec![
             ("_web._tcp.shop.test", "other.test"),
@@ -178,7 +182,7 @@ async fn a_loop_of_aliases_is_reported_and_keeps_the_last_endpoints() {
         ]
     });
     gateway.wait_for_line("check its CNAME records for a loop");
-    assert_eq!(spread(gateway.addr(), 1).await, "a=1");
+    assert_eq!(distribution(gateway.addr(), 1).await, "a=1");
 }
 
 #[tokio::test]
@@ -206,7 +210,7 @@ async fn the_host_header_is_the_domain_of_the_name() {
         zone.hosts = vec![(node, 1)];
         zone.has_additional = true;
         let (dns, gateway) = serve(zone, json!({"urls": [format!("http://{name}/v1")]})).await;
-        assert_eq!(spread(gateway.addr(), 1).await, "a=1", "{name}");
+        assert_eq!(distribution(gateway.addr(), 1).await, "a=1", "{name}");
         assert_eq!(a.got("host"), Some(format!("{host}:{}", a.port())));
         assert_eq!(a.upstream.requests().pop().unwrap().path(), "/v1/");
         // The additional records make further queries needless.
@@ -240,8 +244,11 @@ async fn a_truncated_response_is_repeated_over_tcp_and_limited() {
     zone.srv.push((1, 1, a.port(), NODE));
     zone.truncates = true;
     let (_dns, gateway) = serve(zone, json!({"urls": ["http://_many._tcp.shop.test"]})).await;
-    assert_eq!(spread(gateway.addr(), 1).await, "a=1");
-    assert_eq!(explained(&gateway).await["endpoints_omitted"], 256 - 50);
+    assert_eq!(distribution(gateway.addr(), 1).await, "a=1");
+    assert_eq!(
+        explain_service(&gateway).await["endpoints_omitted"],
+        256 - 50
+    );
 }
 
 #[tokio::test]
@@ -251,7 +258,7 @@ async fn a_response_that_ends_inside_a_record_is_repeated_over_tcp() {
     zone.truncates = true;
     zone.cuts_a_record = true;
     let (_dns, gateway) = serve(zone, json!({"urls": [URL]})).await;
-    assert_eq!(spread(gateway.addr(), 1).await, "a=1");
+    assert_eq!(distribution(gateway.addr(), 1).await, "a=1");
 }
 
 #[tokio::test]
@@ -259,16 +266,16 @@ async fn a_host_without_an_address_does_not_affect_the_others() {
     let [a, b, _] = servers();
     let records = vec![(1, 1, a.port(), "gone.test"), (1, 1, b.port(), NODE)];
     let (_dns, gateway) = serve_records(records).await;
-    assert_eq!(spread(gateway.addr(), 4).await, "b=4");
+    assert_eq!(distribution(gateway.addr(), 4).await, "b=4");
 }
 
 #[tokio::test]
 async fn changed_records_apply_and_the_others_keep_their_connections() {
     let [a, b, _] = servers();
     let (dns, gateway) = serve_records(vec![(1, 1, a.port(), NODE)]).await;
-    assert_eq!(spread(gateway.addr(), 2).await, "a=2");
+    assert_eq!(distribution(gateway.addr(), 2).await, "a=2");
     dns.edit(|zone| zone.srv = vec![(5, 1, b.port(), NODE), (5, 3, a.port(), NODE)]);
-    until_spread(gateway.addr(), 4, "a=3 b=1").await;
+    wait_for_distribution(gateway.addr(), 4, "a=3 b=1").await;
     assert_eq!(a.upstream.connections(), 1);
 }
 
@@ -284,12 +291,12 @@ async fn failed_and_empty_lookups_keep_the_last_endpoints() {
     let check = async |edit: fn(&mut Zone)| {
         let a = Server::new("a");
         let (dns, gateway) = serve_records(vec![(1, 1, a.port(), NODE)]).await;
-        assert_eq!(spread(gateway.addr(), 1).await, "a=1");
+        assert_eq!(distribution(gateway.addr(), 1).await, "a=1");
         dns.edit(edit);
         after_a_lookup(&dns).await;
-        assert_eq!(spread(gateway.addr(), 2).await, "a=2");
+        assert_eq!(distribution(gateway.addr(), 2).await, "a=2");
         change(&gateway, json!({"urls": [URL], "tags": ["new"]})).await;
-        assert_eq!(spread(gateway.addr(), 2).await, "a=2");
+        assert_eq!(distribution(gateway.addr(), 2).await, "a=2");
     };
     futures_util::future::join_all(edits.map(check)).await;
 }
@@ -298,11 +305,11 @@ async fn failed_and_empty_lookups_keep_the_last_endpoints() {
 async fn the_host_dot_means_that_there_is_no_service() {
     let a = Server::new("a");
     let (_dns, gateway) = serve_records(vec![(0, 0, 0, ".")]).await;
-    assert_eq!(spread(gateway.addr(), 1).await, "503=1");
+    assert_eq!(distribution(gateway.addr(), 1).await, "503=1");
     let (dns, gateway) = serve_records(vec![(1, 1, a.port(), NODE)]).await;
-    assert_eq!(spread(gateway.addr(), 1).await, "a=1");
+    assert_eq!(distribution(gateway.addr(), 1).await, "a=1");
     dns.edit(|zone| zone.srv = vec![(0, 0, 0, ".")]);
-    until_spread(gateway.addr(), 1, "503=1").await;
+    wait_for_distribution(gateway.addr(), 1, "503=1").await;
 }
 
 #[tokio::test]
@@ -316,7 +323,7 @@ async fn a_name_without_records_is_an_ordinary_one_until_it_has_some() {
     let (dns, gateway) = serve(zone, service).await;
     let until_shown = async |expected: String| {
         poll_until(DEADLINE, &expected, async || {
-            explained(&gateway).await["endpoints"][0]["url"] == expected
+            explain_service(&gateway).await["endpoints"][0]["url"] == expected
         })
         .await;
     };
@@ -333,7 +340,7 @@ async fn a_port_makes_it_an_ordinary_name_with_a_warning() {
     let (dns, gateway) = serve(zone, json!({"urls": [b.url()]})).await;
     let changed = change(&gateway, json!({"urls": [format!("{URL}:{}", a.port())]})).await;
     assert!(changed["warnings"].to_string().contains("remove the port"));
-    assert_eq!(spread(gateway.addr(), 2).await, "a=2");
+    assert_eq!(distribution(gateway.addr(), 2).await, "a=2");
     assert_eq!(dns.asked(SRV), [""; 0]);
 }
 
@@ -342,8 +349,8 @@ async fn each_gateway_of_a_process_has_its_own_servers() {
     let [a, b, _] = servers();
     let (_first, one) = serve_records(vec![(1, 1, a.port(), NODE)]).await;
     let (_second, two) = serve_records(vec![(1, 1, b.port(), NODE)]).await;
-    assert_eq!(spread(one.addr(), 2).await, "a=2");
-    assert_eq!(spread(two.addr(), 2).await, "b=2");
+    assert_eq!(distribution(one.addr(), 2).await, "a=2");
+    assert_eq!(distribution(two.addr(), 2).await, "b=2");
 }
 
 #[tokio::test]
@@ -355,9 +362,9 @@ async fn the_next_server_is_asked_after_a_failure_and_a_reload_changes_them() {
     let second = Dns::start(Zone::with_records(vec![(1, 1, b.port(), NODE)])).await;
     let config = |servers: &[SocketAddr]| json!({"proxy": {"resolvers": servers}, "resources": proxy_to_service(json!({"urls": [URL]}))});
     let gateway = Process::start(config(&[broken.addr, first.addr]));
-    until_spread(gateway.addr(), 2, "a=2").await;
+    wait_for_distribution(gateway.addr(), 2, "a=2").await;
     gateway.reload(config(&[second.addr]));
-    until_spread(gateway.addr(), 2, "b=2").await;
+    wait_for_distribution(gateway.addr(), 2, "b=2").await;
 }
 
 #[tokio::test]

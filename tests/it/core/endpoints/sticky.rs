@@ -67,7 +67,7 @@ async fn a_client_stays_on_its_endpoint_with_each_policy() {
         let first = browser.get(gateway.addr(), "/deep/page").await;
         let home = first.strip_suffix('+').unwrap();
         browser.assert_stays(gateway.addr(), home).await;
-        assert_eq!(explained(&gateway).await["sticky"], "at");
+        assert_eq!(explain_service(&gateway).await["sticky"], "at");
     }
 }
 
@@ -120,10 +120,10 @@ async fn a_client_leaves_an_unhealthy_endpoint_and_does_not_return() {
     let gateway = TestGateway::start(proxy_to_service(service));
     let mut browser = Browser::at(gateway.addr(), "a").await;
     all[0].respond(500);
-    until_health(&gateway, 0, "unhealthy").await;
+    wait_for_health(&gateway, 0, "unhealthy").await;
     assert_eq!(browser.get(gateway.addr(), "/").await, "b+");
     all[0].respond(200);
-    until_health(&gateway, 0, "healthy").await;
+    wait_for_health(&gateway, 0, "healthy").await;
     browser.assert_stays(gateway.addr(), "b").await;
 }
 
@@ -153,7 +153,7 @@ async fn changes_move_only_the_clients_of_removed_endpoints() {
     let draining = json!([{"url": a.url(), "weight": 0}, b.url()]);
     change(&gateway, sticky(draining)).await;
     browser.assert_stays(gateway.addr(), "a").await;
-    assert_eq!(spread(gateway.addr(), 4).await, "b=4");
+    assert_eq!(distribution(gateway.addr(), 4).await, "b=4");
     change(&gateway, sticky([b.url()])).await;
     assert_eq!(browser.get(gateway.addr(), "/").await, "b+");
     change(&gateway, sticky([a.url(), b.url()])).await;

@@ -41,7 +41,7 @@ fn clients() -> impl Iterator<Item = Client> {
     [NATIVE].into_iter().chain(BROWSERS)
 }
 
-async fn soon<T>(future: impl Future<Output = T>) -> T {
+async fn with_deadline<T>(future: impl Future<Output = T>) -> T {
     let result = tokio::time::timeout(DEADLINE, future).await;
     result.expect("the call makes progress")
 }
@@ -60,11 +60,11 @@ fn headers(pairs: &[(&str, &str)]) -> HeaderMap {
 /// An HTTP/2 server that hands its requests to the test.
 struct Server {
     addr: SocketAddr,
-    calls: mpsc::UnboundedReceiver<Served>,
+    calls: mpsc::UnboundedReceiver<ServerCall>,
 }
 
 /// The server's side of a call.
-struct Served {
+struct ServerCall {
     head: request::Parts,
     upload: RecvStream,
     reply: SendResponse<Bytes>,
@@ -90,7 +90,7 @@ impl Server {
 
     async fn serve(
         socket: TcpStream,
-        calls: mpsc::UnboundedSender<Served>,
+        calls: mpsc::UnboundedSender<ServerCall>,
         own: tokio::sync::oneshot::Receiver<AbortHandle>,
     ) {
         let Ok(own) = own.await else {
@@ -101,7 +101,7 @@ impl Server {
         };
         while let Some(Ok((request, reply))) = connection.accept().await {
             let (head, upload) = request.into_parts();
-            let _ = calls.send(Served {
+            let _ = calls.send(ServerCall {
                 head,
                 upload,
                 reply,
@@ -116,8 +116,8 @@ impl Server {
         grpc_web_proxy(self.addr)
     }
 
-    async fn next(&mut self) -> Served {
-        soon(self.calls.recv()).await.unwrap()
+    async fn next(&mut self) -> ServerCall {
+        with_deadline(self.calls.recv()).await.unwrap()
     }
 }
 
@@ -126,10 +126,10 @@ fn grpc_web_proxy(server: SocketAddr) -> Value {
     proxy_with(format!("h2c://{server}"), service, json!({}))
 }
 
-impl Served {
+impl ServerCall {
     async fn read_all(&mut self) -> Vec<u8> {
         let mut all = Vec::new();
-        while let Some(data) = soon(self.upload.data()).await {
+        while let Some(data) = with_deadline(self.upload.data()).await {
             let data = data.unwrap();
             let _ = self.upload.flow_control().release_capacity(data.len());
             all.extend(data);
@@ -165,7 +165,7 @@ impl Served {
             Some(stream) => stream.poll_reset(cx),
             None => self.reply.poll_reset(cx),
         });
-        assert_eq!(soon(reset).await.unwrap(), h2::Reason::CANCEL);
+        assert_eq!(with_deadline(reset).await.unwrap(), h2::Reason::CANCEL);
     }
 }
 
@@ -224,7 +224,7 @@ struct Call(JoinHandle<Response<Incoming>>);
 
 impl Call {
     async fn reply(self) -> Reply {
-        let (head, body) = soon(self.0).await.unwrap().into_parts();
+        let (head, body) = with_deadline(self.0).await.unwrap().into_parts();
         Reply {
             head,
             body,
@@ -255,7 +255,7 @@ impl Reply {
 
     /// Reads an HTTP body frame. Returns false at the end of the body.
     async fn more(&mut self) -> Result<bool, hyper::Error> {
-        let Some(frame) = soon(self.body.frame()).await else {
+        let Some(frame) = with_deadline(self.body.frame()).await else {
             return Ok(false);
         };
         match frame?.into_data() {

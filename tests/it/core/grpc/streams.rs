@@ -67,7 +67,7 @@ async fn long_messages_stream_and_never_look_complete() {
     }
 }
 
-fn forwarded_micros(served: &Served) -> u64 {
+fn forwarded_micros(served: &ServerCall) -> u64 {
     let timeout = served.head.headers["grpc-timeout"].to_str().unwrap();
     timeout.strip_suffix('u').unwrap().parse().unwrap()
 }

@@ -273,10 +273,10 @@ async fn upstreams_of_programs_translate_too() {
     let upstream = Upstream::builder().endpoint(format!("h2c://{}", server.addr));
     let upstream = upstream.grpc_web(true).build().unwrap().pipeline();
     let request = Request::post("/shop.Orders/List").header("content-type", WEB);
-    let answer = tokio::spawn(upstream.answer(request.body(message("ping").into()).unwrap()));
+    let response = tokio::spawn(upstream.answer(request.body(message("ping").into()).unwrap()));
     let mut served = server.next().await;
     served.end(&[("grpc-status", "0")]);
-    let body = soon(answer).await.unwrap().unwrap().into_body();
+    let body = with_deadline(response).await.unwrap().unwrap().into_body();
     let body = body.collect().await.unwrap().to_bytes();
     assert_eq!(body, &b"\x80\0\0\0\x0fgrpc-status:0\r\n"[..]);
 }

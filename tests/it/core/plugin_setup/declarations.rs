@@ -1,7 +1,7 @@
 //! Tests that a custom plugin is classified by its declarations, like a built-in one, and not by its name.
 
 use super::with_plugin;
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 use dgate::plugin::{Behavior, CacheRole, Fact};
 use dgate::units::Size;
 use dgate::{BoxError, Exchange, Flow, Plugin, Request, Setup, plugin};
@@ -213,7 +213,7 @@ async fn a_body_for_one_service_does_not_reach_another() {
             {"name": "svc", "urls": [upstream.url()], "plugins": [foreign(does)]},
             {"name": "other", "urls": [upstream.url()]},
         ]);
-        responds(&with_plugin::<Foreign>(bundle), json!([["GET /", status]])).await;
+        assert_responses(&with_plugin::<Foreign>(bundle), json!([["GET /", status]])).await;
     }
 }
 
@@ -231,7 +231,7 @@ async fn a_dropped_parameter_leaves_the_key_of_a_cache_unless_a_plugin_copies_it
     ] {
         let upstream = upstream();
         let gateway = with_plugin::<Foreign>(proxy_with_secret(&upstream, &plugins));
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /?utm=a", 200], ["GET /?utm=b", 200]]),
         )

@@ -74,8 +74,8 @@ async fn instances_and_reloads_share_their_metrics() {
     let changed = own_redirects(json!({"test": "metrics", "again": true}));
     gateway.apply(changed).await;
     get(gateway.addr(), "/a").await;
-    let answer = gateway.admin("GET", "/metrics", None).await;
-    let text = answer.text();
+    let response = gateway.admin("GET", "/metrics", None).await;
+    let text = response.text();
     for line in [
         r#"own_redirect_total{test="metrics"} 3"#,
         r#"own_redirect_created{test="metrics"} 4"#,

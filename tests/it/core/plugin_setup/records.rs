@@ -44,9 +44,9 @@ async fn records_are_in_backups_but_not_in_lists_exports_and_revisions() {
     gateway.admin("PUT", LOCAL, None).await;
     assert_eq!(gateway.gateway().control().state().revision(), revision);
     for kind in ["document", "collection", "namespace", "export"] {
-        let answer = gateway.admin("GET", &format!("/api/v1/{kind}"), None).await;
-        assert_eq!(answer.status, 200);
-        assert!(!answer.text().contains("dgate.internal"), "{kind}");
+        let response = gateway.admin("GET", &format!("/api/v1/{kind}"), None).await;
+        assert_eq!(response.status, 200);
+        assert!(!response.text().contains("dgate.internal"), "{kind}");
     }
 
     let taken = "/api/v1/namespace/plugins.dgate.internal";
@@ -61,11 +61,11 @@ async fn records_are_in_backups_but_not_in_lists_exports_and_revisions() {
     assert!(page.json()["next"].is_null(), "{}", page.text());
 
     let restored = with_plugin::<Blocklist>(json!({}));
-    let place = Place::new().file("pass", "correct horse battery");
+    let dir = Place::new().file("pass", "correct horse battery");
     let dgate = |gateway: &TestGateway, args: &[&str]| {
         let url = format!("http://{}", gateway.admin_addr());
-        let done = place.run(&[args, &["--passphrase-file", "pass", "--admin", &url]].concat());
-        assert_eq!(done.code, Some(0), "{}", done.stderr);
+        let output = dir.run(&[args, &["--passphrase-file", "pass", "--admin", &url]].concat());
+        assert_eq!(output.code, Some(0), "{}", output.stderr);
     };
     dgate(&gateway, &["export", "--with-secrets", "backup"]);
     dgate(&restored, &["apply", "-f", "backup"]);

@@ -49,9 +49,9 @@ async fn unknown_names_are_rejected_at_their_fields() {
     let unused = json!({"name": "unused", "urls": ["http://127.0.0.1:9"], "plugins": [detour("${secret:s}", None)]});
     let routes = [bare_route("a", vec![detour("ghost", Some("nobody"))])];
     let bundle = json!({"services": [unused], "routes": routes});
-    let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
-    assert_eq!(answer.status, 422);
-    let errors = answer.json()["errors"].as_array().unwrap().clone();
+    let response = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+    assert_eq!(response.status, 422);
+    let errors = response.json()["errors"].as_array().unwrap().clone();
     let mut pointers: Vec<_> = errors
         .iter()
         .filter_map(|e| e["pointer"].as_str())
@@ -65,7 +65,7 @@ async fn unknown_names_are_rejected_at_their_fields() {
             "/services/0/plugins/0/config/service"
         ]
     );
-    let text = answer.text();
+    let text = response.text();
     assert!(text.contains("service `ghost` does not exist") && !text.contains("hush"));
 }
 
@@ -81,10 +81,10 @@ async fn what_a_plugin_needs_cannot_be_deleted() {
         "/api/v1/consumer/default/ann",
     ];
     for path in needed {
-        let answer = gateway.admin("DELETE", path, None).await;
-        assert_eq!(answer.status, 409, "{}", answer.text());
+        let response = gateway.admin("DELETE", path, None).await;
+        assert_eq!(response.status, 409, "{}", response.text());
         let referrers = json!([{"kind": "route", "key": "default/a"}]);
-        assert_eq!(answer.json()["referrers"], referrers);
+        assert_eq!(response.json()["referrers"], referrers);
     }
     for path in ["/api/v1/route/default/a", needed[0], needed[1]] {
         assert!(gateway.admin("DELETE", path, None).await.status < 300);
@@ -123,9 +123,9 @@ async fn a_global_plugin_needs_its_service_in_each_namespace_with_routes() {
     let mut elsewhere = hello_route("b", vec![]);
     elsewhere["namespace"] = "shop".into();
     let bundle = json!({"namespaces": [{"name": "shop"}], "routes": [elsewhere]});
-    let answer = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+    let response = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
     let wanted = "service `other` does not exist in namespace `shop`";
-    assert!(answer.text().contains(wanted), "{}", answer.text());
+    assert!(response.text().contains(wanted), "{}", response.text());
 }
 
 #[tokio::test]
@@ -139,8 +139,8 @@ async fn references_of_the_default_namespace_do_not_stop_rollouts_in_others() {
     }));
     elsewhere["tags"] = json!(["new"]);
     let rollout = json!({"namespace": "shop", "changes": {"routes": [elsewhere]}});
-    let answer = gateway
+    let response = gateway
         .admin("POST", "/api/v1/rollout", Some(rollout))
         .await;
-    assert!(answer.status < 300, "{}", answer.text());
+    assert!(response.status < 300, "{}", response.text());
 }

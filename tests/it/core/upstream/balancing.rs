@@ -45,9 +45,9 @@ async fn random_uses_endpoints_by_weight() {
 #[tokio::test]
 async fn least_request_counts_until_the_body_has_ended() {
     let endless = TestUpstream::with(|_| async {
-        let answer = http::Response::builder().header("x-endless", "1");
+        let response = http::Response::builder().header("x-endless", "1");
         let body = futures_util::stream::pending::<Result<Bytes, std::io::Error>>();
-        answer.body(Body::from_stream(body)).unwrap()
+        response.body(Body::from_stream(body)).unwrap()
     });
     let quick = TestUpstream::named("quick");
     let upstream = Upstream::builder()
@@ -58,19 +58,19 @@ async fn least_request_counts_until_the_body_has_ended() {
         .unwrap();
     let mut held = Vec::new();
     for _ in 0..40 {
-        let answer = call_upstream(&upstream, get("/")).await.unwrap();
-        if answer.headers().contains_key("x-endless") {
-            held.push(answer)
+        let response = call_upstream(&upstream, get("/")).await.unwrap();
+        if response.headers().contains_key("x-endless") {
+            held.push(response)
         } else {
-            drop(text(answer).await)
+            drop(text(response).await)
         }
     }
     assert_eq!((held.len(), quick.requests().len()), (1, 39));
     // Dropped responses no longer count.
     held.clear();
     for _ in 0..40 {
-        let answer = call_upstream(&upstream, get("/")).await.unwrap();
-        held.extend(Some(answer).filter(|a| a.headers().contains_key("x-endless")));
+        let response = call_upstream(&upstream, get("/")).await.unwrap();
+        held.extend(Some(response).filter(|a| a.headers().contains_key("x-endless")));
     }
     assert_eq!(held.len(), 1);
 }

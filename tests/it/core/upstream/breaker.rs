@@ -15,8 +15,8 @@ fn switched() -> (Arc<AtomicU16>, TestUpstream) {
     let answers = status.clone();
     let origin = TestUpstream::with(move |_| {
         let status = answers.load(SeqCst);
-        let answer = http::Response::builder().status(status);
-        async move { answer.body(Body::from("own words")).unwrap() }
+        let response = http::Response::builder().status(status);
+        async move { response.body(Body::from("own words")).unwrap() }
     });
     (status, origin)
 }
@@ -156,8 +156,8 @@ async fn limits_concurrent_probes() {
             if status == 200 {
                 let _passed = held.acquire().await.unwrap();
             }
-            let answer = http::Response::builder().status(status);
-            answer.body(Body::empty()).unwrap()
+            let response = http::Response::builder().status(status);
+            response.body(Body::empty()).unwrap()
         }
     });
     let upstream = guarded(
@@ -216,10 +216,10 @@ async fn responds_with_the_fallback() {
         let fallback = json!({"status": 203, "body": "{\"from\": \"memory\"}"});
         let upstream = guarded(&origin.url(), json!({"scope": scope, "fallback": fallback}));
         outcomes(&upstream, 4).await;
-        let answer = call_upstream(&upstream, get("/")).await.unwrap();
-        assert_eq!(answer.status(), 203);
-        assert_eq!(answer.headers()["content-type"], "application/json");
-        assert_eq!(text(answer).await, "{\"from\": \"memory\"}");
+        let response = call_upstream(&upstream, get("/")).await.unwrap();
+        assert_eq!(response.status(), 203);
+        assert_eq!(response.headers()["content-type"], "application/json");
+        assert_eq!(text(response).await, "{\"from\": \"memory\"}");
     }
 }
 
@@ -232,12 +232,12 @@ async fn the_fallback_upstream_gets_the_request_with_its_body() {
         let upstream = guarded(&origin.url(), json!({"scope": scope, "fallback": fallback}));
         let upstream = upstream.with_fallback(plain(spare.url()));
         for _ in 0..4 {
-            let answer = call_upstream(&upstream, request(Method::POST, "/", "whole body")).await;
-            assert_eq!(answer.unwrap().status(), 500);
+            let response = call_upstream(&upstream, request(Method::POST, "/", "whole body")).await;
+            assert_eq!(response.unwrap().status(), 500);
         }
-        let answer = call_upstream(&upstream, request(Method::POST, "/", "whole body")).await;
+        let response = call_upstream(&upstream, request(Method::POST, "/", "whole body")).await;
         assert!(
-            text(answer.unwrap()).await.contains("whole body"),
+            text(response.unwrap()).await.contains("whole body"),
             "{scope}"
         );
         assert_eq!((origin.requests().len(), spare.requests().len()), (4, 1));

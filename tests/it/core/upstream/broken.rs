@@ -39,8 +39,8 @@ async fn truncated_responses_are_errors() {
         "Transfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n0\r\n",
     ] {
         let origin = RawUpstream::answering(format!("HTTP/1.1 200 OK\r\n{framing}"));
-        let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-        let error = within("the body", answer.into_body().collect())
+        let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+        let error = within("the body", response.into_body().collect())
             .await
             .unwrap_err();
         assert_eq!(kind(error), ErrorKind::UpstreamReset, "{framing:?}");
@@ -50,8 +50,8 @@ async fn truncated_responses_are_errors() {
 #[tokio::test]
 async fn responses_may_end_with_the_connection() {
     let origin = RawUpstream::answering("HTTP/1.1 200 OK\r\n\r\nuntil the end");
-    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-    assert_eq!(text(answer).await, "until the end");
+    let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+    assert_eq!(text(response).await, "until the end");
 }
 
 #[tokio::test]
@@ -79,9 +79,9 @@ async fn invalid_chunks_are_errors_in_the_body() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\nzz\r\n",
     );
-    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+    let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     assert!(
-        within("the body", answer.into_body().collect())
+        within("the body", response.into_body().collect())
             .await
             .is_err()
     );
@@ -134,8 +134,8 @@ async fn idle_timeout_applies_to_gaps_and_not_to_slow_streams() {
         conn.hold().await
     });
     let upstream = limited(stalling.url(), serde_json::json!({"idle": "60ms"}));
-    let answer = call_upstream(&upstream, get("/")).await.unwrap();
-    let error = within("the body", answer.into_body().collect())
+    let response = call_upstream(&upstream, get("/")).await.unwrap();
+    let error = within("the body", response.into_body().collect())
         .await
         .unwrap_err();
     assert_eq!(kind(error), ErrorKind::UpstreamTimeout);
@@ -149,10 +149,10 @@ async fn idle_timeout_applies_to_gaps_and_not_to_slow_streams() {
         conn.hold().await
     });
     let limits = serde_json::json!({"idle": "1s", "request": "1s", "attempt": "1s"});
-    let answer = call_upstream(&limited(slow.url(), limits), get("/"))
+    let response = call_upstream(&limited(slow.url(), limits), get("/"))
         .await
         .unwrap();
-    assert_eq!(text(answer).await.len(), 20);
+    assert_eq!(text(response).await.len(), 20);
 }
 
 #[tokio::test]

@@ -74,8 +74,8 @@ async fn response_headers_are_limited_by_max_response_header_bytes() {
         for (limit, passes) in [(json!(null), false), (json!("1MiB"), true)] {
             let upstream = with(origin.url(), json!({"max_response_header_bytes": limit}));
             let upstream = upstream.protocol(protocol).build().unwrap();
-            let answer = within("the answer", call_upstream(&upstream, get("/"))).await;
-            assert_eq!(answer.is_ok(), passes, "{protocol:?} with {limit}");
+            let reply = within("the answer", call_upstream(&upstream, get("/"))).await;
+            assert_eq!(reply.is_ok(), passes, "{protocol:?} with {limit}");
         }
     }
     let tiny = with(origin.url(), json!({"max_response_header_bytes": 64}));

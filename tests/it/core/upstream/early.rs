@@ -15,10 +15,10 @@ async fn returns_the_response_to_a_rejected_upload() {
                 .await
         });
         let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
-        let answer = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
-        let answer = answer.unwrap();
-        assert_eq!(answer.status(), 413);
-        assert_eq!(text(answer).await, "no");
+        let response = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
+        let response = response.unwrap();
+        assert_eq!(response.status(), 413);
+        assert_eq!(text(response).await, "no");
     }
 }
 
@@ -37,8 +37,8 @@ async fn a_refusal_without_a_length_ends_with_the_reset() {
         conn.write("HTTP/1.0 413 Too Large\r\n\r\nno").await
     });
     let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
-    let answer = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
-    assert_eq!(text(answer.unwrap()).await, "no");
+    let response = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
+    assert_eq!(text(response.unwrap()).await, "no");
 }
 
 #[tokio::test]
@@ -52,8 +52,8 @@ async fn an_upload_that_is_accepted_early_arrives_whole() {
     });
     let upstream = plain(origin.url());
     let upload = request(Method::POST, "/", vec![b'x'; LENGTH]);
-    let answer = within("the answer", call_upstream(&upstream, upload)).await;
-    assert_eq!(text(answer.unwrap()).await, "ok");
+    let response = within("the answer", call_upstream(&upstream, upload)).await;
+    assert_eq!(text(response.unwrap()).await, "ok");
     poll_until(DEADLINE, "the whole upload", async || {
         origin.received(0).len() > LENGTH
     })
@@ -68,6 +68,6 @@ async fn an_early_success_does_not_wait_for_a_stalled_upload() {
         conn.stall().await
     });
     let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
-    let answer = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
-    assert_eq!(text(answer.unwrap()).await, "ok");
+    let response = within("the answer", call_upstream(&plain(origin.url()), upload)).await;
+    assert_eq!(text(response.unwrap()).await, "ok");
 }

@@ -93,12 +93,12 @@ async fn removes_hop_by_hop_response_headers() {
         "HTTP/1.1 200 OK\r\nConnection: close\r\nConnection: X-Private\r\nX-Private: 1\r\nKeep-Alive: timeout=9\r\n\
          Proxy-Connection: x\r\nTransfer-Encoding: chunked\r\nUpgrade: h2c\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2\r\n\r\n2\r\nok\r\n0\r\n\r\n",
     );
-    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-    let left: Vec<_> = answer.headers().keys().map(|n| n.as_str()).collect();
+    let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+    let left: Vec<_> = response.headers().keys().map(|n| n.as_str()).collect();
     assert_eq!(left, ["set-cookie", "via"]);
-    let cookies: Vec<_> = answer.headers().get_all("set-cookie").iter().collect();
+    let cookies: Vec<_> = response.headers().get_all("set-cookie").iter().collect();
     assert_eq!(cookies, ["a=1", "b=2"]);
-    assert_eq!(text(answer).await, "ok");
+    assert_eq!(text(response).await, "ok");
 }
 
 #[tokio::test]
@@ -110,18 +110,18 @@ async fn via_is_appended_in_both_directions_and_can_be_hidden() {
             .via(Via::new("edge-1").unwrap())
     };
     let req = || empty(http::Request::get("/").header("via", "1.0 fred"));
-    let answer = call_upstream(&build().build().unwrap(), req())
+    let response = call_upstream(&build().build().unwrap(), req())
         .await
         .unwrap();
-    assert_eq!(answer.headers()["via"], "1.1 edge-1");
+    assert_eq!(response.headers()["via"], "1.1 edge-1");
     assert_eq!(
         all(&origin.requests()[0], "via"),
         ["1.0 fred", "1.1 edge-1"]
     );
 
     let hidden = build().hide_dgate_headers(true).build().unwrap();
-    let answer = call_upstream(&hidden, req()).await.unwrap();
-    assert!(!answer.headers().contains_key("via"));
+    let response = call_upstream(&hidden, req()).await.unwrap();
+    assert!(!response.headers().contains_key("via"));
     assert_eq!(all(&origin.requests()[1], "via"), ["1.0 fred"]);
     assert_eq!(all(&origin.requests()[1], "cdn-loop"), ["edge-1"]);
 }
@@ -228,7 +228,7 @@ async fn bodies_keep_their_framing() {
     assert_eq!(seen(empty(none)).await.header("content-length"), Some("0"));
 
     for method in [Method::POST, Method::PUT, Method::DELETE, Method::GET] {
-        let (feed, body) = fed();
+        let (feed, body) = channel_body();
         for piece in ["one ", "two ", "three"] {
             feed.send(piece).unwrap();
         }

@@ -19,8 +19,8 @@ fn checked(health: u16) -> (Arc<AtomicU16>, TestUpstream) {
             _ => 200,
         };
         async move {
-            let answer = http::Response::builder().status(status);
-            answer.body(Body::empty()).unwrap()
+            let response = http::Response::builder().status(status);
+            response.body(Body::empty()).unwrap()
         }
     });
     (status, origin)
@@ -28,8 +28,8 @@ fn checked(health: u16) -> (Arc<AtomicU16>, TestUpstream) {
 
 fn failing() -> TestUpstream {
     TestUpstream::with(async |_| {
-        let answer = http::Response::builder().status(500);
-        answer.body(Body::empty()).unwrap()
+        let response = http::Response::builder().status(500);
+        response.body(Body::empty()).unwrap()
     })
 }
 
@@ -218,8 +218,8 @@ async fn successful_checks_restore_endpoints_that_were_unavailable() {
 async fn successful_checks_do_not_restore_endpoints_with_error_responses() {
     let bad = TestUpstream::with(|req| async move {
         let status = if req.path() == "/health" { 200 } else { 500 };
-        let answer = http::Response::builder().status(status);
-        answer.body(Body::empty()).unwrap()
+        let response = http::Response::builder().status(status);
+        response.body(Body::empty()).unwrap()
     });
     let well = TestUpstream::echo();
     let mut config = active(json!({}));

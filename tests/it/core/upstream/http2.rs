@@ -53,8 +53,8 @@ async fn taking(streams: u32) -> (String, mpsc::UnboundedReceiver<()>) {
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let _ = tell.send(());
-            let answer = service_fn(|req: http::Request<hyper::body::Incoming>| async move {
-                let (feed, living) = fed();
+            let response = service_fn(|req: http::Request<hyper::body::Incoming>| async move {
+                let (feed, living) = channel_body();
                 feed.send("alive").unwrap();
                 if req.uri().path() == "/silent" {
                     std::future::pending::<()>().await;
@@ -69,7 +69,7 @@ async fn taking(streams: u32) -> (String, mpsc::UnboundedReceiver<()>) {
             });
             let mut server = http2::Builder::new(TokioExecutor::new());
             server.max_concurrent_streams(streams);
-            tokio::spawn(server.serve_connection(TokioIo::new(stream), answer));
+            tokio::spawn(server.serve_connection(TokioIo::new(stream), response));
         }
     });
     (url, told)
@@ -142,7 +142,7 @@ async fn next(conn: &mut RawConn) -> io::Result<(u8, u8, u32)> {
 }
 
 /// Reads the next complete request. Returns its stream.
-pub(super) async fn asked(conn: &mut RawConn) -> io::Result<u32> {
+pub(super) async fn read_request(conn: &mut RawConn) -> io::Result<u32> {
     loop {
         let (kind, flags, stream) = next(conn).await?;
         if [DATA, HEADERS].contains(&kind) && flags & END_STREAM != 0 {
@@ -162,19 +162,19 @@ async fn repeats_unprocessed_requests_for_every_method() {
             async move {
                 greet(&mut conn).await?;
                 if conn.index() == 0 {
-                    asked(&mut conn).await?;
+                    read_request(&mut conn).await?;
                     conn.write(refusal).await?;
                 }
                 loop {
-                    let stream = asked(&mut conn).await?;
-                    let answer = frame(HEADERS, END_HEADERS | END_STREAM, stream, OK_STATUS);
-                    conn.write(answer).await?;
+                    let stream = read_request(&mut conn).await?;
+                    let response = frame(HEADERS, END_HEADERS | END_STREAM, stream, OK_STATUS);
+                    conn.write(response).await?;
                 }
             }
         });
         let upstream = h2c(origin.url());
-        let answer = ok(&upstream, request(Method::POST, "/", "the body")).await;
-        assert_eq!(answer.status(), 200);
+        let response = ok(&upstream, request(Method::POST, "/", "the body")).await;
+        assert_eq!(response.status(), 200);
         assert_eq!(origin.connections(), connections);
         let received: Vec<u8> = (0..connections).flat_map(|n| origin.received(n)).collect();
         let bodies = received.windows(8).filter(|w| w == b"the body").count();
@@ -220,8 +220,8 @@ async fn repeats_an_unprocessed_upload_that_has_filled_the_first_window() {
         let part = Bytes::from(vec![b'x'; PART]);
         let frames = std::iter::repeat_n(part, parts).map(Ok::<_, Infallible>);
         let body = Body::from_stream(futures_util::stream::iter(frames));
-        let answer = ok(&h2c(origin.url()), request(Method::POST, "/", body)).await;
-        assert_eq!(text(answer).await, (parts * PART).to_string(), "{window}");
+        let response = ok(&h2c(origin.url()), request(Method::POST, "/", body)).await;
+        assert_eq!(text(response).await, (parts * PART).to_string(), "{window}");
     }
 }
 
@@ -230,7 +230,7 @@ async fn fails_after_two_refusals() {
     let origin = RawUpstream::start(|mut conn| async move {
         greet(&mut conn).await?;
         loop {
-            let stream = asked(&mut conn).await?;
+            let stream = read_request(&mut conn).await?;
             conn.write(frame(RST_STREAM, 0, stream, &7_u32.to_be_bytes()))
                 .await?;
         }
@@ -252,7 +252,7 @@ async fn reset_streams_are_errors() {
     for code in [0_u32, 2, 8] {
         let origin = RawUpstream::start(move |mut conn| async move {
             greet(&mut conn).await?;
-            let stream = asked(&mut conn).await?;
+            let stream = read_request(&mut conn).await?;
             conn.write(frame(HEADERS, END_HEADERS, stream, OK_STATUS))
                 .await?;
             conn.write(frame(DATA, 0, stream, b"half")).await?;
@@ -260,8 +260,8 @@ async fn reset_streams_are_errors() {
                 .await?;
             conn.hold().await
         });
-        let answer = ok(&h2c(origin.url()), get("/")).await;
-        let body = within("the body", answer.into_body().collect()).await;
+        let response = ok(&h2c(origin.url()), get("/")).await;
+        let body = within("the body", response.into_body().collect()).await;
         let kind = Error::classify(body.unwrap_err().into()).kind();
         assert_eq!(kind, ErrorKind::UpstreamReset, "{code}");
     }
@@ -298,8 +298,8 @@ async fn uploads_continue_while_the_response_is_unread() {
         }
     });
     let upstream = h2c(origin.url());
-    let (feed, body) = fed();
-    let answer = ok(&upstream, request(Method::POST, "/", body)).await;
+    let (feed, body) = channel_body();
+    let response = ok(&upstream, request(Method::POST, "/", body)).await;
     feed.send("more of it").unwrap();
     poll_until(DEADLINE, "the rest", async || {
         let received = origin.received(0);
@@ -307,7 +307,7 @@ async fn uploads_continue_while_the_response_is_unread() {
     })
     .await;
     // The upload ends with the response.
-    drop(answer);
+    drop(response);
     poll_until(DEADLINE, "the end of the upload", async || feed.is_closed()).await;
     drop(upstream);
     within("the end of the connection", told.recv()).await;
@@ -317,7 +317,7 @@ async fn uploads_continue_while_the_response_is_unread() {
 fn closing_after_each() -> RawUpstream {
     RawUpstream::start(|mut conn| async move {
         greet(&mut conn).await?;
-        let stream = asked(&mut conn).await?;
+        let stream = read_request(&mut conn).await?;
         conn.write(frame(HEADERS, END_HEADERS | END_STREAM, stream, OK_STATUS))
             .await?;
         let last = [&stream.to_be_bytes()[..], &[0; 4]].concat();
@@ -347,15 +347,15 @@ async fn repeats_idempotent_requests_if_the_connection_ends() {
     let _clock = Clock::stopped();
     let origin = RawUpstream::start(|mut conn| async move {
         greet(&mut conn).await?;
-        let stream = asked(&mut conn).await?;
-        let answer = frame(HEADERS, END_HEADERS | END_STREAM, stream, OK_STATUS);
-        conn.write(answer).await?;
+        let stream = read_request(&mut conn).await?;
+        let response = frame(HEADERS, END_HEADERS | END_STREAM, stream, OK_STATUS);
+        conn.write(response).await?;
         conn.close().await
     });
     let upstream = h2c(origin.url());
     let asked = (0..50).map(|_| ok(&upstream, get("/")));
-    for answer in futures_util::future::join_all(asked).await {
-        assert_eq!(answer.status(), 200);
+    for response in futures_util::future::join_all(asked).await {
+        assert_eq!(response.status(), 200);
     }
 }
 
@@ -381,7 +381,7 @@ async fn uses_http1_temporarily_if_the_upstream_requires_it() {
                             .await?;
                     } else {
                         greet(&mut conn).await?;
-                        asked(&mut conn).await?;
+                        read_request(&mut conn).await?;
                     }
                     conn.write(refusal).await?;
                     return if closes {
@@ -400,8 +400,8 @@ async fn uses_http1_temporarily_if_the_upstream_requires_it() {
         });
         let upstream = h2c(origin.url());
         for _ in 0..3 {
-            let answer = ok(&upstream, request(Method::POST, "/", "the body")).await;
-            assert_eq!(text(answer).await, "ok");
+            let response = ok(&upstream, request(Method::POST, "/", "the body")).await;
+            assert_eq!(text(response).await, "ok");
         }
         assert_eq!(origin.connections(), 2);
     }
@@ -413,34 +413,34 @@ async fn early_responses_are_complete_after_a_refused_upload() {
     let origin = RawUpstream::start(|mut conn| async move {
         greet(&mut conn).await?;
         while next(&mut conn).await?.0 != HEADERS {}
-        let answer = [
+        let response = [
             frame(HEADERS, END_HEADERS, 1, OK_STATUS),
             frame(DATA, END_STREAM, 1, b"enough"),
             frame(RST_STREAM, 0, 1, &[0; 4]),
         ];
-        conn.write(answer.concat()).await?;
+        conn.write(response.concat()).await?;
         conn.hold().await
     });
     let upload = request(Method::POST, "/", vec![b'x'; 20 << 20]);
-    let answer = ok(&h2c(origin.url()), upload).await;
-    assert_eq!(within("the body", text(answer)).await, "enough");
+    let response = ok(&h2c(origin.url()), upload).await;
+    assert_eq!(within("the body", text(response)).await, "enough");
 }
 
 #[tokio::test]
 async fn accepts_large_response_heads_over_http2() {
     for (lines, length) in [(150, 1), (1500, 10), (8, 8 * 1024), (60, 1000)] {
         let origin = TestUpstream::with(move |_| async move {
-            let mut answer = Response::new(Body::from("ok"));
+            let mut response = Response::new(Body::from("ok"));
             for _ in 0..lines {
                 let value = http::HeaderValue::from_str(&"v".repeat(length)).unwrap();
-                answer.headers_mut().append("set-cookie", value);
+                response.headers_mut().append("set-cookie", value);
             }
-            answer
+            response
         });
-        let answer = ok(&h2c(origin.url()), get("/")).await;
-        let cookies = answer.headers().get_all("set-cookie").iter().count();
+        let response = ok(&h2c(origin.url()), get("/")).await;
+        let cookies = response.headers().get_all("set-cookie").iter().count();
         assert_eq!(cookies, lines, "{length}");
-        assert_eq!(text(answer).await, "ok");
+        assert_eq!(text(response).await, "ok");
     }
 }
 

@@ -41,12 +41,12 @@ async fn rejects_requests_above_the_limit_until_a_body_has_ended() {
     assert_eq!((error.kind(), error.attempts()), (ErrorKind::Overloaded, 0));
     assert_eq!(error.headers()[0].0, "retry-after");
     gate.add_permits(1);
-    let answer = first.await.unwrap().unwrap();
+    let response = first.await.unwrap().unwrap();
     assert_eq!(
         call_upstream(&upstream, get("/")).await.unwrap_err().kind(),
         ErrorKind::Overloaded
     );
-    assert_eq!(text(answer).await, "ok");
+    assert_eq!(text(response).await, "ok");
     gate.add_permits(1);
     call_upstream(&upstream, get("/")).await.unwrap();
     assert_eq!(origin.requests().len(), 2);

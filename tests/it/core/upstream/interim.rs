@@ -3,14 +3,14 @@
 use dgate_tests::client::Conn;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 
-use super::http2::{HEADERS, OK_STATUS, asked, frame, greet};
+use super::http2::{HEADERS, OK_STATUS, frame, greet, read_request};
 use super::*;
 
 const HINTS: &str =
     "HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\nConnection: x-hop\r\nX-Hop: 1\r\n\r\n";
 
 /// The interim statuses before the response to a request with this version, and the response.
-async fn heard(gateway: &TestGateway, version: &str) -> (Vec<u16>, String) {
+async fn interim_statuses(gateway: &TestGateway, version: &str) -> (Vec<u16>, String) {
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send(format!(
         "GET / {version}\r\nHost: h\r\nConnection: close\r\n\r\n"
@@ -37,13 +37,13 @@ async fn interim_responses_reach_clients_that_support_them() {
     });
     let gateway = TestGateway::start(proxy_to(origin.url()));
     for _ in 0..2 {
-        let (interim, raw) = heard(&gateway, "HTTP/1.1").await;
+        let (interim, raw) = interim_statuses(&gateway, "HTTP/1.1").await;
         assert_eq!(interim, [102, 103]);
         assert!(
             raw.contains("link: </a.css>") && !raw.contains("x-hop"),
             "{raw}"
         );
-        assert!(heard(&gateway, "HTTP/1.0").await.0.is_empty());
+        assert!(interim_statuses(&gateway, "HTTP/1.0").await.0.is_empty());
     }
 }
 
@@ -74,7 +74,7 @@ async fn forwards_interim_responses_of_http2_upstreams() {
     let origin = RawUpstream::start(|mut conn| async move {
         greet(&mut conn).await?;
         loop {
-            let stream = asked(&mut conn).await?;
+            let stream = read_request(&mut conn).await?;
             // `:status: 103` and `link: </a.css>`, with values that are in no table.
             let hints = [&[0x08, 3][..], b"103", &[0x0f, 0x1e, 8], b"</a.css>"].concat();
             conn.write(frame(HEADERS, 4, stream, &hints)).await?;
@@ -85,8 +85,8 @@ async fn forwards_interim_responses_of_http2_upstreams() {
     let mut bundle = proxy_to(origin.url());
     bundle["services"][0]["protocol"] = "h2c".into();
     let gateway = TestGateway::start(bundle);
-    let (interim, raw) = heard(&gateway, "HTTP/1.1").await;
+    let (interim, raw) = interim_statuses(&gateway, "HTTP/1.1").await;
     assert_eq!(interim, [103]);
     assert!(raw.contains("link: </a.css>"), "{raw}");
-    assert!(heard(&gateway, "HTTP/1.0").await.0.is_empty());
+    assert!(interim_statuses(&gateway, "HTTP/1.0").await.0.is_empty());
 }

@@ -36,16 +36,16 @@ async fn repeats_idempotent_requests_on_a_new_connection() {
     let upstream = Upstream::builder().endpoint(origin.url()).retry(retry);
     let upstream = upstream.build().unwrap();
     let first = futures_util::future::join_all((0..3).map(|_| call_upstream(&upstream, get("/"))));
-    for answer in within("the first answers", first).await {
-        assert_eq!(text(answer.unwrap()).await, "ok");
+    for response in within("the first answers", first).await {
+        assert_eq!(text(response.unwrap()).await, "ok");
     }
     assert_eq!(origin.connections(), 3);
     for (req, connections) in [
         (get("/"), 4),
         (request(Method::PUT, "/", "a small body"), 5),
     ] {
-        let answer = within("an answer", call_upstream(&upstream, req)).await;
-        assert_eq!(text(answer.unwrap()).await, "ok");
+        let response = within("an answer", call_upstream(&upstream, req)).await;
+        assert_eq!(text(response.unwrap()).await, "ok");
         assert_eq!(origin.connections(), connections);
     }
     assert!(origin.received(4).ends_with(b"a small body"));

@@ -12,8 +12,8 @@ fn authenticating(status: u16, challenge: &'static str, credentials: &'static st
         let mut user = None;
         loop {
             let head = conn.read_head().await?.to_lowercase();
-            let said = head.lines().find_map(|line| line.strip_prefix(credentials));
-            match said.map(str::trim) {
+            let message = head.lines().find_map(|line| line.strip_prefix(credentials));
+            match message.map(str::trim) {
                 Some("ntlm hello") => greeted = true,
                 Some(login) if greeted => {
                     user = login.strip_prefix("ntlm i am ").map(str::to_owned)
@@ -34,11 +34,11 @@ fn authenticating(status: u16, challenge: &'static str, credentials: &'static st
     })
 }
 
-async fn ask(conn: &mut Conn, header: &str) -> (u16, String) {
+async fn get_on_connection(conn: &mut Conn, header: &str) -> (u16, String) {
     conn.send(format!("GET / HTTP/1.1\r\nHost: h\r\n{header}\r\n"))
         .await;
-    let answer = conn.read_response().await;
-    (answer.status, answer.text())
+    let response = conn.read_response().await;
+    (response.status, response.text())
 }
 
 #[tokio::test]
@@ -58,19 +58,22 @@ async fn logins_belong_to_one_client_connection() {
         let mut clients = Vec::new();
         for name in ["ann", "bob"] {
             let mut conn = Conn::open(gateway.addr()).await;
-            assert_eq!(ask(&mut conn, "").await.0, status);
+            assert_eq!(get_on_connection(&mut conn, "").await.0, status);
             let hello = format!("{credentials}: NTLM hello\r\n");
-            assert_eq!(ask(&mut conn, &hello).await.0, status);
+            assert_eq!(get_on_connection(&mut conn, &hello).await.0, status);
             let login = format!("{credentials}: NTLM I am {name}\r\n");
-            assert_eq!(ask(&mut conn, &login).await, (200, name.to_owned()));
+            assert_eq!(
+                get_on_connection(&mut conn, &login).await,
+                (200, name.to_owned())
+            );
             clients.push((name, conn));
         }
         for _ in 0..3 {
             for (name, conn) in &mut clients {
-                assert_eq!(ask(conn, "").await, (200, (*name).to_owned()));
+                assert_eq!(get_on_connection(conn, "").await, (200, (*name).to_owned()));
             }
             let mut stranger = Conn::open(gateway.addr()).await;
-            assert_eq!(ask(&mut stranger, "").await.0, status);
+            assert_eq!(get_on_connection(&mut stranger, "").await.0, status);
         }
         // When the client disconnects, its upstream connection ends too.
         drop(clients);

@@ -34,11 +34,11 @@ async fn long_responses_are_complete_and_share_a_connection() {
         let origin = answering(length, length, "");
         let upstream = plain(origin.url());
         for _ in 0..5 {
-            let answer = within("the head", call_upstream(&upstream, get("/")))
+            let response = within("the head", call_upstream(&upstream, get("/")))
                 .await
                 .unwrap();
-            assert_eq!(answer.body().size_hint().exact(), Some(length as u64));
-            let body = within("the body", answer.into_body().collect())
+            assert_eq!(response.body().size_hint().exact(), Some(length as u64));
+            let body = within("the body", response.into_body().collect())
                 .await
                 .unwrap();
             assert!(body.to_bytes() == pattern(length), "{length} bytes differ");
@@ -51,8 +51,8 @@ async fn long_responses_are_complete_and_share_a_connection() {
 async fn truncated_long_responses_are_errors() {
     for sent in [1, 60_000, 299_999] {
         let origin = answering(300_000, sent, "");
-        let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-        let error = within("the body", answer.into_body().collect())
+        let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+        let error = within("the body", response.into_body().collect())
             .await
             .unwrap_err();
         let kind = Error::classify(error.into()).kind();
@@ -67,8 +67,8 @@ async fn does_not_reuse_connections_after_surplus_bytes_or_a_close() {
         let origin = answering(290_000, sent, extra);
         let upstream = plain(origin.url());
         for connections in 1..=3 {
-            let answer = call_upstream(&upstream, get("/")).await.unwrap();
-            let body = within("the body", answer.into_body().collect())
+            let response = call_upstream(&upstream, get("/")).await.unwrap();
+            let body = within("the body", response.into_body().collect())
                 .await
                 .unwrap();
             assert!(body.to_bytes() == pattern(290_000));
@@ -91,8 +91,8 @@ async fn idle_timeout_applies_to_long_responses() {
         .timeouts(&timeouts(serde_json::json!({ "idle": "50ms" })))
         .build()
         .unwrap();
-    let answer = call_upstream(&upstream, get("/")).await.unwrap();
-    let error = within("the body", answer.into_body().collect())
+    let response = call_upstream(&upstream, get("/")).await.unwrap();
+    let error = within("the body", response.into_body().collect())
         .await
         .unwrap_err();
     assert_eq!(
@@ -107,8 +107,8 @@ async fn joins_the_chunks_of_one_read() {
     let origin = RawUpstream::answering(format!(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n"
     ));
-    let mut answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-    let frame = answer.body_mut().frame().await.unwrap().unwrap();
+    let mut response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+    let frame = response.body_mut().frame().await.unwrap().unwrap();
     assert_eq!(frame.into_data().unwrap(), "ab".repeat(100));
-    assert!(answer.body_mut().frame().await.is_none());
+    assert!(response.body_mut().frame().await.is_none());
 }

@@ -68,7 +68,7 @@ async fn text(response: Response) -> String {
 }
 
 /// A body that a test sends in chunks. Dropping the sender ends it.
-fn fed() -> (mpsc::UnboundedSender<&'static str>, Body) {
+fn channel_body() -> (mpsc::UnboundedSender<&'static str>, Body) {
     let (feed, mut pieces) = mpsc::unbounded_channel();
     let stream = futures_util::stream::poll_fn(move |cx| {
         pieces
@@ -98,10 +98,10 @@ async fn reuses_a_connection() {
         } else {
             Method::POST
         };
-        let answer = call_upstream(&upstream, request(method, "/x", "body"))
+        let response = call_upstream(&upstream, request(method, "/x", "body"))
             .await
             .unwrap();
-        assert!(text(answer).await.contains("\"body\":\"body\""));
+        assert!(text(response).await.contains("\"body\":\"body\""));
     }
     assert_eq!(origin.connections(), 1);
 }
@@ -110,9 +110,9 @@ async fn reuses_a_connection() {
 async fn responses_without_a_body_keep_the_upstream_connection() {
     let origin = TestUpstream::with(|req| async move {
         let status = req.path()[1..].parse::<u16>().unwrap();
-        let mut answer = Response::new(Body::from(if status == 200 { "four" } else { "" }));
-        *answer.status_mut() = StatusCode::from_u16(status).unwrap();
-        answer
+        let mut response = Response::new(Body::from(if status == 200 { "four" } else { "" }));
+        *response.status_mut() = StatusCode::from_u16(status).unwrap();
+        response
     });
     let upstream = plain(origin.url());
     for _ in 0..3 {
@@ -121,11 +121,11 @@ async fn responses_without_a_body_keep_the_upstream_connection() {
         assert_eq!(head.headers()["content-length"], "4");
         assert_eq!(text(head).await, "");
         for status in [204, 304] {
-            let answer = call_upstream(&upstream, get(&format!("/{status}")))
+            let response = call_upstream(&upstream, get(&format!("/{status}")))
                 .await
                 .unwrap();
-            assert_eq!(answer.status(), status);
-            assert_eq!(text(answer).await, "");
+            assert_eq!(response.status(), status);
+            assert_eq!(text(response).await, "");
         }
         assert_eq!(
             text(call_upstream(&upstream, get("/200")).await.unwrap()).await,
@@ -150,8 +150,8 @@ async fn replaces_closed_idle_connections() {
     });
     let upstream = plain(origin.url());
     for method in [Method::GET, Method::POST, Method::GET, Method::POST] {
-        let answer = call_upstream(&upstream, request(method, "/", Body::empty())).await;
-        assert_eq!(text(answer.unwrap()).await, "ok");
+        let response = call_upstream(&upstream, request(method, "/", Body::empty())).await;
+        assert_eq!(text(response.unwrap()).await, "ok");
         within("the close", is_closed.recv()).await.unwrap();
         // The runtime learns of the close as soon as it is idle.
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -252,10 +252,10 @@ async fn dropped_responses_close_their_connection() {
             Ok(())
         }
     });
-    let mut answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-    let half = answer.body_mut().frame().await.unwrap().unwrap();
+    let mut response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+    let half = response.body_mut().frame().await.unwrap().unwrap();
     assert_eq!(half.into_data().unwrap(), "half");
-    drop(answer);
+    drop(response);
     within("the hang-up", told.recv()).await.unwrap();
 }
 
@@ -271,12 +271,12 @@ async fn an_accepted_upload_that_stalls_ends_after_the_idle_timeout() {
         .timeouts(&timeouts(serde_json::json!({"idle": "2s"})))
         .build()
         .unwrap();
-    let (feed, body) = fed();
+    let (feed, body) = channel_body();
     feed.send("first").unwrap();
-    let answer = call_upstream(&upstream, request(Method::POST, "/", body))
+    let response = call_upstream(&upstream, request(Method::POST, "/", body))
         .await
         .unwrap();
-    assert_eq!(text(answer).await, "ok");
+    assert_eq!(text(response).await, "ok");
     assert_eq!(
         text(call_upstream(&upstream, get("/")).await.unwrap()).await,
         "ok"
@@ -300,17 +300,21 @@ async fn request_and_response_stream_concurrently() {
         conn.hold().await
     });
     let upstream = plain(origin.url());
-    let (feed, body) = fed();
-    let mut answer = call_upstream(&upstream, request(Method::POST, "/", body))
+    let (feed, body) = channel_body();
+    let mut response = call_upstream(&upstream, request(Method::POST, "/", body))
         .await
         .unwrap();
     for _ in 0..3 {
         feed.send("abc").unwrap();
-        let frame = within("the echo", answer.body_mut().frame()).await;
+        let frame = within("the echo", response.body_mut().frame()).await;
         assert_eq!(frame.unwrap().unwrap().into_data().unwrap(), "abc");
     }
     drop(feed);
-    assert!(within("the end", answer.body_mut().frame()).await.is_none());
+    assert!(
+        within("the end", response.body_mut().frame())
+            .await
+            .is_none()
+    );
 }
 
 #[tokio::test]
@@ -329,8 +333,8 @@ async fn streams_large_responses_and_keeps_the_connection() {
     });
     let upstream = plain(origin.url());
     for method in [Method::GET, Method::POST, Method::GET] {
-        let answer = call_upstream(&upstream, request(method, "/8000000", Body::empty())).await;
-        let body = within("the body", answer.unwrap().into_body().collect()).await;
+        let response = call_upstream(&upstream, request(method, "/8000000", Body::empty())).await;
+        let body = within("the body", response.unwrap().into_body().collect()).await;
         let bytes = body.unwrap().to_bytes();
         assert_eq!(
             (bytes.len(), bytes.iter().all(|b| *b == 7)),
@@ -345,8 +349,8 @@ async fn forwards_trailers_of_responses() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: x-sum\r\n\r\n2\r\nok\r\n0\r\nX-Sum: 42\r\n\r\n",
     );
-    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-    let whole = answer.into_body().collect().await.unwrap();
+    let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+    let whole = response.into_body().collect().await.unwrap();
     assert_eq!(whole.trailers().unwrap()["x-sum"], "42");
     assert_eq!(whole.to_bytes(), "ok");
 }
@@ -356,9 +360,9 @@ async fn interim_responses_are_not_final() {
     let origin = RawUpstream::answering(format!(
         "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n{OK}"
     ));
-    let answer = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
-    assert_eq!(answer.status(), 200);
-    assert_eq!(text(answer).await, "ok");
+    let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
+    assert_eq!(response.status(), 200);
+    assert_eq!(text(response).await, "ok");
 }
 
 #[tokio::test]

@@ -10,13 +10,13 @@ use super::*;
 
 /// Returns the current addresses for every host. `None` fails.
 #[derive(Default)]
-struct Book {
+struct MockResolver {
     addresses: Mutex<Option<Vec<IpAddr>>>,
     asked: Mutex<usize>,
     ttl: Duration,
 }
 
-impl Book {
+impl MockResolver {
     fn with(addresses: &[IpAddr]) -> Arc<Self> {
         let book = Self::default();
         book.set(Some(addresses));
@@ -32,10 +32,10 @@ impl Book {
     }
 }
 
-impl Resolve for Book {
+impl Resolve for MockResolver {
     fn resolve(&self, host: &str) -> BoxFuture<Result<Resolved, BoxError>> {
         assert_eq!(host, "orders.test");
-        let answer = match self.addresses.lock().unwrap().clone() {
+        let response = match self.addresses.lock().unwrap().clone() {
             Some(addresses) => Ok(Resolved {
                 addresses,
                 ttl: self.ttl,
@@ -43,7 +43,7 @@ impl Resolve for Book {
             None => Err("no server answers".into()),
         };
         *self.asked.lock().unwrap() += 1;
-        Box::pin(std::future::ready(answer))
+        Box::pin(std::future::ready(response))
     }
 }
 
@@ -61,7 +61,7 @@ fn url(of: &TestUpstream) -> String {
     format!("http://orders.test:{}", of.addr().port())
 }
 
-fn following(url: String, book: &Arc<Book>) -> Upstream {
+fn following(url: String, book: &Arc<MockResolver>) -> Upstream {
     let builder = Upstream::builder().endpoint(url).resolver(book.clone());
     builder.build().unwrap()
 }
@@ -76,7 +76,7 @@ async fn shares(upstream: &Upstream, origins: [&TestUpstream; 2]) -> [usize; 2] 
     [after[0] - before[0], after[1] - before[1]]
 }
 
-async fn known(book: &Book) {
+async fn known(book: &MockResolver) {
     poll_until(DEADLINE, "an answer", async || book.asked() > 0).await;
     tokio::task::yield_now().await;
 }
@@ -84,7 +84,7 @@ async fn known(book: &Book) {
 #[tokio::test]
 async fn each_address_is_an_endpoint_with_the_original_host() {
     let (one, two) = pair();
-    let book = Book::with(&[TWO, ONE, TWO]);
+    let book = MockResolver::with(&[TWO, ONE, TWO]);
     let upstream = following(url(&one), &book);
     known(&book).await;
     assert_eq!(shares(&upstream, [&one, &two]).await, [5, 5]);
@@ -96,7 +96,7 @@ async fn each_address_is_an_endpoint_with_the_original_host() {
 #[tokio::test]
 async fn follows_changed_addresses_and_keeps_connections_to_others() {
     let (one, two) = pair();
-    let book = Book::with(&[ONE]);
+    let book = MockResolver::with(&[ONE]);
     let upstream = following(url(&one), &book);
     known(&book).await;
     assert_eq!(shares(&upstream, [&one, &two]).await, [10, 0]);
@@ -123,7 +123,7 @@ async fn follows_changed_addresses_and_keeps_connections_to_others() {
 #[tokio::test]
 async fn a_rebuilt_upstream_keeps_the_addresses() {
     let (one, two) = pair();
-    let book = Book::with(&[ONE, TWO]);
+    let book = MockResolver::with(&[ONE, TWO]);
     let older = following(url(&one), &book);
     known(&book).await;
     assert_eq!(shares(&older, [&one, &two]).await, [5, 5]);
@@ -139,7 +139,7 @@ async fn a_rebuilt_upstream_keeps_the_addresses() {
 #[tokio::test]
 async fn an_unreachable_address_family_costs_no_time() {
     let origin = TestUpstream::echo();
-    let book = Book::with(&[IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), ONE]);
+    let book = MockResolver::with(&[IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), ONE]);
     let upstream = following(url(&origin), &book);
     known(&book).await;
     for _ in 0..10 {
@@ -151,9 +151,9 @@ async fn an_unreachable_address_family_costs_no_time() {
 #[tokio::test]
 async fn refused_connections_trigger_a_new_lookup() {
     let (one, two) = pair();
-    let book = Arc::new(Book {
+    let book = Arc::new(MockResolver {
         ttl: Duration::from_secs(600),
-        ..Book::default()
+        ..MockResolver::default()
     });
     book.set(Some(&[ONE]));
     let upstream = following(url(&one), &book);
@@ -172,7 +172,7 @@ async fn refused_connections_trigger_a_new_lookup() {
 #[tokio::test]
 async fn connections_resolve_unknown_names_themselves() {
     let origin = TestUpstream::echo();
-    let book = Book::with(&[ONE]);
+    let book = MockResolver::with(&[ONE]);
     // The background resolution has not returned yet.
     let upstream = following(url(&origin), &book);
     text(call_upstream(&upstream, get("/")).await.unwrap()).await;
@@ -181,7 +181,7 @@ async fn connections_resolve_unknown_names_themselves() {
 #[tokio::test]
 async fn a_url_from_a_hook_refers_to_its_endpoints() {
     let (one, two) = pair();
-    let book = Book::with(&[ONE]);
+    let book = MockResolver::with(&[ONE]);
     let upstream = following(url(&one), &book);
     known(&book).await;
     shares(&upstream, [&one, &two]).await;
@@ -195,7 +195,7 @@ async fn a_url_from_a_hook_refers_to_its_endpoints() {
 
 #[tokio::test]
 async fn lookups_end_with_the_upstream() {
-    let book = Book::with(&[ONE]);
+    let book = MockResolver::with(&[ONE]);
     let upstream = following("http://orders.test:9".to_owned(), &book);
     known(&book).await;
     drop(upstream);

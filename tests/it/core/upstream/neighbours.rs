@@ -1,6 +1,6 @@
 //! Tests that one failing request does not affect others on the same upstream HTTP/2 connection.
 
-use super::http2::{GOAWAY, asked, frame, greet, h2c, ok};
+use super::http2::{GOAWAY, frame, greet, h2c, ok, read_request};
 use super::*;
 use dgate_core::layer::RetryConfig;
 use http::{HeaderMap, HeaderValue};
@@ -57,7 +57,7 @@ async fn unusual_requests_take_turns_on_another_connection() {
             request(Method::POST, "/", vec![0; 100_000]),
             1,
         ),
-        ("no length", request(Method::POST, "/", fed().1), 1),
+        ("no length", request(Method::POST, "/", channel_body().1), 1),
     ];
     for (name, req, connection) in cases {
         assert_eq!(text(ok(&upstream, req).await).await, "ok", "{name}");
@@ -109,7 +109,7 @@ async fn a_request_that_ends_its_connection_is_sent_once() {
     for last_stream in [0, 1] {
         let origin = RawUpstream::start(move |mut conn| async move {
             greet(&mut conn).await?;
-            asked(&mut conn).await?;
+            read_request(&mut conn).await?;
             let reason = [0, 0, 0, last_stream, 0, 0, 0, ENHANCE_YOUR_CALM];
             conn.write(frame(GOAWAY, 0, 0, &reason)).await?;
             conn.close().await

@@ -107,10 +107,10 @@ async fn circuits_open_if_all_endpoints_are_unreachable() {
 /// Responds with this status and requests a pause of one minute.
 fn busy(status: u16) -> TestUpstream {
     TestUpstream::with(move |_| {
-        let answer = http::Response::builder()
+        let response = http::Response::builder()
             .status(status)
             .header("retry-after", "60");
-        async move { answer.body(Body::empty()).unwrap() }
+        async move { response.body(Body::empty()).unwrap() }
     })
 }
 
@@ -143,8 +143,8 @@ async fn a_429_without_retry_does_not_affect_the_endpoint() {
 #[tokio::test]
 async fn retries_do_not_advance_the_round_robin() {
     let bad = TestUpstream::with(|_| async {
-        let answer = http::Response::builder().status(502);
-        answer.body(Body::empty()).unwrap()
+        let response = http::Response::builder().status(502);
+        response.body(Body::empty()).unwrap()
     });
     let origin = TestUpstream::echo();
     let budget = json!({"budget": {"min_per_sec": 100}});
@@ -234,7 +234,7 @@ async fn a_slow_path_and_stalled_uploads_set_no_endpoint_aside() {
     for _ in 0..3 {
         // Round robin gives the first endpoint all slow requests and uploads.
         for stalls in [false, true, true] {
-            let (_feed, body) = fed();
+            let (_feed, body) = channel_body();
             let slow = if stalls {
                 request(Method::POST, "/", body)
             } else {

@@ -36,8 +36,8 @@ fn answers(statuses: &'static [u16]) -> TestUpstream {
     TestUpstream::with(move |req: RecordedRequest| {
         let status = statuses[turn.fetch_add(1, SeqCst).min(statuses.len() - 1)];
         async move {
-            let answer = http::Response::builder().status(status);
-            answer.body(Body::from(req.body)).unwrap()
+            let response = http::Response::builder().status(status);
+            response.body(Body::from(req.body)).unwrap()
         }
     })
 }
@@ -55,11 +55,11 @@ async fn retries_idempotent_methods_after_a_503() {
     ] {
         let origin = answers(&[503, 503, 200]);
         let upstream = retrying(&origin.url(), serde_json::json!({}));
-        let answer = call_upstream(&upstream, request(method.clone(), "/", Body::empty()))
+        let response = call_upstream(&upstream, request(method.clone(), "/", Body::empty()))
             .await
             .unwrap();
         assert_eq!(
-            (answer.status().as_u16(), origin.requests().len()),
+            (response.status().as_u16(), origin.requests().len()),
             (status, tries),
             "{method}"
         );
@@ -142,10 +142,10 @@ async fn a_post_finds_the_reachable_endpoint() {
         .unwrap();
     for _ in 0..6 {
         // The body is larger than the retry buffer, but was not read yet.
-        let answer = call_upstream(&upstream, request(Method::POST, "/", "a whole body"))
+        let response = call_upstream(&upstream, request(Method::POST, "/", "a whole body"))
             .await
             .unwrap();
-        assert!(text(answer).await.contains("a whole body"));
+        assert!(text(response).await.contains("a whole body"));
     }
     assert_eq!(origin.requests().len(), 6);
 }
@@ -184,11 +184,11 @@ async fn replays_small_bodies() {
     for body in [Body::from(whole.clone()), streamed] {
         let origin = answers(&[502, 504, 200]);
         let upstream = retrying(&origin.url(), serde_json::json!({}));
-        let answer = call_upstream(&upstream, request(Method::PUT, "/", body))
+        let response = call_upstream(&upstream, request(Method::PUT, "/", body))
             .await
             .unwrap();
         assert_eq!(
-            answer.into_body().collect().await.unwrap().to_bytes(),
+            response.into_body().collect().await.unwrap().to_bytes(),
             whole
         );
         assert!(
@@ -212,11 +212,11 @@ async fn large_bodies_stream_once() {
     for body in [Body::from(whole.clone()), streamed] {
         let origin = answers(&[503, 200]);
         let upstream = retrying(&origin.url(), serde_json::json!({"max_body": "4KiB"}));
-        let answer = call_upstream(&upstream, request(Method::PUT, "/", body))
+        let response = call_upstream(&upstream, request(Method::PUT, "/", body))
             .await
             .unwrap();
         assert_eq!(
-            (answer.status().as_u16(), origin.requests().len()),
+            (response.status().as_u16(), origin.requests().len()),
             (503, 1)
         );
         assert_eq!(origin.requests()[0].body, whole);
@@ -238,10 +238,10 @@ async fn respects_retry_after_up_to_the_maximum_pause() {
             } else {
                 200
             };
-            let answer = http::Response::builder()
+            let response = http::Response::builder()
                 .status(status)
                 .header("retry-after", wait);
-            async move { answer.body(Body::empty()).unwrap() }
+            async move { response.body(Body::empty()).unwrap() }
         });
         let upstream = retrying(&origin.url(), serde_json::json!({}));
         call_upstream(&upstream, get("/")).await.unwrap();
@@ -255,8 +255,8 @@ async fn the_budget_limits_additional_requests_of_many_clients() {
     // Every second request fails. Without a budget, there would be nearly twice as many requests.
     let origin = TestUpstream::with(move |_| {
         let status = [503, 200][turn.fetch_add(1, SeqCst) % 2];
-        let answer = http::Response::builder().status(status);
-        async move { answer.body(Body::empty()).unwrap() }
+        let response = http::Response::builder().status(status);
+        async move { response.body(Body::empty()).unwrap() }
     });
     let budget = serde_json::json!({"budget": {"ratio": 0.2, "min_per_sec": 0}});
     let upstream = retrying(&origin.url(), budget);
@@ -335,12 +335,12 @@ async fn a_backup_responds_after_the_attempt_timeout_of_the_primary() {
         .timeouts(&timeouts(serde_json::json!({"attempt": "10s"})))
         .build()
         .unwrap();
-    let answer = tokio::spawn(async move { call_upstream(&upstream, get("/")).await });
+    let response = tokio::spawn(async move { call_upstream(&upstream, get("/")).await });
     until("the first attempt", || !silent.received(0).is_empty()).await;
     clock.pass(10_100).await;
     tokio::time::resume();
-    let answer = within("the response", answer).await.unwrap();
-    assert_eq!(answer.unwrap().status(), 200);
+    let response = within("the response", response).await.unwrap();
+    assert_eq!(response.unwrap().status(), 200);
     assert_eq!((silent.connections(), standby.requests().len()), (1, 1));
 }
 
@@ -364,8 +364,8 @@ async fn unsent_posts_are_complete_at_the_next_endpoint() {
         .unwrap();
     // One request for each endpoint. Afterwards, the first endpoint closes its idle connection and accepts no other.
     for _ in 0..2 {
-        let answer = call_upstream(&upstream, request(Method::POST, "/", Body::empty())).await;
-        text(answer.unwrap()).await;
+        let response = call_upstream(&upstream, request(Method::POST, "/", Body::empty())).await;
+        text(response.unwrap()).await;
     }
     within("the close", closed).await.unwrap();
     let before = origin.requests().len();
@@ -423,8 +423,8 @@ async fn replays_bodies_that_the_last_attempt_still_reads() {
                 )));
             }
             body.frame().await.unwrap()?;
-            let answer = http::Response::builder().status(503);
-            Ok(answer.body(Body::new(ReadsOn(body)))?)
+            let response = http::Response::builder().status(503);
+            Ok(response.body(Body::new(ReadsOn(body)))?)
         }
     });
     // The buffer is large enough for the first chunk, but not for both.
@@ -432,13 +432,13 @@ async fn replays_bodies_that_the_last_attempt_still_reads() {
     let stack = Pipeline::builder()
         .layer(RetryLayer::new(config))
         .service(inner);
-    let (feed, body) = fed();
+    let (feed, body) = channel_body();
     for piece in ["one ", "two three"] {
         feed.send(piece).unwrap();
     }
     drop(feed);
-    let answer = stack.oneshot(request(Method::PUT, "/", body)).await;
-    let answer = answer.unwrap();
-    assert_eq!(answer.status(), 200);
-    assert_eq!(text(answer).await, "one two three");
+    let response = stack.oneshot(request(Method::PUT, "/", body)).await;
+    let response = response.unwrap();
+    assert_eq!(response.status(), 200);
+    assert_eq!(text(response).await, "one two three");
 }

@@ -61,14 +61,14 @@ pub(super) async fn serve_with(acceptor: TlsAcceptor) -> SocketAddr {
                 let Ok(stream) = acceptor.accept(stream).await else {
                     return;
                 };
-                let answer = service_fn(|req: http::Request<hyper::body::Incoming>| async move {
+                let response = service_fn(|req: http::Request<hyper::body::Incoming>| async move {
                     Ok::<_, std::io::Error>(Response::new(Body::from(format!(
                         "{:?}",
                         req.version()
                     ))))
                 });
                 let _ = auto::Builder::new(TokioExecutor::new())
-                    .serve_connection(TokioIo::new(stream), answer)
+                    .serve_connection(TokioIo::new(stream), response)
                     .await;
             });
         }
@@ -105,8 +105,8 @@ async fn alpn_selects_the_http_version() {
         let addr = serve(&authority, alpn).await;
         let upstream = secure("localhost", addr, protocol, trusting(&authority));
         for _ in 0..2 {
-            let answer = call_upstream(&upstream, get("/")).await.unwrap();
-            assert_eq!(text(answer).await, spoken, "{protocol:?} {alpn:?}");
+            let response = call_upstream(&upstream, get("/")).await.unwrap();
+            assert_eq!(text(response).await, spoken, "{protocol:?} {alpn:?}");
         }
     }
 }
@@ -221,8 +221,8 @@ async fn logins_use_http1_and_grpc_uses_http2() {
     ] {
         let mut req = get("/");
         req.headers_mut().insert(name, value.parse().unwrap());
-        let answer = call_upstream(&upstream, req).await.unwrap();
-        assert_eq!(text(answer).await, spoken, "{value}");
+        let response = call_upstream(&upstream, req).await.unwrap();
+        assert_eq!(text(response).await, spoken, "{value}");
     }
 }
 

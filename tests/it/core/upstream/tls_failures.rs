@@ -404,10 +404,10 @@ async fn health_checks_modules_and_telemetry_name_their_own_settings() {
         (authority().pem(), "not trusted"),
         (String::new(), "the system has no trusted certificates"),
     ] {
-        let place = Place::new()
+        let dir = Place::new()
             .file("dgate.yaml", &config.to_string())
             .file("roots.pem", &roots);
-        let gateway = place.variable("SSL_CERT_FILE", "roots.pem").serve(&[]);
+        let gateway = dir.variable("SSL_CERT_FILE", "roots.pem").serve(&[]);
         let fetched = dgate_tests::client::get(gateway.addr(), "/").await.text();
         assert_says(&fetched, &[cause, "SSL_CERT_FILE"]);
         assert_says(

@@ -3,24 +3,24 @@
 use super::*;
 
 /// The result of this response to a request with a method, and whether the connection is reused.
-async fn answered(method: Method, answer: impl Into<String>) -> (Response, bool) {
-    let answer = answer.into();
+async fn answered(method: Method, response: impl Into<String>) -> (Response, bool) {
+    let response = response.into();
     let origin = RawUpstream::start(move |mut conn| {
-        let answer = answer.clone();
+        let response = response.clone();
         async move {
             loop {
                 conn.read_head().await?;
-                conn.write(&answer).await?;
+                conn.write(&response).await?;
             }
         }
     });
     let upstream = plain(origin.url());
     for _ in 0..2 {
         let req = request(method.clone(), "/", Body::empty());
-        let answer = within("an answer", call_upstream(&upstream, req))
+        let response = within("an answer", call_upstream(&upstream, req))
             .await
             .unwrap();
-        within("its body", text(answer)).await;
+        within("its body", text(response)).await;
     }
     let reused = origin.connections() == 1;
     let req = request(method, "/", Body::empty());
@@ -34,11 +34,11 @@ async fn accepts_large_response_heads() {
         let cookies: String = (0..lines)
             .map(|n| format!("Set-Cookie: c{n}={value}\r\n"))
             .collect();
-        let answer = format!("HTTP/1.1 200 OK\r\n{cookies}Content-Length: 2\r\n\r\nok");
-        let (answer, reused) = answered(Method::GET, answer).await;
-        let cookies = answer.headers().get_all("set-cookie").iter().count();
+        let response = format!("HTTP/1.1 200 OK\r\n{cookies}Content-Length: 2\r\n\r\nok");
+        let (response, reused) = answered(Method::GET, response).await;
+        let cookies = response.headers().get_all("set-cookie").iter().count();
         assert_eq!((cookies, reused), (lines, true), "{length}");
-        assert_eq!(text(answer).await, "ok");
+        assert_eq!(text(response).await, "ok");
     }
 }
 
@@ -55,19 +55,19 @@ async fn accepts_large_heads_in_chunks() {
             conn.hold().await
         }
     });
-    let answer = within("the answer", call_upstream(&plain(origin.url()), get("/"))).await;
-    let answer = answer.unwrap();
-    assert_eq!(answer.headers()["x-499"], "499");
-    assert_eq!(within("the body", text(answer)).await, "late");
+    let response = within("the answer", call_upstream(&plain(origin.url()), get("/"))).await;
+    let response = response.unwrap();
+    assert_eq!(response.headers()["x-499"], "499");
+    assert_eq!(within("the body", text(response)).await, "late");
 }
 
 #[tokio::test]
 async fn accepts_spaces_before_colons_and_folded_lines() {
-    let answer = "HTTP/1.1 200 OK\r\nX-Blank : one\r\nX-Folded: two\r\n  and three\r\nContent-Length : 2\r\n\r\nok";
-    let (answer, _) = answered(Method::GET, answer).await;
-    assert_eq!(answer.headers()["x-blank"], "one");
-    assert_eq!(answer.headers()["x-folded"], "two and three");
-    assert_eq!(text(answer).await, "ok");
+    let response = "HTTP/1.1 200 OK\r\nX-Blank : one\r\nX-Folded: two\r\n  and three\r\nContent-Length : 2\r\n\r\nok";
+    let (response, _) = answered(Method::GET, response).await;
+    assert_eq!(response.headers()["x-blank"], "one");
+    assert_eq!(response.headers()["x-folded"], "two and three");
+    assert_eq!(text(response).await, "ok");
 }
 
 #[tokio::test]
@@ -76,11 +76,15 @@ async fn merges_repeated_content_lengths() {
         "Content-Length: 2\r\nContent-Length: 2",
         "Content-Length: 2, 2",
     ] {
-        let answer = format!("HTTP/1.1 200 OK\r\n{lengths}\r\n\r\nok");
-        let (answer, reused) = answered(Method::GET, answer).await;
-        let lengths: Vec<_> = answer.headers().get_all("content-length").iter().collect();
+        let response = format!("HTTP/1.1 200 OK\r\n{lengths}\r\n\r\nok");
+        let (response, reused) = answered(Method::GET, response).await;
+        let lengths: Vec<_> = response
+            .headers()
+            .get_all("content-length")
+            .iter()
+            .collect();
         assert!(lengths == ["2"] && reused, "{lengths:?}");
-        assert_eq!(text(answer).await, "ok");
+        assert_eq!(text(response).await, "ok");
     }
 }
 
@@ -107,9 +111,9 @@ async fn closes_the_connection_after_a_204_with_a_body() {
 #[tokio::test]
 async fn keeps_the_content_length_of_head_responses() {
     for (length, expected) in [("Content-Length: 4\r\n", Some("4")), ("", None)] {
-        let answer = format!("HTTP/1.1 200 OK\r\n{length}\r\n");
-        let (answer, reused) = answered(Method::HEAD, answer).await;
-        let length = answer.headers().get("content-length");
+        let response = format!("HTTP/1.1 200 OK\r\n{length}\r\n");
+        let (response, reused) = answered(Method::HEAD, response).await;
+        let length = response.headers().get("content-length");
         assert_eq!(
             (length.map(|l| l.to_str().unwrap()), reused),
             (expected, true)

@@ -46,8 +46,8 @@ fn arrived(origin: &RawUpstream, piece: &str) -> bool {
 fn upload(upstream: &Upstream, body: Body) -> tokio::task::JoinHandle<Result<StatusCode, Error>> {
     let upstream = upstream.clone();
     tokio::spawn(async move {
-        let answer = call_upstream(&upstream, request(Method::PUT, "/", body)).await;
-        answer.map(|answer| answer.status())
+        let response = call_upstream(&upstream, request(Method::PUT, "/", body)).await;
+        response.map(|response| response.status())
     })
 }
 
@@ -65,18 +65,18 @@ async fn does_not_interrupt_active_uploads() {
             .timeouts(&timeouts(json!({limit: "2s"})))
             .build()
             .unwrap();
-        let (feed, body) = fed();
-        let answer = upload(&upstream, body);
+        let (feed, body) = channel_body();
+        let response = upload(&upstream, body);
         for piece in ["first", "second", "third", "fourth"] {
             // This fails only if the upload was interrupted, which the response shows more clearly.
             let _ = feed.send(piece);
-            until(piece, || arrived(&origin, piece) || answer.is_finished()).await;
+            until(piece, || arrived(&origin, piece) || response.is_finished()).await;
             clock.pass(1500).await;
         }
         let _ = feed.send("!");
         drop(feed);
-        until("the answer", || answer.is_finished()).await;
-        let status = answer.await.unwrap();
+        until("the answer", || response.is_finished()).await;
+        let status = response.await.unwrap();
         assert_eq!(status.unwrap_or_else(|e| panic!("{limit}: {e}")), 200);
     }
 }
@@ -97,17 +97,17 @@ async fn a_response_is_not_idle_while_its_upload_moves() {
         .timeouts(&timeouts(json!({"idle": "2s"})))
         .build()
         .unwrap();
-    let (feed, body) = fed();
+    let (feed, body) = channel_body();
     let response = call_upstream(&upstream, request(Method::PUT, "/", body)).await;
-    let answer = tokio::spawn(text(response.unwrap()));
+    let reply = tokio::spawn(text(response.unwrap()));
     for piece in ["first", "second", "third", "fourth"] {
         let _ = feed.send(piece);
-        until(piece, || arrived(&origin, piece) || answer.is_finished()).await;
+        until(piece, || arrived(&origin, piece) || reply.is_finished()).await;
         clock.pass(1500).await;
     }
     let _ = feed.send("!");
     drop(feed);
-    assert_eq!(answer.await.unwrap(), "ok");
+    assert_eq!(reply.await.unwrap(), "ok");
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,8 +124,8 @@ async fn slow_uploads_are_no_slow_calls() {
         let breaker: BreakerConfig = serde_json::from_value(breaker).unwrap();
         let upstream = Upstream::builder().endpoint(origin.url()).breaker(breaker);
         let upstream = upstream.build().unwrap();
-        let (feed, body) = fed();
-        let answer = upload(&upstream, body);
+        let (feed, body) = channel_body();
+        let response = upload(&upstream, body);
         for piece in ["first", "second", "third"] {
             feed.send(piece).unwrap();
             until(piece, || arrived(&origin, piece)).await;
@@ -133,7 +133,7 @@ async fn slow_uploads_are_no_slow_calls() {
         }
         feed.send("!").unwrap();
         drop(feed);
-        assert_eq!(answer.await.unwrap().unwrap(), 204);
+        assert_eq!(response.await.unwrap().unwrap(), 204);
         let next = upload(&upstream, "!".into()).await.unwrap();
         assert_eq!(next.unwrap(), 204, "{scope}");
     }
@@ -162,13 +162,13 @@ async fn stalled_uploads_are_client_errors_and_open_no_circuit() {
             .breaker(breaker);
         let upstream = upstream.build().unwrap();
         for piece in ["first", "second", "third"] {
-            let (feed, body) = fed();
+            let (feed, body) = channel_body();
             feed.send(piece).unwrap();
-            let answer = upload(&upstream, body);
+            let response = upload(&upstream, body);
             until(piece, || arrived(&origin, piece)).await;
             clock.pass(2100).await;
-            until("the error", || answer.is_finished()).await;
-            let error = answer.await.unwrap().unwrap_err();
+            until("the error", || response.is_finished()).await;
+            let error = response.await.unwrap().unwrap_err();
             assert_eq!(error.kind(), ErrorKind::RequestTimeout, "{limit}: {error}");
             assert_eq!(
                 (error.status().as_u16(), error.origin()),
@@ -193,14 +193,14 @@ async fn upstreams_that_stop_reading_cause_upstream_errors() {
         .timeouts(&timeouts(json!({"request": "2s"})));
     let piece = Bytes::from(vec![0; 100_000]);
     let endless = futures_util::stream::repeat_with(move || Ok::<_, std::io::Error>(piece.clone()));
-    let answer = upload(&upstream.build().unwrap(), Body::from_stream(endless));
+    let response = upload(&upstream.build().unwrap(), Body::from_stream(endless));
     let begun = Instant::now();
-    while !answer.is_finished() {
+    while !response.is_finished() {
         assert!(begun.elapsed() < DEADLINE, "it waits for ever");
         std::thread::sleep(Duration::from_millis(5));
         clock.pass(500).await;
     }
-    let error = answer.await.unwrap().unwrap_err();
+    let error = response.await.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UpstreamTimeout, "{error}");
 }
 
@@ -221,12 +221,12 @@ async fn an_accepted_upload_that_the_upstream_does_not_read_ends_before_the_idle
     let body = std::sync::Arc::downgrade(&piece);
     let endless =
         futures_util::stream::repeat_with(move || Ok::<_, std::io::Error>(Bytes::clone(&piece)));
-    let answer = upload(&upstream.build().unwrap(), Body::from_stream(endless));
+    let response = upload(&upstream.build().unwrap(), Body::from_stream(endless));
     let begun = Instant::now();
-    while body.strong_count() > 0 || !answer.is_finished() {
+    while body.strong_count() > 0 || !response.is_finished() {
         assert!(begun.elapsed() < DEADLINE, "the body is still kept");
         std::thread::sleep(Duration::from_millis(5));
         clock.pass(500).await;
     }
-    assert_eq!(answer.await.unwrap().unwrap(), 200);
+    assert_eq!(response.await.unwrap().unwrap(), 200);
 }

@@ -1,6 +1,6 @@
 //! A client that sends one request after the other and checks the responses strictly.
 
-use super::{Dice, Run, pattern};
+use super::{Run, SplitMix64, pattern};
 use dgate_tests::client::{Cause, Conn, Reply, ResponseError};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,10 +10,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Longer than any response may take: three seconds until the head, and the pauses of a slow body.
-const HUNG: Duration = Duration::from_secs(20);
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Error codes that are allowed while upstreams fail.
-const TROUBLE: [&str; 8] = [
+const EXPECTED_ERRORS: [&str; 8] = [
     "upstream_connect_failed",
     "upstream_connect_timeout",
     "upstream_reset",
@@ -65,7 +65,7 @@ impl fmt::Display for Tally {
     }
 }
 
-struct Asked {
+struct TestRequest {
     path: String,
     seed: u64,
     body: Vec<u8>,
@@ -75,40 +75,40 @@ struct Asked {
 }
 
 /// Sends requests until the run is over.
-pub(super) async fn ask_on(run: Arc<Run>, addr: SocketAddr, number: u64) -> Tally {
+pub(super) async fn run_client(run: Arc<Run>, addr: SocketAddr, number: u64) -> Tally {
     let mut tally = Tally::default();
     let mut conn = None;
     let mut count = 0;
-    let mut dice = Dice(number);
+    let mut rng = SplitMix64(number);
     while !run.over.load(Relaxed) {
         count += 1;
         let right = tally.right;
-        let asked = something(&run, &mut dice, number * 1_000_000_000 + count);
+        let request = random_request(&run, &mut rng, number * 1_000_000_000 + count);
         let mut open = match conn.take() {
             Some(open) => open,
-            None => Conn::open(addr).await.within(HUNG),
+            None => Conn::open(addr).await.within(HANG_TIMEOUT),
         };
         // The response may arrive before the whole request was sent.
-        let _ = open.try_send(asked.bytes(&mut dice)).await;
+        let _ = open.try_send(request.bytes(&mut rng)).await;
         match open.try_response().await {
             Ok(reply) => {
-                asked.judge(&run, &reply, &mut tally);
+                request.check_response(&run, &reply, &mut tally);
                 let close = reply
                     .header("connection")
                     .is_some_and(|c| c.eq_ignore_ascii_case("close"));
                 conn = (!close).then_some(open);
             }
-            Err(broken) => asked.judge_broken(&broken, &mut tally),
+            Err(broken) => request.check_error(&broken, &mut tally),
         }
         run.right.fetch_add(tally.right - right, Relaxed);
     }
     tally
 }
 
-fn something(run: &Run, dice: &mut Dice, seed: u64) -> Asked {
-    let route = ["plain", "module", "plugins"][dice.below(3) as usize];
-    let length = [0, 1, 100, 10_000, 100_000, 700_000][dice.below(6) as usize];
-    let upload = dice.below(3) == 0;
+fn random_request(run: &Run, rng: &mut SplitMix64, seed: u64) -> TestRequest {
+    let route = ["plain", "module", "plugins"][rng.below(3) as usize];
+    let length = [0, 1, 100, 10_000, 100_000, 700_000][rng.below(6) as usize];
+    let upload = rng.below(3) == 0;
     let (path, body, expected) = if upload {
         let expected = format!("{length} true").into_bytes();
         (
@@ -123,7 +123,7 @@ fn something(run: &Run, dice: &mut Dice, seed: u64) -> Asked {
             pattern(seed, length),
         )
     };
-    Asked {
+    TestRequest {
         path,
         seed,
         body,
@@ -132,16 +132,16 @@ fn something(run: &Run, dice: &mut Dice, seed: u64) -> Asked {
     }
 }
 
-impl Asked {
-    fn bytes(&self, dice: &mut Dice) -> Vec<u8> {
+impl TestRequest {
+    fn bytes(&self, rng: &mut SplitMix64) -> Vec<u8> {
         if !self.path.contains("/p/") {
             return format!("GET {} HTTP/1.1\r\nHost: localhost\r\n\r\n", self.path).into_bytes();
         }
         // Half of the uploads may be retried.
-        let method = ["POST", "PUT"][dice.below(2) as usize];
+        let method = ["POST", "PUT"][rng.below(2) as usize];
         let head = format!("{method} {} HTTP/1.1\r\nHost: localhost\r\n", self.path);
         let length = self.body.len();
-        if dice.below(2) == 0 && length > 0 {
+        if rng.below(2) == 0 && length > 0 {
             let mut bytes =
                 format!("{head}Transfer-Encoding: chunked\r\n\r\n{length:x}\r\n").into_bytes();
             bytes.extend_from_slice(&self.body);
@@ -153,12 +153,12 @@ impl Asked {
         bytes
     }
 
-    fn judge(&self, run: &Run, reply: &Reply, tally: &mut Tally) {
+    fn check_response(&self, run: &Run, reply: &Reply, tally: &mut Tally) {
         let path = &self.path;
         if reply.status != 200 {
             let known = reply.header("content-type") == Some("application/problem+json");
             let code = known.then(|| reply.json()["code"].as_str().unwrap_or_default().to_owned());
-            match code.filter(|code| TROUBLE.contains(&code.as_str())) {
+            match code.filter(|code| EXPECTED_ERRORS.contains(&code.as_str())) {
                 Some(code) => *tally.refused.entry(code).or_default() += 1,
                 None => tally
                     .wrong
@@ -194,7 +194,7 @@ impl Asked {
         }
     }
 
-    fn judge_broken(&self, broken: &ResponseError, tally: &mut Tally) {
+    fn check_error(&self, broken: &ResponseError, tally: &mut Tally) {
         let path = &self.path;
         match (&broken.cause, broken.head()) {
             (Cause::Deadline, _) => tally.hung.push(format!("{path}: {broken}")),

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-use upstream::Troubled;
+use upstream::FaultyUpstream;
 
 const ENDPOINTS: usize = 4;
 const CLIENTS: u64 = 16;
@@ -38,9 +38,9 @@ struct Run {
 }
 
 /// A reproducible random generator (SplitMix64: Steele, Lea, Flood, 2014).
-struct Dice(u64);
+struct SplitMix64(u64);
 
-impl Dice {
+impl SplitMix64 {
     fn below(&mut self, n: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -52,10 +52,10 @@ impl Dice {
 
 /// `len` bytes that are unique to this seed.
 fn pattern(seed: u64, len: usize) -> Vec<u8> {
-    let mut dice = Dice(seed);
+    let mut rng = SplitMix64(seed);
     let mut bytes = Vec::with_capacity(len + 8);
     while bytes.len() < len {
-        bytes.extend_from_slice(&dice.below(u64::MAX).to_le_bytes());
+        bytes.extend_from_slice(&rng.below(u64::MAX).to_le_bytes());
     }
     bytes.truncate(len);
     bytes
@@ -136,8 +136,13 @@ async fn change(run: Arc<Run>, admin: SocketAddr, urls: Vec<String>, pause: Dura
                 )
             }
         };
-        let answer = call(admin, "POST", "/api/v1/apply", &[], Some(bundle)).await;
-        assert_eq!(answer.status, status, "change {turn}: {}", answer.text());
+        let response = call(admin, "POST", "/api/v1/apply", &[], Some(bundle)).await;
+        assert_eq!(
+            response.status,
+            status,
+            "change {turn}: {}",
+            response.text()
+        );
         if turn.is_multiple_of(6) {
             run.in_force.store(version, Relaxed);
         }
@@ -149,23 +154,23 @@ async fn change(run: Arc<Run>, admin: SocketAddr, urls: Vec<String>, pause: Dura
 }
 
 /// Changes the behaviour of one upstream after the other. The first one always works, so that requests can succeed.
-async fn trouble(run: Arc<Run>, upstreams: Vec<Arc<Troubled>>, pause: Duration) -> u64 {
-    let mut dice = Dice(4);
-    let mut moods = 0;
+async fn inject_faults(run: Arc<Run>, upstreams: Vec<Arc<FaultyUpstream>>, pause: Duration) -> u64 {
+    let mut rng = SplitMix64(4);
+    let mut switches = 0;
     while !run.over.load(Relaxed) {
-        let which = 1 + dice.below(upstreams.len() as u64 - 1) as usize;
-        upstreams[which].turn(&mut dice).await;
-        moods += 1;
+        let which = 1 + rng.below(upstreams.len() as u64 - 1) as usize;
+        upstreams[which].randomize(&mut rng).await;
+        switches += 1;
         tokio::time::sleep(pause).await;
     }
     for upstream in &upstreams {
         upstream.recover().await;
     }
-    moods
+    switches
 }
 
 /// The number of requests in flight according to the endpoints and the service.
-async fn under_way(admin: SocketAddr) -> u64 {
+async fn in_flight(admin: SocketAddr) -> u64 {
     let stats = call(admin, "GET", "/api/v1/stats", &[], None).await.json();
     let rows =
         ["endpoints", "services"].map(|rows| stats[rows].as_array().cloned().unwrap_or_default());
@@ -182,7 +187,7 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
     // A short run makes as many changes as possible.
     let pause = Duration::from_millis(if long { 1000 } else { 100 });
     let upstreams: Vec<_> = (0..ENDPOINTS)
-        .map(|_| Arc::new(Troubled::start()))
+        .map(|_| Arc::new(FaultyUpstream::start()))
         .collect();
     let urls: Vec<_> = upstreams.iter().map(|upstream| upstream.url()).collect();
     let process = Process::start(json!({
@@ -197,10 +202,10 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
     run.begun.store(1, Relaxed);
 
     let clients: Vec<_> = (0..CLIENTS)
-        .map(|number| tokio::spawn(client::ask_on(run.clone(), addr, number)))
+        .map(|number| tokio::spawn(client::run_client(run.clone(), addr, number)))
         .collect();
     let changing = tokio::spawn(change(run.clone(), admin, urls, pause));
-    let troubling = tokio::spawn(trouble(run.clone(), upstreams.clone(), pause / 3));
+    let fault_task = tokio::spawn(inject_faults(run.clone(), upstreams.clone(), pause / 3));
     let began = Instant::now();
     let length = Duration::from_secs(seconds);
     let mut memory = Vec::new();
@@ -217,9 +222,9 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
         tally.add(client.await.unwrap());
     }
     let changes = changing.await.unwrap();
-    let moods = troubling.await.unwrap();
+    let switches = fault_task.await.unwrap();
     println!(
-        "{seconds} s, {changes} changes, {moods} moods of upstreams: {tally}; RSS in KiB: {memory:?}"
+        "{seconds} s, {changes} changes, {switches} upstream behaviour changes: {tally}; RSS in KiB: {memory:?}"
     );
     assert!(tally.hung.is_empty(), "{:#?}", tally.hung);
     assert!(tally.wrong.is_empty(), "{:#?}", tally.wrong);
@@ -238,8 +243,8 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
     // After all upstreams have recovered, all requests must succeed and no concurrency permits may be held.
     let mut in_a_row = 0;
     poll_until(3 * DEADLINE, "twenty good answers in a row", async || {
-        let answer = get(addr, "/module/g/10/1").await;
-        in_a_row = if answer.status == 200 {
+        let response = get(addr, "/module/g/10/1").await;
+        in_a_row = if response.status == 200 {
             in_a_row + 1
         } else {
             0
@@ -248,7 +253,7 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
     })
     .await;
     poll_until(DEADLINE, "nothing under way", async || {
-        under_way(admin).await == 0
+        in_flight(admin).await == 0
     })
     .await;
 }

@@ -2,7 +2,7 @@
 //! seed, and to `POST /p/SEED` with the length and the seed of the received body. Otherwise, it simulates typical
 //! failures.
 
-use super::{Dice, pattern};
+use super::{SplitMix64, pattern};
 use dgate_tests::process::Reserved;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Mood {
-    Well,
+enum Behaviour {
+    Healthy,
     /// The head arrives late, and the body in chunks.
     Slow,
     /// Half a response, followed by the end of the connection.
@@ -25,39 +25,39 @@ enum Mood {
     /// No response.
     Silent,
     /// Invalid HTTP.
-    Babbling,
+    Malformed,
     /// Connections are refused, and open ones are reset.
     Down,
 }
 
-const BAD: [Mood; 6] = [
-    Mood::Slow,
-    Mood::Truncating,
-    Mood::Resetting,
-    Mood::Silent,
-    Mood::Babbling,
-    Mood::Down,
+const FAULTS: [Behaviour; 6] = [
+    Behaviour::Slow,
+    Behaviour::Truncating,
+    Behaviour::Resetting,
+    Behaviour::Silent,
+    Behaviour::Malformed,
+    Behaviour::Down,
 ];
 
-pub(super) struct Troubled {
+pub(super) struct FaultyUpstream {
     /// Keeps other tests from taking the port while nothing listens on it.
     port: Reserved,
-    mood: Arc<watch::Sender<Mood>>,
+    behaviour: Arc<watch::Sender<Behaviour>>,
     runtime: Handle,
     accepting: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Troubled {
+impl FaultyUpstream {
     /// Starts on a free loopback port in the caller's runtime, with normal behaviour.
     pub(super) fn start() -> Self {
-        let troubled = Self {
+        let upstream = Self {
             port: Reserved::any(),
-            mood: Arc::new(watch::Sender::new(Mood::Well)),
+            behaviour: Arc::new(watch::Sender::new(Behaviour::Healthy)),
             runtime: Handle::current(),
             accepting: Mutex::new(None),
         };
-        troubled.listen();
-        troubled
+        upstream.listen();
+        upstream
     }
 
     pub(super) fn url(&self) -> String {
@@ -65,23 +65,27 @@ impl Troubled {
     }
 
     /// Chooses normal behaviour in half of the cases, so that circuits close again, and a failure in the others.
-    pub(super) async fn turn(&self, dice: &mut Dice) {
-        let bad = BAD[dice.below(BAD.len() as u64) as usize];
-        self.set(if dice.below(2) == 0 { Mood::Well } else { bad })
-            .await;
+    pub(super) async fn randomize(&self, rng: &mut SplitMix64) {
+        let bad = FAULTS[rng.below(FAULTS.len() as u64) as usize];
+        self.set(if rng.below(2) == 0 {
+            Behaviour::Healthy
+        } else {
+            bad
+        })
+        .await;
     }
 
     pub(super) async fn recover(&self) {
-        self.set(Mood::Well).await;
+        self.set(Behaviour::Healthy).await;
     }
 
-    async fn set(&self, mood: Mood) {
-        if self.mood.send_replace(mood) == mood {
+    async fn set(&self, behaviour: Behaviour) {
+        if self.behaviour.send_replace(behaviour) == behaviour {
             return;
         }
         let listens = self.accepting.lock().unwrap().is_some();
-        match mood {
-            Mood::Down => {
+        match behaviour {
+            Behaviour::Down => {
                 let accepting = self.accepting.lock().unwrap().take();
                 if let Some(accepting) = accepting {
                     accepting.abort();
@@ -100,34 +104,34 @@ impl Troubled {
         socket.set_reuseaddr(true).unwrap();
         socket.bind(self.port.addr()).unwrap();
         let listener = socket.listen(1024).unwrap();
-        let mood = self.mood.clone();
+        let behaviour = self.behaviour.clone();
         let accepting = self.runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 // Errors here are intended.
-                tokio::spawn(serve(stream, mood.subscribe()));
+                tokio::spawn(serve(stream, behaviour.subscribe()));
             }
         });
         *self.accepting.lock().unwrap() = Some(accepting);
     }
 }
 
-async fn serve(stream: TcpStream, mut mood: watch::Receiver<Mood>) -> io::Result<()> {
+async fn serve(stream: TcpStream, mut behaviour: watch::Receiver<Behaviour>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::new(stream);
-    let mut down = mood.clone();
+    let mut down = behaviour.clone();
     tokio::select! {
-        result = answer_all(&mut stream, &mut mood) => return result,
-        _ = down.wait_for(|mood| *mood == Mood::Down) => {}
+        result = serve_requests(&mut stream, &mut behaviour) => return result,
+        _ = down.wait_for(|behaviour| *behaviour == Behaviour::Down) => {}
     }
     stream.get_ref().set_zero_linger()
 }
 
-async fn answer_all(
+async fn serve_requests(
     stream: &mut BufReader<TcpStream>,
-    mood: &mut watch::Receiver<Mood>,
+    behaviour: &mut watch::Receiver<Behaviour>,
 ) -> io::Result<()> {
     while let Some((path, body)) = request(stream).await? {
-        let now = *mood.borrow_and_update();
+        let now = *behaviour.borrow_and_update();
         let parts: Vec<&str> = path.split('/').collect();
         let (seed, content) = match parts[..] {
             ["", "g", length, seed] => {
@@ -142,28 +146,28 @@ async fn answer_all(
             }
             _ => panic!("another path arrives than was asked for: {path}"),
         };
-        let answer = rendered(seed, &content);
-        let half = answer.len() - content.len() / 2 - 1;
+        let response = rendered(seed, &content);
+        let half = response.len() - content.len() / 2 - 1;
         match now {
-            Mood::Well => stream.write_all(&answer).await?,
-            Mood::Slow => {
+            Behaviour::Healthy => stream.write_all(&response).await?,
+            Behaviour::Slow => {
                 tokio::time::sleep(Duration::from_millis(100 + seed % 300)).await;
-                for piece in answer.chunks(answer.len() / 4 + 1) {
+                for piece in response.chunks(response.len() / 4 + 1) {
                     stream.write_all(piece).await?;
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             }
-            Mood::Truncating => {
-                stream.write_all(&answer[..half]).await?;
+            Behaviour::Truncating => {
+                stream.write_all(&response[..half]).await?;
                 return stream.shutdown().await;
             }
-            Mood::Resetting | Mood::Down => return stream.get_ref().set_zero_linger(),
-            Mood::Silent => {
+            Behaviour::Resetting | Behaviour::Down => return stream.get_ref().set_zero_linger(),
+            Behaviour::Silent => {
                 // Waits until the behaviour changes, and then closes the connection.
-                mood.changed().await.ok();
+                behaviour.changed().await.ok();
                 return Ok(());
             }
-            Mood::Babbling => {
+            Behaviour::Malformed => {
                 stream.write_all(b"HTTP/1.1 2OO 0K\r\n\r\n").await?;
                 return stream.shutdown().await;
             }

@@ -6,14 +6,13 @@ use dgate_tests::process::{Place, Process};
 const MODULE: &str = "/api/v1/module/default/site";
 
 /// Starts a gateway that has a disk and keeps few revisions.
-fn stored(place: Place) -> Process {
+fn stored(dir: Place) -> Process {
     let config = json!({"version": 1, "storage": {"path": "data", "history": 3}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
-    let place = place.file("dgate.yaml", &config.to_string());
+    let dir = dir.file("dgate.yaml", &config.to_string());
     let bundle = site("", json!({"directory": "public"}));
-    let place = place.file("site.json", &bundle.to_string());
-    place
-        .variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase of a test")
+    let dir = dir.file("site.json", &bundle.to_string());
+    dir.variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase of a test")
         .serve(&[])
 }
 
@@ -21,9 +20,9 @@ fn stored(place: Place) -> Process {
 fn run(gateway: &Process, command: &str) -> String {
     let admin = format!("http://{}", gateway.admin_addr());
     let args: Vec<_> = command.split(' ').chain(["--admin", &admin]).collect();
-    let done = gateway.place().run(&args);
-    assert_eq!(done.code, Some(0), "{command}: {done:?}");
-    done.stdout
+    let output = gateway.place().run(&args);
+    assert_eq!(output.code, Some(0), "{command}: {output:?}");
+    output.stdout
 }
 
 fn deploy(gateway: &Process, text: &str) {
@@ -101,10 +100,10 @@ async fn put_replaces_the_files_and_patch_refuses_a_folder() {
             .file("public/old.txt", "old"),
     );
     deploy(&gateway, "first");
-    let place = gateway.place();
-    std::fs::remove_file(place.path().join("public/old.txt")).unwrap();
-    place.write("module.yaml", "assets: { directory: public }");
-    let patched = place.run(&[
+    let dir = gateway.place();
+    std::fs::remove_file(dir.path().join("public/old.txt")).unwrap();
+    dir.write("module.yaml", "assets: { directory: public }");
+    let patched = dir.run(&[
         "patch",
         "module",
         "site",
@@ -137,7 +136,7 @@ async fn a_change_can_leave_out_only_the_contents_that_the_module_has() {
             .status,
         200
     );
-    let patch = json!({"source": SAYS_WORKER});
+    let patch = json!({"source": PATH_ECHO_WORKER});
     assert_eq!(
         gateway.admin("PATCH", MODULE, Some(patch)).await.status,
         200

@@ -21,18 +21,18 @@ fn project() -> Place {
     Place::new().file("dgate.yaml", &config.to_string())
 }
 
-fn assert_refused(place: &Place, reason: &str) {
-    let done = place.run(&["check", "dgate.yaml"]);
+fn assert_refused(dir: &Place, reason: &str) {
+    let output = dir.run(&["check", "dgate.yaml"]);
     assert!(
-        done.code != Some(0) && done.stderr.contains(reason),
-        "{done:?}"
+        output.code != Some(0) && output.stderr.contains(reason),
+        "{output:?}"
     );
 }
 
 #[tokio::test]
 async fn ignored_files_and_the_files_of_rules_are_not_served() {
     let patterns = "# build output\n_worker.js\n*.MAP\r!keep.map\r\n\u{feff}/top.txt\ndrafts/\nlib/**/x[0-9].txt\n";
-    let place = project()
+    let dir = project()
         .file("public/.assetsignore", patterns)
         .file("public/_headers", "/*\n  X-From: file")
         .file("public/_redirects", "/old /new");
@@ -59,9 +59,9 @@ async fn ignored_files_and_the_files_of_rules_are_not_served() {
         "a/_headers",
     ];
     for name in hidden.iter().chain(&shown) {
-        place.write(&format!("public/{name}"), name);
+        dir.write(&format!("public/{name}"), name);
     }
-    let dev = place.dev(&[]);
+    let dev = dir.dev(&[]);
     poll_until(DEADLINE, "the site", async || {
         get(dev.addr(), "/old").await.status == 302
     })
@@ -84,9 +84,9 @@ async fn ignored_files_and_the_files_of_rules_are_not_served() {
 
 #[tokio::test]
 async fn dev_notices_a_new_file_in_an_empty_folder() {
-    let place = project().file("public/a.txt", "a");
-    std::fs::create_dir_all(place.path().join("public/deep/empty")).unwrap();
-    let dev = place.dev(&[]);
+    let dir = project().file("public/a.txt", "a");
+    std::fs::create_dir_all(dir.path().join("public/deep/empty")).unwrap();
+    let dev = dir.dev(&[]);
     poll_until(DEADLINE, "the site", async || {
         get(dev.addr(), "/a.txt").await.status == 200
     })
@@ -100,44 +100,44 @@ async fn dev_notices_a_new_file_in_an_empty_folder() {
 
 #[test]
 fn a_folder_that_cannot_be_served_is_an_error() {
-    let place = project();
-    assert_refused(&place, "does not exist: build the project first");
+    let dir = project();
+    assert_refused(&dir, "does not exist: build the project first");
 
-    place.write("public/_worker.js", "");
-    assert_refused(&place, "_worker.js would be public");
-    place.write("public/.assetsignore", "_worker.js");
+    dir.write("public/_worker.js", "");
+    assert_refused(&dir, "_worker.js would be public");
+    dir.write("public/.assetsignore", "_worker.js");
 
-    std::os::unix::fs::symlink(".", place.path().join("public/again")).unwrap();
-    assert_refused(&place, "links form a loop");
-    place.write("public/.assetsignore", "_worker.js\nagain");
-    assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(0));
+    std::os::unix::fs::symlink(".", dir.path().join("public/again")).unwrap();
+    assert_refused(&dir, "links form a loop");
+    dir.write("public/.assetsignore", "_worker.js\nagain");
+    assert_eq!(dir.run(&["check", "dgate.yaml"]).code, Some(0));
 
-    let film = std::fs::File::create(place.path().join("public/film.mp4")).unwrap();
+    let film = std::fs::File::create(dir.path().join("public/film.mp4")).unwrap();
     film.set_len(33 << 20).unwrap();
     assert_refused(
-        &place,
+        &dir,
         "more than 32MiB: list some in `.assetsignore`; the largest are /film.mp4 (33792 KiB)",
     );
 }
 
 #[test]
 fn limits_end_the_reading_of_a_folder() {
-    let place = project().file("public/_redirects", "");
-    let rules = std::fs::File::create(place.path().join("public/_redirects")).unwrap();
+    let dir = project().file("public/_redirects", "");
+    let rules = std::fs::File::create(dir.path().join("public/_redirects")).unwrap();
     rules.set_len(1 << 30).unwrap();
-    assert_refused(&place, "_redirects: the file is larger than 1MiB");
+    assert_refused(&dir, "_redirects: the file is larger than 1MiB");
     rules.set_len(0).unwrap();
 
     // The links double at each level, and lead to no file that counts.
     let levels = 24;
     for n in 0..200 {
-        place.write(&format!("levels/{levels}/.hidden{n}"), "");
+        dir.write(&format!("levels/{levels}/.hidden{n}"), "");
     }
     let link = |target: String, name: String| {
-        std::os::unix::fs::symlink(target, place.path().join(name)).unwrap();
+        std::os::unix::fs::symlink(target, dir.path().join(name)).unwrap();
     };
     for level in 0..levels {
-        std::fs::create_dir(place.path().join(format!("levels/{level}"))).unwrap();
+        std::fs::create_dir(dir.path().join(format!("levels/{level}"))).unwrap();
         for name in ["left", "right"] {
             link(
                 format!("../{}", level + 1),
@@ -146,14 +146,14 @@ fn limits_end_the_reading_of_a_folder() {
         }
     }
     link("../levels/0".to_owned(), "public/tree".to_owned());
-    assert_refused(&place, "links repeat more than 40000 files and folders");
+    assert_refused(&dir, "links repeat more than 40000 files and folders");
 }
 
 #[test]
 fn a_deployment_names_each_link_that_leaves_the_folder() {
     let gateway = TestGateway::start(json!({}));
     let module = json!({"name": "other", "assets": {"directory": "public"}});
-    let place = Place::new()
+    let dir = Place::new()
         .variable(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
@@ -172,18 +172,18 @@ fn a_deployment_names_each_link_that_leaves_the_folder() {
         ("ignored", "../notes"),
         ("inner.txt", "a.txt"),
     ] {
-        std::os::unix::fs::symlink(target, place.path().join("public").join(link)).unwrap();
+        std::os::unix::fs::symlink(target, dir.path().join("public").join(link)).unwrap();
     }
     for command in [&["deploy"][..], &["apply", "-f", "bundle.json"]] {
-        let done = place.run(command);
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = dir.run(command);
+        assert_eq!(output.code, Some(0), "{output:?}");
         for part in ["notes at /folder:", "notes/plan.txt at /file.txt:"] {
-            assert!(done.stderr.contains(part), "{part}: {done:?}");
+            assert!(output.stderr.contains(part), "{part}: {output:?}");
         }
         assert_eq!(
-            done.stderr.matches("leaves the folder").count(),
+            output.stderr.matches("leaves the folder").count(),
             2,
-            "{done:?}"
+            "{output:?}"
         );
     }
 }
@@ -211,18 +211,18 @@ async fn hidden_files_of_a_stored_module_are_not_served() {
 fn check_serve_and_dev_name_a_link_that_leaves_the_folder() {
     const WARNING: &str = "leaves the folder";
     let linked = || {
-        let place = project()
+        let dir = project()
             .file("notes.txt", "plan")
             .file("public/a.txt", "a");
-        std::os::unix::fs::symlink("../notes.txt", place.path().join("public/b.txt")).unwrap();
-        place
+        std::os::unix::fs::symlink("../notes.txt", dir.path().join("public/b.txt")).unwrap();
+        dir
     };
     let bundle = json!({"modules": [{"name": "site", "assets": {"directory": "public"}}]});
-    let place = linked().file("bundle.json", &bundle.to_string());
+    let dir = linked().file("bundle.json", &bundle.to_string());
     for file in ["dgate.yaml", "bundle.json"] {
-        let done = place.run(&["check", file]);
-        assert_eq!(done.stderr.matches(WARNING).count(), 1, "{done:?}");
+        let output = dir.run(&["check", file]);
+        assert_eq!(output.stderr.matches(WARNING).count(), 1, "{output:?}");
     }
-    place.serve(&[]).wait_for_line(WARNING);
+    dir.serve(&[]).wait_for_line(WARNING);
     linked().dev(&[]).wait_for_line(WARNING);
 }

@@ -11,7 +11,7 @@ use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
-const SAYS_WORKER: &str = r#"export default { fetch: (request) => new Response("worker " + new URL(request.url).pathname) };"#;
+const PATH_ECHO_WORKER: &str = r#"export default { fetch: (request) => new Response("worker " + new URL(request.url).pathname) };"#;
 
 /// Adds files to an `assets` setting, as pairs of path and content.
 fn with_texts(mut assets: Value, files: &[(&str, &str)]) -> Value {

@@ -10,7 +10,7 @@ const NAVIGATE: &[(&str, &str)] = &[("sec-fetch-mode", "navigate")];
 #[tokio::test]
 async fn a_file_has_its_type_and_a_tag() {
     let gateway = serve(
-        SAYS_WORKER,
+        PATH_ECHO_WORKER,
         json!({}),
         &["/robots.txt", "/a.js", "/a.png", "/a.unheard"],
     );
@@ -158,7 +158,7 @@ async fn a_missing_path_gets_the_nearest_404_page() {
 #[tokio::test]
 async fn only_navigation_gets_the_application_in_front_of_a_handler() {
     let assets = json!({"not_found_handling": "single-page-application"});
-    let gateway = serve(SAYS_WORKER, assets, &["/index.html"]);
+    let gateway = serve(PATH_ECHO_WORKER, assets, &["/index.html"]);
     let page = call(gateway.addr(), "GET", "/orders/7", NAVIGATE, None).await;
     assert_eq!(page.text(), "/index.html");
     assert_eq!(page.header("vary"), Some("sec-fetch-mode"));
@@ -171,7 +171,7 @@ async fn no_spelling_of_a_path_evades_run_worker_first() {
     let assets =
         json!({"not_found_handling": "single-page-application", "run_worker_first": patterns});
     let files = ["/index.html", "/api/a.txt", "/api/docs/b.txt", "/@me/c.txt"];
-    let gateway = serve(SAYS_WORKER, assets, &files);
+    let gateway = serve(PATH_ECHO_WORKER, assets, &files);
     let expected = [
         ("/api/a.txt", "200 worker /api/a.txt"),
         ("/api/docs/b.txt", "200 /api/docs/b.txt"),

@@ -15,7 +15,7 @@ async fn the_first_matching_redirect_counts() {
         /go/* /:splat
         /café /coffee";
     let gateway = serve(
-        SAYS_WORKER,
+        PATH_ECHO_WORKER,
         json!({"redirects": rules}),
         &["/a.txt", "/static/b.txt"],
     );
@@ -37,7 +37,7 @@ async fn the_first_matching_redirect_counts() {
 #[tokio::test]
 async fn a_rewrite_to_a_missing_file_gets_the_404_page() {
     let assets = json!({"not_found_handling": "404-page", "redirects": "/a /absent 200"});
-    let gateway = serve(SAYS_WORKER, assets, &["/404.html"]);
+    let gateway = serve(PATH_ECHO_WORKER, assets, &["/404.html"]);
     assert_outcomes(gateway.addr(), &[("/a", "404 /404.html")]).await;
 }
 
@@ -88,7 +88,11 @@ async fn headers_replace_defaults_and_add_up_but_not_for_the_handler() {
   ! X-Frame-Options
 https://:first.0.0.1/*
   X-First: :first";
-    let gateway = serve(SAYS_WORKER, json!({"headers": rules}), &["/static/a.js"]);
+    let gateway = serve(
+        PATH_ECHO_WORKER,
+        json!({"headers": rules}),
+        &["/static/a.js"],
+    );
     let file = call(gateway.addr(), "GET", "/static/a.js", &[], None).await;
     for (name, value) in [
         ("cache-control", Some("max-age=31536000, immutable")),

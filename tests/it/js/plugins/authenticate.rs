@@ -3,7 +3,7 @@
 use super::{
     AUTHENTICATE, STAMP, assert_contains, assert_rejected, module_plugin_bundle, push, start,
 };
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate_tests::fixtures::plugin;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
@@ -47,7 +47,7 @@ async fn fails_closed_even_with_on_error_continue() {
     resources["modules"][0]["on_error"] = "continue".into();
     let gateway = start(resources);
     for (index, (code, status)) in cases.into_iter().enumerate() {
-        responds(
+        assert_responses(
             &gateway,
             json!([[format!("GET /?case={index}"), status, {}, code]]),
         )
@@ -78,13 +78,13 @@ async fn an_external_identity_shares_nothing_with_a_declared_consumer() {
     let gateway = start(resources);
     for result in [json!({"name": "ann", "groups": ["staff"]}), json!("ann")] {
         let request = returning(result);
-        responds(
+        assert_responses(
             &gateway,
             json!([[request, 200, {"body": "removed"}], [request, 200], [request, 429]]),
         )
         .await;
     }
-    responds(
+    assert_responses(
         &gateway,
         json!([[returning(json!({"name": "ann"})), 403], ["GET /", 401]]),
     )
@@ -105,7 +105,7 @@ async fn a_declared_consumer_follows_its_resource() {
     );
     let gateway = start(resources);
     let request = returning(json!("bob"));
-    responds(&gateway, json!([[request, 401], ["GET /other", 403]])).await;
+    assert_responses(&gateway, json!([[request, 401], ["GET /other", 403]])).await;
     for (consumer, status) in [
         (json!({"name": "bob", "disabled": true}), 403),
         (
@@ -115,12 +115,12 @@ async fn a_declared_consumer_follows_its_resource() {
         (json!({"name": "bob", "routes": ["api"]}), 200),
     ] {
         gateway.apply(json!({"consumers": [consumer]})).await;
-        responds(&gateway, json!([[request, status]])).await;
+        assert_responses(&gateway, json!([[request, status]])).await;
     }
     gateway
         .apply(json!({"modules": [{"name": "m", "source": AUTHENTICATE, "private": true}]}))
         .await;
-    responds(
+    assert_responses(
         &gateway,
         json!([[request, 500], [returning(json!({"name": "bob"})), 200]]),
     )
@@ -135,7 +135,7 @@ async fn later_hooks_get_the_consumer_the_state_and_the_body() {
     for isolation in ["shared", "request", "thread"] {
         let mut resources = module_plugin_bundle(&upstream, source, json!(["module/m"]));
         resources["modules"][0]["isolation"] = isolation.into();
-        responds(
+        assert_responses(
             &start(resources),
             json!([["POST /\nx-consumer-groups: forged\n\neve", 200]]),
         )
@@ -161,7 +161,7 @@ async fn the_modules_list_ignores_authenticate_with_a_warning() {
         &gateway.apply(resources).await.to_string(),
         "list `module/m`",
     );
-    responds(&gateway, json!([["GET /", 200, {"body": "own"}]])).await;
+    assert_responses(&gateway, json!([["GET /", 200, {"body": "own"}]])).await;
 }
 
 #[tokio::test]
@@ -212,14 +212,14 @@ async fn the_anonymous_consumer_stays_unauthenticated() {
     push(&mut resources["consumers"], json!({"name": "guest"}));
     let gateway = start(resources.clone());
     let guest = returning(json!("guest"));
-    responds(&gateway, json!([[guest, 200]])).await;
+    assert_responses(&gateway, json!([[guest, 200]])).await;
     let access = gateway.admin("GET", "/api/v1/access", None).await.json();
     assert_eq!(access["items"][0]["access"], "code");
 
     resources["services"][0]["require_auth"] = true.into();
     gateway.apply(resources).await;
     let rows = json!([[guest, 403], [returning(json!("ann")), 200]]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -230,7 +230,7 @@ async fn a_rejection_contains_a_challenge() {
         AUTHENTICATE,
         json!(["module/m"]),
     ));
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /", 401, {"www-authenticate": "Bearer realm=\"dgate\""}]]),
     )

@@ -3,7 +3,7 @@
 use super::{
     AUTHENTICATE, STAMP, assert_contains, assert_rejected, module_plugin_bundle, push, stamp, start,
 };
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 use dgate_tests::client::{Reply, get};
 use dgate_tests::gateway::{TestGateway, call};
 use dgate_tests::process::Process;
@@ -32,7 +32,7 @@ async fn an_edit_or_a_rollout_reaches_every_entry() {
         gateway
             .apply(module(&STAMP.replace("x-stamp", "x-live")))
             .await;
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /", 200, {"x-live": "b, a", "x-stamp": null}]]),
         )
@@ -59,7 +59,7 @@ async fn an_edit_or_a_rollout_reaches_every_entry() {
         let path = format!("/api/v1/rollout/{}/promote", started.json()["id"]);
         let completed = gateway.admin("POST", &path, None).await;
         assert_eq!(completed.status, 200, "{}", completed.text());
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /", 200, {"x-stamp": "b, a", "x-live": null}]]),
         )
@@ -120,7 +120,7 @@ async fn authenticate_can_only_be_removed_together_with_its_entries() {
     let mut moved = module_plugin_bundle(&upstream, STAMP, json!([]));
     moved["services"][0]["plugins"] = json!(["module/m"]);
     assert_rejected(&gateway, moved, message).await;
-    responds(&gateway, json!([["GET /", 401]])).await;
+    assert_responses(&gateway, json!([["GET /", 401]])).await;
     gateway
         .apply(module_plugin_bundle(
             &upstream,
@@ -128,7 +128,7 @@ async fn authenticate_can_only_be_removed_together_with_its_entries() {
             json!([stamp("open")]),
         ))
         .await;
-    responds(&gateway, json!([["GET /", 200]])).await;
+    assert_responses(&gateway, json!([["GET /", 200]])).await;
 }
 
 #[tokio::test]
@@ -218,7 +218,7 @@ async fn a_write_only_value_is_masked_even_after_its_schema_is_gone() {
             route["plugins"].clone(),
         ))
         .await;
-    responds(&gateway, json!([["GET /", 200, {"x-stamp": "hush-hush"}]])).await;
+    assert_responses(&gateway, json!([["GET /", 200, {"x-stamp": "hush-hush"}]])).await;
 
     let renamed = source.replace("text:", "token:");
     let unfilled = json!([{"name": "module/m", "config": {"token": "<hidden>"}}]);

@@ -1,7 +1,7 @@
 //! Tests of paths with `..` segments on routes whose hooks read the resolved path.
 
 use super::{module_plugin_bundle, start};
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate::hook::RequestModifierLayer;
 use dgate::{DGate, Exchange, Flow, Pipeline, Request, Upstream};
 use dgate_tests::gateway::TestGateway;
@@ -47,7 +47,7 @@ async fn only_reading_the_path_before_forwarding_counts() {
             .apply(users(&upstream, &format!("export default {{ {hook} }}")))
             .await;
         let before = upstream.requests().len();
-        responds(&gateway, json!([["GET /u/bob/../ann/x", status, {}, hook]])).await;
+        assert_responses(&gateway, json!([["GET /u/bob/../ann/x", status, {}, hook]])).await;
         assert_eq!(upstream.requests().len() > before, status == 200, "{hook}");
     }
 }
@@ -70,7 +70,7 @@ async fn a_v1_module_counts_only_if_it_reads_the_path() {
         resources["routes"][0]["plugins"] = json!([]);
         resources["routes"][0]["modules"] = json!(["m"]);
         gateway.apply(resources).await;
-        responds(&gateway, json!([["GET /u/bob/../ann/x", status, {}, code]])).await;
+        assert_responses(&gateway, json!([["GET /u/bob/../ann/x", status, {}, code]])).await;
     }
 }
 
@@ -91,7 +91,7 @@ async fn every_resolved_spelling_is_rejected_without_opening_the_circuit() {
         ["GET /u/ann/a..b/...?c=/../", 200],
         ["GET /u/ann/a//https%3A%2F%2Fb", 200],
     ]);
-    responds(&start(resources), rows).await;
+    assert_responses(&start(resources), rows).await;
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn a_route_can_allow_or_resolve_the_segments() {
         let mut resources = users(&upstream, READS_PARAMETER);
         resources["routes"][0][field] = true.into();
         gateway.apply(resources).await;
-        responds(&gateway, json!([["GET /u/bob/../ann/x", 200]])).await;
+        assert_responses(&gateway, json!([["GET /u/bob/../ann/x", 200]])).await;
         assert_eq!(upstream.requests().pop().unwrap().path(), path);
     }
 }
@@ -128,7 +128,7 @@ async fn a_rust_hook_that_reads_a_parameter_counts() {
                 .unwrap(),
         );
     let gateway = TestGateway::serving(DGate::builder().route("/u/{id}/**", stack));
-    responds(
+    assert_responses(
         &gateway,
         json!([
             ["GET /u/bob/../ann/x", 200],

@@ -1,7 +1,7 @@
 //! Tests of `requestComplete`, and of the `http-log` plugin in a running gateway.
 
 use super::{assert_contains, module_plugin_bundle, push, start};
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate_tests::client::{DEADLINE, ask, get, poll_until};
 use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::TestGateway;
@@ -56,7 +56,7 @@ async fn reports_rejections_cache_hits_and_chunked_uploads() {
     push(&mut resources["routes"][0]["plugins"], json!("cache"));
     let gateway = start(resources);
     let cached = "GET /a\napikey: key-of-ann-0123456789";
-    responds(
+    assert_responses(
         &gateway,
         json!([[cached, 200], [cached, 200], ["GET /b", 418]]),
     )
@@ -117,7 +117,7 @@ async fn parallel_calls_of_a_worker_complete_once_despite_a_failing_hook() {
     );
     resources["routes"][0]["plugins"] = json!(["module/worker"]);
     let gateway = start(resources);
-    responds(&gateway, json!([["GET /", 202]])).await;
+    assert_responses(&gateway, json!([["GET /", 202]])).await;
     assert_eq!(upstream.requests().len(), 2);
     assert_eq!(reports(gateway, &sink, &["status"]), json!([[202]]));
 }
@@ -130,12 +130,12 @@ async fn it_is_a_hook_only_in_plugins() {
         + "export function requestModifier() {}";
     let mut resources = reporting(&upstream, &sink, &source);
     let gateway = start(resources.clone());
-    let place = Place::new().variable(
+    let dir = Place::new().variable(
         "DGATE_ADMIN_API",
         &format!("http://{}", gateway.admin_addr()),
     );
     assert_contains(
-        &place.run(&["explain", "/"]).stdout,
+        &dir.run(&["explain", "/"]).stdout,
         "request_modifier, request_complete",
     );
 
@@ -145,7 +145,7 @@ async fn it_is_a_hook_only_in_plugins() {
         &gateway.apply(resources).await.to_string(),
         "`requestComplete`, which is not called",
     );
-    responds(&gateway, json!([["GET /", 200]])).await;
+    assert_responses(&gateway, json!([["GET /", 200]])).await;
     assert_eq!(reports(gateway, &sink, &["status"]), json!([]));
 }
 
@@ -154,10 +154,10 @@ fn module_run_waits_for_the_hook() {
     let source = "import { sleep } from 'dgate';
         export const requestHandler = () => 'ok';
         export async function requestComplete(ctx, { status }) { await sleep(20); console.log('ended with', status); }";
-    let done = Place::new()
+    let output = Place::new()
         .file("m.ts", source)
         .run(&["module", "run", "m.ts", "--plugin"]);
-    assert_contains(&done.stderr, "ended with 200");
+    assert_contains(&output.stderr, "ended with 200");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Tests of the `credentials` export, and of the warnings about a module's position.
 
 use super::{assert_contains, module_plugin_bundle, push, start};
-use crate::tables::{responds, send};
+use crate::tables::{assert_responses, send};
 use dgate_tests::fixtures::plugin;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ async fn a_hidden_credential_reaches_later_checks_but_not_the_upstream() {
             Some("a=1; b=2"),
         ),
     ] {
-        responds(&gateway, json!([[request, 200]])).await;
+        assert_responses(&gateway, json!([[request, 200]])).await;
         let sent = upstream.requests().pop().unwrap();
         assert_eq!(sent.uri.to_string(), target);
         assert_eq!(sent.header("cookie"), cookie);
@@ -78,7 +78,7 @@ async fn a_hidden_credential_reaches_later_checks_but_not_the_upstream() {
     gateway
         .apply(declaring(&upstream, json!(["module/m"])))
         .await;
-    responds(&gateway, json!([["GET /\nx-token: good-token", 200]])).await;
+    assert_responses(&gateway, json!([["GET /\nx-token: good-token", 200]])).await;
     assert_eq!(
         upstream.requests().pop().unwrap().header("x-token"),
         Some("good-token")
@@ -99,7 +99,7 @@ async fn the_upstreams_own_token_survives_authentication() {
         protected(&upstream, &exchanging, json!([hiding()])),
     ] {
         gateway.apply(resources).await;
-        responds(&gateway, json!([["GET /\nx-token: good-token", 200]])).await;
+        assert_responses(&gateway, json!([["GET /\nx-token: good-token", 200]])).await;
         assert_eq!(
             upstream.requests().pop().unwrap().header("x-token"),
             Some("internal")
@@ -122,7 +122,7 @@ async fn only_a_supplied_value_in_a_declared_location_fails_require_auth() {
     ] {
         let plugins = json!([transform(json!({"add": added})), hiding(), "module/m"]);
         gateway.apply(declaring(&upstream, plugins)).await;
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /", status], ["GET /\nx-token: good-token", 200]]),
         )
@@ -154,7 +154,7 @@ async fn a_supplied_key_stays_marked_after_it_is_hidden() {
             ["GET /\nx-token: junk", 403],
             ["GET /\napikey: key-of-ann-0123456789", 200]
         ]);
-        responds(&gateway, rows).await;
+        assert_responses(&gateway, rows).await;
     }
 }
 
@@ -182,7 +182,7 @@ async fn an_export_of_another_shape_is_ignored_with_a_warning() {
         let warnings = result["warnings"].to_string();
         assert_contains(&warnings, warning);
         assert!(!warnings.contains("hunter22"));
-        responds(
+        assert_responses(
             &gateway,
             json!([["GET /", 401], ["GET /?token=good-token", 200]]),
         )

@@ -8,7 +8,7 @@ mod credentials;
 mod rejections;
 mod tooling;
 
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate_tests::fixtures::{bundle, plugin};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
@@ -80,7 +80,7 @@ async fn runs_at_its_position_but_handles_requests_after_authentication() {
         ["GET /b\napikey: key-of-ann-0123456789", 200],
         ["GET /a\napikey: key-of-ann-0123456789", 429],
     ]);
-    responds(&gateway, rows).await;
+    assert_responses(&gateway, rows).await;
 }
 
 #[tokio::test]
@@ -101,11 +101,11 @@ async fn entries_share_an_engine_and_keep_one_frozen_config_each() {
             json!({"name": "two", "paths": ["/two"], "plugins": entry(2)}),
         );
         let gateway = start(resources);
-        responds(&gateway, json!([["GET /", 200, {"body": "1,1,false"}], ["GET /two", 200, {"body": "2,2,false"}]])).await;
+        assert_responses(&gateway, json!([["GET /", 200, {"body": "1,1,false"}], ["GET /two", 200, {"body": "2,2,false"}]])).await;
         gateway
             .apply(json!({"modules": [{"name": "unrelated", "source": STAMP}]}))
             .await;
-        responds(&gateway, json!([["GET /", 200, {"body": "1,2,false"}]])).await;
+        assert_responses(&gateway, json!([["GET /", 200, {"body": "1,2,false"}]])).await;
     }
 }
 
@@ -159,7 +159,7 @@ async fn rejects_invalid_entries_and_schemas() {
         "exports no hook",
     )
     .await;
-    responds(&gateway, json!([["GET /", 200, {"x-stamp": "standard"}]])).await;
+    assert_responses(&gateway, json!([["GET /", 200, {"x-stamp": "standard"}]])).await;
 }
 
 #[tokio::test]
@@ -187,7 +187,7 @@ async fn a_repeated_range_request_passes_the_later_plugins_and_counts_once() {
         source,
         json!(["module/m", filter, limit, quota]),
     ));
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /\nRange: bytes=0-1", 200, {"body": "text!", "x-internal": null}], ["GET /", 429]]),
     )
@@ -204,7 +204,7 @@ async fn a_repeated_range_request_passes_the_later_plugins_and_counts_once() {
     let mut resources = module_plugin_bundle(&upstream, &fallback, json!(["module/m", limit]));
     resources["modules"][0]["permissions"] = json!({"net": ["127.0.0.1"]});
     let gateway = start(resources);
-    responds(
+    assert_responses(
         &gateway,
         json!([["GET /", 200, {"body": "text!"}], ["GET /\nRange: bytes=0-1", 200, {"body": "te"}]]),
     )
@@ -230,12 +230,12 @@ async fn the_token_of_a_service_does_not_reach_a_chosen_service() {
         ]);
         let gateway = start(resources);
         for service in ["app", "other"] {
-            responds(&gateway, json!([[format!("GET /{service}"), 200]])).await;
+            assert_responses(&gateway, json!([[format!("GET /{service}"), 200]])).await;
             assert_eq!(
                 upstream.requests().pop().unwrap().header("x-token"),
                 Some(service)
             );
         }
-        responds(&gateway, json!([["GET /loop", 500]])).await;
+        assert_responses(&gateway, json!([["GET /loop", 500]])).await;
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of `HttpError`, and of errors that a handler replaces.
 
 use super::{assert_contains, module_plugin_bundle, start};
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate_tests::client::get;
 use dgate_tests::fixtures::plugin;
 use dgate_tests::process::Process;
@@ -33,7 +33,7 @@ async fn every_hook_can_reject_despite_on_error_continue() {
         ["POST /?request=403\ncontent-type: application/grpc-web\ncontent-length: 0", 200, {"grpc-status": "7"}],
         ["GET /?foreign", 200],
     ]);
-    responds(&start(resources), rows).await;
+    assert_responses(&start(resources), rows).await;
 }
 
 #[tokio::test]
@@ -92,5 +92,5 @@ async fn an_outage_is_not_a_failed_authentication_attempt() {
         ["GET /?throw=401&as=500", 500],
         ["GET /?throw=401", 429],
     ]);
-    responds(&start(resources), rows).await;
+    assert_responses(&start(resources), rows).await;
 }

@@ -1,7 +1,7 @@
 //! Tests of module plugins in the command line and in Rust.
 
 use super::{AUTHENTICATE, SCHEMA, STAMP, assert_contains, module_plugin_bundle, stamp, start};
-use crate::tables::responds;
+use crate::tables::assert_responses;
 use dgate::js::JsModule;
 use dgate::{Body, Exchange, Pipeline};
 use dgate_tests::process::Place;
@@ -14,33 +14,33 @@ fn source() -> String {
 }
 
 /// Runs a command that must succeed, and returns its output.
-fn run(place: &Place, command: &str) -> String {
-    let done = place.run(&Vec::from_iter(command.split(' ')));
-    assert_eq!(done.code, Some(0), "{command}: {}", done.stderr);
-    done.stdout
+fn run(dir: &Place, command: &str) -> String {
+    let output = dir.run(&Vec::from_iter(command.split(' ')));
+    assert_eq!(output.code, Some(0), "{command}: {}", output.stderr);
+    output.stdout
 }
 
 #[tokio::test]
 async fn the_command_line_uses_the_schema_of_the_module() {
     let upstream = TestUpstream::echo();
     let gateway = start(module_plugin_bundle(&upstream, &source(), json!([])));
-    let place = Place::new().variable(
+    let dir = Place::new().variable(
         "DGATE_ADMIN_API",
         &format!("http://{}", gateway.admin_addr()),
     );
     assert_contains(
-        &run(&place, "list plugins --namespace default"),
+        &run(&dir, "list plugins --namespace default"),
         "Stamps responses",
     );
-    assert_contains(&run(&place, "get plugin default/module/m"), "even");
-    run(&place, "plugin add namespace default module/m even=2");
-    run(&place, "plugin set namespace default module/m text=7");
-    responds(
+    assert_contains(&run(&dir, "get plugin default/module/m"), "even");
+    run(&dir, "plugin add namespace default module/m even=2");
+    run(&dir, "plugin set namespace default module/m text=7");
+    assert_responses(
         &gateway,
         json!([["GET /\nx-result: \"ann\"", 200, {"x-stamp": "7"}]]),
     )
     .await;
-    assert_contains(&run(&place, "explain /"), "authenticate, response_modifier");
+    assert_contains(&run(&dir, "explain /"), "authenticate, response_modifier");
 }
 
 #[tokio::test]
@@ -62,28 +62,28 @@ async fn a_trial_uses_the_entry_of_the_matching_route() {
 
 #[test]
 fn module_run_takes_a_config_with_secrets() {
-    let place = Place::new()
+    let dir = Place::new()
         .file("m.ts", &source())
         .file("config.yaml", "text: ${secret:word}")
         .variable("WORD", "hello");
-    assert_contains(&run(&place, "module run m.ts --plugin"), "HTTP/1.1 401");
+    assert_contains(&run(&dir, "module run m.ts --plugin"), "HTTP/1.1 401");
     let command =
         r#"module run m.ts --config @config.yaml --secret word=env:WORD -H x-result:{"name":"a"}"#;
-    assert_contains(&run(&place, command), "x-stamp: hello");
+    assert_contains(&run(&dir, command), "x-stamp: hello");
 }
 
 #[test]
 fn a_global_entry_points_to_the_namespace() {
-    let place = Place::new().file("dgate.yaml", "version: 1\nproxy: {plugins: [module/m]}");
-    let done = place.run(&["check", "dgate.yaml"]);
-    assert_ne!(done.code, Some(0));
-    assert_contains(&done.stderr, "the namespace's `plugins`");
+    let dir = Place::new().file("dgate.yaml", "version: 1\nproxy: {plugins: [module/m]}");
+    let output = dir.run(&["check", "dgate.yaml"]);
+    assert_ne!(output.code, Some(0));
+    assert_contains(&output.stderr, "the namespace's `plugins`");
 }
 
 #[tokio::test]
 async fn a_rust_application_gets_the_same_layer() {
-    let place = Place::new().file("m.ts", &source());
-    let module = JsModule::load(place.path().join("m.ts")).await.unwrap();
+    let dir = Place::new().file("m.ts", &source());
+    let module = JsModule::load(dir.path().join("m.ts")).await.unwrap();
     assert_eq!(
         module.plugin(json!({"text": 1})).unwrap_err().pointer(),
         "/text"

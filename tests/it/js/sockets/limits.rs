@@ -59,10 +59,10 @@ async fn a_client_that_does_not_read_has_to_wait() {
 async fn the_number_of_sockets_follows_the_memory() {
     let gateway = serving("", memory("4MiB"));
     let mut clients: Vec<_> = (0..128).map(|_| Peer::open(&gateway)).collect();
-    assert_eq!(Peer::ask(gateway.addr(), KEY).status(), "503");
+    assert_eq!(Peer::handshake(gateway.addr(), KEY).status(), "503");
     clients.pop();
     poll_until(DEADLINE, "a free place", async || {
-        Peer::ask(gateway.addr(), KEY).status() == "101"
+        Peer::handshake(gateway.addr(), KEY).status() == "101"
     })
     .await;
 }

@@ -5,7 +5,7 @@ mod limits;
 mod outgoing;
 mod pairs;
 
-use super::{gateway, local, modules_bundle};
+use super::{gateway, loopback_permissions, modules_bundle};
 use data_encoding::BASE64;
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::TestGateway;
@@ -69,7 +69,7 @@ struct Peer {
 
 impl Peer {
     /// Sends a handshake with these further headers.
-    fn ask(addr: SocketAddr, headers: &str) -> Self {
+    fn handshake(addr: SocketAddr, headers: &str) -> Self {
         let mut stream = TcpStream::connect(addr).unwrap();
         let request = format!("GET /app/ HTTP/1.1\r\nHost: h\r\n{UPGRADE}{headers}\r\n");
         stream.write_all(request.as_bytes()).unwrap();
@@ -79,7 +79,7 @@ impl Peer {
     }
 
     fn open(gateway: &TestGateway) -> Self {
-        let peer = Self::ask(gateway.addr(), KEY);
+        let peer = Self::handshake(gateway.addr(), KEY);
         assert_eq!(peer.status(), "101", "{}", peer.head);
         assert!(peer.head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
         peer

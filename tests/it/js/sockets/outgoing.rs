@@ -27,7 +27,10 @@ async fn failure_of(addr: SocketAddr, fields: Value) -> String {
 #[tokio::test]
 async fn a_message_that_arrives_with_the_handshake_is_delivered() {
     let server = Server::responding(b"Sec-WebSocket-Protocol: b\r\n\r\n\x81\x02hi");
-    let gateway = gateway(&[("app", &client_of(server.addr), local())], None);
+    let gateway = gateway(
+        &[("app", &client_of(server.addr), loopback_permissions())],
+        None,
+    );
     let peer = std::thread::spawn(move || {
         let mut peer = server.accept();
         assert_eq!(peer.close_code(), 4000);
@@ -56,19 +59,19 @@ async fn a_socket_needs_the_permission_of_fetch() {
 async fn a_failed_handshake_says_why() {
     let upstream = TestUpstream::echo();
     assert!(
-        failure_of(upstream.addr(), local())
+        failure_of(upstream.addr(), loopback_permissions())
             .await
             .contains("status 200 instead of 101")
     );
     let server = Server::responding(b"Sec-WebSocket-Protocol: c\r\n\r\n");
     assert!(
-        failure_of(server.addr, local())
+        failure_of(server.addr, loopback_permissions())
             .await
             .contains("subprotocol")
     );
     let server = Server::responding(b"Sec-WebSocket-Extensions: permessage-deflate\r\n\r\n");
     assert!(
-        failure_of(server.addr, local())
+        failure_of(server.addr, loopback_permissions())
             .await
             .contains("Sec-WebSocket-Extensions")
     );
@@ -86,7 +89,7 @@ async fn a_socket_closes_with_its_request_after_its_messages() {
         }}",
         server.addr
     );
-    let gateway = gateway(&[("app", &source, local())], None);
+    let gateway = gateway(&[("app", &source, loopback_permissions())], None);
     assert_eq!(get(gateway.addr(), "/app/").await.text(), "sent");
     let mut peer = server.accept();
     assert_eq!(peer.read(), "last".into());
@@ -103,9 +106,9 @@ async fn a_module_can_change_the_messages_between_client_and_server() {
         server.onmessage = (event) => origin.send(`>${{event.data}}`);",
         server.addr
     );
-    let gateway = serving(&code, local());
+    let gateway = serving(&code, loopback_permissions());
     let headers = format!("{KEY}Sec-WebSocket-Extensions: permessage-deflate\r\n");
-    let mut client = Peer::ask(gateway.addr(), &headers);
+    let mut client = Peer::handshake(gateway.addr(), &headers);
     let mut origin = server.accept();
     assert!(!origin.head.contains("deflate"), "{}", origin.head);
     client.send("up");
@@ -132,7 +135,7 @@ async fn the_socket_of_a_server_can_be_passed_on() {
         let source = format!(
             "const url = '{url}'; export default {{ async fetch(request, env, ctx) {{ return {result}; }} }};"
         );
-        let gateway = gateway(&[("app", &source, local())], Some(&url));
+        let gateway = gateway(&[("app", &source, loopback_permissions())], Some(&url));
         let mut client = Peer::open(&gateway);
         let mut origin = server.accept();
         origin.send("down");
@@ -153,7 +156,7 @@ async fn a_modifier_that_copies_the_headers_of_a_handshake_makes_a_plain_request
         login.url()
     );
     let gateway = gateway(
-        &[("app", &source, local())],
+        &[("app", &source, loopback_permissions())],
         Some(&format!("http://{}", server.addr)),
     );
     Peer::open(&gateway);

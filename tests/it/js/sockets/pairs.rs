@@ -66,9 +66,9 @@ async fn a_login_comes_first() {
     resources["consumers"] =
         json!([{"name": "ann", "credentials": [{"key": "a-long-enough-key-of-ann"}]}]);
     let gateway = TestGateway::start(resources);
-    assert_eq!(Peer::ask(gateway.addr(), KEY).status(), "401");
+    assert_eq!(Peer::handshake(gateway.addr(), KEY).status(), "401");
     let headers = format!("{KEY}apikey: a-long-enough-key-of-ann\r\n");
-    Peer::ask(gateway.addr(), &headers).echoes();
+    Peer::handshake(gateway.addr(), &headers).echoes();
 }
 
 #[tokio::test]
@@ -117,16 +117,16 @@ async fn clients_of_one_engine_can_chat() {
 #[tokio::test]
 async fn invalid_handshakes_are_refused() {
     let gateway = serving(ECHO, json!({}));
-    assert_eq!(Peer::ask(gateway.addr(), "").status(), "400");
+    assert_eq!(Peer::handshake(gateway.addr(), "").status(), "400");
     assert_eq!(
-        Peer::ask(gateway.addr(), &KEY.replace("13", "8")).status(),
+        Peer::handshake(gateway.addr(), &KEY.replace("13", "8")).status(),
         "400"
     );
     let source = "export const requestHandler = () => new Response(null, { status: 101, webSocket: new WebSocketPair()[0] });";
     let gateway = super::gateway(&[("app", source, json!({}))], None);
     assert_eq!(get(gateway.addr(), "/app/").await.status, 500);
     let gateway = serving("client.accept();", json!({}));
-    assert_eq!(Peer::ask(gateway.addr(), KEY).status(), "500");
+    assert_eq!(Peer::handshake(gateway.addr(), KEY).status(), "500");
 }
 
 #[tokio::test]

@@ -13,18 +13,18 @@ fn a_test_connects_only_where_it_is_permitted() {
     let test = "import { expect, gateway, test } from 'dgate/test';
         const gw = gateway({ modules: ['./app'], limits: { cpu: '30s' } });
         test('asks', async () => expect(await (await gw.fetch('/app/ask')).json()).toBe('hello'));";
-    let place = Place::new()
+    let dir = Place::new()
         .file("app.js", &module)
         .file("app.test.js", test);
     let address = format!("127.0.0.1:{}", server.port);
     for options in [&[][..], &["--permit-net", "127.0.0.1:1"]] {
-        let refused = place.run(&[&["module", "test"], options].concat());
+        let refused = dir.run(&[&["module", "test"], options].concat());
         assert_eq!(refused.code, Some(1));
         let hint = format!("add `--permit-net {address}`");
         assert!(refused.stdout.contains(&hint), "{}", refused.stdout);
     }
     assert_eq!(server.accepted(), 0);
-    let permitted = place.run(&["module", "test", "--permit-net", &address]);
+    let permitted = dir.run(&["module", "test", "--permit-net", &address]);
     assert_eq!(permitted.code, Some(0), "{}", permitted.stdout);
 }
 

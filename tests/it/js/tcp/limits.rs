@@ -1,6 +1,6 @@
 //! Back-pressure in both directions, and the limits on sockets.
 
-use super::super::problem;
+use super::super::assert_problem;
 use super::*;
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
@@ -81,7 +81,7 @@ async fn unsent_bytes_count_as_memory_unless_the_module_waits() {
     let fields = with_limits(env, json!({"memory": "16MiB"}));
     let gateway = gateway(&[("app", &source, fields)], None);
     for path in ["/app/node", "/app/workers"] {
-        problem(&get(gateway.addr(), path).await, 500, "module_limit");
+        assert_problem(&get(gateway.addr(), path).await, 500, "module_limit");
     }
     assert_eq!(call(&gateway, "patient").await, 32 * MIB);
 }
@@ -99,7 +99,7 @@ async fn connects_count_as_fetches_and_queries_do_not() {
     let gateway = serving(actions, fields);
     call(&gateway, "queries").await;
     let reply = get(gateway.addr(), "/app/connects").await;
-    problem(&reply, 500, "module_limit");
+    assert_problem(&reply, 500, "module_limit");
 }
 
 #[tokio::test]

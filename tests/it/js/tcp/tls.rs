@@ -56,11 +56,11 @@ impl Certificates {
     }
 
     /// Answers `STARTTLS` with these bytes, and then echoes with TLS.
-    fn upgrading_server(&self, answer: &'static str) -> Server {
+    fn upgrading_server(&self, response: &'static str) -> Server {
         let config = self.config(false);
         Server::start(move |mut stream| {
             stream.read_exact(&mut [0; 8])?;
-            stream.write_all(answer.as_bytes())?;
+            stream.write_all(response.as_bytes())?;
             echo(secure(&config, stream))
         })
     }

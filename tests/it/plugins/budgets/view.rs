@@ -1,7 +1,7 @@
 //! What is left of each budget, in the Admin API and on the command line.
 
 use super::{provider, token_usage};
-use crate::client::{client, does};
+use crate::client::{assert_succeeds, client};
 use dgate_tests::client::{Reply, ask};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
@@ -167,8 +167,8 @@ async fn the_command_shows_what_is_left_and_who_is_refused() {
     let teams = Teams::start(&[plans_in_a_zone()], &[]);
     teams.chat("red", "ann", 300).await;
     teams.chat("red", "bob", 80).await;
-    let place = client(&teams.process).variable("DGATE_ADMIN_KEY", TEAM);
-    let table = does(&place, &["budgets"]);
+    let dir = client(&teams.process).variable("DGATE_ADMIN_KEY", TEAM);
+    let table = assert_succeeds(&dir, &["budgets"]);
     let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
     for row in [
         "ann tokens 1000 in 300d 300 700",

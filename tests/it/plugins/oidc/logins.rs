@@ -2,7 +2,7 @@
 
 use super::provider::{Browser, Provider, query_of};
 use super::{Shop, oidc, oidc_proxy};
-use crate::tables::diagnoses;
+use crate::tables::assert_diagnostics;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -310,7 +310,7 @@ async fn rejects_invalid_configurations() {
             "anybody can get an account"
         ],
     ]);
-    diagnoses("oidc", rows).await;
+    assert_diagnostics("oidc", rows).await;
 }
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 mod parameters;
 mod schemas;
 
-use super::{Site, metrics, obedient};
-use crate::tables::{responds, send};
+use super::{Site, header_driven_upstream, metrics};
+use crate::tables::{assert_responses, send};
 use dgate_tests::client::ask;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
@@ -68,7 +68,7 @@ async fn only_valid_requests_for_operations_pass() {
     let site = site(json!({"document": PETS}));
     let post = format!("POST /v1/pets\n{JSON}");
     let padding = " ".repeat(20_000);
-    site.responds(json!([
+    site.assert_responses(json!([
         [format!("{post}\n\n{{ \"age\":1.0 }}"), 200],
         [format!("{post}\n\n{{\"age\": 0}}{padding}"), 422],
         [format!("{post}\n\n{{\"age\": 0, \"age\": 1}}"), 400],
@@ -103,7 +103,7 @@ async fn each_of_several_instances_checks_its_own_operations() {
     let at =
         |base| plugin(json!({"document": PETS, "base_path": base, "unknown_operations": "allow"}));
     let site = Site::with(json!([at("/a"), at("/b/")]));
-    site.responds(json!([
+    site.assert_responses(json!([
         ["GET /a/pets/x", 400],
         ["GET /b/pets/x/", 400],
         ["GET /c/pets/x", 200]
@@ -114,7 +114,7 @@ async fn each_of_several_instances_checks_its_own_operations() {
 #[tokio::test]
 async fn a_body_above_the_limit_is_rejected_or_forwarded_whole() {
     for (enforce, status) in [(true, 413), (false, 200)] {
-        let upstream = obedient();
+        let upstream = header_driven_upstream();
         let plugins = json!([plugin(json!({"document": PETS, "enforce": enforce}))]);
         let limits = json!({"proxy": {"limits": {"max_buffered_body": 1024}}});
         let gateway = TestGateway::configured(proxy_with_plugins(upstream.url(), plugins), limits);
@@ -135,7 +135,7 @@ async fn a_body_above_the_limit_is_rejected_or_forwarded_whole() {
 
 #[tokio::test]
 async fn it_judges_the_clients_request_after_authentication() {
-    let upstream = obedient();
+    let upstream = header_driven_upstream();
     let transform =
         json!({"name": "request-transform", "config": {"add": {"json": {"/added": 1}}}});
     let mut resources = proxy_with_plugins(upstream.url(), json!(["key-auth", transform, "cache"]));
@@ -145,7 +145,7 @@ async fn it_judges_the_clients_request_after_authentication() {
         json!([{"name": "ann", "credentials": [{"key": "the-key-of-ann-1234"}]}]);
     let gateway = TestGateway::start(resources);
     let key = "apikey: the-key-of-ann-1234";
-    responds(
+    assert_responses(
         &gateway,
         json!([
             ["GET /v1/pets/x", 401],
@@ -180,7 +180,7 @@ async fn mocks_and_the_document_need_no_service_and_follow_handlers() {
         ],
     }));
     let pet = r#"{"age":1,"mother":null}"#;
-    responds(&gateway, json!([
+    assert_responses(&gateway, json!([
         ["GET /v1/pets/7", 200, {"body": pet, "vary": "Prefer"}],
         ["GET /v1/pets/7\nPrefer: wait=1, code=404", 404, {"body": "no pet", "content-type": "text/plain"}],
         ["GET /v1/pets/7\nPrefer: code=500", 400],
@@ -209,7 +209,7 @@ async fn a_fixed_query_selects_an_operation_but_a_fragment_cannot() {
     let only = |value: u8| post(json!({"enum": [value]}));
     let paths = json!({"/a": only(1), "/a?beta=true": only(2), "/b": only(1), "/b#other": only(2)});
     site(json!({"document": document(paths)}))
-        .responds(json!([
+        .assert_responses(json!([
             [format!("POST /a\n{JSON}\n\n2"), 422],
             [format!("POST /a?x&beta=true\n{JSON}\n\n2"), 200],
             [format!("POST /a?beta=true\n{JSON}\n\n1"), 422],

@@ -22,7 +22,7 @@ async fn check(location: &str, suffix: &str, rows: Value) {
         }
     }
     site(json!({"document": document(paths)}))
-        .responds(requests.into())
+        .assert_responses(requests.into())
         .await;
 }
 
@@ -94,7 +94,7 @@ async fn form_fields() {
     let body = json!({"content": {"application/x-www-form-urlencoded": media}});
     let site = site(json!({"document": document(json!({"/": {"post": {"requestBody": body}}}))}));
     let post = "POST /\nContent-Type: application/x-www-form-urlencoded; charset=ISO-8859-1\n\n";
-    site.responds(json!([
+    site.assert_responses(json!([
         [format!("{post}ids=1,2&at[x]=1&at[y]=2"), 200],
         [format!("{post}ids=1&at=%7B%22x%22:1%7D"), 200],
         [format!("{post}ids=1&at[x]=1&at[x]=2"), 422],
@@ -110,7 +110,7 @@ async fn a_form_can_be_empty_but_cannot_hide_its_fields() {
     let body = json!({"required": true, "content": {"application/x-www-form-urlencoded": media}});
     let site = site(json!({"document": document(json!({"/": {"post": {"requestBody": body}}}))}));
     let post = "POST /\nContent-Type: application/x-www-form-urlencoded";
-    site.responds(json!([
+    site.assert_responses(json!([
         [post, 200],
         ["POST /", 422],
         [format!("{post}\n\n\u{feff}ids=x"), 422],

@@ -1,7 +1,7 @@
 //! OpenAPI's rules for schemas, and documents with mistakes.
 
 use super::{JSON, document, post, site};
-use crate::tables::diagnoses;
+use crate::tables::assert_diagnostics;
 use serde_json::{Value, json};
 
 fn named(name: &str) -> Value {
@@ -22,7 +22,7 @@ async fn check(components: Value, rows: Value) {
         }
     }
     site(json!({"document": api}))
-        .responds(requests.into())
+        .assert_responses(requests.into())
         .await;
 }
 
@@ -97,7 +97,7 @@ async fn a_part_that_cannot_be_checked_rejects_nothing() {
 #[tokio::test]
 async fn mistakes_are_reported_with_their_location() {
     let with = |schema| json!({"document": document(json!({"/a": post(schema)}))});
-    diagnoses("openapi", json!([
+    assert_diagnostics("openapi", json!([
         [with(json!({"type": "text"})), null, "#/paths/~1a/post/requestBody/content/application~1json/schema/type"],
         [with(json!({"pattern": "a(?!b)"})), null, "lookaround"],
         [with(json!({"format": "phone"})), null, "`phone`"],

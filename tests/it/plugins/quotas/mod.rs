@@ -101,15 +101,15 @@ pub(crate) fn long_limits(requests: u64) -> [Value; 2] {
 
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn command(gateway: &Process, args: &[&str]) -> String {
-    let place = Place::new()
+    let dir = Place::new()
         .variable(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
         )
         .variable("DGATE_BACKUP_PASSPHRASE", "correct horse battery");
-    let done = place.run(args);
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
-    done.stdout
+    let output = dir.run(args);
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
+    output.stdout
 }
 
 pub(crate) fn restart(mut gateway: Process) -> Process {

@@ -143,14 +143,14 @@ async fn limits_that_are_not_enforced_report_their_overage() {
 #[test]
 fn an_invalid_period_is_a_usage_error() {
     let closed = dgate_tests::process::Reserved::any();
-    let place = Place::new().variable("DGATE_ADMIN_API", &format!("http://{}", closed.addr()));
+    let dir = Place::new().variable("DGATE_ADMIN_API", &format!("http://{}", closed.addr()));
     for period in ["2027-13", "2027-02-30"] {
-        let done = place.run(&["usage", "--period", period]);
-        assert_eq!(done.code, Some(2));
+        let output = dir.run(&["usage", "--period", period]);
+        assert_eq!(output.code, Some(2));
         assert!(
-            done.stderr.contains("hint: use a month such as"),
+            output.stderr.contains("hint: use a month such as"),
             "{}",
-            done.stderr
+            output.stderr
         );
     }
 }

@@ -1,8 +1,8 @@
 //! Checks the four invariants of `docs/architecture.md` on seeded random chains of plugins, both on
 //! configured routes and in stacks built in Rust.
 
-use super::super::around;
-use super::{ANN, BOB, Backend, Seen, configured, get, stable_headers};
+use super::super::gateway_with_stack;
+use super::{ANN, BOB, Backend, ReceivedRequest, configured, get, stable_headers};
 use dgate::authenticate::{Access, Proof, hide};
 use dgate::consumer::{Consumer, Consumers, Credential};
 use dgate::hook::RequestModifierLayer;
@@ -132,7 +132,7 @@ struct Observation {
     status: u16,
     headers: BTreeMap<String, String>,
     body: Value,
-    forwarded: Vec<Seen>,
+    forwarded: Vec<ReceivedRequest>,
 }
 
 async fn observe(
@@ -298,7 +298,7 @@ async fn the_invariants_hold_in_rust_stacks() {
             let stack = chain.iter().rev().fold(upstream.clone(), |inner, name| {
                 inner.layer(layers[name].clone())
             });
-            gateways.push(around(stack).build().await.unwrap());
+            gateways.push(gateway_with_stack(stack).build().await.unwrap());
         }
         let gateways = [&gateways[0], &gateways[1], &gateways[2]];
         check(seed, gateways, &app, "ann", &[ANN]).await;

@@ -19,7 +19,7 @@ const BOB: (&str, &str) = ("apikey", "the-key-of-bob-0123456789");
 
 /// A request as a backend has received it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Seen {
+struct ReceivedRequest {
     path: String,
     headers: BTreeMap<String, String>,
 }
@@ -27,17 +27,17 @@ struct Seen {
 /// Serves a cacheable JSON document with its own name, the path, the consumer and a password.
 struct Backend {
     url: String,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<ReceivedRequest>>>,
 }
 
 impl Backend {
     async fn start(name: &'static str) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let seen = Arc::<Mutex<Vec<Seen>>>::default();
+        let seen = Arc::<Mutex<Vec<ReceivedRequest>>>::default();
         let log = seen.clone();
         let app = axum::Router::new().fallback(move |req: Request| {
-            let request = Seen {
+            let request = ReceivedRequest {
                 path: req.uri().path().to_owned(),
                 headers: stable_headers(req.headers()),
             };
@@ -49,7 +49,7 @@ impl Backend {
         Self { url, seen }
     }
 
-    fn take_requests(&self) -> Vec<Seen> {
+    fn take_requests(&self) -> Vec<ReceivedRequest> {
         std::mem::take(&mut self.seen.lock().unwrap())
     }
 
@@ -62,7 +62,7 @@ impl Backend {
     }
 }
 
-fn respond(backend: &str, request: &Seen) -> Response {
+fn respond(backend: &str, request: &ReceivedRequest) -> Response {
     let consumer = request.headers.get("x-consumer-username");
     let body = json!({"backend": backend, "path": request.path, "consumer": consumer, "password": "hunter2"}).to_string();
     let headers = [

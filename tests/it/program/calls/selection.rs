@@ -1,6 +1,6 @@
 //! A selected upstream lasts through retries, ends with its stack, and is respected by the cache.
 
-use super::super::around;
+use super::super::gateway_with_stack;
 use super::{Backend, configured, get};
 use dgate::hook::{FetchUpstreamLayer, RequestModifierLayer};
 use dgate::layer::{RetryConfig, RetryLayer};
@@ -70,7 +70,7 @@ async fn a_cache_keeps_tenants_apart_on_either_side_of_the_selection() {
             upstream(&shared).layer(selector).layer(cache()),
         ];
         for stack in stacks {
-            let gateway = around(stack).build().await.unwrap();
+            let gateway = gateway_with_stack(stack).build().await.unwrap();
             for _ in 0..2 {
                 assert_eq!(
                     get(&gateway, "/", &[TENANT]).await.body()["backend"],
@@ -100,7 +100,10 @@ async fn retries_keep_the_selected_upstream() {
             upstream(&shared).layer(RetryLayer::new(RetryConfig::default())),
         ];
         for stack in stacks {
-            let gateway = around(stack.layer(selector.clone())).build().await.unwrap();
+            let gateway = gateway_with_stack(stack.layer(selector.clone()))
+                .build()
+                .await
+                .unwrap();
             assert_eq!(get(&gateway, "/", &[TENANT]).await.status(), 502, "{name}");
         }
     }
@@ -126,7 +129,7 @@ async fn a_selection_does_not_apply_to_a_fallback_stack() {
                     .await
             }
         });
-        let gateway = around(with_fallback).build().await.unwrap();
+        let gateway = gateway_with_stack(with_fallback).build().await.unwrap();
         assert_eq!(
             get(&gateway, "/", &[TENANT]).await.body()["backend"],
             "shared",

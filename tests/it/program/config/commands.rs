@@ -17,22 +17,22 @@ async fn healthcheck_reports_readiness() {
         .variable("DGATE_ADMIN__LISTEN", &admin.addr().to_string())
         .serve(&[]);
     let url = format!("http://{}", process.admin_addr());
-    let place = Place::new();
-    assert_eq!(place.run(&["healthcheck", "--admin", &url]).code, Some(0));
+    let dir = Place::new();
+    assert_eq!(dir.run(&["healthcheck", "--admin", &url]).code, Some(0));
     let by_variable = Place::new().variable("DGATE_ADMIN_API", &url);
     assert_eq!(by_variable.run(&["healthcheck"]).code, Some(0));
     drop(process);
-    let done = place.run(&["healthcheck", "--admin", &url]);
-    assert_eq!(done.code, Some(1), "{done:?}");
+    let output = dir.run(&["healthcheck", "--admin", &url]);
+    assert_eq!(output.code, Some(1), "{output:?}");
     assert!(
-        done.stderr.starts_with("dgate: ") && done.stderr.contains("hint: "),
-        "{done:?}"
+        output.stderr.starts_with("dgate: ") && output.stderr.contains("hint: "),
+        "{output:?}"
     );
 }
 
 #[test]
 fn help_matches_the_golden_file() {
-    let place = Place::new();
+    let dir = Place::new();
     let mut help = String::new();
     for args in [
         &["--help"][..],
@@ -76,9 +76,13 @@ fn help_matches_the_golden_file() {
         &["completions", "--help"],
         &["man", "--help"],
     ] {
-        let done = place.run(args);
-        assert_eq!((done.code, done.stderr.as_str()), (Some(0), ""), "{done:?}");
-        help += &format!("$ dgate {}\n{}\n", args.join(" "), done.stdout);
+        let output = dir.run(args);
+        assert_eq!(
+            (output.code, output.stderr.as_str()),
+            (Some(0), ""),
+            "{output:?}"
+        );
+        help += &format!("$ dgate {}\n{}\n", args.join(" "), output.stdout);
     }
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/help.txt");
     if std::env::var_os("DGATE_BLESS").is_some() {
@@ -93,22 +97,26 @@ fn help_matches_the_golden_file() {
 
 #[test]
 fn version_completions_and_usage_errors_have_their_exit_codes() {
-    let place = Place::new();
-    let done = place.run(&["--version"]);
+    let dir = Place::new();
+    let output = dir.run(&["--version"]);
     assert_eq!(
-        (done.code, done.stdout),
+        (output.code, output.stdout),
         (Some(0), format!("dgate {}\n", env!("CARGO_PKG_VERSION")))
     );
     for shell in ["bash", "zsh", "fish"] {
-        let done = place.run(&["completions", shell]);
+        let output = dir.run(&["completions", shell]);
         assert!(
-            done.code == Some(0) && done.stdout.contains("healthcheck"),
-            "{done:?}"
+            output.code == Some(0) && output.stdout.contains("healthcheck"),
+            "{output:?}"
         );
     }
     for args in [&["sevre"][..], &[], &["serve", "--nonsense"], &["check"]] {
-        let done = place.run(args);
-        assert_eq!((done.code, done.stdout.as_str()), (Some(2), ""), "{done:?}");
+        let output = dir.run(args);
+        assert_eq!(
+            (output.code, output.stdout.as_str()),
+            (Some(2), ""),
+            "{output:?}"
+        );
     }
 }
 
@@ -117,11 +125,11 @@ async fn healthcheck_hides_responses_of_other_servers() {
     let upstream = TestUpstream::echo();
     let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
     let other = format!("http://{}/nothing", process.admin_addr());
-    let done = Place::new().run(&["healthcheck", "--admin", &other]);
-    assert_eq!(done.code, Some(1), "{done:?}");
+    let output = Place::new().run(&["healthcheck", "--admin", &other]);
+    assert_eq!(output.code, Some(1), "{output:?}");
     assert!(
-        done.stderr.contains("the response is 404") && done.stderr.contains("--admin"),
-        "{done:?}"
+        output.stderr.contains("the response is 404") && output.stderr.contains("--admin"),
+        "{output:?}"
     );
 }
 
@@ -132,17 +140,17 @@ fn errors_do_not_repeat_addresses_with_passwords() {
         "ops:hunter2@gate",
         "http//hunter2",
     ] {
-        let place = Place::new().variable("DGATE_ADMIN_API", address);
+        let dir = Place::new().variable("DGATE_ADMIN_API", address);
         for args in [
             &["list", "routes"][..],
             &["healthcheck"],
             &["list", "--help"],
         ] {
-            let done = place.run(args);
-            let said = done.stdout + &done.stderr;
+            let output = dir.run(args);
+            let message = output.stdout + &output.stderr;
             assert!(
-                said.contains("--admin") && !said.contains("hunter2"),
-                "{said}"
+                message.contains("--admin") && !message.contains("hunter2"),
+                "{message}"
             );
         }
     }

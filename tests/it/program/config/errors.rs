@@ -8,7 +8,7 @@ use super::LISTEN;
 #[test]
 fn invalid_configurations_end_with_78_and_all_errors() {
     let text = "version: 1\nproxy:\n  listne: []\nadmin:\n  alow: []\nlog: { lvl: info }\n";
-    let place = Place::new()
+    let dir = Place::new()
         .file("dgate.yaml", text)
         .variable("DGATE_PROXY__LIMITS__MAX_HEADERS", "many");
     for args in [
@@ -16,11 +16,11 @@ fn invalid_configurations_end_with_78_and_all_errors() {
         &["serve", "-c", "dgate.yaml"],
         &["check", "dgate.yaml"],
     ] {
-        let done = place.run(args);
+        let output = dir.run(args);
         assert_eq!(
-            (done.code, done.stdout.as_str()),
+            (output.code, output.stdout.as_str()),
             (Some(78), ""),
-            "{done:?}"
+            "{output:?}"
         );
         for part in [
             "dgate.yaml:3:3: ",
@@ -29,11 +29,11 @@ fn invalid_configurations_end_with_78_and_all_errors() {
             "`listen`",
             "`allow`",
         ] {
-            assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+            assert!(output.stderr.contains(part), "{part} in {}", output.stderr);
         }
         // Variables are not part of a file, so only `serve` reads them.
         assert_eq!(
-            done.stderr.contains("DGATE_PROXY__LIMITS__MAX_HEADERS: "),
+            output.stderr.contains("DGATE_PROXY__LIMITS__MAX_HEADERS: "),
             args[0] == "serve"
         );
     }
@@ -43,14 +43,14 @@ fn invalid_configurations_end_with_78_and_all_errors() {
 fn reports_the_first_hundred_errors() {
     let unknown: String = (0..300).map(|n| format!("field_{n}: 1\n")).collect();
     let long = format!("log: {{ level: {} }}\n", "x".repeat(5000));
-    let place = Place::new().file("dgate.yaml", &format!("version: 1\n{long}{unknown}"));
+    let dir = Place::new().file("dgate.yaml", &format!("version: 1\n{long}{unknown}"));
     for args in [&["serve"][..], &["check", "dgate.yaml"]] {
-        let done = place.run(args);
-        assert_eq!(done.code, Some(78), "{done:?}");
-        let told = done.stderr.matches("unknown field").count();
-        assert_eq!(told, 99, "{done:?}");
-        assert!(done.stderr.contains("and 201 more errors"), "{done:?}");
-        assert!(!done.stderr.contains(&"x".repeat(1000)), "{done:?}");
+        let output = dir.run(args);
+        assert_eq!(output.code, Some(78), "{output:?}");
+        let told = output.stderr.matches("unknown field").count();
+        assert_eq!(told, 99, "{output:?}");
+        assert!(output.stderr.contains("and 201 more errors"), "{output:?}");
+        assert!(!output.stderr.contains(&"x".repeat(1000)), "{output:?}");
     }
 }
 
@@ -60,17 +60,17 @@ fn invalid_resources_end_with_78_and_their_positions() {
         "{LISTEN}resources:\n  namespaces: [{{ name: default }}]\n  services:\n    - {{ name: s, urls: ['ftp://x'] }}\n  routes:\n    \
          - name: r\n      paths: [/x]\n      service: ghost\n"
     );
-    let place = Place::new().file("dgate.yaml", &text);
-    let done = place.run(&["serve"]);
-    assert_eq!(done.code, Some(78), "{done:?}");
+    let dir = Place::new().file("dgate.yaml", &text);
+    let output = dir.run(&["serve"]);
+    assert_eq!(output.code, Some(78), "{output:?}");
     for part in ["dgate.yaml:8:", "ftp", "dgate.yaml:12:", "ghost"] {
-        assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+        assert!(output.stderr.contains(part), "{part} in {}", output.stderr);
     }
 }
 
 #[test]
 fn rejects_incomplete_certificates_and_limits_of_zero() {
-    let place = Place::new()
+    let dir = Place::new()
         .file(
             "tls.yaml",
             "version: 1\nproxy:\n  tls: { listen: '127.0.0.1:1', cert_file: a.crt }\n",
@@ -83,19 +83,19 @@ fn rejects_incomplete_certificates_and_limits_of_zero() {
         ("tls.yaml", "tls.yaml:3:", "key_file"),
         ("zero.yaml", "zero.yaml:4:", "max_connections"),
     ] {
-        let done = place.run(&["check", file]);
+        let output = dir.run(&["check", file]);
         assert_eq!(
-            (done.code, done.stdout.as_str()),
+            (output.code, output.stdout.as_str()),
             (Some(78), ""),
-            "{done:?}"
+            "{output:?}"
         );
-        let line = done.stderr.lines().find_map(|l| l.split_once(at));
+        let line = output.stderr.lines().find_map(|l| l.split_once(at));
         let column = line.and_then(|(_, rest)| rest.split_once(": "));
         assert!(
             column.is_some_and(
                 |(column, detail)| column.parse::<u32>().is_ok() && detail.contains(what)
             ),
-            "{done:?}"
+            "{output:?}"
         );
     }
 }
@@ -103,7 +103,7 @@ fn rejects_incomplete_certificates_and_limits_of_zero() {
 #[test]
 fn check_accepts_files_and_bundles_and_reports_their_errors() {
     let bundle = "services:\n  - name: s\n    urls: [http://a]\nroutes:\n  - name: r\n    paths: [/x]\n    service: ghost\n";
-    let place = Place::new()
+    let dir = Place::new()
         .file("ok.yaml", LISTEN)
         .file(
             "ok.json",
@@ -125,11 +125,11 @@ fn check_accepts_files_and_bundles_and_reports_their_errors() {
             "ghost.yaml",
             &format!("namespaces: [{{ name: default }}]\n{bundle}"),
         );
-    let done = place.run(&["check", "ok.yaml", "ok.json", "ok.toml", "bundle.yaml"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let output = dir.run(&["check", "ok.yaml", "ok.json", "ok.toml", "bundle.yaml"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
     let bundle = "bundle.yaml: ok (a bundle, for dgate apply)\n";
-    assert!(done.stderr.ends_with(bundle), "{done:?}");
-    let done = place.run(&[
+    assert!(output.stderr.ends_with(bundle), "{output:?}");
+    let output = dir.run(&[
         "check",
         "ok.yaml",
         "bad.json",
@@ -138,7 +138,7 @@ fn check_accepts_files_and_bundles_and_reports_their_errors() {
         "ghost.yaml",
         "mixed.yaml",
     ]);
-    assert_eq!(done.code, Some(78), "{done:?}");
+    assert_eq!(output.code, Some(78), "{output:?}");
     for part in [
         "bad.json:3:",
         "bad.toml:3:",
@@ -147,7 +147,7 @@ fn check_accepts_files_and_bundles_and_reports_their_errors() {
         "mixed.yaml:2:1: `services` belongs under `resources`",
         "mixed.yaml:3:1: `routes` belongs under `resources`",
     ] {
-        assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+        assert!(output.stderr.contains(part), "{part} in {}", output.stderr);
     }
 }
 
@@ -157,7 +157,7 @@ fn check_and_serve_reject_missing_and_mismatched_tls_files() {
     let one = key();
     let other = key();
     let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
-    let place = Place::new()
+    let dir = Place::new()
         .file("c.pem", &params.self_signed(&one).unwrap().pem())
         .file("other.pem", &other.serialize_pem());
     for (key, line) in [
@@ -169,12 +169,12 @@ fn check_and_serve_reject_missing_and_mismatched_tls_files() {
         let admin =
             format!("version: 1\nproxy: {{ listen: '127.0.0.1:0' }}\nadmin:\n  tls:\n    {tls}");
         for (text, at) in [(proxy, "dgate.yaml:6:15: "), (admin, "dgate.yaml:6:15: ")] {
-            place.write("dgate.yaml", &text);
+            dir.write("dgate.yaml", &text);
             for args in [&["check", "dgate.yaml"][..], &["serve"]] {
-                let done = place.run(args);
-                assert_eq!(done.code, Some(78), "{done:?}");
+                let output = dir.run(args);
+                assert_eq!(output.code, Some(78), "{output:?}");
                 for part in [at, key, line] {
-                    assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+                    assert!(output.stderr.contains(part), "{part} in {}", output.stderr);
                 }
             }
         }
@@ -183,10 +183,13 @@ fn check_and_serve_reject_missing_and_mismatched_tls_files() {
 
 #[test]
 fn check_recognises_misspelt_bundles() {
-    let place = Place::new().file("b.yaml", "servces: []\n");
-    let done = place.run(&["check", "b.yaml"]);
-    assert_eq!(done.code, Some(78), "{done:?}");
-    assert!(done.stderr.contains("did you mean `services`"), "{done:?}");
+    let dir = Place::new().file("b.yaml", "servces: []\n");
+    let output = dir.run(&["check", "b.yaml"]);
+    assert_eq!(output.code, Some(78), "{output:?}");
+    assert!(
+        output.stderr.contains("did you mean `services`"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -196,8 +199,11 @@ resources:
   namespaces: [{ name: default }]
   modules: [{ name: m, type: javascript, source: "export const requestHandler = () => 'a\0';" }]
 "#;
-    let done = Place::new()
+    let output = Place::new()
         .file("dgate.yaml", text)
         .run(&["check", "dgate.yaml"]);
-    assert!(done.stderr.contains("contains a NUL character"), "{done:?}");
+    assert!(
+        output.stderr.contains("contains a NUL character"),
+        "{output:?}"
+    );
 }

@@ -37,33 +37,33 @@ impl Gateway {
         self.process.reload(config(resources, self.marks));
         let mark = json!([format!("m{}", self.marks)]);
         poll_until(DEADLINE, "the new file", async || {
-            self.ask("GET", "namespace/mark", None).await.json()["tags"] == mark
+            self.admin("GET", "namespace/mark", None).await.json()["tags"] == mark
         })
         .await;
     }
 
     fn restart(self, resources: Value) -> Self {
         let marks = self.marks + 1;
-        let place: Place = self.process.kill();
-        place.write("dgate.yaml", &config(resources, marks).to_string());
+        let dir: Place = self.process.kill();
+        dir.write("dgate.yaml", &config(resources, marks).to_string());
         Self {
-            process: place.serve(&[]),
+            process: dir.serve(&[]),
             marks,
         }
     }
 
-    async fn ask(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
+    async fn admin(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
         self.process.call_api(method, path, body).await
     }
 
     async fn put(&self, path: &str, body: Value) {
-        let answer = self.ask("PUT", path, Some(body)).await;
-        assert!(answer.status < 300, "{path}: {}", answer.text());
+        let response = self.admin("PUT", path, Some(body)).await;
+        assert!(response.status < 300, "{path}: {}", response.text());
     }
 
     /// `name=tag` of all services.
     async fn services(&self) -> String {
-        let list = self.ask("GET", "service", None).await.json();
+        let list = self.admin("GET", "service", None).await.json();
         let items = list["items"].as_array().unwrap().iter();
         let shown = items.map(|s| {
             format!(
@@ -96,7 +96,7 @@ async fn an_edit_changes_only_the_edited_resources() {
         }
         assert_eq!(
             gateway
-                .ask("DELETE", "service/default/gone", None)
+                .admin("DELETE", "service/default/gone", None)
                 .await
                 .status,
             204
@@ -127,7 +127,7 @@ async fn a_rotated_key_survives_edits_of_other_fields() {
     let rotated = json!({"credentials": [{"key": "new-key-of-ann"}]});
     assert_eq!(
         gateway
-            .ask("PATCH", "consumer/default/ann", Some(rotated))
+            .admin("PATCH", "consumer/default/ann", Some(rotated))
             .await
             .status,
         200
@@ -139,8 +139,8 @@ async fn a_rotated_key_survives_edits_of_other_fields() {
     let ask = async |gateway: &Gateway, key: &str| {
         let request =
             format!("GET / HTTP/1.1\r\nHost: h\r\napikey: {key}\r\nConnection: close\r\n\r\n");
-        let answer = client::ask(gateway.process.addr(), request).await;
-        (answer.status, answer.text())
+        let response = client::ask(gateway.process.addr(), request).await;
+        (response.status, response.text())
     };
     assert_eq!(ask(&gateway, "old-key-of-ann").await.0, 401);
     assert_eq!(
@@ -148,7 +148,7 @@ async fn a_rotated_key_survives_edits_of_other_fields() {
         (200, "second".to_owned())
     );
     let ann = gateway
-        .ask("GET", "consumer/default/ann", None)
+        .admin("GET", "consumer/default/ann", None)
         .await
         .json();
     assert_eq!(ann["groups"], json!(["gold"]));
@@ -156,7 +156,7 @@ async fn a_rotated_key_survives_edits_of_other_fields() {
     let groups = json!({"groups": ["silver"]});
     assert_eq!(
         gateway
-            .ask("PATCH", "consumer/default/ann", Some(groups))
+            .admin("PATCH", "consumer/default/ann", Some(groups))
             .await
             .status,
         200
@@ -164,7 +164,7 @@ async fn a_rotated_key_survives_edits_of_other_fields() {
     gateway.reload(file(&["third-key-of-ann"], &["gold"])).await;
     assert_eq!(ask(&gateway, "third-key-of-ann").await.0, 200);
     let ann = gateway
-        .ask("GET", "consumer/default/ann", None)
+        .admin("GET", "consumer/default/ann", None)
         .await
         .json();
     assert_eq!(ann["groups"], json!(["silver"]));
@@ -210,7 +210,7 @@ async fn keeps_removed_resources_that_others_need() {
         ("namespace/shop", 200),
     ] {
         assert_eq!(
-            gateway.ask("GET", path, None).await.status,
+            gateway.admin("GET", path, None).await.status,
             status,
             "{path}"
         );
@@ -231,7 +231,7 @@ async fn keeps_removed_resources_that_others_need() {
     // Later edits of the file do not affect these resources.
     assert_eq!(
         gateway
-            .ask("DELETE", "route/default/theirs", None)
+            .admin("DELETE", "route/default/theirs", None)
             .await
             .status,
         204
@@ -246,7 +246,7 @@ async fn restores_a_deleted_resource_that_the_file_needs() {
     for name in ["a", "b"] {
         assert_eq!(
             gateway
-                .ask("DELETE", &format!("service/default/{name}"), None)
+                .admin("DELETE", &format!("service/default/{name}"), None)
                 .await
                 .status,
             204
@@ -261,10 +261,10 @@ async fn restores_a_deleted_resource_that_the_file_needs() {
 #[tokio::test]
 async fn keeps_a_rollback_until_the_file_changes_the_same_resource() {
     let mut gateway = Gateway::start(services(&[("a", "good"), ("b", "1")]));
-    let good = gateway.ask("GET", "service", None).await.json()["revision"].clone();
+    let good = gateway.admin("GET", "service", None).await.json()["revision"].clone();
     gateway.reload(services(&[("a", "bad"), ("b", "1")])).await;
     let back = gateway
-        .ask("POST", "rollback", Some(json!({"to": good})))
+        .admin("POST", "rollback", Some(json!({"to": good})))
         .await;
     assert_eq!(back.status, 200, "{}", back.text());
     gateway.reload(services(&[("a", "bad"), ("b", "2")])).await;
@@ -286,7 +286,7 @@ async fn keeps_changes_to_documents_of_the_file() {
     for file in [with("2"), services(&[("a", "3")])] {
         gateway.reload(file).await;
         let hits = gateway
-            .ask("GET", "document/default/visits/hits", None)
+            .admin("GET", "document/default/visits/hits", None)
             .await
             .json();
         assert_eq!(hits["data"], 7);
@@ -303,7 +303,7 @@ async fn a_dry_run_shows_the_changes_of_a_reload() {
     }
     let next = services(&[("a", "2"), ("b", "1"), ("d", "1")]);
     let shown = gateway
-        .ask("POST", "apply?dry_run=true&reload=true", Some(next.clone()))
+        .admin("POST", "apply?dry_run=true&reload=true", Some(next.clone()))
         .await;
     let mut shown = shown.json()["changes"].as_array().unwrap().clone();
     // Ignores `mark`, which the dry run did not contain.
@@ -313,13 +313,13 @@ async fn a_dry_run_shows_the_changes_of_a_reload() {
         assert_ne!(fields.remove("before"), fields.remove("after"));
     }
     gateway.reload(next).await;
-    let revision = gateway.ask("GET", "revision?limit=1", None).await.json();
+    let revision = gateway.admin("GET", "revision?limit=1", None).await.json();
     let mut made = revision["items"][0]["changes"].as_array().unwrap().clone();
     made.retain(|change| change["key"] != "mark");
     assert_eq!(shown, made);
     assert_eq!(made.len(), 3);
     let refused = gateway
-        .ask("POST", "apply?reload=true", Some(json!({})))
+        .admin("POST", "apply?reload=true", Some(json!({})))
         .await;
     assert_eq!(refused.status, 400, "{}", refused.text());
 }

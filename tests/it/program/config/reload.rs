@@ -19,10 +19,10 @@ async fn sighup_applies_valid_files_and_ignores_invalid_ones() {
     let seen = async |conn: &mut Conn, path: &str| {
         conn.send(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"))
             .await;
-        let answer = conn.read_response().await;
+        let response = conn.read_response().await;
         (
-            answer.status,
-            answer.header("x-gen").unwrap_or_default().to_owned(),
+            response.status,
+            response.header("x-gen").unwrap_or_default().to_owned(),
         )
     };
     assert_eq!(seen(&mut conn, "/one").await, (200, "1".to_owned()));
@@ -159,15 +159,15 @@ async fn remaining_resources_of_a_file_do_not_prevent_the_start() {
             ("namespace/default", 404),
         ] {
             let path = format!("/api/v1/{path}");
-            let answer = call(process.admin_addr(), "GET", &path, &[], None).await;
-            assert_eq!(answer.status, status, "{path}");
+            let response = call(process.admin_addr(), "GET", &path, &[], None).await;
+            assert_eq!(response.status, status, "{path}");
         }
     };
     // At the next start, and by SIGHUP.
     let process = Process::start(config(declared.clone()));
-    let place = process.kill();
-    place.write("dgate.yaml", &config(Value::Null).to_string());
-    let process = place.serve(&[]);
+    let dir = process.kill();
+    dir.write("dgate.yaml", &config(Value::Null).to_string());
+    let process = dir.serve(&[]);
     check(&process).await;
     let process = Process::start(config(declared));
     process.reload(config(Value::Null));
@@ -195,9 +195,9 @@ async fn applies_global_plugins_together_with_their_resources() {
     };
     let stamp = |text: &str| json!([{"name": "response-transform", "config": {"add": {"headers": {"X-Stamp": text}}}}]);
     let stamped = async |process: &Process| {
-        let answer = get(process.addr(), "/").await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.header("x-stamp").map(str::to_owned)
+        let response = get(process.addr(), "/").await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.header("x-stamp").map(str::to_owned)
     };
     let process = Process::start(config(json!([]), None));
     assert_eq!(stamped(&process).await, None);
@@ -217,10 +217,10 @@ async fn applies_global_plugins_together_with_their_resources() {
     assert_eq!(stamped(&process).await.as_deref(), Some("one"));
 
     // At a start, they are also applied together, so that no older revision is used.
-    let place = process.kill();
+    let dir = process.kill();
     let last = config(stamp("${secret:h}"), Some(("h", "three")));
-    place.write("dgate.yaml", &last.to_string());
-    let process = place.serve(&[]);
+    dir.write("dgate.yaml", &last.to_string());
+    let process = dir.serve(&[]);
     assert_eq!(stamped(&process).await.as_deref(), Some("three"));
     assert!(
         !process.output().contains("older revision"),

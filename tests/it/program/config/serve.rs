@@ -11,9 +11,9 @@ use super::LISTEN;
 #[tokio::test]
 async fn demo_adds_an_echo_upstream_in_a_separate_namespace() {
     let process = Place::new().file("dgate.yaml", LISTEN).serve(&["--demo"]);
-    let answer = get(process.addr(), "/users/7").await;
+    let response = get(process.addr(), "/users/7").await;
     assert_eq!(
-        (answer.status, &answer.json()["path"]),
+        (response.status, &response.json()["path"]),
         (200, &"/v2/users/7".into())
     );
     assert_eq!(
@@ -37,13 +37,13 @@ async fn used_ports_end_with_1_and_the_address() {
     let free = "127.0.0.1:0".to_owned();
     for (proxy, admin) in [(&taken, &free), (&free, &taken)] {
         let config = json!({"version": 1, "proxy": {"listen": proxy}, "admin": {"listen": admin}});
-        let done = Place::new()
+        let output = Place::new()
             .file("dgate.yaml", &config.to_string())
             .run(&["serve"]);
-        assert_eq!(done.code, Some(1), "{done:?}");
+        assert_eq!(output.code, Some(1), "{output:?}");
         assert!(
-            done.stderr.contains(&taken) && !done.stderr.contains("panicked"),
-            "{done:?}"
+            output.stderr.contains(&taken) && !output.stderr.contains("panicked"),
+            "{output:?}"
         );
     }
     assert_eq!(get(running.addr(), "/").await.status, 404);

@@ -10,16 +10,16 @@ use super::LISTEN;
 
 #[test]
 fn reports_the_missing_file() {
-    let place = Place::new();
+    let dir = Place::new();
     for args in [
         ["serve", "-c", "absent.yaml"].as_slice(),
         &["check", "absent.yaml"],
     ] {
-        let done = place.run(args);
-        assert!(matches!(done.code, Some(1 | 78)), "{done:?}");
+        let output = dir.run(args);
+        assert!(matches!(output.code, Some(1 | 78)), "{output:?}");
         assert!(
-            done.stderr.contains("absent.yaml") && !done.stderr.contains("panicked"),
-            "{done:?}"
+            output.stderr.contains("absent.yaml") && !output.stderr.contains("panicked"),
+            "{output:?}"
         );
     }
 }
@@ -83,12 +83,12 @@ fn reports_incomplete_json_in_variables_without_repeating_it() {
             &format!(r#"{{"secrets": [{{"name": "s", "data": "{key}"}}"#),
         ),
     ] {
-        let place = Place::new()
+        let dir = Place::new()
             .file("dgate.yaml", LISTEN)
             .variable(name, value);
-        let done = place.run(&["serve"]);
-        assert_eq!(done.code, Some(78), "{done:?}");
-        assert!(done.stderr.contains(name), "{done:?}");
-        assert!(!done.stderr.contains("k3y"), "{done:?}");
+        let output = dir.run(&["serve"]);
+        assert_eq!(output.code, Some(78), "{output:?}");
+        assert!(output.stderr.contains(name), "{output:?}");
+        assert!(!output.stderr.contains("k3y"), "{output:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use crate::client::{client, does, ends};
+use crate::client::{assert_exit_code, assert_succeeds, client};
 use dgate_tests::client::get;
 use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
 use serde_json::{Value, json};
@@ -28,8 +28,8 @@ fn unreadable_certificate() -> Value {
 
 /// A directory whose processes report to the returned socket.
 fn managed(is_abstract: bool) -> (Place, UnixDatagram) {
-    let place = Place::new();
-    let path = place.path().join("notify").display().to_string();
+    let dir = Place::new();
+    let path = dir.path().join("notify").display().to_string();
     let (address, name) = if is_abstract {
         (SocketAddr::from_abstract_name(&path), format!("@{path}"))
     } else {
@@ -37,7 +37,7 @@ fn managed(is_abstract: bool) -> (Place, UnixDatagram) {
     };
     let socket = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
     socket.set_read_timeout(Some(PROCESS_TIMEOUT)).unwrap();
-    (place.variable("NOTIFY_SOCKET", &name), socket)
+    (dir.variable("NOTIFY_SOCKET", &name), socket)
 }
 
 fn next(socket: &UnixDatagram) -> String {
@@ -70,7 +70,7 @@ fn a_failed_start_is_never_ready() {
     for (proxy, code) in [(unreadable_certificate(), 78), (on_taken, 1)] {
         let (place, manager) = managed(true);
         place.write("dgate.yaml", &file("", proxy));
-        ends(place.run(&["serve"]), code);
+        assert_exit_code(place.run(&["serve"]), code);
         manager.set_nonblocking(true).unwrap();
         assert!(manager.recv(&mut [0; 256]).is_err());
     }
@@ -82,11 +82,11 @@ async fn the_reload_command_has_the_result_of_the_reload() {
     assert!(unit.contains("\nExecReload=/usr/bin/dgate reload $MAINPID\n"));
     let gateway = Process::start(json!({}));
     let pid = gateway.id().to_string();
-    let place = client(&gateway);
+    let dir = client(&gateway);
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let on_taken = json!({"listen": taken.local_addr().unwrap().to_string()});
     // Only the running gateway knows this secret, so `dgate check` would reject the file.
-    does(&place, &["put", "secret", "s", "data=one"]);
+    assert_succeeds(&dir, &["put", "secret", "s", "data=one"]);
     for (body, proxy, code, says, serves) in [
         ("${secret:s}", json!({}), 0, "", "one"),
         ("two", unreadable_certificate(), 78, "absent.pem", "one"),
@@ -95,14 +95,14 @@ async fn the_reload_command_has_the_result_of_the_reload() {
         ("three", json!({}), 0, "", "three"),
     ] {
         gateway.place().write("dgate.yaml", &file(body, proxy));
-        let said = ends(place.run(&["reload", &pid]), code).stderr;
+        let message = assert_exit_code(dir.run(&["reload", &pid]), code).stderr;
         assert!(
-            said.contains(says) && said.is_empty() == says.is_empty(),
-            "{said}"
+            message.contains(says) && message.is_empty() == says.is_empty(),
+            "{message}"
         );
         assert_eq!(get(gateway.addr(), "/").await.text(), serves);
     }
     drop(gateway);
-    let said = ends(place.run(&["reload", &pid]), 1).stderr;
-    assert!(said.contains("no result from process"), "{said}");
+    let message = assert_exit_code(dir.run(&["reload", &pid]), 1).stderr;
+    assert!(message.contains("no result from process"), "{message}");
 }

@@ -27,16 +27,16 @@ resources:
       tls: { skip_verify: true }
 "#;
     let signed = "version: 1\nproxy:\n  trusted_proxies: [0.0.0.0/1, 128.0.0.0/1]\n  tls: { listen: ':1', self_signed: true }\n";
-    let place = Place::new()
+    let dir = Place::new()
         .file("open.yaml", text)
         .file("signed.yaml", signed)
         .file(
             "usual.yaml",
             "version: 1\nproxy:\n  trusted_proxies: [10.0.0.0/8]\n",
         );
-    let done = place.run(&["check", "open.yaml", "signed.yaml", "usual.yaml"]);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    let lines: Vec<_> = done.stderr.lines().collect();
+    let output = dir.run(&["check", "open.yaml", "signed.yaml", "usual.yaml"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    let lines: Vec<_> = output.stderr.lines().collect();
     for (at, what) in [
         ("open.yaml:3:", "`trusted_proxies` contains all addresses"),
         ("open.yaml:4:", "`expose_module_errors`"),
@@ -52,10 +52,14 @@ resources:
         ("signed.yaml:4:", "`self_signed`"),
     ] {
         let is = |line: &&&str| line.starts_with(at) && line.contains(what);
-        assert_eq!(lines.iter().filter(is).count(), 1, "{at} {what}: {done:?}");
+        assert_eq!(
+            lines.iter().filter(is).count(),
+            1,
+            "{at} {what}: {output:?}"
+        );
     }
     let warnings = lines.iter().filter(|line| line.contains(": warning: "));
-    assert_eq!(warnings.count(), 12, "{done:?}");
+    assert_eq!(warnings.count(), 12, "{output:?}");
 }
 
 #[test]
@@ -79,15 +83,19 @@ fn check_warns_about_an_insecure_admin_api() {
         let key = rcgen::KeyPair::generate().unwrap();
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let text = json!({"version": 1, "admin": admin}).to_string();
-        let place = Place::new()
+        let dir = Place::new()
             .file("c.pem", &params.self_signed(&key).unwrap().pem())
             .file("k.pem", &key.serialize_pem())
             .file("dgate.json", &text);
-        let done = place.run(&["check", "dgate.json"]);
-        assert_eq!(done.code, Some(0), "{done:?}");
-        assert_eq!(done.stderr.contains("warning"), warns.is_some(), "{done:?}");
+        let output = dir.run(&["check", "dgate.json"]);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert_eq!(
+            output.stderr.contains("warning"),
+            warns.is_some(),
+            "{output:?}"
+        );
         let warns = warns.unwrap_or("dgate.json: ok");
-        assert!(done.stderr.contains(warns), "{done:?}");
+        assert!(output.stderr.contains(warns), "{output:?}");
     }
 }
 
@@ -95,13 +103,13 @@ fn check_warns_about_an_insecure_admin_api() {
 fn warns_of_a_max_uri_without_effect() {
     for (limit, warns) in [("65534", false), ("1MiB", true)] {
         let text = format!("version: 1\nproxy: {{ limits: {{ max_uri: {limit} }} }}\n");
-        let done = Place::new()
+        let output = Place::new()
             .file("dgate.yaml", &text)
             .run(&["check", "dgate.yaml"]);
         assert_eq!(
-            (done.code, done.stderr.contains("65,534")),
+            (output.code, output.stderr.contains("65,534")),
             (Some(0), warns),
-            "{done:?}"
+            "{output:?}"
         );
     }
 }

@@ -46,7 +46,7 @@ async fn middleware_sees_the_real_status_and_keeps_its_headers() {
             stack.clone(),
             stack.layer(RetryLayer::new(RetryConfig::default())),
         ] {
-            let response = fetch(around(stack), "/").await;
+            let response = fetch(gateway_with_stack(stack), "/").await;
             assert_eq!(response.headers()["x-saw"], kind.status().as_str());
             assert_eq!(response.headers()["access-control-allow-origin"], "*");
             assert!(response.body().contains(kind.code()));
@@ -71,7 +71,10 @@ async fn outer_layers_get_the_typed_error_through_every_adapter() {
             .service(adapted);
         // A limit's 503 is not an upstream failure, so the breaker stays closed.
         for _ in 0..2 {
-            assert_eq!(fetch(around(stack.clone()), "/").await.body(), "overloaded");
+            assert_eq!(
+                fetch(gateway_with_stack(stack.clone()), "/").await.body(),
+                "overloaded"
+            );
         }
     }
 }
@@ -80,9 +83,10 @@ async fn outer_layers_get_the_typed_error_through_every_adapter() {
 async fn extractors_report_413_behind_body_limits() {
     let handler = Pipeline::new(post(async |text: String| text));
     for builder in [
-        around(handler.clone().layer(BodyLimitLayer::new(4))),
-        around(noted(handler.clone()).layer(BodyLimitLayer::new(4))),
-        around(handler).config_yaml("{version: 1, proxy: {limits: {max_body: 4B}}}", &[]),
+        gateway_with_stack(handler.clone().layer(BodyLimitLayer::new(4))),
+        gateway_with_stack(noted(handler.clone()).layer(BodyLimitLayer::new(4))),
+        gateway_with_stack(handler)
+            .config_yaml("{version: 1, proxy: {limits: {max_body: 4B}}}", &[]),
     ] {
         for (bytes, status) in [(&b"1234"[..], 200), (b"12345", 413), (b"\xff", 400)] {
             let body = Body::from_stream(futures_util::stream::iter([Ok::<_, BoxError>(bytes)]));

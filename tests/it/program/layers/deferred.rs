@@ -47,8 +47,8 @@ async fn an_ambiguous_stack_warns_once_and_names_the_replacement() {
     assert_warns_once("timeouts", || {
         [layer.layer(timed.clone()), layer.clone().layer(timed)]
     });
-    let global =
-        around(auth_function(end())).config_yaml("{version: 1, proxy: {plugins: [cache]}}", &[]);
+    let global = gateway_with_stack(auth_function(end()))
+        .config_yaml("{version: 1, proxy: {plugins: [cache]}}", &[]);
     assert_warns_once("Pipeline::end", || {
         global.global_plugins(true).build().now_or_never()
     });
@@ -84,7 +84,11 @@ async fn a_request_that_loses_its_handler_fails() {
         app.pipeline().layer(buffering).layer(auth()),
     ];
     for (index, stack) in stacks.into_iter().enumerate() {
-        assert_eq!(statuses(around(stack), "DELETE").await, [500; 3], "{index}");
+        assert_eq!(
+            statuses(gateway_with_stack(stack), "DELETE").await,
+            [500; 3],
+            "{index}"
+        );
         assert_eq!(app.take_calls(), 0, "{index}");
     }
 }
@@ -100,7 +104,10 @@ async fn a_subrequest_has_not_lost_a_handler() {
         .concurrency_limit(1)
         .layer(lookup)
         .service(end());
-    assert_eq!(statuses(around(stack), "GET").await, [200, 200, 401]);
+    assert_eq!(
+        statuses(gateway_with_stack(stack), "GET").await,
+        [200, 200, 401]
+    );
 }
 
 #[tokio::test]
@@ -109,7 +116,7 @@ async fn deferred_authentication_runs_before_a_handler_in_place() {
     let function = module("export default { fetch: () => new Response('secret') }");
     for inner in [end().layer(native), end().layer(function)] {
         assert_eq!(
-            statuses(around(inner.layer(auth())), "GET").await,
+            statuses(gateway_with_stack(inner.layer(auth())), "GET").await,
             [200, 200, 401]
         );
     }
@@ -127,8 +134,8 @@ async fn concurrent_calls_do_not_skip_deferred_authentication() {
     });
     let protected = app.pipeline().layer(pause).layer(auth());
     for builder in [
-        around(protected.clone().layer(&fan_out)),
-        around(protected).layer(fan_out),
+        gateway_with_stack(protected.clone().layer(&fan_out)),
+        gateway_with_stack(protected).layer(fan_out),
     ] {
         assert_eq!(statuses(builder, "GET").await, [200, 200, 401]);
         assert_eq!(app.take_calls(), 4);

@@ -29,7 +29,7 @@ async fn assert_protected<S: Inner>(app: &Application, service: S) {
         .load_shed()
         .layer(auth_module())
         .service(service);
-    for builder in [around(boxed), around(typed)] {
+    for builder in [gateway_with_stack(boxed), gateway_with_stack(typed)] {
         let name = std::any::type_name::<S>();
         assert_eq!(statuses(builder, "DELETE").await, [200, 200, 401], "{name}");
         assert_eq!(app.take_calls(), 2, "{name}");
@@ -65,9 +65,9 @@ async fn authentication_outside_a_cache_checks_every_hit() {
         .buffer(8)
         .service(auth_function(cached()));
     for builder in [
-        around(buffered),
-        around(auth_function(cached())),
-        around(cached().layer(auth_module())),
+        gateway_with_stack(buffered),
+        gateway_with_stack(auth_function(cached())),
+        gateway_with_stack(cached().layer(auth_module())),
     ] {
         assert_eq!(statuses(builder, "GET").await, [200, 200, 401]);
         assert_eq!(app.take_calls(), 1);
@@ -80,9 +80,9 @@ async fn a_global_cache_stays_behind_the_authentication_of_a_route() {
     let router = axum::Router::new().fallback_service(dgate::for_axum::service(app.pipeline()));
     let config = "{version: 1, proxy: {plugins: [cache]}}";
     for builder in [
-        around(app.pipeline().layer(auth_module())),
-        around(auth_module().layer(router.clone())),
-        around(BoxCloneSyncService::new(auth_module().layer(router))),
+        gateway_with_stack(app.pipeline().layer(auth_module())),
+        gateway_with_stack(auth_module().layer(router.clone())),
+        gateway_with_stack(BoxCloneSyncService::new(auth_module().layer(router))),
     ] {
         let builder = builder.config_yaml(config, &[]).global_plugins(true);
         assert_eq!(statuses(builder, "GET").await, [200, 200, 401]);
@@ -104,7 +104,7 @@ async fn a_fallback_sees_an_inner_timeout_and_the_breaker_opens() {
             std::future::pending::<()>()
         }));
     for code in ["upstream_timeout", "circuit_open"] {
-        let response = fetch(around(stack.clone()), "/").await;
+        let response = fetch(gateway_with_stack(stack.clone()), "/").await;
         assert_eq!(response.status(), 200);
         assert_eq!(response.body(), code);
     }
@@ -168,17 +168,23 @@ async fn an_authenticate_export_is_never_skipped() {
     let source = "export const authenticate = (ctx) => ctx.request.headers.has('x-key') ? { name: 'ann' } : new Response('', { status: 401 });";
     let stack = end().layer(module(source));
     assert_warns_once("`authenticate`", || stack.clone().layer(cache()));
-    assert_eq!(statuses(around(stack), "GET").await, [200, 200, 401]);
+    assert_eq!(
+        statuses(gateway_with_stack(stack), "GET").await,
+        [200, 200, 401]
+    );
 
     let schema = "export const configSchema = { type: 'object', required: ['realm'] };";
     let unconfigured = end().layer(module(&[source, schema].concat()));
-    assert_eq!(statuses(around(unconfigured), "GET").await, [500; 3]);
+    assert_eq!(
+        statuses(gateway_with_stack(unconfigured), "GET").await,
+        [500; 3]
+    );
 }
 
 #[tokio::test]
 async fn a_layer_that_names_a_declared_consumer_is_told_why_it_gets_401() {
     let log = Log::capture();
     let stack = end().layer(module("export const authenticate = () => 'ann';"));
-    assert_eq!(statuses(around(stack), "GET").await, [401; 3]);
+    assert_eq!(statuses(gateway_with_stack(stack), "GET").await, [401; 3]);
     assert_eq!(log.lines_with("return { name } instead").len(), 1);
 }

@@ -7,7 +7,7 @@ mod in_place;
 mod random;
 mod shutdown;
 
-use super::{around, build_and_call, end, fetch, request};
+use super::{build_and_call, end, fetch, gateway_with_stack, request};
 use axum::response::IntoResponse;
 use dgate::js::JsModule;
 use dgate::pipeline::Inner;

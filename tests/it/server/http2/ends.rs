@@ -12,7 +12,7 @@ async fn refused_upload(gateway: &TestGateway) -> SendStream<Bytes> {
     let mut client = connect(gateway.addr()).await;
     let request = Request::post("http://h/").body(()).unwrap();
     let (response, upload) = client.send_request(request, false).unwrap();
-    let mut response = soon(response).await.unwrap();
+    let mut response = with_deadline(response).await.unwrap();
     assert_eq!(response.status(), 404);
     text(response.body_mut()).await;
     upload
@@ -25,7 +25,7 @@ async fn a_refused_upload_may_be_longer_than_its_window() {
     let mut remaining = 3 << 20;
     while remaining > 0 {
         upload.reserve_capacity(remaining);
-        let room = soon(poll_fn(|cx| upload.poll_capacity(cx))).await;
+        let room = with_deadline(poll_fn(|cx| upload.poll_capacity(cx))).await;
         let room = room.expect("the stream is open").unwrap();
         remaining -= room;
         upload
@@ -50,12 +50,12 @@ async fn abandoned_uploads_keep_only_a_few_streams() {
     for _ in 0..40 {
         let request = Request::post("http://h/").body(()).unwrap();
         let (response, upload) = client.send_request(request, false).unwrap();
-        assert_eq!(soon(response).await.unwrap().status(), 404);
+        assert_eq!(with_deadline(response).await.unwrap().status(), 404);
         uploads.push(upload);
     }
     // The resets have arrived by the end of two further round trips.
     for _ in 0..2 {
-        soon(get(&mut client, "/")).await.unwrap();
+        with_deadline(get(&mut client, "/")).await.unwrap();
     }
     let cx = &mut Context::from_waker(Waker::noop());
     uploads.retain_mut(|upload| upload.poll_reset(cx).is_pending());
@@ -72,5 +72,5 @@ async fn a_closed_connection_cancels_its_request() {
     let _response = get(&mut client, "/");
     let (mut upstream, _) = origin.accept().await;
     conn.abort();
-    assert!(soon(upstream.read_u8()).await.is_err());
+    assert!(with_deadline(upstream.read_u8()).await.is_err());
 }

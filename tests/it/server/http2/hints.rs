@@ -12,7 +12,7 @@ fn hint(link: &str) -> String {
 }
 
 async fn next_hint(response: &mut ResponseFuture) -> Option<HeaderMap> {
-    let interim = soon(poll_fn(|cx| response.poll_informational(cx))).await?;
+    let interim = with_deadline(poll_fn(|cx| response.poll_informational(cx))).await?;
     let (head, ()) = interim.unwrap().into_parts();
     assert_eq!(head.status, 103);
     Some(head.headers)
@@ -24,7 +24,7 @@ async fn links(mut response: ResponseFuture) -> Vec<String> {
     while let Some(headers) = next_hint(&mut response).await {
         links.push(headers["link"].to_str().unwrap().to_owned());
     }
-    let response = soon(response).await.unwrap();
+    let response = with_deadline(response).await.unwrap();
     assert_eq!(response.status(), 200);
     assert!(!response.headers().contains_key("link"));
     links
@@ -74,9 +74,9 @@ async fn hints_of_an_http2_upstream_pass() {
     let gateway = TestGateway::start(bundle);
     let mut client = connect(gateway.addr()).await;
     let mut response = get(&mut client, "/");
-    let (tcp, _) = soon(origin.0.accept()).await.unwrap();
-    let mut server = soon(h2::server::handshake(tcp)).await.unwrap();
-    let (_, mut reply) = soon(server.accept()).await.unwrap().unwrap();
+    let (tcp, _) = with_deadline(origin.0.accept()).await.unwrap();
+    let mut server = with_deadline(h2::server::handshake(tcp)).await.unwrap();
+    let (_, mut reply) = with_deadline(server.accept()).await.unwrap().unwrap();
     tokio::spawn(async move { server.accept().await.is_some() });
     let early = Response::builder().status(103).header("link", "</a.css>");
     reply.send_informational(early.body(()).unwrap()).unwrap();

@@ -1,6 +1,6 @@
 //! Tests of the memory that idle and slow HTTP/2 clients hold.
 
-use super::{get, read, soon};
+use super::{get, read, with_deadline};
 use bytes::Bytes;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
@@ -44,7 +44,7 @@ async fn stalled_client(gateway: &Process) -> (SendRequest<Bytes>, oneshot::Send
 async fn visit(gateway: &Process, count: usize) -> SendRequest<Bytes> {
     let (mut client, _) = stalled_client(gateway).await;
     for _ in 0..count {
-        let mut response = soon(get(&mut client, "/")).await.unwrap();
+        let mut response = with_deadline(get(&mut client, "/")).await.unwrap();
         assert_eq!(response.status(), 200);
         read(response.body_mut(), usize::MAX).await;
     }
@@ -100,7 +100,7 @@ async fn unread_downloads_hold_little_memory_and_resume() {
     downloads.truncate(5);
     drop(stall);
     for download in downloads {
-        let mut response = soon(download).await.unwrap();
+        let mut response = with_deadline(download).await.unwrap();
         assert!(file == read(response.body_mut(), usize::MAX).await);
     }
 }

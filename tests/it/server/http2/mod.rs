@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 const OK: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok";
 
-async fn soon<T>(future: impl Future<Output = T>) -> T {
+async fn with_deadline<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, future).await.unwrap()
 }
 
@@ -47,7 +47,7 @@ fn get(client: &mut SendRequest<Bytes>, path: &str) -> ResponseFuture {
 async fn read(stream: &mut RecvStream, length: usize) -> Vec<u8> {
     let mut all = Vec::new();
     while all.len() < length
-        && let Some(data) = soon(stream.data()).await
+        && let Some(data) = with_deadline(stream.data()).await
     {
         let data = data.unwrap();
         let _ = stream.flow_control().release_capacity(data.len());
@@ -74,10 +74,10 @@ impl Origin {
 
     /// The next connection, and the head of its request.
     async fn accept(&self) -> (TcpStream, String) {
-        let (mut tcp, _) = soon(self.0.accept()).await.unwrap();
+        let (mut tcp, _) = with_deadline(self.0.accept()).await.unwrap();
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
-            head.push(soon(tcp.read_u8()).await.unwrap().into());
+            head.push(with_deadline(tcp.read_u8()).await.unwrap().into());
         }
         (tcp, head)
     }

@@ -35,8 +35,8 @@ fn post(path: &str, body: impl Into<Body>) -> Request<Body> {
         .unwrap()
 }
 
-async fn json_of(answer: Response<Incoming>) -> Value {
-    let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+async fn json_of(response: Response<Incoming>) -> Value {
+    let bytes = response.into_body().collect().await.unwrap().to_bytes();
     serde_json::from_slice(&bytes).unwrap()
 }
 
@@ -66,13 +66,13 @@ async fn many_streams_share_connections_to_upstreams_of_both_versions() {
         let asked: Vec<_> = (0..300)
             .map(|n| tokio::spawn(sender.send_request(post(&format!("/{n}"), vec![b'x'; n * 30]))))
             .collect();
-        for (n, answer) in asked.into_iter().enumerate() {
-            let answer = answer.await.unwrap().unwrap();
-            assert_eq!(answer.status(), 200);
+        for (n, response) in asked.into_iter().enumerate() {
+            let response = response.await.unwrap().unwrap();
+            assert_eq!(response.status(), 200);
             for hop in ["connection", "keep-alive", "transfer-encoding"] {
-                assert!(!answer.headers().contains_key(hop), "{hop}");
+                assert!(!response.headers().contains_key(hop), "{hop}");
             }
-            let seen = json_of(answer).await;
+            let seen = json_of(response).await;
             assert_eq!(
                 (&seen["path"], &seen["version"]),
                 (&format!("/{n}").into(), &version.into())
@@ -101,11 +101,11 @@ async fn large_bodies_pass_both_ways() {
         let mut sender = connect(&gateway).await;
         let pattern: Vec<u8> = (0..SIZE).map(|n| (n % 251) as u8).collect();
         for _ in 0..2 {
-            let answer = sender
+            let response = sender
                 .send_request(post("/large", pattern.clone()))
                 .await
                 .unwrap();
-            let back = answer.into_body().collect().await.unwrap().to_bytes();
+            let back = response.into_body().collect().await.unwrap().to_bytes();
             assert!(
                 back == pattern,
                 "{} bytes came back over {protocol}",
@@ -162,12 +162,12 @@ async fn trailers_of_an_http1_upstream_pass() {
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send("GET / HTTP/1.1\r\nHost: h\r\nTE: trailers\r\nConnection: TE\r\n\r\n")
         .await;
-    let answer = conn.read_response().await;
+    let response = conn.read_response().await;
     assert_eq!(
-        (answer.text().as_str(), answer.trailers.len()),
+        (response.text().as_str(), response.trailers.len()),
         ("ok", 1),
         "{:?}",
-        answer.trailers
+        response.trailers
     );
 }
 
@@ -287,10 +287,10 @@ async fn unread_streams_free_their_place_and_do_not_affect_others() {
 #[tokio::test]
 async fn slowly_read_responses_are_complete() {
     let large = vec![7; 160 << 10];
-    let answer = large.clone();
+    let response = large.clone();
     let upstream = TestUpstream::with(move |_| {
-        let answer = answer.clone();
-        async move { Response::new(Body::from(answer)) }
+        let response = response.clone();
+        async move { Response::new(Body::from(response)) }
     });
     let limits = json!({"proxy": {"workers": 1, "limits": {"idle_timeout": "1s"}}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), limits);
@@ -301,10 +301,10 @@ async fn slowly_read_responses_are_complete() {
         .await
         .unwrap();
     tokio::spawn(conn);
-    let mut answer = sender.send_request(post("/", "")).await.unwrap();
+    let mut response = sender.send_request(post("/", "")).await.unwrap();
     // The gateway reads most of it immediately. The client then takes longer than the idle timeout.
     let mut read = Vec::new();
-    while let Some(frame) = answer.body_mut().frame().await {
+    while let Some(frame) = response.body_mut().frame().await {
         read.extend(frame.unwrap().into_data().unwrap());
         tokio::time::sleep(std::time::Duration::from_millis(150)).await;
     }
@@ -325,8 +325,8 @@ async fn modules_get_host_and_cookies_as_with_http1() {
         let crumb = HeaderValue::from_static(crumb);
         request.headers_mut().append("cookie", crumb);
     }
-    let answer = connect(&gateway).await.send_request(request).await.unwrap();
-    assert_eq!(json_of(answer).await, json!(["h", "a=1; b=2; c=3"]));
+    let response = connect(&gateway).await.send_request(request).await.unwrap();
+    assert_eq!(json_of(response).await, json!(["h", "a=1; b=2; c=3"]));
 }
 
 #[tokio::test]
@@ -376,8 +376,8 @@ async fn separate_cookie_lines_count_as_one_header() {
         }
         request
     };
-    let answer = sender.send_request(visit(150)).await.unwrap();
-    assert_eq!(answer.status(), 200);
+    let response = sender.send_request(visit(150)).await.unwrap();
+    assert_eq!(response.status(), 200);
     let seen = upstream.requests().pop().unwrap();
     assert_eq!(seen.headers.get_all("cookie").iter().count(), 1);
     assert!(

@@ -16,7 +16,10 @@ use std::time::Duration;
 
 type Client = SendRequest<Bytes>;
 
-fn ask(client: &mut Client, headers: &[(&str, &str)]) -> (ResponseFuture, SendStream<Bytes>) {
+fn send_handshake(
+    client: &mut Client,
+    headers: &[(&str, &str)],
+) -> (ResponseFuture, SendStream<Bytes>) {
     let mut request = Request::connect("http://h/live?room=1")
         .extension(Protocol::from_static("websocket"))
         .header("sec-websocket-version", "13");
@@ -61,12 +64,12 @@ struct Socket {
 
 impl Socket {
     async fn open(client: &mut Client, origin: &Origin, headers: &[(&str, &str)]) -> Self {
-        let (response, send) = ask(client, headers);
+        let (response, send) = send_handshake(client, headers);
         let (mut upstream, head) = origin.accept().await;
         // The first message arrives together with the head.
         let accepted = switching(&head) + "\x01\x02hi";
         upstream.write_all(accepted.as_bytes()).await.unwrap();
-        let (response, mut receive) = soon(response).await.unwrap().into_parts();
+        let (response, mut receive) = with_deadline(response).await.unwrap().into_parts();
         assert_eq!(response.status, 200);
         assert_eq!(read(&mut receive, 4).await, b"\x01\x02hi");
         Self {
@@ -81,7 +84,9 @@ impl Socket {
     async fn works(&mut self) {
         self.send.send_data("ping".into(), false).unwrap();
         let mut got = [0; 4];
-        soon(self.upstream.read_exact(&mut got)).await.unwrap();
+        with_deadline(self.upstream.read_exact(&mut got))
+            .await
+            .unwrap();
         assert_eq!(&got, b"ping");
         self.upstream.write_all(b"\x0a\x02ok").await.unwrap();
         assert_eq!(read(&mut self.receive, 4).await, b"\x0a\x02ok");
@@ -90,7 +95,9 @@ impl Socket {
 
 async fn rest_of(upstream: &mut TcpStream) -> Vec<u8> {
     let mut rest = Vec::new();
-    soon(upstream.read_to_end(&mut rest)).await.unwrap();
+    with_deadline(upstream.read_to_end(&mut rest))
+        .await
+        .unwrap();
     rest
 }
 
@@ -106,7 +113,10 @@ async fn start(limits: Value) -> (Origin, TestGateway, Client) {
 async fn serves_requests(client: &mut Client, origin: &Origin) {
     let response = get(client, "/");
     origin.respond(OK).await;
-    assert_eq!(text(soon(response).await.unwrap().body_mut()).await, "ok");
+    assert_eq!(
+        text(with_deadline(response).await.unwrap().body_mut()).await,
+        "ok"
+    );
 }
 
 #[tokio::test]
@@ -197,12 +207,12 @@ async fn refusals_pass_and_nothing_else_looks_like_an_open_socket() {
             "Upgrade",
         ),
     ] {
-        let (response, _send) = ask(&mut client, &[]);
+        let (response, _send) = send_handshake(&mut client, &[]);
         let (mut upstream, asked) = origin.accept().await;
         let head = head.replace("SIGNED", &sign(key_of(&asked).as_bytes()));
         let sent = format!("HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: 2\r\n\r\nno");
         upstream.write_all(sent.as_bytes()).await.unwrap();
-        let mut response = soon(response).await.unwrap();
+        let mut response = with_deadline(response).await.unwrap();
         assert_eq!(response.status(), status, "{head}");
         let length = response.headers()["content-length"].to_str().unwrap();
         let length = length.parse().unwrap();
@@ -221,7 +231,7 @@ async fn any_other_connect_gets_501() {
         let (response, _send) = client
             .send_request(request.body(()).unwrap(), false)
             .unwrap();
-        assert_eq!(soon(response).await.unwrap().status(), 501);
+        assert_eq!(with_deadline(response).await.unwrap().status(), 501);
     }
 }
 
@@ -251,7 +261,7 @@ async fn a_client_that_leaves_frees_the_upstream() {
     let mut socket = Socket::open(&mut client, &origin, &[]).await;
     socket.send.send_reset(Reason::CANCEL);
     assert!(rest_of(&mut socket.upstream).await.is_empty());
-    let (_response, mut send) = ask(&mut client, &[]);
+    let (_response, mut send) = send_handshake(&mut client, &[]);
     let (mut upstream, _) = origin.accept().await;
     send.send_reset(Reason::CANCEL);
     assert!(rest_of(&mut upstream).await.is_empty());
@@ -271,7 +281,9 @@ async fn limits_of_requests_do_not_apply_to_a_socket() {
     let sent: Vec<u8> = (0..=250).cycle().take(3 << 20).collect();
     socket.send.send_data(sent.clone().into(), false).unwrap();
     let mut got = vec![0; sent.len()];
-    soon(socket.upstream.read_exact(&mut got)).await.unwrap();
+    with_deadline(socket.upstream.read_exact(&mut got))
+        .await
+        .unwrap();
     assert!(got == sent);
     let (written, got) = tokio::join!(
         socket.upstream.write_all(&sent),
@@ -303,7 +315,7 @@ async fn a_socket_that_nobody_reads_stalls_no_other_stream() {
     }
     Socket::open(&mut client, &origin, &[]).await.works().await;
     serves_requests(&mut client, &origin).await;
-    soon(slow.upstream.read_exact(&mut vec![0; sent]))
+    with_deadline(slow.upstream.read_exact(&mut vec![0; sent]))
         .await
         .unwrap();
 }
@@ -333,8 +345,8 @@ async fn a_handler_accepts_a_socket_and_a_shutdown_does_not_wait_for_it() {
     let builder = DGate::builder().route("/live", axum::routing::get(greeting));
     let mut gateway = TestGateway::serving(builder);
     let mut client = connect(gateway.addr()).await;
-    let (response, mut send) = ask(&mut client, &[]);
-    let mut socket = soon(response).await.unwrap().into_body();
+    let (response, mut send) = send_handshake(&mut client, &[]);
+    let mut socket = with_deadline(response).await.unwrap().into_body();
     assert_eq!(read(&mut socket, 5).await, b"hello");
     // So many small unread frames would end the connection.
     for _ in 0..40_000 {
@@ -345,9 +357,15 @@ async fn a_handler_accepts_a_socket_and_a_shutdown_does_not_wait_for_it() {
         send.capacity() >= 400 << 10
     })
     .await;
-    assert_eq!(soon(get(&mut client, "/none")).await.unwrap().status(), 404);
+    assert_eq!(
+        with_deadline(get(&mut client, "/none"))
+            .await
+            .unwrap()
+            .status(),
+        404
+    );
     gateway.drain(10 * DEADLINE);
-    let end = soon(socket.data()).await.unwrap().unwrap_err();
+    let end = with_deadline(socket.data()).await.unwrap().unwrap_err();
     assert_eq!(end.reason(), Some(Reason::CANCEL));
 }
 
@@ -379,7 +397,7 @@ async fn a_shutdown_closes_a_socket_with_1001() {
     socket.send.send_data(Bytes::new(), true).unwrap();
     assert!(rest_of(&mut socket.upstream).await.is_empty());
     drop(socket);
-    soon(tokio::task::spawn_blocking(|| gateway.wait()))
+    with_deadline(tokio::task::spawn_blocking(|| gateway.wait()))
         .await
         .unwrap();
 }
@@ -411,8 +429,8 @@ async fn plugins_and_modules_treat_the_handshake_as_over_http1() {
         (&[own][..], 401),
         (&[key, ("origin", "http://other.test")], 403),
     ] {
-        let (response, _send) = ask(&mut client, headers);
-        assert_eq!(soon(response).await.unwrap().status(), status);
+        let (response, _send) = send_handshake(&mut client, headers);
+        assert_eq!(with_deadline(response).await.unwrap().status(), status);
     }
     for _ in 0..2 {
         let mut socket = Socket::open(
@@ -442,8 +460,8 @@ async fn the_access_log_has_the_handshake() {
         line.contains(r#""GET""#) && line.contains("HTTP/2"),
         "{line}"
     );
-    let (response, _send) = ask(&mut client, &[]);
+    let (response, _send) = send_handshake(&mut client, &[]);
     origin.respond(OK).await;
-    assert_eq!(soon(response).await.unwrap().status(), 502);
+    assert_eq!(with_deadline(response).await.unwrap().status(), 502);
     process.wait_for_line(r#""status":502"#);
 }

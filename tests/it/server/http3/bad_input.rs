@@ -7,7 +7,7 @@ const STREAMS: &str = "http3_streams_reset";
 #[tokio::test]
 async fn an_invalid_request_ends_only_its_stream() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let malformed = End::Reset(Code::H3_MESSAGE_ERROR);
     let heads: [Fields<'_>; 12] = [
@@ -60,7 +60,7 @@ async fn an_invalid_request_ends_only_its_stream() {
 #[tokio::test]
 async fn a_broken_body_never_reaches_the_upstream_as_a_whole_one() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let ab = frame(DATA, b"ab");
     let four = [("content-length", "4")];
@@ -83,7 +83,7 @@ async fn a_broken_body_never_reaches_the_upstream_as_a_whole_one() {
 async fn heads_have_the_limits_of_http2() {
     let upstream = TestUpstream::echo();
     let limits = json!({"max_header_bytes": "2KiB", "max_uri": "1KiB", "max_headers": 20});
-    let edge = Edge::limited(upstream.url(), limits);
+    let edge = Http3Gateway::limited(upstream.url(), limits);
     let mut client = edge.client().await;
     let long = "a".repeat(3000);
     let cases: [(&str, Fields<'_>, u16); 4] = [
@@ -108,7 +108,7 @@ async fn heads_have_the_limits_of_http2() {
 #[tokio::test]
 async fn a_head_that_does_not_end_is_reset() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::limited(upstream.url(), json!({"header_timeout": "200ms"}));
+    let edge = Http3Gateway::limited(upstream.url(), json!({"header_timeout": "200ms"}));
     let (quic, _socket) = edge.dial().await;
     let (_send, recv) = raw(&quic, &head("GET", &[])[..12]).await;
     assert_eq!(end_of(recv).await, End::Reset(Code::H3_REQUEST_INCOMPLETE));
@@ -118,12 +118,12 @@ async fn a_head_that_does_not_end_is_reset() {
 #[tokio::test]
 async fn an_early_response_reaches_a_client_that_sends_everything_first() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::limited(upstream.url(), json!({"max_body": "1KiB"}));
+    let edge = Http3Gateway::limited(upstream.url(), json!({"max_body": "1KiB"}));
     let mut client = edge.client().await;
     for headers in [&[("content-length", "3000000")][..], &[]] {
         let mut stream = client.open("POST", "/", headers).await;
         let sent = stream.send_data(vec![0; 3_000_000].into());
-        soon(sent).await.unwrap();
+        with_deadline(sent).await.unwrap();
         stream.finish().await.unwrap();
         assert_eq!(response(&mut stream).await.unwrap().status(), 413);
     }
@@ -132,24 +132,24 @@ async fn an_early_response_reaches_a_client_that_sends_everything_first() {
 #[tokio::test]
 async fn a_refused_upload_gets_no_continue_and_is_stopped_without_an_error() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::limited(upstream.url(), json!({"max_body": "1KiB"}));
+    let edge = Http3Gateway::limited(upstream.url(), json!({"max_body": "1KiB"}));
     let (quic, _socket) = edge.dial().await;
     let headers = [("content-length", "3000000"), ("expect", "100-continue")];
     let (send, recv) = raw(&quic, &head("POST", &headers)).await;
     assert_eq!(end_of(recv).await, End::Status(413));
-    let stopped = soon(send.stopped()).await.unwrap();
+    let stopped = with_deadline(send.stopped()).await.unwrap();
     assert_eq!(stopped, Some(code(Code::H3_NO_ERROR)));
 }
 
 #[tokio::test]
 async fn floods_close_the_connection() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let invalid = head("GET", &[("connection", "close")]);
     for cancels in [true, false] {
         let (quic, _socket) = edge.dial().await;
         for _ in 0..2000 {
-            let Ok((mut send, mut recv)) = soon(quic.open_bi()).await else {
+            let Ok((mut send, mut recv)) = with_deadline(quic.open_bi()).await else {
                 break;
             };
             if cancels {
@@ -168,12 +168,12 @@ async fn floods_close_the_connection() {
 #[tokio::test]
 async fn the_control_stream_skips_unknown_frames_and_limits_the_others() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let mut control = quic.open_uni().await.unwrap();
     let unknown = frame(RESERVED, &[0; 1000]).repeat(2000);
     let start = [vec![0], frame(4, b""), unknown].concat();
-    soon(control.write_all(&start)).await.unwrap();
+    with_deadline(control.write_all(&start)).await.unwrap();
     assert_eq!(exchange(&quic, &head("GET", &[])).await, End::Status(200));
     control.write_all(&frame_header(7, 1 << 40)).await.unwrap();
     assert_ne!(closed(&quic).await, Code::H3_NO_ERROR);

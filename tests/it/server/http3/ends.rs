@@ -7,30 +7,30 @@ use tokio::sync::Notify;
 #[tokio::test]
 async fn a_cancel_reaches_a_silent_upstream() {
     for start in ["", CHUNKED] {
-        let (upstream, mut events) = holding(start.to_owned());
-        let edge = Edge::to(upstream.url());
+        let (upstream, mut events) = stalling_upstream(start.to_owned());
+        let edge = Http3Gateway::to(upstream.url());
         let (quic, _socket) = edge.dial().await;
         let (mut send, mut recv) = raw(&quic, &head("GET", &[])).await;
         send.finish().unwrap();
-        assert_eq!(soon(events.recv()).await, Some("request"));
+        assert_eq!(with_deadline(events.recv()).await, Some("request"));
         if !start.is_empty() {
-            soon(recv.read_chunk(1, true)).await.unwrap();
+            with_deadline(recv.read_chunk(1, true)).await.unwrap();
         }
         recv.stop(code(Code::H3_REQUEST_CANCELLED)).unwrap();
-        assert_eq!(soon(events.recv()).await, Some("closed"));
+        assert_eq!(with_deadline(events.recv()).await, Some("closed"));
         assert!(quic.close_reason().is_none());
     }
 }
 
 #[tokio::test]
 async fn a_reset_upload_is_cut_for_the_upstream() {
-    let (upstream, mut events) = holding(String::new());
-    let edge = Edge::to(upstream.url());
+    let (upstream, mut events) = stalling_upstream(String::new());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let (mut send, _recv) = raw(&quic, &[head("POST", &[]), frame(DATA, b"ab")].concat()).await;
-    assert_eq!(soon(events.recv()).await, Some("request"));
+    assert_eq!(with_deadline(events.recv()).await, Some("request"));
     send.reset(code(Code::H3_REQUEST_CANCELLED)).unwrap();
-    assert_eq!(soon(events.recv()).await, Some("closed"));
+    assert_eq!(with_deadline(events.recv()).await, Some("closed"));
     assert!(!upstream.received(0).ends_with(b"0\r\n\r\n"));
 }
 
@@ -41,7 +41,7 @@ async fn a_response_that_breaks_off_is_reset() {
         conn.write([CHUNKED, "4\r\nhalf\r\n"].concat()).await?;
         conn.close().await
     });
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let end = exchange(&quic, &head("POST", &[])).await;
     assert_eq!(end, End::Reset(Code::H3_INTERNAL_ERROR));
@@ -50,13 +50,13 @@ async fn a_response_that_breaks_off_is_reset() {
 #[tokio::test]
 async fn an_unread_response_is_reset_and_an_idle_connection_is_closed() {
     let large = "HTTP/1.1 200 OK\r\nContent-Length: 9000000\r\n\r\n".to_owned();
-    let (upstream, mut events) = holding(large + &"x".repeat(3_000_000));
-    let edge = Edge::limited(upstream.url(), json!({"idle_timeout": "500ms"}));
+    let (upstream, mut events) = stalling_upstream(large + &"x".repeat(3_000_000));
+    let edge = Http3Gateway::limited(upstream.url(), json!({"idle_timeout": "500ms"}));
     let (quic, _socket) = edge.dial().await;
     let (mut send, recv) = raw(&quic, &head("GET", &[])).await;
     send.finish().unwrap();
-    assert_eq!(soon(events.recv()).await, Some("request"));
-    assert_eq!(soon(events.recv()).await, Some("closed"));
+    assert_eq!(with_deadline(events.recv()).await, Some("request"));
+    assert_eq!(with_deadline(events.recv()).await, Some("closed"));
     edge.reported("http3_streams_reset", "unread").await;
     assert_eq!(closed(&quic).await, Code::H3_NO_ERROR);
     assert_eq!(end_of(recv).await, End::Reset(Code::H3_REQUEST_CANCELLED));
@@ -66,7 +66,7 @@ async fn an_unread_response_is_reset_and_an_idle_connection_is_closed() {
 async fn control_until(control: &mut RecvStream, end: &[u8]) {
     let mut read = Vec::new();
     while !read.ends_with(end) {
-        let chunk = soon(control.read_chunk(1, true)).await.unwrap();
+        let chunk = with_deadline(control.read_chunk(1, true)).await.unwrap();
         read.extend_from_slice(&chunk.unwrap().bytes);
     }
 }
@@ -84,9 +84,9 @@ async fn a_shutdown_serves_requests_on_their_way_and_rejects_later_ones() {
             Response::new("x".repeat(900_000))
         }
     });
-    let mut edge = Edge::to(upstream.url());
+    let mut edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
-    let mut control = soon(quic.accept_uni()).await.unwrap();
+    let mut control = with_deadline(quic.accept_uni()).await.unwrap();
     let (mut send, slow) = raw(&quic, &head("DELETE", &[])).await;
     send.finish().unwrap();
     let arrived = async || !upstream.requests().is_empty();
@@ -108,7 +108,7 @@ async fn a_shutdown_serves_requests_on_their_way_and_rejects_later_ones() {
 #[tokio::test]
 async fn an_idle_connection_makes_room_in_a_full_gateway() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::limited(upstream.url(), json!({"max_connections": 1}));
+    let edge = Http3Gateway::limited(upstream.url(), json!({"max_connections": 1}));
     let mut client = edge.client().await;
     client.get("/", &[]).await;
     let other = dgate_tests::client::get(edge.process.addr(), "/").await;
@@ -119,7 +119,7 @@ async fn an_idle_connection_makes_room_in_a_full_gateway() {
 #[tokio::test]
 async fn a_connection_with_many_broken_streams_ends_without_an_error() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::limited(upstream.url(), json!({"idle_timeout": "1h"}));
+    let edge = Http3Gateway::limited(upstream.url(), json!({"idle_timeout": "1h"}));
     let (quic, _socket) = edge.dial().await;
     // Requests that start keep the empty streams from being a flood. These need no upstream.
     let starts = head("GET", &[("host", HOST), ("host", HOST)]);

@@ -15,7 +15,7 @@ async fn the_upstream_gets_a_usual_request_and_the_log_names_the_version() {
     for (protocol, version) in [("http1", Version::HTTP_11), ("h2c", Version::HTTP_2)] {
         let mut resources = proxy_to(upstream.url());
         resources["services"][0]["protocol"] = protocol.into();
-        let edge = Edge::start(resources, json!({"via": "edge"}));
+        let edge = Http3Gateway::start(resources, json!({"via": "edge"}));
         let mut client = edge.client().await;
         let cookies = [("cookie", "a=1"), ("cookie", "b=2")];
         let response = client.get("/a%2Fb?c", &cookies).await;
@@ -46,7 +46,7 @@ async fn a_get_whose_end_arrives_later_has_no_body_and_is_retried() {
         conn.write(reply).await?;
         conn.close().await
     });
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let (mut send, recv) = raw(&quic, &head("GET", &[])).await;
     // A round trip on another stream separates the head from the end.
@@ -62,7 +62,7 @@ async fn a_get_whose_end_arrives_later_has_no_body_and_is_retried() {
 #[tokio::test]
 async fn unusual_but_valid_requests_pass() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let empty = frame(DATA, b"");
     let unknown = frame(RESERVED, &[7; 200_000]);
@@ -102,11 +102,11 @@ async fn large_bodies_and_trailers_pass_both_ways() {
     });
     let mut resources = proxy_to(upstream.url());
     resources["services"][0]["protocol"] = "h2c".into();
-    let edge = Edge::start(resources, json!({}));
+    let edge = Http3Gateway::start(resources, json!({}));
     let mut client = edge.client().await;
     let body: Bytes = (0..3_000_000_u32).map(|n| (n % 251) as u8).collect();
     let mut stream = client.open("POST", "/", &[("te", "trailers")]).await;
-    soon(stream.send_data(body.clone())).await.unwrap();
+    with_deadline(stream.send_data(body.clone())).await.unwrap();
     let mut trailers = HeaderMap::new();
     trailers.insert("x-sum", 7.into());
     let mut sent = trailers.clone();
@@ -120,7 +120,7 @@ async fn large_bodies_and_trailers_pass_both_ways() {
 #[tokio::test]
 async fn response_trailers_lose_the_fields_of_the_connection() {
     let upstream = RawUpstream::answering(crate::server::trailers::RESPONSE);
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let mut client = edge.client().await;
     let mut stream = client.send("GET", "/", &[]).await;
     assert_eq!(response(&mut stream).await.unwrap().into_body(), b"ok");
@@ -141,7 +141,7 @@ async fn grpc_and_grpc_web_calls_get_their_message_and_status() {
     let mut resources = proxy_to(upstream.url());
     resources["services"][0]["protocol"] = "h2c".into();
     resources["services"][0]["grpc_web"] = true.into();
-    let edge = Edge::start(resources, json!({}));
+    let edge = Http3Gateway::start(resources, json!({}));
     let mut client = edge.client().await;
     let message = b"\0\0\0\0\x04ping";
     for format in ["", "-web", "-web-text"] {
@@ -193,13 +193,19 @@ async fn an_upload_goes_on_while_the_response_streams() {
         }
         conn.write("0\r\n\r\n").await
     });
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let mut client = edge.client().await;
     let mut stream = client.open("POST", "/", &[("content-length", "3")]).await;
     for (at, byte) in ["a", "b", "c"].into_iter().enumerate() {
         stream.send_data(byte.into()).await.unwrap();
         if at == 0 {
-            assert_eq!(soon(stream.recv_response()).await.unwrap().status(), 200);
+            assert_eq!(
+                with_deadline(stream.recv_response())
+                    .await
+                    .unwrap()
+                    .status(),
+                200
+            );
         }
         assert_eq!(next_data(&mut stream).await.unwrap().unwrap(), byte);
     }
@@ -209,8 +215,8 @@ async fn an_upload_goes_on_while_the_response_streams() {
 #[tokio::test]
 async fn head_keeps_the_length_and_loses_the_headers_of_the_connection() {
     let head = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\nConnection: x-hop\r\nX-Hop: 1\r\nKeep-Alive: timeout=5\r\n\r\n";
-    let (upstream, _events) = holding(head.to_owned());
-    let edge = Edge::to(upstream.url());
+    let (upstream, _events) = stalling_upstream(head.to_owned());
+    let edge = Http3Gateway::to(upstream.url());
     let mut client = edge.client().await;
     let mut stream = client.send("HEAD", "/", &[]).await;
     let (head, body) = response(&mut stream).await.unwrap().into_parts();
@@ -230,14 +236,20 @@ async fn interim_responses_come_before_the_final_one() {
         conn.write([hint, OK].concat()).await?;
         conn.hold().await
     });
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let mut client = edge.client().await;
     let headers = [("expect", "100-continue"), ("content-length", "2")];
     let mut stream = client.open("PUT", "/", &headers).await;
-    assert_eq!(soon(stream.recv_response()).await.unwrap().status(), 100);
+    assert_eq!(
+        with_deadline(stream.recv_response())
+            .await
+            .unwrap()
+            .status(),
+        100
+    );
     stream.send_data("ab".into()).await.unwrap();
     stream.finish().await.unwrap();
-    let hint = soon(stream.recv_response()).await.unwrap();
+    let hint = with_deadline(stream.recv_response()).await.unwrap();
     assert_eq!(hint.status(), 103);
     assert_eq!(hint.headers()["link"], "</a.css>");
     assert!(!hint.headers().contains_key("alt-svc"));
@@ -247,7 +259,7 @@ async fn interim_responses_come_before_the_final_one() {
 #[tokio::test]
 async fn the_client_address_stays_that_of_the_handshake() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let mut client = edge.client().await;
     client.get("/", &[]).await;
     // Only Linux has further addresses on loopback.
@@ -267,7 +279,7 @@ async fn alt_svc_names_the_port_of_host_unless_the_configuration_sets_it() {
         let response = response.header("alt-svc", "h2=\":9\"");
         response.body("").unwrap()
     });
-    let offered = async |edge: &Edge, host| {
+    let offered = async |edge: &Http3Gateway, host| {
         let config = edge.authority.config(None);
         let mut client = Https::open(edge.addr, &config, HOST).await.unwrap();
         let (_, headers, _) = client.get(host).await.unwrap();
@@ -279,7 +291,7 @@ async fn alt_svc_names_the_port_of_host_unless_the_configuration_sets_it() {
         json!({"name": "response-transform", "config": {"add": {"headers": {"alt-svc": "clear"}}}});
     let off = json!({"name": "off", "hosts": ["off.test"], "paths": ["/**"], "service": "svc", "plugins": [clear]});
     resources["routes"].as_array_mut().unwrap().push(off);
-    let edge = Edge::start(resources, json!({}));
+    let edge = Http3Gateway::start(resources, json!({}));
     assert_eq!(offered(&edge, "off.test").await, "clear");
     for (host, port) in [
         (HOST, 443),
@@ -293,14 +305,14 @@ async fn alt_svc_names_the_port_of_host_unless_the_configuration_sets_it() {
     let plain = dgate_tests::client::get(edge.process.addr(), "/").await;
     assert_eq!(plain.header("alt-svc"), None);
     let own = json!({"response_headers": {"alt-svc": "clear"}});
-    let edge = Edge::start(proxy_to(upstream.url()), own);
+    let edge = Http3Gateway::start(proxy_to(upstream.url()), own);
     assert_eq!(offered(&edge, HOST).await, "clear");
 }
 
 #[tokio::test]
 async fn the_ports_of_a_route_include_http3() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::start(json!({"namespaces": [{"name": "default"}]}), json!({}));
+    let edge = Http3Gateway::start(json!({"namespaces": [{"name": "default"}]}), json!({}));
     let mut bundle = proxy_to(upstream.url());
     bundle["namespaces"] = json!([]);
     bundle["routes"][0]["ports"] = json!([edge.addr.port()]);

@@ -11,7 +11,7 @@ const PATH: (&str, &str) = (":path", "/");
 #[tokio::test]
 async fn malformed_heads_are_reset() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let connect = (":method", "CONNECT");
     let host = ("host", HOST);
@@ -88,7 +88,7 @@ async fn malformed_heads_are_reset() {
 #[tokio::test]
 async fn the_encoding_hides_no_pseudo_header() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     // GET, https and the authority, with names from the static table.
     let start = b"\0\0\xd1\xd7\x50\x09shop.test";
@@ -134,7 +134,7 @@ async fn the_encoding_hides_no_pseudo_header() {
 #[tokio::test]
 async fn malformed_trailers_fail_the_request() {
     let upstream = TestUpstream::echo();
-    let edge = Edge::to(upstream.url());
+    let edge = Http3Gateway::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     for trailer in [
         PATH,

@@ -33,7 +33,7 @@ const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 type Stream = h3::client::RequestStream<h3_quinn::BidiStream<Bytes>, Bytes>;
 type Fields<'a> = &'a [(&'a str, &'a str)];
 
-async fn soon<T>(work: impl IntoFuture<Output = T>) -> T {
+async fn with_deadline<T>(work: impl IntoFuture<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, work).await.unwrap()
 }
 
@@ -42,13 +42,13 @@ fn code(code: Code) -> VarInt {
 }
 
 /// A gateway with HTTP/3.
-struct Edge {
+struct Http3Gateway {
     process: Process,
     addr: SocketAddr,
     authority: Authority,
 }
 
-impl Edge {
+impl Http3Gateway {
     fn to(url: String) -> Self {
         Self::start(proxy_to(url), json!({}))
     }
@@ -68,14 +68,14 @@ impl Edge {
             "version": 1, "proxy": proxy, "resources": resources,
             "admin": {"listen": "127.0.0.1:0"}, "log": {"format": "json"},
         });
-        let place = Place::new().file("dgate.yaml", &config.to_string());
-        let place = place.file("cert", &issued.cert).file("key", &issued.key);
-        Self::serve(place, authority)
+        let dir = Place::new().file("dgate.yaml", &config.to_string());
+        let dir = dir.file("cert", &issued.cert).file("key", &issued.key);
+        Self::serve(dir, authority)
     }
 
     /// Starts the gateway of a directory whose certificate for [`HOST`] is from `authority`.
-    fn serve(place: Place, authority: Authority) -> Self {
-        let process = place.serve(&[]);
+    fn serve(dir: Place, authority: Authority) -> Self {
+        let process = dir.serve(&[]);
         let line = process.wait_for_line(r#""scheme":"https""#);
         let line: Value = serde_json::from_str(&line).unwrap();
         Self {
@@ -92,13 +92,13 @@ impl Edge {
         let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
         let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
         let connecting = endpoint.connect_with(config, self.addr, HOST).unwrap();
-        (soon(connecting).await.unwrap(), endpoint)
+        (with_deadline(connecting).await.unwrap(), endpoint)
     }
 
     async fn client(&self) -> Client {
         let (quic, endpoint) = self.dial().await;
         let transport = h3_quinn::Connection::new(quic.clone());
-        let (mut driver, requests) = soon(h3::client::new(transport)).await.unwrap();
+        let (mut driver, requests) = with_deadline(h3::client::new(transport)).await.unwrap();
         tokio::spawn(async move { driver.wait_idle().await });
         Client {
             quic,
@@ -137,7 +137,7 @@ impl Client {
         }
         let request = request.uri(format!("https://{HOST}{path}")).body(());
         let sent = self.requests.send_request(request.unwrap());
-        soon(sent).await.unwrap()
+        with_deadline(sent).await.unwrap()
     }
 
     /// Sends a request without a body.
@@ -154,12 +154,14 @@ impl Client {
 }
 
 async fn next_data(stream: &mut Stream) -> Result<Option<Bytes>, StreamError> {
-    let data = soon(stream.recv_data()).await?;
+    let data = with_deadline(stream.recv_data()).await?;
     Ok(data.map(|mut data| data.copy_to_bytes(data.remaining())))
 }
 
 async fn response(stream: &mut Stream) -> Result<Response<Vec<u8>>, StreamError> {
-    let mut response = soon(stream.recv_response()).await?.map(|()| Vec::new());
+    let mut response = with_deadline(stream.recv_response())
+        .await?
+        .map(|()| Vec::new());
     while let Some(data) = next_data(stream).await? {
         response.body_mut().extend_from_slice(&data);
     }
@@ -195,8 +197,8 @@ fn head(method: &str, headers: Fields<'_>) -> Vec<u8> {
 
 /// Writes to a new stream, and leaves it open.
 async fn raw(quic: &quinn::Connection, bytes: &[u8]) -> (SendStream, RecvStream) {
-    let (mut send, recv) = soon(quic.open_bi()).await.unwrap();
-    let _ = soon(send.write_all(bytes)).await;
+    let (mut send, recv) = with_deadline(quic.open_bi()).await.unwrap();
+    let _ = with_deadline(send.write_all(bytes)).await;
     (send, recv)
 }
 
@@ -208,7 +210,7 @@ enum End {
 }
 
 async fn end_of(mut recv: RecvStream) -> End {
-    let bytes = match soon(recv.read_to_end(1 << 20)).await {
+    let bytes = match with_deadline(recv.read_to_end(1 << 20)).await {
         Ok(bytes) => bytes,
         Err(ReadToEndError::Read(ReadError::Reset(code))) => {
             return End::Reset(code.into_inner().into());
@@ -234,14 +236,14 @@ async fn exchange(quic: &quinn::Connection, bytes: &[u8]) -> End {
 
 /// The code with which the gateway closes a connection.
 async fn closed(quic: &quinn::Connection) -> Code {
-    match soon(quic.closed()).await {
+    match with_deadline(quic.closed()).await {
         quinn::ConnectionError::ApplicationClosed(close) => close.error_code.into_inner().into(),
         other => panic!("{other:?}"),
     }
 }
 
 /// An upstream that responds with `start` and then waits. The receiver reports each request and each close.
-fn holding(
+fn stalling_upstream(
     start: String,
 ) -> (
     RawUpstream,

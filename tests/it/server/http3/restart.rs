@@ -30,12 +30,12 @@ async fn the_next_process_resets_the_connections_of_a_killed_one() {
         if has_storage {
             config["storage"] = json!({"path": "data"});
         }
-        let mut place = Place::new().file("dgate.yaml", &config.to_string());
+        let mut dir = Place::new().file("dgate.yaml", &config.to_string());
         if secret == "variable" {
-            place = place.variable("DGATE_SECRET_KEY", &"5a".repeat(32));
+            dir = dir.variable("DGATE_SECRET_KEY", &"5a".repeat(32));
         }
-        let place = place.file("cert", &issued.cert).file("key", &issued.key);
-        let edge = Edge::serve(place, authority);
+        let dir = dir.file("cert", &issued.cert).file("key", &issued.key);
+        let edge = Http3Gateway::serve(dir, authority);
         // Several, so that each worker has some.
         let clients = join_all((0..6).map(|_| edge.dial())).await;
         let get = head("GET", &[]);
@@ -43,20 +43,20 @@ async fn the_next_process_resets_the_connections_of_a_killed_one() {
             assert_eq!(exchange(quic, &get).await, End::Status(200));
         }
 
-        let place = edge.process.kill();
+        let dir = edge.process.kill();
         if has_storage {
             let renewed = edge.authority.issue(&[HOST]);
-            place.write("cert", &renewed.cert);
-            place.write("key", &renewed.key);
+            dir.write("cert", &renewed.cert);
+            dir.write("key", &renewed.key);
         }
-        let edge = Edge::serve(place, edge.authority);
+        let edge = Http3Gateway::serve(dir, edge.authority);
         for (quic, _) in &clients {
             // An acknowledgement may have been answered with the reset already.
             if let Ok((mut send, _)) = quic.open_bi().await {
                 let _ = send.write_all(&get).await;
             }
             assert_eq!(
-                soon(quic.closed()).await,
+                with_deadline(quic.closed()).await,
                 quinn::ConnectionError::Reset,
                 "{secret}"
             );

@@ -24,7 +24,7 @@ fn by_method() -> RawUpstream {
 async fn event_stream(quic: &quinn::Connection) -> RecvStream {
     let (mut send, mut recv) = raw(quic, &head("GET", &[])).await;
     send.finish().unwrap();
-    soon(recv.read_chunk(1, true)).await.unwrap();
+    with_deadline(recv.read_chunk(1, true)).await.unwrap();
     recv
 }
 
@@ -32,7 +32,7 @@ async fn event_stream(quic: &quinn::Connection) -> RecvStream {
 async fn the_last_free_stream_is_free_again_however_its_request_ends() {
     let upstream = by_method();
     for limit in [1, 7, 8, 9, 128] {
-        let edge = Edge::limited(upstream.url(), json!({"max_http2_streams": limit}));
+        let edge = Http3Gateway::limited(upstream.url(), json!({"max_http2_streams": limit}));
         let (quic, _socket) = edge.dial().await;
         let mut open = Vec::new();
         for _ in 1..limit {
@@ -47,7 +47,7 @@ async fn the_last_free_stream_is_free_again_however_its_request_ends() {
         // The client ends its half only after the gateway has stopped it.
         let (send, recv) = raw(&quic, &head("GET", &[("connection", "close")])).await;
         assert_eq!(end_of(recv).await, End::Reset(Code::H3_MESSAGE_ERROR));
-        soon(send.stopped()).await.unwrap();
+        with_deadline(send.stopped()).await.unwrap();
         drop(send);
 
         let mut cancelled = event_stream(&quic).await;
@@ -62,7 +62,7 @@ async fn the_last_free_stream_is_free_again_however_its_request_ends() {
 #[tokio::test]
 async fn streams_that_ended_on_a_quiet_connection_are_not_lost() {
     let upstream = by_method();
-    let edge = Edge::limited(upstream.url(), json!({"max_http2_streams": 32}));
+    let edge = Http3Gateway::limited(upstream.url(), json!({"max_http2_streams": 32}));
     let (quic, _socket) = edge.dial().await;
     for _ in 0..3 {
         assert_eq!(

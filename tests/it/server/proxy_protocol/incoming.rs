@@ -1,6 +1,6 @@
 //! Tests of PROXY protocol headers received from load balancers.
 
-use super::{GET, begun, line, v2};
+use super::{GET, connect_and_send, line, v2};
 use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::process::{Place, Process};
@@ -28,7 +28,7 @@ fn behind(proxy: Value) -> (TestUpstream, TestGateway) {
 }
 
 /// A header of the last request.
-fn told(upstream: &TestUpstream, name: &str) -> String {
+fn last_request_header(upstream: &TestUpstream, name: &str) -> String {
     let requests = upstream.requests();
     requests.last().unwrap().header(name).unwrap().to_owned()
 }
@@ -95,7 +95,8 @@ async fn the_header_names_the_client_and_the_port() {
     ] {
         let reply = ask(gateway.addr(), [&header[..], GET].concat()).await;
         assert_eq!(reply.status, 200, "{case}");
-        let seen = ["x-forwarded-for", "x-real-ip", "x-forwarded-port"].map(|n| told(&upstream, n));
+        let seen = ["x-forwarded-for", "x-real-ip", "x-forwarded-port"]
+            .map(|n| last_request_header(&upstream, n));
         assert_eq!(seen, [client, client, "443"], "{case}");
     }
 }
@@ -119,9 +120,17 @@ async fn health_checks_keep_the_address_of_the_load_balancer() {
     ] {
         let reply = ask(gateway.addr(), [&header[..], GET].concat()).await;
         assert_eq!(reply.status, 200, "{case}");
-        assert_eq!(told(&upstream, "x-forwarded-for"), "127.0.0.1", "{case}");
+        assert_eq!(
+            last_request_header(&upstream, "x-forwarded-for"),
+            "127.0.0.1",
+            "{case}"
+        );
         let port = gateway.addr().port().to_string();
-        assert_eq!(told(&upstream, "x-forwarded-port"), port, "{case}");
+        assert_eq!(
+            last_request_header(&upstream, "x-forwarded-port"),
+            port,
+            "{case}"
+        );
     }
 }
 
@@ -140,7 +149,7 @@ async fn headers_and_requests_that_look_alike_may_arrive_in_pieces() {
         trickle(&mut conn, &start).await;
         conn.send(rest).await;
         assert_eq!(conn.read_response().await.status, 200, "{start:?}");
-        assert_eq!(told(&upstream, "x-forwarded-for"), client);
+        assert_eq!(last_request_header(&upstream, "x-forwarded-for"), client);
     }
 }
 
@@ -166,7 +175,7 @@ async fn invalid_headers_close_the_connection() {
         // Its length is enough to refuse it.
         with_fields(&[0; 4069])[..16].to_vec(),
     ] {
-        let mut conn = begun(gateway.addr(), [&header[..], GET].concat()).await;
+        let mut conn = connect_and_send(gateway.addr(), [&header[..], GET].concat()).await;
         assert_eq!(conn.read_to_close().await, b"", "{}", header.escape_ascii());
     }
     assert!(upstream.requests().is_empty());
@@ -186,7 +195,7 @@ async fn silent_connections_and_slow_headers_have_a_time_limit() {
     let (_upstream, gateway) = behind(json!({"limits": limits}));
     let mut all = Vec::new();
     for start in [&b""[..], b"PRO", b"PROXY TCP4 1", &with_fields(b"")[..20]] {
-        all.push(begun(gateway.addr(), start).await);
+        all.push(connect_and_send(gateway.addr(), start).await);
     }
     for mut conn in all {
         assert_eq!(conn.read_to_close().await, b"");
@@ -208,7 +217,7 @@ async fn the_log_explains_cut_headers_and_ignores_tcp_checks() {
     let gateway = Process::start(config(&upstream, json!({})));
     Conn::open(gateway.addr()).await.reset();
     for start in [Vec::new(), v2(0x20, 0, b""), b"PROXY TCP4 192.0".to_vec()] {
-        let mut conn = begun(gateway.addr(), start).await;
+        let mut conn = connect_and_send(gateway.addr(), start).await;
         conn.finish().await;
         assert_eq!(conn.read_to_close().await, b"");
     }
@@ -239,14 +248,18 @@ async fn an_unlisted_peer_gets_400_until_a_reload_lists_it() {
     gateway.reload(config(&upstream, json!({})));
     let served = async || ask(gateway.addr(), &requests[0]).await.status == 200;
     poll_until(DEADLINE, "the new list", served).await;
-    assert_eq!(told(&upstream, "x-forwarded-for"), "192.0.2.1");
+    assert_eq!(
+        last_request_header(&upstream, "x-forwarded-for"),
+        "192.0.2.1"
+    );
 }
 
 #[tokio::test]
 async fn the_limit_per_address_counts_clients() {
     let (_upstream, gateway) = behind(json!({"limits": {"max_connections_per_ip": 1}}));
-    let from =
-        async |client: &str| begun(gateway.addr(), [line(client).as_bytes(), GET].concat()).await;
+    let from = async |client: &str| {
+        connect_and_send(gateway.addr(), [line(client).as_bytes(), GET].concat()).await
+    };
     let mut open = Vec::new();
     for client in ["192.0.2.1", "192.0.2.2", "192.0.2.3"] {
         let mut conn = from(client).await;
@@ -266,7 +279,7 @@ async fn trusted_proxies_are_compared_with_the_address_in_the_header() {
     for (peer, client) in [("192.0.2.1", "192.0.2.1"), ("10.0.0.1", "203.0.113.9")] {
         let head = "GET / HTTP/1.1\r\nHost: h\r\nX-Forwarded-For: 203.0.113.9\r\n\r\n";
         assert_eq!(ask(gateway.addr(), line(peer) + head).await.status, 200);
-        assert_eq!(told(&upstream, "x-real-ip"), client);
+        assert_eq!(last_request_header(&upstream, "x-real-ip"), client);
     }
 }
 
@@ -295,7 +308,7 @@ async fn http2_follows_the_header() {
         let request = http::Request::get("http://shop.test/").body(()).unwrap();
         let response = send.send_request(request, true).unwrap().0.await.unwrap();
         assert_eq!(response.status(), 200);
-        assert_eq!(told(&upstream, "x-forwarded-for"), client);
+        assert_eq!(last_request_header(&upstream, "x-forwarded-for"), client);
     }
 }
 
@@ -314,14 +327,17 @@ async fn the_peer_of_a_unix_socket_counts_as_loopback() {
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.1 200");
-    assert_eq!(told(&upstream, "x-forwarded-for"), "192.0.2.1");
+    assert_eq!(
+        last_request_header(&upstream, "x-forwarded-for"),
+        "192.0.2.1"
+    );
 }
 
 #[test]
 fn check_warns_about_a_list_with_all_addresses() {
     let text = "version: 1\nproxy:\n  proxy_protocol: [0.0.0.0/0]\n";
-    let place = Place::new().file("open.yaml", text);
-    let done = place.run(&["check", "open.yaml"]);
+    let dir = Place::new().file("open.yaml", text);
+    let output = dir.run(&["check", "open.yaml"]);
     let warning = "`proxy_protocol` contains all addresses";
-    assert!(done.stderr.contains(warning), "{done:?}");
+    assert!(output.stderr.contains(warning), "{output:?}");
 }

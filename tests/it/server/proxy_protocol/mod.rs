@@ -22,7 +22,7 @@ fn line(client: &str) -> String {
 }
 
 /// Opens a connection and sends these bytes.
-async fn begun(gateway: SocketAddr, bytes: impl AsRef<[u8]>) -> Conn {
+async fn connect_and_send(gateway: SocketAddr, bytes: impl AsRef<[u8]>) -> Conn {
     let mut conn = Conn::open(gateway).await;
     conn.send(bytes).await;
     conn

@@ -1,6 +1,6 @@
 //! Tests of PROXY protocol headers sent to upstreams. The test clients also use the PROXY protocol to set their IP addresses.
 
-use super::{GET, begun, line, v2};
+use super::{GET, connect_and_send, line, v2};
 use dgate::upstream::{ProxyProtocol, Upstream};
 use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
 use dgate_tests::fixtures::{proxy_with, with_fields};
@@ -175,7 +175,7 @@ async fn a_header_has_the_family_of_the_client() {
 async fn a_direct_client_is_named_with_both_ports() {
     let upstream = Naming::start().await;
     let gateway = TestGateway::start(proxy_protocol_bundle(&upstream.url, &json!({})));
-    let mut conn = begun(gateway.addr(), GET).await;
+    let mut conn = connect_and_send(gateway.addr(), GET).await;
     let from = conn.local_addr().port();
     let to = gateway.addr().port();
     let expected = format!("PROXY TCP4 127.0.0.1 127.0.0.1 {from} {to}\r\n");
@@ -188,7 +188,7 @@ async fn clients_behind_one_trusted_proxy_are_kept_apart() {
     for login in ["", "Authorization: NTLM TlRMTVNTUAAB\r\n"] {
         let upstream = Naming::start().await;
         let gateway = serving(proxy_protocol_bundle(&upstream.url, &json!({})));
-        let mut proxy = begun(gateway.addr(), line("10.0.0.1")).await;
+        let mut proxy = connect_and_send(gateway.addr(), line("10.0.0.1")).await;
         for client in ["192.0.2.1", "192.0.2.2", "192.0.2.1", "192.0.2.2"] {
             proxy.send(forwarded(client, login)).await;
             let expected = line(client).replace("4000", "0");
@@ -231,7 +231,7 @@ async fn a_tunnel_names_its_client() {
     let gateway = serving(proxy_protocol_bundle(&upstream.url(), &json!({})));
     let header = line("192.0.2.1");
     let upgrade = "GET / HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
-    let mut conn: Conn = begun(gateway.addr(), format!("{header}{upgrade}")).await;
+    let mut conn: Conn = connect_and_send(gateway.addr(), format!("{header}{upgrade}")).await;
     assert_eq!(conn.read_head().await.status, 101);
     assert_eq!(conn.read_exact(header.len()).await, header.as_bytes());
 }

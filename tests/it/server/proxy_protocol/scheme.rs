@@ -135,8 +135,8 @@ async fn redirect_https_ends_and_needs_no_tls_listener() {
     for (listed, warns) in [(json!(["10.0.0.0/24"]), false), (json!([]), true)] {
         let config =
             json!({"version": 1, "proxy": {"proxy_protocol": listed}, "resources": bundle});
-        let place = Place::new().file("dgate.yaml", &config.to_string());
-        let done = place.run(&["check", "dgate.yaml"]);
+        let dir = Place::new().file("dgate.yaml", &config.to_string());
+        let done = dir.run(&["check", "dgate.yaml"]);
         let output = done.stdout + &done.stderr;
         assert_eq!(output.contains("no HTTPS listener"), warns, "{output}");
     }

@@ -2,7 +2,7 @@
 
 use super::names::plain_hello;
 use super::{Gateway, greeter, send_all};
-use crate::server::tls::client::{Authority, Issued};
+use crate::server::tls::client::{Authority, IssuedCert};
 use dgate_tests::client::Conn;
 use serde_json::{Value, json};
 use std::io;
@@ -27,7 +27,7 @@ async fn greeted(
     gateway: &Gateway,
     authority: &Authority,
     name: &'static str,
-    shows: Option<&Issued>,
+    shows: Option<&IssuedCert>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let socket = TcpStream::connect(gateway.plain).await?;
     let connector = TlsConnector::from(authority.config(shows));
@@ -104,8 +104,8 @@ async fn a_stream_that_leads_to_itself_ends_after_a_few_turns() {
             stream["hosts"] = json!(["self.test"]);
         }
         gateway.put("stream/default/self", stream).await;
-        let answer = send_all(gateway.plain, &[&plain_hello("self.test")]).await;
-        assert_eq!(answer, b"");
+        let response = send_all(gateway.plain, &[&plain_hello("self.test")]).await;
+        assert_eq!(response, b"");
         gateway.process.wait_for_line("leads back to this gateway");
     }
 }
@@ -119,7 +119,7 @@ async fn a_client_without_a_name_gets_the_only_stream_of_a_port_with_its_mtls() 
     let mut fields =
         json!({ "hosts": ["*.db.test"], "tls": "terminate", "ports": [gateway.plain.port()] });
     gateway.stream("db", &db, fields.clone()).await;
-    let connect = async |shows: Option<&Issued>| {
+    let connect = async |shows: Option<&IssuedCert>| {
         let mut config = authority.config(shows);
         std::sync::Arc::make_mut(&mut config).enable_sni = false;
         let socket = TcpStream::connect(gateway.plain).await?;

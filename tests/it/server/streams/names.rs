@@ -58,8 +58,8 @@ async fn a_hello_arrives_unchanged_however_it_is_split_and_up_to_a_limit() {
         for (more, record_bytes, write_bytes) in [(0, 16_384, 1), (0, 50, 7), (15_000, 900, 1400)] {
             let hello = hello("vault.test", padding(more), record_bytes);
             let parts: Vec<_> = hello.chunks(write_bytes).collect();
-            let answer = send_all(address, &parts).await;
-            assert_eq!(answer, [b"v", &hello[..]].concat());
+            let response = send_all(address, &parts).await;
+            assert_eq!(response, [b"v", &hello[..]].concat());
         }
         let too_large = hello("vault.test", padding(40_000), 16_384);
         let cut_off = &plain_hello("vault.test")[..60];
@@ -91,8 +91,8 @@ async fn the_most_exact_name_wins_among_streams_and_domains() {
     let one_name = json!({ "hosts": ["DB.shop.test"] });
     gateway.stream("exact", &exact, one_name).await;
     for (name, letter) in [("db.SHOP.test", b'e'), ("mail.shop.test", b'a')] {
-        let answer = send_all(gateway.https, &[&plain_hello(name)]).await;
-        assert_eq!(answer[0], letter, "{name}");
+        let response = send_all(gateway.https, &[&plain_hello(name)]).await;
+        assert_eq!(response[0], letter, "{name}");
     }
     let config = authority.config(None);
     let client = Client::open(gateway.https, &config, "app.shop.test").await;
@@ -137,9 +137,9 @@ async fn terminate_agrees_to_the_protocol_of_the_client_and_passes_a_half_close(
             assert_eq!(protocol, selected.map(str::as_bytes));
             client.write_all(b"query").await.unwrap();
             client.shutdown().await.unwrap();
-            let mut answer = String::new();
-            client.read_to_string(&mut answer).await.unwrap();
-            assert_eq!(answer, "dquery");
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            assert_eq!(response, "dquery");
         }
     }
 }
@@ -158,11 +158,11 @@ async fn the_stream_without_hosts_gets_what_no_name_takes() {
     gateway.by_port(&db, json!({})).await;
     let other_name = plain_hello("other.test");
     for sent in [&prelude[..], &other_name, &MALFORMED, &[22], b"abc", b""] {
-        let answer = send_all(gateway.plain, &[sent]).await;
-        assert_eq!(answer, [b"d", sent].concat());
+        let response = send_all(gateway.plain, &[sent]).await;
+        assert_eq!(response, [b"d", sent].concat());
     }
-    let answer = send_all(gateway.plain, &[&plain_hello("vault.test")]).await;
-    assert_eq!(answer[0], b'v');
+    let response = send_all(gateway.plain, &[&plain_hello("vault.test")]).await;
+    assert_eq!(response[0], b'v');
 
     let speaks_first = greeter("g");
     gateway.by_port(&speaks_first, json!({})).await;

@@ -27,14 +27,14 @@ use tokio_rustls::rustls::{
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate with its key.
-pub(crate) struct Issued {
+pub(crate) struct IssuedCert {
     pub(crate) cert: String,
     pub(crate) key: String,
     pub(crate) der: CertificateDer<'static>,
     secret: PrivateKeyDer<'static>,
 }
 
-impl Issued {
+impl IssuedCert {
     /// The configuration of a server with this certificate.
     pub(crate) fn server(self) -> Arc<ServerConfig> {
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -94,9 +94,9 @@ impl Authority {
     }
 
     /// The authority's own certificate, to use as a client certificate.
-    pub(crate) fn itself(&self) -> Issued {
+    pub(crate) fn itself(&self) -> IssuedCert {
         let key = self.0.key();
-        Issued {
+        IssuedCert {
             cert: self.0.pem(),
             key: key.serialize_pem(),
             der: self.0.der().clone(),
@@ -105,7 +105,7 @@ impl Authority {
     }
 
     /// A certificate for these host names.
-    pub(crate) fn issue(&self, names: &[&str]) -> Issued {
+    pub(crate) fn issue(&self, names: &[&str]) -> IssuedCert {
         self.sign(
             CertificateParams::new(names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>())
                 .unwrap(),
@@ -113,7 +113,7 @@ impl Authority {
     }
 
     /// An expired certificate.
-    pub(crate) fn expired(&self, name: &str) -> Issued {
+    pub(crate) fn expired(&self, name: &str) -> IssuedCert {
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(2001, 1, 1);
         params.not_after = rcgen::date_time_ymd(2002, 1, 1);
@@ -121,7 +121,7 @@ impl Authority {
     }
 
     /// A certificate for a client.
-    pub(crate) fn client(&self, name: &str) -> Issued {
+    pub(crate) fn client(&self, name: &str) -> IssuedCert {
         let mut params = CertificateParams::new([]).unwrap();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params
@@ -132,10 +132,10 @@ impl Authority {
         self.sign(params)
     }
 
-    fn sign(&self, params: CertificateParams) -> Issued {
+    fn sign(&self, params: CertificateParams) -> IssuedCert {
         let key = KeyPair::generate().unwrap();
         let cert = params.signed_by(&key, &self.0).unwrap();
-        Issued {
+        IssuedCert {
             cert: cert.pem(),
             key: key.serialize_pem(),
             der: cert.der().clone(),
@@ -144,7 +144,7 @@ impl Authority {
     }
 
     /// The configuration of a client that trusts this authority, with an optional client certificate.
-    pub(crate) fn config(&self, shows: Option<&Issued>) -> Arc<ClientConfig> {
+    pub(crate) fn config(&self, shows: Option<&IssuedCert>) -> Arc<ClientConfig> {
         let config = self.client_builder(DEFAULT_VERSIONS);
         let config = match shows {
             Some(own) => config

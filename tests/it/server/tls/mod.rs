@@ -7,7 +7,7 @@ mod ports;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use client::{Authority, Client, Issued};
+use client::{Authority, Client, IssuedCert};
 use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
@@ -15,26 +15,26 @@ use serde_json::{Value, json};
 use tokio_rustls::rustls::ClientConfig;
 
 /// Responds with the data of the client's TLS session.
-const TELLS: &str = "export const requestHandler = (ctx) => ctx.client.tls ?? null;";
+const TLS_INFO_MODULE: &str = "export const requestHandler = (ctx) => ctx.client.tls ?? null;";
 
 /// A gateway with a TLS listener.
-struct Edge {
+struct TlsGateway {
     process: Process,
     tls: SocketAddr,
 }
 
-impl Edge {
+impl TlsGateway {
     /// Starts a gateway with an optional default certificate.
-    fn start(default: Option<&Issued>) -> Self {
+    fn start(default: Option<&IssuedCert>) -> Self {
         let files = default.map(|d| [("default.crt", &d.cert), ("default.key", &d.key)]);
-        let place = files
+        let dir = files
             .into_iter()
             .flatten()
-            .fold(dgate_tests::process::Place::new(), |place, (name, text)| {
-                place.file(name, text)
+            .fold(dgate_tests::process::Place::new(), |dir, (name, text)| {
+                dir.file(name, text)
             });
         let config = config(default.is_some(), json!({}));
-        let process = place.file("dgate.yaml", &config.to_string()).serve(&[]);
+        let process = dir.file("dgate.yaml", &config.to_string()).serve(&[]);
         let output = process.output();
         let mut listens = output.lines().filter(|l| l.contains("proxy listens"));
         let line: Value = serde_json::from_str(listens.next_back().unwrap()).unwrap();
@@ -47,13 +47,13 @@ impl Edge {
         let bundle = json!({
             "namespaces": [{"name": "default"}],
             "domains": domains,
-            "modules": [{"name": "tells", "source": TELLS}],
+            "modules": [{"name": "tells", "source": TLS_INFO_MODULE}],
             "routes": [{"name": "all", "paths": ["/**"], "modules": ["tells"]}],
         });
         let admin = self.process.admin_addr();
-        let answer = call(admin, "POST", "/api/v1/apply?prune=true", &[], Some(bundle)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.json()
+        let response = call(admin, "POST", "/api/v1/apply?prune=true", &[], Some(bundle)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()
     }
 }
 
@@ -69,7 +69,7 @@ fn config(default: bool, resources: Value) -> Value {
     })
 }
 
-fn domain(name: &str, pattern: &str, issued: &Issued) -> Value {
+fn domain(name: &str, pattern: &str, issued: &IssuedCert) -> Value {
     json!({"name": name, "patterns": [pattern], "cert": issued.cert, "key": issued.key})
 }
 
@@ -77,7 +77,7 @@ fn domain(name: &str, pattern: &str, issued: &Issued) -> Value {
 async fn names_get_the_certificate_of_the_best_matching_domain() {
     let authority = Authority::new("ca");
     let default = authority.issue(&["default.test", "other.test"]);
-    let edge = Edge::start(Some(&default));
+    let edge = TlsGateway::start(Some(&default));
     let exact = authority.issue(&["api.example.test"]);
     let wild = authority.issue(&["*.example.test"]);
     let regex = authority.issue(&["x1.test"]);
@@ -115,7 +115,7 @@ async fn names_get_the_certificate_of_the_best_matching_domain() {
 async fn wildcard_certificates_match_one_label() {
     let authority = Authority::new("ca");
     let default = authority.issue(&["*.eu.example.test"]);
-    let edge = Edge::start(Some(&default));
+    let edge = TlsGateway::start(Some(&default));
     let wild = authority.issue(&["*.example.test"]);
     edge.apply(json!([domain("wild", "*.example.test", &wild)]))
         .await;
@@ -129,7 +129,7 @@ async fn wildcard_certificates_match_one_label() {
 #[tokio::test]
 async fn rejects_unknown_names_without_a_default_certificate() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let own = authority.issue(&["a.test"]);
     edge.apply(json!([domain("a", "a.test", &own)])).await;
     let config = authority.config(None);
@@ -143,7 +143,7 @@ async fn rejects_unknown_names_without_a_default_certificate() {
 #[tokio::test]
 async fn new_certificates_apply_to_new_connections_only() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let first = authority.issue(&["a.test"]);
     let second = authority.issue(&["a.test"]);
     let config = authority.config(None);
@@ -171,7 +171,7 @@ async fn new_certificates_apply_to_new_connections_only() {
 #[tokio::test]
 async fn client_certificates_are_verified_and_passed_to_hooks() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let clients = Authority::new("clients");
     let mut strict = domain("strict", "strict.test", &authority.issue(&["strict.test"]));
     strict["mtls"] = json!({"ca_cert": clients.pem()});
@@ -181,7 +181,7 @@ async fn client_certificates_are_verified_and_passed_to_hooks() {
 
     let known = clients.client("one, two");
     let stranger = Authority::new("clients").client("one, two");
-    let ask = async |shows: Option<&Issued>, host: &str| {
+    let ask = async |shows: Option<&IssuedCert>, host: &str| {
         let config = authority.config(shows);
         // With TLS 1.3, a client learns of a rejection only after its handshake.
         let mut client = Client::open(edge.tls, &config, host).await.ok()?;
@@ -210,7 +210,7 @@ async fn client_certificates_are_verified_and_passed_to_hooks() {
 #[tokio::test]
 async fn only_a_required_client_certificate_satisfies_require_auth() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let upstream = dgate_tests::upstream::TestUpstream::echo();
     let config = authority.config(Some(&authority.client("ann")));
     for (required, status) in [(true, 200), (false, 403)] {
@@ -234,7 +234,7 @@ async fn only_a_required_client_certificate_satisfies_require_auth() {
 }
 
 /// Whether a client gets a response from `a.test`. It may learn of a rejection only after its handshake.
-async fn is_served(edge: &Edge, config: &Arc<ClientConfig>) -> bool {
+async fn is_served(edge: &TlsGateway, config: &Arc<ClientConfig>) -> bool {
     match Client::open(edge.tls, config, "a.test").await {
         Ok(mut client) => client.get("a.test").await.is_ok(),
         Err(_) => false,
@@ -244,7 +244,7 @@ async fn is_served(edge: &Edge, config: &Arc<ClientConfig>) -> bool {
 #[tokio::test]
 async fn max_depth_limits_the_chain_of_a_client() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let root = Authority::new("root");
     let first = root.intermediate("first");
     let second = first.intermediate("second");
@@ -264,7 +264,7 @@ async fn max_depth_limits_the_chain_of_a_client() {
 #[tokio::test]
 async fn min_version_applies_after_a_reload() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(Some(&authority.issue(&["a.test"])));
+    let edge = TlsGateway::start(Some(&authority.issue(&["a.test"])));
     let old = authority.config_for_tls12();
     assert!(is_served(&edge, &old).await);
 
@@ -279,7 +279,7 @@ async fn min_version_applies_after_a_reload() {
 #[tokio::test]
 async fn connections_for_another_name_are_misdirected() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(Some(&authority.issue(&["open.test", "bare.test"])));
+    let edge = TlsGateway::start(Some(&authority.issue(&["open.test", "bare.test"])));
     let clients = Authority::new("clients");
     let mtls = json!({"ca_cert": clients.pem()});
     let mutual = |name: &str, mtls: &Value| {
@@ -359,22 +359,22 @@ async fn connections_for_another_name_are_misdirected() {
 #[tokio::test]
 async fn redirects_plain_http_to_https() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let mut secure = domain("a", "a.test", &authority.issue(&["a.test"]));
     secure["redirect_https"] = true.into();
     edge.apply(json!([secure, {"name": "b", "patterns": ["b.test"]}]))
         .await;
     let request = "POST /x/y?q=1 HTTP/1.1\r\nHost: a.test:8080\r\nContent-Length: 0\r\n\r\n";
-    let answer = ask(edge.process.addr(), request).await;
+    let response = ask(edge.process.addr(), request).await;
     let expected = format!("https://a.test:{}/x/y?q=1", edge.tls.port());
     assert_eq!(
-        (answer.status, answer.header("location")),
+        (response.status, response.header("location")),
         (308, Some(&*expected))
     );
     // The client used port 80, and a port mapping forwards it to this listener.
     let mapped = "GET /x HTTP/1.1\r\nHost: a.test\r\n\r\n";
-    let answer = ask(edge.process.addr(), mapped).await;
-    assert_eq!(answer.header("location"), Some("https://a.test/x"));
+    let response = ask(edge.process.addr(), mapped).await;
+    assert_eq!(response.header("location"), Some("https://a.test/x"));
     let other = ask(
         edge.process.addr(),
         "GET / HTTP/1.1\r\nHost: b.test\r\n\r\n",
@@ -388,13 +388,13 @@ async fn redirects_plain_http_to_https() {
 
     let mut forwarded = config(false, json!({}));
     forwarded["proxy"]["tls"]["public_port"] = 4443.into();
-    let place = edge.process.place();
-    place.write("dgate.yaml", &forwarded.to_string());
+    let dir = edge.process.place();
+    dir.write("dgate.yaml", &forwarded.to_string());
     edge.process.signal("HUP");
     edge.process.wait_for_line("reloaded");
     for request in [request, mapped] {
-        let answer = ask(edge.process.addr(), request).await;
-        let location = answer.header("location").unwrap();
+        let response = ask(edge.process.addr(), request).await;
+        let location = response.header("location").unwrap();
         assert!(location.starts_with("https://a.test:4443/x"), "{location}");
     }
 }
@@ -413,10 +413,10 @@ async fn does_not_redirect_https_requests_of_trusted_proxies() {
         let gateway = TestGateway::configured(bundle.clone(), config);
         let request =
             format!("GET / HTTP/1.1\r\nHost: a.test\r\nX-Forwarded-Proto: {proto}\r\n\r\n");
-        let answer = ask(gateway.addr(), request).await;
-        assert_eq!(answer.status, status, "{trusted} {proto}");
+        let response = ask(gateway.addr(), request).await;
+        assert_eq!(response.status, status, "{trusted} {proto}");
         let location = (status == 308).then_some("https://a.test/");
-        assert_eq!(answer.header("location"), location);
+        assert_eq!(response.header("location"), location);
     }
 }
 
@@ -431,9 +431,9 @@ async fn checks_certificates_on_write() {
     let put = async |body: Value| {
         let mut body = body;
         body["patterns"] = json!(["a.test"]);
-        let answer = gateway.admin("PUT", path, Some(body)).await;
-        assert!(!answer.text().contains(&secret), "{}", answer.text());
-        answer
+        let response = gateway.admin("PUT", path, Some(body)).await;
+        assert!(!response.text().contains(&secret), "{}", response.text());
+        response
     };
     let not_der = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     for (body, pointer) in [
@@ -450,13 +450,13 @@ async fn checks_certificates_on_write() {
         (json!({"mtls": {"ca_cert": not_der}}), "/mtls/ca_cert"),
         (json!({"mtls": {}}), "/mtls/ca_cert"),
     ] {
-        let answer = put(body.clone()).await;
-        assert_eq!(answer.status, 422, "{body}: {}", answer.text());
+        let response = put(body.clone()).await;
+        assert_eq!(response.status, 422, "{body}: {}", response.text());
         assert_eq!(
-            answer.json()["errors"][0]["pointer"],
+            response.json()["errors"][0]["pointer"],
             pointer,
             "{}",
-            answer.text()
+            response.text()
         );
     }
     assert_eq!(
@@ -486,13 +486,13 @@ async fn checks_certificates_on_write() {
     }
     // An expired certificate may be the only one, so it is used with a warning.
     let expired = authority.expired("a.test");
-    let answer = put(json!({"cert": expired.cert, "key": expired.key})).await;
-    assert_eq!(answer.status, 200);
-    let warning = answer.json()["warnings"][0]["detail"].to_string();
+    let response = put(json!({"cert": expired.cert, "key": expired.key})).await;
+    assert_eq!(response.status, 200);
+    let warning = response.json()["warnings"][0]["detail"].to_string();
     assert!(
         warning.contains("expired at 2002-01-01"),
         "{}",
-        answer.text()
+        response.text()
     );
 }
 
@@ -506,15 +506,15 @@ async fn sighup_reloads_certificate_files() {
         )
     };
     let (default, own) = issue();
-    let edge = Edge::start(Some(&default));
+    let edge = TlsGateway::start(Some(&default));
     let resources = json!({
         "namespaces": [{"name": "default"}],
         "domains": [{"name": "a", "patterns": ["a.test"], "cert_file": "a.crt", "key_file": "a.key"}],
     });
-    let place = edge.process.place();
-    let write = |name: &str, issued: &Issued| {
-        place.write(&format!("{name}.crt"), &issued.cert);
-        place.write(&format!("{name}.key"), &issued.key);
+    let dir = edge.process.place();
+    let write = |name: &str, issued: &IssuedCert| {
+        dir.write(&format!("{name}.crt"), &issued.cert);
+        dir.write(&format!("{name}.key"), &issued.key);
     };
     let config = authority.config(None);
     let shown = async |name: &str| Client::open(edge.tls, &config, name).await.map(|c| c.shown);
@@ -536,7 +536,7 @@ async fn sighup_reloads_certificate_files() {
     .await;
 
     // An invalid file has no effect.
-    place.write("default.key", &default.key);
+    dir.write("default.key", &default.key);
     edge.process.signal("HUP");
     edge.process
         .wait_for_line("the old configuration stays active");
@@ -547,7 +547,7 @@ async fn sighup_reloads_certificate_files() {
 async fn another_host_does_not_bypass_client_certificates() {
     let authority = Authority::new("ca");
     let default = authority.issue(&["other.test"]);
-    let edge = Edge::start(Some(&default));
+    let edge = TlsGateway::start(Some(&default));
     let own = authority.issue(&["partners.test"]);
     let partners = |required: bool| {
         let mut partners = domain("partners", "partners.test", &own);
@@ -571,11 +571,11 @@ async fn another_host_does_not_bypass_client_certificates() {
         assert_eq!(open.shown, shown.der);
         assert_eq!(open.get(name).await.unwrap().0, 200);
         let without = Client::open(edge.tls, &authority.config(None), name).await;
-        let answer = match without {
-            Ok(mut open) => open.get(name).await.map(|answer| answer.0).unwrap_or(0),
+        let response = match without {
+            Ok(mut open) => open.get(name).await.map(|response| response.0).unwrap_or(0),
             Err(_) => 0,
         };
-        assert_ne!(answer, 200);
+        assert_ne!(response, 200);
     }
     // A domain that only provides a certificate changes no requirement.
     let added = authority.issue(&["added.test", "www.partners.test"]);
@@ -606,24 +606,24 @@ async fn another_host_does_not_bypass_client_certificates() {
 
 #[tokio::test]
 async fn plain_http_gets_a_response_that_names_https() {
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let upload = "x".repeat(100_000);
     let post = format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 100000\r\n\r\n{upload}");
     for request in ["G", "GET / HTTP/1.1\r\nHost: h\r\n\r\n", post.as_str()] {
         let mut conn = Conn::open(edge.tls).await;
         conn.send(request).await;
-        let answer = conn.read_response().await;
+        let response = conn.read_response().await;
         assert_eq!(
-            (answer.status, answer.header("content-type")),
+            (response.status, response.header("content-type")),
             (400, Some("text/plain"))
         );
-        assert!(answer.text().contains("https://"), "{}", answer.text());
+        assert!(response.text().contains("https://"), "{}", response.text());
     }
 }
 
 #[tokio::test]
 async fn a_silent_connection_does_not_hold_up_a_shutdown() {
-    let mut edge = Edge::start(None);
+    let mut edge = TlsGateway::start(None);
     let mut silent = Conn::open(edge.tls).await;
     edge.process.signal("TERM");
     assert_eq!(silent.read_to_close().await, b"");

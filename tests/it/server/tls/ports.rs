@@ -1,12 +1,12 @@
 //! Domains with `ports`, and `mtls.allow_invalid`.
 
-use super::client::{Authority, Client, Issued};
-use super::{Edge, domain};
+use super::client::{Authority, Client, IssuedCert};
+use super::{TlsGateway, domain};
 use dgate_tests::gateway::call;
 use serde_json::{Value, json};
 
 /// The certificate that a module sees of a client of `a.test`. `None` if the connection fails.
-async fn seen(edge: &Edge, trusted: &Authority, shown: Option<&Issued>) -> Option<Value> {
+async fn seen(edge: &TlsGateway, trusted: &Authority, shown: Option<&IssuedCert>) -> Option<Value> {
     let mut client = Client::open(edge.tls, &trusted.config(shown), "a.test")
         .await
         .ok()?;
@@ -18,7 +18,7 @@ async fn seen(edge: &Edge, trusted: &Authority, shown: Option<&Issued>) -> Optio
 #[tokio::test]
 async fn a_domain_with_ports_applies_only_on_those_listeners() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(None);
+    let edge = TlsGateway::start(None);
     let usual = authority.issue(&["a.test"]);
     let special = authority.issue(&["a.test"]);
     let ann = authority.client("ann");
@@ -76,7 +76,7 @@ async fn a_domain_with_ports_applies_only_on_those_listeners() {
 #[tokio::test]
 async fn an_invalid_certificate_that_is_allowed_reaches_no_module() {
     let authority = Authority::new("ca");
-    let edge = Edge::start(Some(&authority.issue(&["a.test"])));
+    let edge = TlsGateway::start(Some(&authority.issue(&["a.test"])));
     let mut lenient = json!({"name": "a", "patterns": ["a.test"], "mtls": {"ca_cert": authority.pem(), "allow_invalid": true}});
     let bundle = json!({"domains": [lenient]});
     let refusal = call(

@@ -3,29 +3,37 @@
 use super::*;
 
 /// Asserts that a change and the access report show exactly one bypass, and that its example request works. Returns its message.
-pub(super) async fn only_door(world: &World, bundle: Value, expected: &str) -> String {
-    world.set(json!({})).await;
-    let told = world.set(bundle.clone()).await;
-    assert_eq!(brief(&told), [format!("side_door {expected}")], "{bundle}");
-    assert_eq!(told, world.side_doors());
-    assert_eq!(world.follow(&told[0]).await.status, 200, "{}", told[0]);
+pub(super) async fn assert_single_bypass(
+    fixture: &AccessFixture,
+    bundle: Value,
+    expected: &str,
+) -> String {
+    fixture.set(json!({})).await;
+    let told = fixture.set(bundle.clone()).await;
+    assert_eq!(
+        summarize(&told),
+        [format!("side_door {expected}")],
+        "{bundle}"
+    );
+    assert_eq!(told, fixture.bypasses());
+    assert_eq!(fixture.follow(&told[0]).await.status, 200, "{}", told[0]);
     told[0]["detail"].as_str().unwrap().to_owned()
 }
 
 #[tokio::test]
 async fn each_kind_has_an_example_and_a_remedy() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let none = || json!({});
     let stripped = || json!({"strip_path": true});
     let cases = [
         (
             admin(),
-            open("way", "/**", json!({"hosts": ["wiki.test"]})),
+            public_route("way", "/**", json!({"hosts": ["wiki.test"]})),
             "its host outranks",
         ),
         (
             admin(),
-            open(
+            public_route(
                 "way",
                 "/**",
                 json!({"hosts": ["*.test"], "methods": ["PURGE"]}),
@@ -34,92 +42,92 @@ async fn each_kind_has_an_example_and_a_remedy() {
         ),
         (
             admin(),
-            open("way", "/admin/**", json!({"priority": 1})),
+            public_route("way", "/admin/**", json!({"priority": 1})),
             "its priority outranks",
         ),
         (
             admin(),
-            open("way", "/{tenant}/users", json!({"priority": 1})),
+            public_route("way", "/{tenant}/users", json!({"priority": 1})),
             "/admin/users`",
         ),
         (
-            closed("admin", "/**", json!({"hosts": ["a.test"], "priority": -1})),
-            open("way", "/**", none()),
+            protected_route("admin", "/**", json!({"hosts": ["a.test"], "priority": -1})),
+            public_route("way", "/**", none()),
             "authentication on the service",
         ),
         (
-            open("admin", "/admin/**", json!({"clients": [OFFICE]})),
-            open("way", "/**", none()),
+            public_route("admin", "/admin/**", json!({"clients": [OFFICE]})),
+            public_route("way", "/**", none()),
             "`ip-restriction`",
         ),
         (
-            closed("admin", "/api", none()),
-            open("way", "/**", none()),
+            protected_route("admin", "/api", none()),
+            public_route("way", "/**", none()),
             "to `/api/**`",
         ),
         (
-            closed("admin", "/api/", none()),
-            open("way", "/{*rest}", none()),
+            protected_route("admin", "/api/", none()),
+            public_route("way", "/{*rest}", none()),
             "to `/api/**`",
         ),
         (
-            closed("admin", "/api/*", none()),
-            open("way", "/api/**", none()),
+            protected_route("admin", "/api/*", none()),
+            public_route("way", "/api/**", none()),
             "to `/api/**`",
         ),
         (
-            closed("admin", "/{team}/settings", none()),
-            open("way", "/**", none()),
+            protected_route("admin", "/{team}/settings", none()),
+            public_route("way", "/**", none()),
             "to `/{team}/settings/**`",
         ),
         (
             admin(),
-            open("way", "/v1/**", stripped()),
+            public_route("way", "/v1/**", stripped()),
             "`GET http://localhost/v1/admin/x`",
         ),
         (
-            closed("admin", "/**", none()),
-            open("way", "/public/**", stripped()),
+            protected_route("admin", "/**", none()),
+            public_route("way", "/public/**", stripped()),
             "every other path",
         ),
         (
-            closed("admin", "/panel/**", stripped()),
-            open("way", "/**", none()),
+            protected_route("admin", "/panel/**", stripped()),
+            public_route("way", "/**", none()),
             "every other path",
         ),
         (
-            closed("admin", "/a/**", stripped()),
-            open("way", "/b/**", stripped()),
+            protected_route("admin", "/a/**", stripped()),
+            public_route("way", "/b/**", stripped()),
             "/b/x`",
         ),
         (
             admin(),
-            open("way", "/old/{*rest}", json!({"upstream_path": "/{rest}"})),
+            public_route("way", "/old/{*rest}", json!({"upstream_path": "/{rest}"})),
             "/old/admin/x`",
         ),
         (
-            closed("admin", "/users/{id}", none()),
-            open("way", "/u/{n}", json!({"upstream_path": "/users/{n}"})),
+            protected_route("admin", "/users/{id}", none()),
+            public_route("way", "/u/{n}", json!({"upstream_path": "/users/{n}"})),
             "/u/x`",
         ),
         (
-            closed(
+            protected_route(
                 "admin",
                 "/p/**",
                 json!({"upstream_path": "/v2{request.path}"}),
             ),
-            open("way", "/v2/**", none()),
+            public_route("way", "/v2/**", none()),
             "/v2/p/x`",
         ),
     ];
     let joint_hosts = (
-        closed("admin", "/admin/**", json!({"hosts": ["api.*"]})),
-        open("way", "/**", json!({"hosts": ["*.test"], "priority": 1})),
+        protected_route("admin", "/admin/**", json!({"hosts": ["api.*"]})),
+        public_route("way", "/**", json!({"hosts": ["*.test"], "priority": 1})),
         "http://api.any-name.test/",
     );
     for (protected, way, text) in cases.into_iter().chain([joint_hosts]) {
-        let detail = only_door(
-            &world,
+        let detail = assert_single_bypass(
+            &fixture,
             json!({"routes": [protected, way]}),
             "way around admin",
         )
@@ -133,9 +141,9 @@ async fn each_kind_has_an_example_and_a_remedy() {
 
 #[tokio::test]
 async fn deliberate_setups_are_quiet() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let none = || json!({});
-    let everything = || closed("all", "/**", none());
+    let everything = || protected_route("all", "/**", none());
     let gate = json!({"modules": ["gate"]});
     let moved =
         json!({"plugins": [plugin("redirect", json!({"location": "/b"}))], "hosts": ["old.test"]});
@@ -143,71 +151,77 @@ async fn deliberate_setups_are_quiet() {
         "traffic-split",
         json!({"rules": [{"backends": [{"service": "other"}]}]}),
     );
-    let mut public_part = open("docs", "/**", json!({"hosts": ["a.test"]}));
+    let mut public_part = public_route("docs", "/**", json!({"hosts": ["a.test"]}));
     public_part["paths"] = json!(["/", "/admin/help/**"]);
     let cases = [
         [
             everything(),
-            open("health", "/health", json!({"priority": 5})),
+            public_route("health", "/health", json!({"priority": 5})),
         ],
         [
             everything(),
-            open("hooks", "/webhooks/**", json!({"hosts": ["a.test"]})),
+            public_route("hooks", "/webhooks/**", json!({"hosts": ["a.test"]})),
         ],
         [
             everything(),
-            open("health", "/health", json!({"upstream_path": "/healthz"})),
+            public_route("health", "/health", json!({"upstream_path": "/healthz"})),
         ],
         [
             everything(),
-            open("read", "/**", json!({"methods": ["GET"], "priority": 1})),
+            public_route("read", "/**", json!({"methods": ["GET"], "priority": 1})),
         ],
         [
             everything(),
-            open("inside", "/**", json!({"ports": [8081]})),
+            public_route("inside", "/**", json!({"ports": [8081]})),
         ],
         [
             everything(),
-            open("www", "/**", json!({"hosts": ["www.test"]})),
+            public_route("www", "/**", json!({"hosts": ["www.test"]})),
         ],
         [site(), admin()],
         [
             site(),
-            closed("order", "/orders", json!({"methods": ["POST"]})),
+            protected_route("order", "/orders", json!({"methods": ["POST"]})),
         ],
-        [site(), closed("login", "/report.pdf", none())],
-        [site(), closed("one", "/users/{id}", none())],
-        [site(), open("office", "/**", json!({"clients": [OFFICE]}))],
+        [site(), protected_route("login", "/report.pdf", none())],
+        [site(), protected_route("one", "/users/{id}", none())],
         [
-            closed("index", "/files", none()),
-            open("files", "/files/**", none()),
+            site(),
+            public_route("office", "/**", json!({"clients": [OFFICE]})),
         ],
         [
-            closed("write", "/api/**", json!({"strip_path": true})),
-            open(
+            protected_route("index", "/files", none()),
+            public_route("files", "/files/**", none()),
+        ],
+        [
+            protected_route("write", "/api/**", json!({"strip_path": true})),
+            public_route(
                 "read",
                 "/api/**",
                 json!({"strip_path": true, "methods": ["GET"]}),
             ),
         ],
         [
-            closed("api", "/api", json!({"hosts": ["a.test"]})),
-            open("b", "/**", json!({"hosts": ["b.test"], "strip_path": true})),
+            protected_route("api", "/api", json!({"hosts": ["a.test"]})),
+            public_route("b", "/**", json!({"hosts": ["b.test"], "strip_path": true})),
         ],
         [
-            closed("api", "/api", none()),
-            open("elsewhere", "/**", json!({"service": "other"})),
+            protected_route("api", "/api", none()),
+            public_route("elsewhere", "/**", json!({"service": "other"})),
         ],
-        [closed("api", "/api", none()), open("guarded", "/**", gate)],
-        [admin(), open("old", "/**", moved)],
+        [
+            protected_route("api", "/api", none()),
+            public_route("guarded", "/**", gate),
+        ],
+        [admin(), public_route("old", "/**", moved)],
         [admin(), public_part],
         [
-            closed("api", "/api", none()),
-            open("split", "/**", json!({"plugins": [split]})),
+            protected_route("api", "/api", none()),
+            public_route("split", "/**", json!({"plugins": [split]})),
         ],
         [
             admin(),
-            open(
+            public_route(
                 "wiki",
                 "/**",
                 json!({"hosts": ["wiki.test"], "tags": ["opens:admin"]}),
@@ -215,31 +229,31 @@ async fn deliberate_setups_are_quiet() {
         ],
         [
             admin(),
-            open(
+            public_route(
                 "wiki",
                 "/**",
                 json!({"hosts": ["wiki.test"], "tags": ["opens:*"]}),
             ),
         ],
     ];
-    let other = format!("{}/other", world.upstream.url());
-    let services = json!([{"name": "app", "urls": [world.upstream.url()]}, {"name": "other", "urls": [other]}]);
+    let other = format!("{}/other", fixture.upstream.url());
+    let services = json!([{"name": "app", "urls": [fixture.upstream.url()]}, {"name": "other", "urls": [other]}]);
     let modules = json!([{"name": "gate", "source": "export function requestModifier() {}"}]);
     for routes in cases {
-        world.set(json!({})).await;
-        let told = world
+        fixture.set(json!({})).await;
+        let told = fixture
             .set(json!({"routes": routes, "services": services, "modules": modules}))
             .await;
-        assert_eq!((told, world.side_doors()), (vec![], vec![]), "{routes:?}");
+        assert_eq!((told, fixture.bypasses()), (vec![], vec![]), "{routes:?}");
     }
 }
 
 #[tokio::test]
 async fn destinations_are_compared_by_what_they_reach() {
-    let world = World::new();
-    let port = world.upstream.addr().port();
+    let fixture = AccessFixture::new();
+    let port = fixture.upstream.addr().port();
     let services = json!([
-        {"name": "app", "urls": [world.upstream.url()]},
+        {"name": "app", "urls": [fixture.upstream.url()]},
         {"name": "alias", "urls": [format!("http://LOCALHOST:{port}/")]},
     ]);
     let folder = tempfile::tempdir().unwrap();
@@ -276,33 +290,36 @@ async fn destinations_are_compared_by_what_they_reach() {
         if protected["plugins"].is_null() {
             protected["plugins"] = json!(["key-auth"]);
         }
-        let routes = [open("api", "/api", protected), open("way", "/**", way)];
+        let routes = [
+            public_route("api", "/api", protected),
+            public_route("way", "/**", way),
+        ];
         let bundle = json!({"routes": routes, "services": services, "modules": modules});
-        only_door(&world, bundle, "way around api").await;
+        assert_single_bypass(&fixture, bundle, "way around api").await;
     }
 }
 
 #[tokio::test]
 async fn the_example_has_a_host_of_the_namespace() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let in_shop = || json!({"namespace": "shop"});
     let mut bundle = json!({
         "namespaces": [{"name": "default"}, {"name": "shop"}],
-        "services": [{"namespace": "shop", "name": "app", "urls": [world.upstream.url()]}],
-        "routes": [closed("api", "/api", in_shop()), open("site", "/**", in_shop())],
+        "services": [{"namespace": "shop", "name": "app", "urls": [fixture.upstream.url()]}],
+        "routes": [protected_route("api", "/api", in_shop()), public_route("site", "/**", in_shop())],
     });
-    assert!(world.set(bundle.clone()).await.is_empty());
+    assert!(fixture.set(bundle.clone()).await.is_empty());
 
     bundle["domains"] = json!([{"namespace": "shop", "name": "shop", "patterns": ["*.shop.test"]}]);
-    let told = world.set(bundle).await;
-    assert_eq!(brief(&told), ["side_door shop/site around api"]);
+    let told = fixture.set(bundle).await;
+    assert_eq!(summarize(&told), ["side_door shop/site around api"]);
     assert_eq!(told[0]["url"], "http://any-name.shop.test/api/x");
-    assert_eq!(world.follow(&told[0]).await.status, 200);
+    assert_eq!(fixture.follow(&told[0]).await.status, 200);
 }
 
 #[tokio::test]
 async fn assets_have_side_doors_at_their_addresses_and_rules() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let pages = || json!({"service": null, "modules": ["pages"]});
     let bundle = |protected: Option<&str>, fields: Value| {
         let mut assets = assets(&["/index.html", "/report.html", "/private/a.txt"]);
@@ -311,25 +328,25 @@ async fn assets_have_side_doors_at_their_addresses_and_rules() {
             .unwrap()
             .extend(fields.as_object().unwrap().clone());
         let source = "export default { fetch: () => new Response('', { status: 401 }) }";
-        let mut routes = vec![open("site", "/**", pages())];
-        routes.extend(protected.map(|path| closed("secret", path, pages())));
+        let mut routes = vec![public_route("site", "/**", pages())];
+        routes.extend(protected.map(|path| protected_route("secret", path, pages())));
         json!({"modules": [{"name": "pages", "source": source, "assets": assets}], "routes": routes})
     };
     let rule = "/open/* /private/:splat 200";
 
-    let detail = only_door(
-        &world,
+    let detail = assert_single_bypass(
+        &fixture,
         bundle(Some("/report.html"), json!({})),
         "site around secret",
     )
     .await;
     assert!(detail.contains("add `/report` to the paths"), "{detail}");
 
-    world.set(bundle(Some("/report"), json!({}))).await;
-    assert!(world.side_doors().is_empty());
+    fixture.set(bundle(Some("/report"), json!({}))).await;
+    assert!(fixture.bypasses().is_empty());
 
     let rewritten = bundle(Some("/private/**"), json!({"redirects": rule}));
-    let detail = only_door(&world, rewritten, "site around secret").await;
+    let detail = assert_single_bypass(&fixture, rewritten, "site around secret").await;
     assert!(
         detail.contains("/open/a.txt") && detail.contains(rule),
         "{detail}"
@@ -339,58 +356,58 @@ async fn assets_have_side_doors_at_their_addresses_and_rules() {
         None,
         json!({"redirects": rule, "run_worker_first": ["/private/*"]}),
     );
-    let detail = only_door(&world, skipping, "site around pages").await;
+    let detail = assert_single_bypass(&fixture, skipping, "site around pages").await;
     assert!(
         detail.contains("add `/open/a.txt` to `run_worker_first`"),
         "{detail}"
     );
 
-    world
+    fixture
         .set(bundle(
             Some("/private/**"),
             json!({"run_worker_first": ["/private/*"]}),
         ))
         .await;
-    assert!(world.side_doors().is_empty());
+    assert!(fixture.bypasses().is_empty());
 }
 
 #[tokio::test]
 async fn a_stream_leads_around_plugins_and_routes() {
-    let world = World::new();
-    let tcp = format!("tcp://{}", world.upstream.addr());
+    let fixture = AccessFixture::new();
+    let tcp = format!("tcp://{}", fixture.upstream.addr());
     let mut bundle = json!({
         "namespaces": [{"name": "default"}, {"name": "db", "plugins": [office_only()]}],
-        "services": [{"name": "app", "urls": [world.upstream.url()]}, {"namespace": "db", "name": "db", "urls": [tcp]}],
+        "services": [{"name": "app", "urls": [fixture.upstream.url()]}, {"namespace": "db", "name": "db", "urls": [tcp]}],
         "streams": [{"namespace": "db", "name": "db", "ports": [5432], "service": "db"}],
     });
-    let told = world.set(bundle.clone()).await;
-    assert_eq!(brief(&told), ["side_door db/db around ip-restriction"]);
+    let told = fixture.set(bundle.clone()).await;
+    assert_eq!(summarize(&told), ["side_door db/db around ip-restriction"]);
     assert_eq!(told[0]["url"], "tcp://localhost:5432");
 
     bundle["routes"] = json!([admin()]);
-    let told = world.set(bundle.clone()).await;
-    assert_eq!(brief(&told), ["side_door db/db around default/admin"]);
-    let snapshot = world.gateway.gateway().control().snapshot().load_full();
+    let told = fixture.set(bundle.clone()).await;
+    assert_eq!(summarize(&told), ["side_door db/db around default/admin"]);
+    let snapshot = fixture.gateway.gateway().control().snapshot().load_full();
     let of_team = snapshot.access_of(&Key::new(Kind::Stream, "db", "db"), &|name| name == "db");
     assert_eq!(of_team.unwrap().warnings.len(), 1);
 
     bundle["streams"][0]["clients"] = json!([OFFICE]);
-    assert!(world.set(bundle.clone()).await.is_empty());
+    assert!(fixture.set(bundle.clone()).await.is_empty());
     assert_eq!(
-        (world.access("db"), world.side_doors()),
+        (fixture.access("db"), fixture.bypasses()),
         ("address".to_owned(), vec![])
     );
 
     bundle["streams"][0]["clients"] = json!(["::/0"]);
     bundle["streams"][0]["tags"] = json!(["opens:ip-restriction", "opens:default/admin"]);
     assert_eq!(
-        brief(&world.set(bundle.clone()).await),
+        summarize(&fixture.set(bundle.clone()).await),
         ["opened db/db around db"]
     );
 
     bundle["streams"][0]["tags"] = json!(["source:TCPRoute/shop/db"]);
-    world.set(bundle).await;
-    let detail = world.side_doors()[0]["detail"].to_string();
+    fixture.set(bundle).await;
+    let detail = fixture.bypasses()[0]["detail"].to_string();
     assert!(detail.contains("TCPRoute `shop/db`"), "{detail}");
     assert!(
         !detail.contains("`clients`") && !detail.contains("opens:"),
@@ -400,8 +417,8 @@ async fn a_stream_leads_around_plugins_and_routes() {
 
 #[tokio::test]
 async fn finds_the_one_host_of_a_port_that_needs_no_certificate() {
-    let world = World::new();
-    let port = world.gateway.addr().port();
+    let fixture = AccessFixture::new();
+    let port = fixture.gateway.addr().port();
     let mut optional = mtls();
     optional["required"] = false.into();
     let bundle = json!({
@@ -410,10 +427,10 @@ async fn finds_the_one_host_of_a_port_that_needs_no_certificate() {
             {"name": "www", "patterns": ["www.p.test"], "ports": [port], "mtls": optional},
         ],
         "routes": [
-            closed("admin", "/admin/**", json!({"hosts": ["*.p.test"], "ports": [port]})),
-            open("way", "/**", json!({"hosts": ["*.p.test"], "ports": [port], "priority": 1})),
+            protected_route("admin", "/admin/**", json!({"hosts": ["*.p.test"], "ports": [port]})),
+            public_route("way", "/**", json!({"hosts": ["*.p.test"], "ports": [port], "priority": 1})),
         ],
     });
-    let detail = only_door(&world, bundle, "way around admin").await;
+    let detail = assert_single_bypass(&fixture, bundle, "way around admin").await;
     assert!(detail.contains("www.p.test"), "{detail}");
 }

@@ -6,7 +6,7 @@ use dgate::{BoxError, Error, ErrorKind, Exchange, Flow, Plugin, Request, Setup, 
 
 #[tokio::test]
 async fn the_first_level_that_applies_counts() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let block = plugin("mock", json!({"status": 403}));
     let unreachable = "http://127.0.0.1:1/check";
     let lenient = plugin(
@@ -40,14 +40,14 @@ async fn the_first_level_that_applies_counts() {
             "everyone",
             true,
         ),
-        (json!({"plugins": [optional_login()]}), "everyone", true),
+        (json!({"plugins": [optional_auth()]}), "everyone", true),
         (
-            json!({"plugins": [optional_login(), staff_only()]}),
+            json!({"plugins": [optional_auth(), staff_only()]}),
             "login",
             false,
         ),
         (
-            json!({"plugins": [staff_only(), optional_login()]}),
+            json!({"plugins": [staff_only(), optional_auth()]}),
             "login",
             false,
         ),
@@ -75,13 +75,13 @@ async fn the_first_level_that_applies_counts() {
         {"name": "after", "source": "export function responseModifier() {}"},
     ]);
     for (fields, access, gets_in) in cases {
-        let routes = [open("one", "/**", fields.clone())];
-        world
+        let routes = [public_route("one", "/**", fields.clone())];
+        fixture
             .set(json!({"routes": routes, "modules": modules}))
             .await;
-        assert_eq!(world.access("one"), access, "{fields}");
+        assert_eq!(fixture.access("one"), access, "{fields}");
         assert_eq!(
-            world.gets_in("GET", "a.test", "/").await,
+            fixture.reaches_upstream("GET", "a.test", "/").await,
             gets_in,
             "{fields}"
         );
@@ -90,19 +90,19 @@ async fn the_first_level_that_applies_counts() {
 
 #[tokio::test]
 async fn checks_are_in_running_order_and_hide_secrets() {
-    let world = World::with(
+    let fixture = AccessFixture::with(
         json!({"proxy": {"plugins": ["request-id", office_only()]}}),
         |builder| builder,
     );
     let by_secret = plugin("acl", json!({"allow": ["${secret:group}"]}));
-    let route = open(
+    let route = public_route(
         "one",
         "/**",
         json!({"clients": ["10.1.0.0/16"], "plugins": [by_secret]}),
     );
     let namespace = json!({"name": "default", "plugins": ["key-auth"]});
     let secret = json!({"name": "group", "data": "the-secret-group"});
-    world
+    fixture
         .set(json!({"routes": [route], "namespaces": [namespace], "secrets": [secret]}))
         .await;
     let expected = json!([
@@ -111,12 +111,12 @@ async fn checks_are_in_running_order_and_hide_secrets() {
         {"name": "key-auth", "origin": "namespace"},
         {"name": "acl", "origin": "route", "allow": ["<hidden>"]},
     ]);
-    assert_eq!(world.item("one")["checks"], expected);
+    assert_eq!(fixture.item("one")["checks"], expected);
 }
 
 #[tokio::test]
 async fn a_certificate_counts_only_if_every_host_needs_one() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let cases = [
         (json!(["a.partners.test"]), "certificate"),
         (json!(["*.eu.partners.test"]), "certificate"),
@@ -129,25 +129,29 @@ async fn a_certificate_counts_only_if_every_host_needs_one() {
     let partners = json!({"name": "partners", "patterns": ["*.partners.test"], "mtls": mtls()});
     let www = json!({"name": "www", "patterns": ["www.partners.test"]});
     for (hosts, access) in cases {
-        let routes = [open("one", "/**", json!({"hosts": hosts}))];
-        world
+        let routes = [public_route("one", "/**", json!({"hosts": hosts}))];
+        fixture
             .set(json!({"routes": routes, "domains": [partners, www]}))
             .await;
-        assert_eq!(world.access("one"), access, "{hosts}");
+        assert_eq!(fixture.access("one"), access, "{hosts}");
     }
-    assert!(world.gets_in("GET", "www.partners.test", "/").await);
+    assert!(
+        fixture
+            .reaches_upstream("GET", "www.partners.test", "/")
+            .await
+    );
 
-    world
+    fixture
         .set(json!({"routes": [site()], "domains": [partners]}))
         .await;
-    assert_eq!(world.access("site"), "certificate");
-    assert!(!world.gets_in("GET", "elsewhere.test", "/").await);
+    assert_eq!(fixture.access("site"), "certificate");
+    assert!(!fixture.reaches_upstream("GET", "elsewhere.test", "/").await);
 }
 
 #[tokio::test]
 async fn a_domain_with_ports_protects_only_what_stays_on_them() {
-    let world = World::new();
-    let port = world.gateway.addr().port();
+    let fixture = AccessFixture::new();
+    let port = fixture.gateway.addr().port();
     let mut optional = mtls();
     optional["required"] = false.into();
     let domains = json!([
@@ -162,21 +166,21 @@ async fn a_domain_with_ports_protects_only_what_stays_on_them() {
         ("*.test", "a.test", "everyone"),
         ("/^a/", "a.test", "everyone"),
     ] {
-        let routes = [open(
+        let routes = [public_route(
             "one",
             "/**",
             json!({"hosts": [pattern], "ports": [port]}),
         )];
-        world
+        fixture
             .set(json!({"routes": routes, "domains": domains}))
             .await;
-        assert_eq!(world.access("one"), access, "{pattern}");
-        let gets_in = world.gets_in("GET", host, "/").await;
+        assert_eq!(fixture.access("one"), access, "{pattern}");
+        let gets_in = fixture.reaches_upstream("GET", host, "/").await;
         assert_eq!(gets_in, access == "everyone", "{pattern}");
     }
 
     let on_ports = |ports: Value| {
-        json!([open(
+        json!([public_route(
             "one",
             "/**",
             json!({"hosts": ["a.p.test"], "ports": ports})
@@ -187,32 +191,35 @@ async fn a_domain_with_ports_protects_only_what_stays_on_them() {
         (json!([1, port]), "everyone"),
         (json!([port]), "certificate"),
     ] {
-        world
+        fixture
             .set(json!({"routes": on_ports(ports), "domains": domains}))
             .await;
-        assert_eq!(world.access("one"), access);
+        assert_eq!(fixture.access("one"), access);
     }
-    let without_domains = world.set_routes(on_ports(json!([port]))).await;
-    assert_eq!(brief(&without_domains), ["opened one around one"]);
+    let without_domains = fixture.set_routes(on_ports(json!([port]))).await;
+    assert_eq!(summarize(&without_domains), ["opened one around one"]);
 }
 
 #[tokio::test]
 async fn an_anonymous_consumer_opens_only_its_routes() {
-    let world = World::new();
-    let login = json!({"plugins": [optional_login()]});
-    let routes = [open("a", "/a", login.clone()), open("b", "/b", login)];
+    let fixture = AccessFixture::new();
+    let login = json!({"plugins": [optional_auth()]});
+    let routes = [
+        public_route("a", "/a", login.clone()),
+        public_route("b", "/b", login),
+    ];
     let mut bundle = json!({"routes": routes, "consumers": [{"name": "guest", "routes": ["a"]}]});
-    world.set(bundle.clone()).await;
+    fixture.set(bundle.clone()).await;
     assert_eq!(
-        [world.access("a"), world.access("b")],
+        [fixture.access("a"), fixture.access("b")],
         ["everyone", "login"]
     );
-    assert!(world.gets_in("GET", "a.test", "/a").await);
-    assert!(!world.gets_in("GET", "a.test", "/b").await);
+    assert!(fixture.reaches_upstream("GET", "a.test", "/a").await);
+    assert!(!fixture.reaches_upstream("GET", "a.test", "/b").await);
 
     bundle["consumers"][0]["routes"] = json!(["a", "b"]);
-    assert_eq!(brief(&world.set(bundle).await), ["opened b around b"]);
-    assert!(world.gets_in("GET", "a.test", "/b").await);
+    assert_eq!(summarize(&fixture.set(bundle).await), ["opened b around b"]);
+    assert!(fixture.reaches_upstream("GET", "a.test", "/b").await);
 }
 
 /// Rejects every request. Its configuration selects its declarations.
@@ -249,7 +256,7 @@ impl Plugin for Foreign {
 
 #[tokio::test]
 async fn a_plugin_of_a_program_counts_by_its_declarations() {
-    let world = World::with(json!({}), Builder::plugin::<Foreign>);
+    let fixture = AccessFixture::with(json!({}), Builder::plugin::<Foreign>);
     let cases = [
         ("login", "login"),
         ("addresses", "address"),
@@ -259,22 +266,26 @@ async fn a_plugin_of_a_program_counts_by_its_declarations() {
     ];
     for (declares, access) in cases {
         let plugins = [
-            optional_login(),
+            optional_auth(),
             plugin("foreign", json!({"declares": declares})),
         ];
-        world
-            .set_routes(json!([open("one", "/**", json!({"plugins": plugins}))]))
+        fixture
+            .set_routes(json!([public_route(
+                "one",
+                "/**",
+                json!({"plugins": plugins})
+            )]))
             .await;
-        assert_eq!(world.access("one"), access, "{declares}");
+        assert_eq!(fixture.access("one"), access, "{declares}");
     }
 }
 
 #[tokio::test]
 async fn a_route_of_a_program_is_code() {
-    let world = World::with(json!({}), |builder| {
+    let fixture = AccessFixture::with(json!({}), |builder| {
         builder.proxy("/own/**", "http://127.0.0.1:1")
     });
-    let item = world.item("/own/**");
+    let item = fixture.item("/own/**");
     assert_eq!(item["access"], "code");
     assert_eq!(item["paths"], json!(["/own/**"]));
     assert_eq!(item["to"], json!(["program"]));
@@ -282,52 +293,55 @@ async fn a_route_of_a_program_is_code() {
 
 #[tokio::test]
 async fn the_weaker_version_counts_during_a_rollout() {
-    let world = World::new();
-    world.set_routes(json!([admin()])).await;
-    let changes = json!({"routes": [open("admin", "/admin/**", json!({})), closed("new", "/new", json!({}))]});
+    let fixture = AccessFixture::new();
+    fixture.set_routes(json!([admin()])).await;
+    let changes = json!({"routes": [public_route("admin", "/admin/**", json!({})), protected_route("new", "/new", json!({}))]});
     let rollout = json!({"changes": changes, "steps": ["50%", "hold"]});
-    let started = world
+    let started = fixture
         .gateway
         .admin("POST", "/api/v1/rollout", Some(rollout))
         .await;
-    assert_eq!(brief(&openings(&started)), ["opened admin around admin"]);
     assert_eq!(
-        [world.access("admin"), world.access("new")],
+        summarize(&access_warnings(&started)),
+        ["opened admin around admin"]
+    );
+    assert_eq!(
+        [fixture.access("admin"), fixture.access("new")],
         ["everyone", "login"]
     );
 
     let other = json!({"consumers": [{"name": "bob"}]});
-    let unrelated = world
+    let unrelated = fixture
         .gateway
         .admin("POST", "/api/v1/apply", Some(other))
         .await;
-    assert!(openings(&unrelated).is_empty());
+    assert!(access_warnings(&unrelated).is_empty());
 
-    world
+    fixture
         .gateway
         .admin("POST", "/api/v1/rollout/1/abort", None)
         .await;
-    assert_eq!(world.access("admin"), "login");
+    assert_eq!(fixture.access("admin"), "login");
 }
 
 #[tokio::test]
 async fn assets_alone_are_no_code() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let module = json!({"name": "pages", "source": "", "assets": assets(&["/index.html"])});
     let routes = [
-        open("site", "/**", json!({"modules": ["pages"]})),
-        closed("api", "/api", json!({})),
+        public_route("site", "/**", json!({"modules": ["pages"]})),
+        protected_route("api", "/api", json!({})),
     ];
-    let told = world
+    let told = fixture
         .set(json!({"modules": [module], "routes": routes}))
         .await;
-    assert_eq!(world.access("site"), "everyone");
-    assert_eq!(brief(&told), ["side_door site around api"]);
+    assert_eq!(fixture.access("site"), "everyone");
+    assert_eq!(summarize(&told), ["side_door site around api"]);
 }
 
 #[tokio::test]
 async fn a_login_that_may_get_a_renamed_constant_is_not_counted() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let plugins = json!([
         plugin(
             "request-transform",
@@ -339,16 +353,24 @@ async fn a_login_that_may_get_a_renamed_constant_is_not_counted() {
         ),
         "key-auth",
     ]);
-    world
-        .set_routes(json!([open("one", "/**", json!({"plugins": plugins}))]))
+    fixture
+        .set_routes(json!([public_route(
+            "one",
+            "/**",
+            json!({"plugins": plugins})
+        )]))
         .await;
-    assert!(world.gets_in("GET", "a.test", "/").await);
-    assert_eq!(world.access("one"), "code");
+    assert!(fixture.reaches_upstream("GET", "a.test", "/").await);
+    assert_eq!(fixture.access("one"), "code");
 
-    let plugins = json!([plugins[0], plugins[1], optional_login(), staff_only()]);
-    world
-        .set_routes(json!([open("one", "/**", json!({"plugins": plugins}))]))
+    let plugins = json!([plugins[0], plugins[1], optional_auth(), staff_only()]);
+    fixture
+        .set_routes(json!([public_route(
+            "one",
+            "/**",
+            json!({"plugins": plugins})
+        )]))
         .await;
-    assert!(world.gets_in("GET", "a.test", "/").await);
-    assert_eq!(world.access("one"), "code");
+    assert!(fixture.reaches_upstream("GET", "a.test", "/").await);
+    assert_eq!(fixture.access("one"), "code");
 }

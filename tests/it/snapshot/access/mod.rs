@@ -18,12 +18,12 @@ use serde_json::{Value, json};
 const OFFICE: &str = "10.0.0.0/8";
 
 /// A gateway with the service `app`, and with the consumers `ann` and `guest`.
-struct World {
+struct AccessFixture {
     upstream: TestUpstream,
     gateway: TestGateway,
 }
 
-impl World {
+impl AccessFixture {
     fn new() -> Self {
         Self::with(json!({}), |builder| builder)
     }
@@ -63,7 +63,7 @@ impl World {
 
     /// Replaces the configuration, and returns the warnings about access.
     async fn set(&self, bundle: Value) -> Vec<Value> {
-        openings(&self.try_set(bundle).await)
+        access_warnings(&self.try_set(bundle).await)
     }
 
     async fn set_routes(&self, routes: Value) -> Vec<Value> {
@@ -89,7 +89,7 @@ impl World {
         self.item(name)["access"].as_str().unwrap().to_owned()
     }
 
-    fn side_doors(&self) -> Vec<Value> {
+    fn bypasses(&self) -> Vec<Value> {
         let items = self.table().into_iter();
         items
             .flat_map(|item| item["warnings"].as_array().unwrap().clone())
@@ -108,7 +108,7 @@ impl World {
     }
 
     /// Whether the upstream gets the request.
-    async fn gets_in(&self, method: &str, host: &str, path: &str) -> bool {
+    async fn reaches_upstream(&self, method: &str, host: &str, path: &str) -> bool {
         let before = self.upstream.requests().len();
         self.request(method, host, path).await;
         self.upstream.requests().len() > before
@@ -124,7 +124,7 @@ impl World {
 }
 
 /// The warnings about access in the response to a change.
-fn openings(reply: &Reply) -> Vec<Value> {
+fn access_warnings(reply: &Reply) -> Vec<Value> {
     assert!(matches!(reply.status, 200 | 201), "{}", reply.text());
     let mut warnings = reply.json()["warnings"]
         .as_array()
@@ -135,7 +135,7 @@ fn openings(reply: &Reply) -> Vec<Value> {
 }
 
 /// `CODE OPEN around PROTECTED` for each warning.
-fn brief(warnings: &[Value]) -> Vec<String> {
+fn summarize(warnings: &[Value]) -> Vec<String> {
     let line = |warning: &Value| {
         let text = |field: &str| warning[field].as_str().unwrap();
         let name = text("key").trim_start_matches("default/");
@@ -147,7 +147,7 @@ fn brief(warnings: &[Value]) -> Vec<String> {
 }
 
 /// A public route to the service `app`. Fields set to `null` are omitted.
-fn open(name: &str, path: &str, fields: Value) -> Value {
+fn public_route(name: &str, path: &str, fields: Value) -> Value {
     let mut route = json!({"name": name, "paths": [path], "service": "app"});
     let all = route.as_object_mut().unwrap();
     all.extend(fields.as_object().unwrap().clone());
@@ -156,21 +156,21 @@ fn open(name: &str, path: &str, fields: Value) -> Value {
 }
 
 /// Like `public_route`, but protected by `key-auth`.
-fn closed(name: &str, path: &str, fields: Value) -> Value {
-    let mut route = open(name, path, fields);
+fn protected_route(name: &str, path: &str, fields: Value) -> Value {
+    let mut route = public_route(name, path, fields);
     route["plugins"] = json!(["key-auth"]);
     route
 }
 
 fn site() -> Value {
-    open("site", "/**", json!({}))
+    public_route("site", "/**", json!({}))
 }
 
 fn admin() -> Value {
-    closed("admin", "/admin/**", json!({}))
+    protected_route("admin", "/admin/**", json!({}))
 }
 
-fn optional_login() -> Value {
+fn optional_auth() -> Value {
     plugin("key-auth", json!({"anonymous": "guest"}))
 }
 

@@ -37,8 +37,8 @@ fn random_route(rng: &mut Rng, name: &str) -> Value {
         vec![],
         vec![json!("key-auth")],
         vec![json!("basic-auth")],
-        vec![optional_login()],
-        vec![optional_login(), staff_only()],
+        vec![optional_auth()],
+        vec![optional_auth(), staff_only()],
         vec![office_only()],
         vec![plugin("mock", json!({"status": 403}))],
     ];
@@ -63,10 +63,10 @@ fn random_route(rng: &mut Rng, name: &str) -> Value {
     if path.starts_with('~') {
         fields["strip_path"] = Value::Null;
     }
-    open(name, path, fields)
+    public_route(name, path, fields)
 }
 
-impl World {
+impl AccessFixture {
     fn last_route(&self) -> String {
         let requests = self.upstream.requests();
         requests
@@ -83,7 +83,7 @@ impl World {
         for method in ["GET", "POST"] {
             for host in ["one.test", "two.test"] {
                 for path in PATHS {
-                    let gets_in = self.gets_in(method, host, path).await;
+                    let gets_in = self.reaches_upstream(method, host, path).await;
                     results.insert([method, host, path], gets_in.then(|| self.last_route()));
                 }
             }
@@ -94,7 +94,7 @@ impl World {
 
 async fn run(seed: u64) {
     let mut rng = Rng::with_seed(seed);
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let mut routes = BTreeMap::new();
     let mut known_doors = BTreeSet::new();
     let mut door_count = 0;
@@ -108,7 +108,7 @@ async fn run(seed: u64) {
             next.insert(name, random_route(&mut rng, name));
         }
         let bundle = json!({"routes": next.values().collect::<Vec<_>>()});
-        let reply = world.try_set(bundle.clone()).await;
+        let reply = fixture.try_set(bundle.clone()).await;
         if reply.text().contains("at the same priority") {
             continue;
         }
@@ -118,36 +118,36 @@ async fn run(seed: u64) {
         );
         routes = next;
 
-        for (request, route) in world.try_all().await {
+        for (request, route) in fixture.try_all().await {
             match route {
                 Some(route) => assert!(
-                    !PROTECTED.contains(&&*world.access(&route)),
+                    !PROTECTED.contains(&&*fixture.access(&route)),
                     "{request:?}, {context}"
                 ),
                 None => refusal_count += 1,
             }
         }
-        let told = openings(&reply);
-        let doors = world.side_doors();
+        let told = access_warnings(&reply);
+        let doors = fixture.bypasses();
         for warning in told
             .iter()
             .chain(&doors)
             .filter(|one| one["url"].is_string())
         {
             assert_eq!(
-                world.follow(warning).await.status,
+                fixture.follow(warning).await.status,
                 200,
                 "{warning}, {context}"
             );
             assert_eq!(
                 warning["key"],
-                format!("default/{}", world.last_route()),
+                format!("default/{}", fixture.last_route()),
                 "{context}"
             );
         }
         // The audit of a change agrees with the full audit.
-        let doors = BTreeSet::from_iter(brief(&doors));
-        let mut announced = brief(&told);
+        let doors = BTreeSet::from_iter(summarize(&doors));
+        let mut announced = summarize(&told);
         announced.retain(|line| line.starts_with("side_door"));
         assert_eq!(
             announced,

@@ -46,7 +46,7 @@ fn pairs(list: &Value, first: &str, second: &str) -> Vec<String> {
 }
 
 #[track_caller]
-fn has_note(report: &Value, part: &str) {
+fn assert_note(report: &Value, part: &str) {
     let mut notes = report["notes"].as_array().unwrap().iter();
     let found = notes.any(|note| note.as_str().unwrap().contains(part));
     assert!(found, "no note with `{part}`: {report:#}");

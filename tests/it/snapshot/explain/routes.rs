@@ -1,6 +1,6 @@
 //! Tests of how `explain` reports the matching route, and why other routes do not match.
 
-use super::{explain, explain_get, has_note, pairs, with_routes};
+use super::{assert_note, explain, explain_get, pairs, with_routes};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
@@ -157,7 +157,7 @@ async fn a_request_without_a_route_gets_the_nearest_ones() {
     assert_eq!(others(&report), ["orders method"]);
     let report = explain(&gateway, json!({"method": "HEAD", "url": "/api/orders/7"})).await;
     assert_eq!(report["route"]["name"], "orders");
-    has_note(&report, "the route for GET");
+    assert_note(&report, "the route for GET");
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn a_redirect_loop_behind_a_proxy_is_explained() {
         "https://a.test/app/x?y=1"
     );
     assert_eq!(report["request"]["client_ip"], "192.0.2.1");
-    has_note(
+    assert_note(
         &report,
         "`x-forwarded-proto` is ignored, because 192.0.2.1 is not in",
     );
@@ -218,7 +218,7 @@ async fn a_redirect_loop_behind_a_proxy_is_explained() {
     assert_eq!(report["notes"], json!([]));
     let report = explain_get(&gateway, "https://a.test/app/x").await;
     assert_eq!(report["outcome"], "proxy");
-    has_note(&report, "no HTTPS listener");
+    assert_note(&report, "no HTTPS listener");
 }
 
 #[tokio::test]
@@ -232,7 +232,7 @@ async fn client_certificates_depend_on_the_name_in_the_handshake() {
     let gateway = TestGateway::start(bundle);
     let report = explain_get(&gateway, "https://strict.test/").await;
     assert_eq!(report["outcome"], "proxy");
-    has_note(&report, "needs a client certificate");
+    assert_note(&report, "needs a client certificate");
     for url in ["http://strict.test/", "https://open.test/"] {
         let report = explain(
             &gateway,

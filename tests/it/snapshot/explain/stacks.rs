@@ -1,6 +1,6 @@
 //! What follows the router: plugins, modules, the service, and the request that an endpoint gets.
 
-use super::{explain, explain_get, has_note, pairs, with_routes};
+use super::{assert_note, explain, explain_get, pairs, with_routes};
 use dgate::{DGate, Exchange, Pipeline};
 use dgate_tests::client::get;
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -45,10 +45,10 @@ async fn plugins_and_modules_are_in_the_order_of_the_stack_without_their_setting
             {"name": "tag", "origin": "route", "hooks": ["response_modifier"]},
         ])
     );
-    has_note(&report, "plugin `cors` (namespace) does not run");
-    has_note(&report, "plugin `key-auth` can reject the request");
-    has_note(&report, "plugin `request-transform` can change the request");
-    has_note(&report, "module `pick` can choose another upstream");
+    assert_note(&report, "plugin `cors` (namespace) does not run");
+    assert_note(&report, "plugin `key-auth` can reject the request");
+    assert_note(&report, "plugin `request-transform` can change the request");
+    assert_note(&report, "module `pick` can choose another upstream");
     assert!(!report.to_string().contains("hunter2"), "{report}");
 }
 
@@ -112,7 +112,7 @@ async fn a_preflight_needs_cors_on_the_route_of_the_later_request() {
     assert_eq!(pairs(&report["plugins"], "name", "origin"), ["cors route"]);
     let report = explain(&gateway, preflight("/closed")).await;
     assert_eq!(report["response"]["status"], 405);
-    has_note(&report, "no plugin `cors` applies");
+    assert_note(&report, "no plugin `cors` applies");
 }
 
 #[tokio::test]
@@ -204,6 +204,6 @@ async fn endpoints_have_their_current_state() {
     let report = explain_get(&gateway, "/").await;
     let states = pairs(&report["service"]["endpoints"], "health", "breaker");
     assert_eq!(states, ["unreachable open"]);
-    has_note(&report, "is open now, so the request gets 503");
+    assert_note(&report, "is open now, so the request gets 503");
     assert_eq!(get(gateway.addr(), "/").await.status, 503);
 }

@@ -4,7 +4,7 @@
 pub(crate) mod disk;
 
 use super::faults::content;
-use super::{DIRECTORY, PATIENCE, number, open, said, say};
+use super::{DIRECTORY, WAIT_LIMIT, number, open, parse_report, report_number};
 use dgate::store::{Batch, MemoryStore, SledStore, Store};
 use disk::{Disk, Loss, Operation, Recorder, cut_times};
 use std::path::Path;
@@ -43,11 +43,11 @@ fn role_of_a_writer() {
         content(&store).unwrap();
         if n.is_multiple_of(BATCHES_PER_SYNC) {
             store.sync().unwrap();
-            say(std::fs::metadata(&recording).unwrap().len());
+            report_number(std::fs::metadata(&recording).unwrap().len());
         }
     }
     store.close().unwrap();
-    SledStore::compact(Path::new(&dir), PATIENCE).unwrap();
+    SledStore::compact(Path::new(&dir), WAIT_LIMIT).unwrap();
 }
 
 /// A segment header of sled, in segment numbers.
@@ -111,7 +111,7 @@ fn acknowledged_batches_survive_a_power_failure() {
         .unwrap();
     assert!(writer.status.success(), "{writer:?}");
     let stdout = String::from_utf8_lossy(&writer.stdout);
-    let sync_times: Vec<_> = stdout.lines().filter_map(said).collect();
+    let sync_times: Vec<_> = stdout.lines().filter_map(parse_report).collect();
 
     let events = recorder.events();
     let cuts = cut_times(&events, 0, 8);

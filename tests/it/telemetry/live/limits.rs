@@ -53,10 +53,10 @@ async fn filters_select_the_same_request_in_traces_and_logs() {
         ("--path", "orders", "/orders"),
         ("--header", "authorization: x", "redacted"),
     ] {
-        let done = command(&gateway, &["trace", option, value]);
+        let output = command(&gateway, &["trace", option, value]);
         assert!(
-            done.code == Some(2) && done.stderr.contains(advice),
-            "{done:?}"
+            output.code == Some(2) && output.stderr.contains(advice),
+            "{output:?}"
         );
     }
 }

@@ -30,15 +30,15 @@ impl Tracing {
     }
 
     /// Returns when the trace is armed.
-    pub(crate) fn start_in(place: Place, gateway: &Process, options: &[&str]) -> Self {
+    pub(crate) fn start_in(dir: Place, gateway: &Process, options: &[&str]) -> Self {
         let admin = format!("http://{}", gateway.admin_addr());
         let command = ["trace", "--admin", &admin, "-o", "json", "--for", "1m"];
-        let mut child = place.spawn(&[&command[..], options].concat(), Stdio::piped());
+        let mut child = dir.spawn(&[&command[..], options].concat(), Stdio::piped());
         let mut tracing = Self {
             stdout: BufReader::new(child.stdout.take().unwrap()).lines(),
             stderr: BufReader::new(child.stderr.take().unwrap()).lines(),
             child,
-            _place: place,
+            _place: dir,
         };
         let first = tracing.message();
         assert!(first.starts_with("Waiting for"), "{first}");

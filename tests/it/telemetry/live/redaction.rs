@@ -119,8 +119,8 @@ async fn a_rollout_is_traced_and_its_credentials_are_redacted_in_both_versions()
         "put route r paths=/ service=api",
         "plugin add route r key-auth key_names=x-badge --rollout --steps 0%,hold,50% --preview x-preview=yes",
     ] {
-        let done = command(&gateway, &Vec::from_iter(line.split(' ')));
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = command(&gateway, &Vec::from_iter(line.split(' ')));
+        assert_eq!(output.code, Some(0), "{output:?}");
     }
     for (preview, rollout, responder) in [("no", None, "upstream"), ("yes", Some(1), "key-auth")] {
         let record = traced(

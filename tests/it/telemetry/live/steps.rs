@@ -165,7 +165,7 @@ async fn explain_shows_the_steps_of_its_own_request() {
     let upstream = TestUpstream::echo();
     let gateway = serve(with_plugins(&upstream, json!(["key-auth"]), ""));
     let url = format!("http://{}/", gateway.addr());
-    let done = command(
+    let output = command(
         &gateway,
         &["explain", "--send", &url, "-H", &format!("apikey: {KEY}")],
     );
@@ -174,7 +174,7 @@ async fn explain_shows_the_steps_of_its_own_request() {
         "→ 200, new connection",
         "responded by the upstream",
     ] {
-        assert!(done.stdout.contains(expected), "{done:?}");
+        assert!(output.stdout.contains(expected), "{output:?}");
     }
 }
 

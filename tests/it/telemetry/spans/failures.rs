@@ -1,6 +1,6 @@
 //! Tests that a failed span records the cause of the failure.
 
-use super::{Traced, assert_has, clients, named, with_module};
+use super::{Traced, assert_attributes, clients, named, with_module};
 use data_encoding::BASE64URL_NOPAD;
 use dgate_core::internal::timeline::{Exception, Span};
 use dgate_tests::client::Conn;
@@ -135,7 +135,7 @@ async fn a_status_of_the_upstream_fails_spans_without_an_exception() {
         let traced = Traced::start(proxy_to(upstream.url()), 1.0);
         traced.get("/", "").await;
         let trace = traced.next().await;
-        assert_has(&trace.spans[0], json!({"error.type": server_error}));
+        assert_attributes(&trace.spans[0], json!({"error.type": server_error}));
         assert_eq!(trace.spans[0].error.is_some(), server_error.is_some());
         assert!(clients(&trace)[0].error.is_some());
         assert!(trace.spans.iter().all(|span| span.exception.is_none()));

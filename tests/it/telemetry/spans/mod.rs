@@ -67,7 +67,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// The `traceparent` of a child of this span.
-fn below(trace: &Trace, span: &Span) -> String {
+fn child_traceparent(trace: &Trace, span: &Span) -> String {
     format!("00-{}-{}-01", hex(&trace.id), hex(&span.id))
 }
 
@@ -82,7 +82,7 @@ fn clients(trace: &Trace) -> Vec<&Span> {
 }
 
 #[track_caller]
-fn assert_has(span: &Span, expected: Value) {
+fn assert_attributes(span: &Span, expected: Value) {
     for (key, value) in expected.as_object().unwrap() {
         let all = span.attributes.iter().filter(|(known, _)| known == key);
         let found = all.map(|(_, value)| match value {
@@ -131,7 +131,7 @@ async fn spans_form_a_tree_and_each_request_names_its_own_span() {
         "network.protocol.version": "1.1", "http.response.status_code": 200, "error.type": null,
         "http.response.body.size": reply.body.len(), "dgate.route": "all", "dgate.service": "svc",
     });
-    assert_has(root, attributes);
+    assert_attributes(root, attributes);
     assert!(!format!("{trace:?}").contains("secret"), "{trace:#?}");
 
     let plugin = named(&trace, "plugin forward-auth request");
@@ -141,7 +141,10 @@ async fn spans_form_a_tree_and_each_request_names_its_own_span() {
     assert_eq!(clients(&trace).len(), calls.len());
     for (span, (server, caller)) in clients(&trace).into_iter().zip(calls) {
         let seen = &server.requests()[0];
-        assert_eq!(seen.header("traceparent"), Some(&*below(&trace, span)));
+        assert_eq!(
+            seen.header("traceparent"),
+            Some(&*child_traceparent(&trace, span))
+        );
         assert!(seen.header("tracestate").unwrap().starts_with("a=1"));
         assert_eq!(span.parent, Some(caller.id));
         let times = [root.start, caller.start, span.start, span.end, root.end];
@@ -150,7 +153,7 @@ async fn spans_form_a_tree_and_each_request_names_its_own_span() {
             "url.full": server.url(), "server.address": "127.0.0.1", "server.port": server.addr().port(),
             "http.response.status_code": 200, "http.request.resend_count": null,
         });
-        assert_has(span, attributes);
+        assert_attributes(span, attributes);
     }
 }
 
@@ -175,7 +178,7 @@ async fn a_span_has_the_pattern_that_has_matched() {
         assert_eq!(traced.get(path, "").await.status, 200);
         let root = &traced.next().await.spans[0];
         assert_eq!(root.name, format!("GET {pattern}"));
-        assert_has(root, json!({"http.route": pattern, "dgate.route": "all"}));
+        assert_attributes(root, json!({"http.route": pattern, "dgate.route": "all"}));
     }
 }
 
@@ -196,12 +199,12 @@ async fn each_retry_has_its_own_span() {
     assert_eq!(attempts.len(), 2);
     for (span, seen) in attempts.iter().zip(upstream.requests()) {
         let sent: Vec<_> = seen.headers.get_all("traceparent").iter().collect();
-        assert_eq!(sent, [&below(&trace, span)]);
+        assert_eq!(sent, [&child_traceparent(&trace, span)]);
         assert_eq!(span.parent, Some(root.id));
     }
-    assert_has(attempts[0], json!({"error.type": "503"}));
+    assert_attributes(attempts[0], json!({"error.type": "503"}));
     let second = json!({"error.type": "404", "http.request.resend_count": 1});
-    assert_has(attempts[1], second);
+    assert_attributes(attempts[1], second);
     // A 4xx status is not a server error, and a new trace must not refer to a parent that is never exported.
     assert_eq!((&root.error, root.parent), (&None, None));
 }
@@ -223,7 +226,7 @@ async fn failures_are_named_and_span_names_stay_few() {
     let trace = traced.next().await;
     assert_eq!(trace.spans.len(), 2);
     for span in &trace.spans {
-        assert_has(span, json!({"error.type": "upstream_reset"}));
+        assert_attributes(span, json!({"error.type": "upstream_reset"}));
         assert!(span.error.as_ref().unwrap().contains("closed"));
     }
 
@@ -231,7 +234,7 @@ async fn failures_are_named_and_span_names_stay_few() {
     conn.send(request("/api/half", "")).await;
     assert!(conn.try_response().await.is_err());
     let broken = json!({"error.type": "upstream_reset", "http.response.status_code": 200});
-    assert_has(&traced.next().await.spans[0], broken);
+    assert_attributes(&traced.next().await.spans[0], broken);
 
     let path = "x".repeat(3000);
     let agent = "ü".repeat(300);
@@ -244,7 +247,7 @@ async fn failures_are_named_and_span_names_stay_few() {
         "url.path": format!("/{}", &path[..255]), "user_agent.original": format!("a{}", &agent[..254]),
         "http.response.status_code": 404, "dgate.error.kind": "no_route",
     });
-    assert_has(root, attributes);
+    assert_attributes(root, attributes);
 }
 
 #[tokio::test]
@@ -272,7 +275,7 @@ async fn the_span_of_the_exchange_ends_with_the_body_or_the_client() {
     assert!(traced.traces.lock().unwrap().is_empty());
     conn.reset();
     let left = json!({"dgate.error.kind": "client_closed", "http.response.status_code": 200});
-    assert_has(&traced.next().await.spans[0], left);
+    assert_attributes(&traced.next().await.spans[0], left);
 
     let conn = send("/silent", "").await;
     poll_until(DEADLINE, "the attempt", async || {
@@ -285,14 +288,14 @@ async fn the_span_of_the_exchange_ends_with_the_body_or_the_client() {
         trace.spans.extend(traced.next().await.spans);
     }
     let left = json!({"dgate.error.kind": "client_closed", "http.response.status_code": null});
-    assert_has(&trace.spans[0], left);
-    assert_has(&trace.spans[1], json!({"dgate.cancelled": true}));
+    assert_attributes(&trace.spans[0], left);
+    assert_attributes(&trace.spans[1], json!({"dgate.cancelled": true}));
 
     // A WebSocket may stay open for days.
     let mut conn = send("/socket", "Connection: upgrade\r\nUpgrade: websocket\r\n").await;
     assert_eq!(conn.read_head().await.status, 101);
     let switched = json!({"http.response.status_code": 101, "dgate.error.kind": null});
-    assert_has(&traced.next().await.spans[0], switched);
+    assert_attributes(&traced.next().await.spans[0], switched);
 }
 
 #[tokio::test]
@@ -314,7 +317,10 @@ async fn an_invalid_traceparent_starts_a_new_trace() {
         let seen = upstream.requests().pop().unwrap();
         assert_eq!((trace.spans[0].parent, &trace.state), (None, &None));
         assert_ne!(hex(&trace.id), TRACE);
-        assert_eq!(seen.headers["traceparent"], below(&trace, &trace.spans[1]));
+        assert_eq!(
+            seen.headers["traceparent"],
+            child_traceparent(&trace, &trace.spans[1])
+        );
         assert_eq!(seen.header("tracestate"), None);
     }
     // A later version, and flags that it defines.
@@ -323,7 +329,10 @@ async fn an_invalid_traceparent_starts_a_new_trace() {
     let trace = traced.next().await;
     let seen = upstream.requests().pop().unwrap();
     assert_eq!(hex(&trace.id), TRACE);
-    assert_eq!(seen.headers["traceparent"], below(&trace, &trace.spans[1]));
+    assert_eq!(
+        seen.headers["traceparent"],
+        child_traceparent(&trace, &trace.spans[1])
+    );
 }
 
 #[tokio::test]
@@ -354,7 +363,7 @@ async fn a_request_that_is_not_sampled_keeps_its_trace_context() {
     let headers = format!("{}x-dgate-debug: {token}\r\n", parent("00"));
     traced.get("/debugged", &headers).await;
     let trace = traced.next().await;
-    assert_has(&trace.spans[0], json!({"url.path": "/debugged"}));
+    assert_attributes(&trace.spans[0], json!({"url.path": "/debugged"}));
     assert!(!format!("{trace:?}").contains(&token));
 }
 
@@ -418,7 +427,10 @@ async fn a_copy_continues_the_trace_and_a_cache_hit_has_no_attempt() {
     let miss = traced.next().await;
     poll_until(DEADLINE, "the copy", async || mirror.requests().len() == 1).await;
     let copied = &mirror.requests()[0];
-    assert_eq!(copied.headers["traceparent"], below(&miss, &miss.spans[0]));
+    assert_eq!(
+        copied.headers["traceparent"],
+        child_traceparent(&miss, &miss.spans[0])
+    );
     assert_eq!(clients(&miss).len(), 1);
 
     get(traced.gateway.addr(), "/").await;
@@ -476,5 +488,8 @@ async fn the_spans_of_a_request_have_a_limit() {
     let trace = traced.next().await;
     assert_eq!((trace.spans.len(), trace.dropped), (129, 3 * 46 + 1 - 128));
     let seen = &upstream.requests()[0];
-    assert_eq!(seen.headers["traceparent"], below(&trace, &trace.spans[0]));
+    assert_eq!(
+        seen.headers["traceparent"],
+        child_traceparent(&trace, &trace.spans[0])
+    );
 }

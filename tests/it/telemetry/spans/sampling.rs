@@ -1,7 +1,9 @@
 //! The sampling of single routes, and edges that ignore the trace context of their clients.
 
 use super::super::debug_tokens::token;
-use super::{PARENT, TRACE, Traced, assert_has, below, clients, hex, parent, with_module};
+use super::{
+    PARENT, TRACE, Traced, assert_attributes, child_traceparent, clients, hex, parent, with_module,
+};
 use dgate_core::exchange::Client;
 use dgate_core::internal::timeline::{Sampling, Tracer};
 use dgate_core::layer::trace::{Record, begin_recorded, sample_by_route};
@@ -46,7 +48,7 @@ async fn a_route_without_traces_has_no_spans_and_passes_the_context_on() {
         assert_eq!(last_parent(server), format!("00-{TRACE}-{PARENT}-01"));
     }
     traced.get("/usual", "").await;
-    assert_has(&traced.next().await.spans[0], json!({"url.path": "/usual"}));
+    assert_attributes(&traced.next().await.spans[0], json!({"url.path": "/usual"}));
     assert!(traced.traces.lock().unwrap().is_empty());
 }
 
@@ -63,7 +65,10 @@ async fn a_route_is_traced_although_the_gateway_and_the_parent_say_no() {
         assert_eq!(trace.spans[0].name, "GET /own/{id}");
         assert_eq!(hex(&trace.spans[0].parent.unwrap()), PARENT);
         assert_eq!(trace.state.as_deref(), Some("a=1"));
-        assert_eq!(last_parent(&upstream), below(&trace, clients(&trace)[0]));
+        assert_eq!(
+            last_parent(&upstream),
+            child_traceparent(&trace, clients(&trace)[0])
+        );
     }
 }
 
@@ -75,7 +80,7 @@ async fn a_debug_token_is_traced_on_a_route_without_traces() {
     let header = format!("x-dgate-debug: {token}\r\n");
     let reply = traced.get("/own", &header).await;
     assert!(reply.header("server-timing").is_some());
-    assert_has(&traced.next().await.spans[0], json!({"dgate.route": "own"}));
+    assert_attributes(&traced.next().await.spans[0], json!({"dgate.route": "own"}));
 }
 
 #[test]
@@ -136,7 +141,7 @@ async fn a_client_of_an_edge_cannot_force_a_trace() {
     let sent = last_parent(&upstream);
     assert!(sent.ends_with("-00") && !sent.contains(TRACE), "{sent}");
     traced.get("/own", "").await;
-    assert_has(&traced.next().await.spans[0], json!({"url.path": "/own"}));
+    assert_attributes(&traced.next().await.spans[0], json!({"url.path": "/own"}));
 }
 
 #[tokio::test]
@@ -148,7 +153,10 @@ async fn a_client_of_an_edge_can_neither_hide_nor_choose_its_trace() {
     let trace = traced.next().await;
     assert_ne!(hex(&trace.id), TRACE);
     assert_eq!(trace.spans[0].parent, None);
-    assert_eq!(last_parent(&upstream), below(&trace, clients(&trace)[0]));
+    assert_eq!(
+        last_parent(&upstream),
+        child_traceparent(&trace, clients(&trace)[0])
+    );
     let link = trace.spans[0].link.unwrap();
     assert_eq!([hex(&link.trace_id), hex(&link.span_id)], [TRACE, PARENT]);
 }
@@ -179,7 +187,7 @@ async fn trusted_proxies_keep_their_context_and_so_does_everybody_by_default() {
         traced.get("/", &(parent("01") + "baggage: b=2\r\n")).await;
         let trace = traced.next().await;
         assert_eq!(hex(&trace.id), TRACE);
-        assert_has(&trace.spans[0], json!({"url.path": "/"}));
+        assert_attributes(&trace.spans[0], json!({"url.path": "/"}));
         assert_eq!(trace.spans[0].link, None);
         assert_eq!(upstream.requests()[1].header("baggage"), Some("b=2"));
     }

@@ -1,31 +1,31 @@
 //! What the access audit, the warnings of changes and `explain` say about the setting.
 
 use super::super::changes::step;
-use super::super::doors::only_door;
+use super::super::doors::assert_single_bypass;
 use super::*;
 
 #[tokio::test]
 async fn a_blocked_bypass_is_not_reported() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     for way in [
-        open("way", "/**", json!({"hosts": ["a.test"]})),
-        open("way", "/v1/**", json!({"strip_path": true})),
-        open("way", "/v1/{*rest}", json!({"upstream_path": "/{rest}"})),
-        open("way", r"~\.css$", json!({})),
+        public_route("way", "/**", json!({"hosts": ["a.test"]})),
+        public_route("way", "/v1/**", json!({"strip_path": true})),
+        public_route("way", "/v1/{*rest}", json!({"upstream_path": "/{rest}"})),
+        public_route("way", r"~\.css$", json!({})),
     ] {
         let routes = json!([admin(), way]);
-        let reply = world
-            .try_set(world.requiring(json!(["/admin"]), routes.clone()))
+        let reply = fixture
+            .try_set(fixture.requiring(json!(["/admin"]), routes.clone()))
             .await;
         assert!(
-            openings(&reply).is_empty() && !reply.text().contains("detail"),
+            access_warnings(&reply).is_empty() && !reply.text().contains("detail"),
             "{}",
             reply.text()
         );
-        assert!(world.side_doors().is_empty());
-        assert_eq!(world.item("way")["require_auth"], json!(["/admin"]));
+        assert!(fixture.bypasses().is_empty());
+        assert_eq!(fixture.item("way")["require_auth"], json!(["/admin"]));
         assert_eq!(
-            brief(&world.set_routes(routes).await),
+            summarize(&fixture.set_routes(routes).await),
             ["opened way around way", "side_door way around admin"]
         );
     }
@@ -33,7 +33,7 @@ async fn a_blocked_bypass_is_not_reported() {
 
 #[tokio::test]
 async fn narrowing_it_is_announced_if_a_request_gets_through() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     for (before, after, routes, is_opened) in [
         (json!(true), json!(false), json!([site()]), true),
         (json!(true), json!(["/admin"]), json!([site()]), true),
@@ -50,9 +50,9 @@ async fn narrowing_it_is_announced_if_a_request_gets_through() {
     ] {
         let context = format!("from {before} to {after}");
         let told = step(
-            &world,
-            world.requiring(before, routes.clone()),
-            world.requiring(after, routes),
+            &fixture,
+            fixture.requiring(before, routes.clone()),
+            fixture.requiring(after, routes),
         )
         .await;
         assert_eq!(
@@ -65,29 +65,29 @@ async fn narrowing_it_is_announced_if_a_request_gets_through() {
 
 #[tokio::test]
 async fn another_service_with_the_same_address_is_a_bypass() {
-    let world = World::new();
-    let way = open(
+    let fixture = AccessFixture::new();
+    let way = public_route(
         "way",
         "/v1/**",
         json!({"service": "alias", "strip_path": true}),
     );
-    let mut bundle = world.requiring(json!(["/admin"]), json!([way]));
+    let mut bundle = fixture.requiring(json!(["/admin"]), json!([way]));
     add_service(
         &mut bundle,
-        json!({"name": "alias", "urls": [world.upstream.url()]}),
+        json!({"name": "alias", "urls": [fixture.upstream.url()]}),
     );
-    only_door(&world, bundle.clone(), "way around app").await;
+    assert_single_bypass(&fixture, bundle.clone(), "way around app").await;
     bundle["services"][1]["require_auth"] = json!(["/admin"]);
-    world.set(bundle).await;
-    assert!(world.side_doors().is_empty());
+    fixture.set(bundle).await;
+    assert!(fixture.bypasses().is_empty());
 }
 
 #[tokio::test]
 async fn a_route_that_cannot_satisfy_it_gets_a_warning() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let explain = async || {
         let request = json!({"url": "http://localhost/Admin"});
-        world
+        fixture
             .gateway
             .admin("POST", "/api/v1/explain", Some(request))
             .await
@@ -97,31 +97,33 @@ async fn a_route_that_cannot_satisfy_it_gets_a_warning() {
         (json!(true), "login", "nobody"),
         (json!(["/admin"]), "everyone", "everyone"),
     ] {
-        let routes = json!([site_with(json!([optional_login()]))]);
-        world.set(world.requiring(setting.clone(), routes)).await;
-        assert_eq!(world.access("site"), before);
+        let routes = json!([site_with(json!([optional_auth()]))]);
+        fixture
+            .set(fixture.requiring(setting.clone(), routes))
+            .await;
+        assert_eq!(fixture.access("site"), before);
         let report = explain().await;
         assert_eq!(report["outcome"], "proxy", "{report}");
         assert!(report["notes"].to_string().contains("require_auth"));
 
-        let reply = world
-            .try_set(world.requiring(setting, json!([site()])))
+        let reply = fixture
+            .try_set(fixture.requiring(setting, json!([site()])))
             .await;
         assert!(
-            openings(&reply).is_empty() && reply.text().contains("has no authentication"),
+            access_warnings(&reply).is_empty() && reply.text().contains("has no authentication"),
             "{}",
             reply.text()
         );
-        assert_eq!(world.access("site"), after);
+        assert_eq!(fixture.access("site"), after);
         assert_eq!(explain().await["response"]["status"], 403);
     }
 }
 
 #[tokio::test]
 async fn protected_paths_are_those_that_clients_send() {
-    let world = World::new();
-    let stripping = open("way", "/shop/**", json!({"strip_path": true}));
-    let rewriting = open(
+    let fixture = AccessFixture::new();
+    let stripping = public_route("way", "/shop/**", json!({"strip_path": true}));
+    let rewriting = public_route(
         "way",
         "/shop/{*rest}",
         json!({"upstream_path": "/v2/{rest}"}),
@@ -132,15 +134,15 @@ async fn protected_paths_are_those_that_clients_send() {
         (&rewriting, "/v2/admin/**", Some("/shop/admin"), false),
         (&rewriting, "/v1/admin", None, false),
     ] {
-        let bundle = world.requiring(json!([prefix]), json!([route]));
-        let text = world.try_set(bundle).await.text();
+        let bundle = fixture.requiring(json!([prefix]), json!([route]));
+        let text = fixture.try_set(bundle).await.text();
         assert_eq!(text.contains("forwards it as `/admin`"), warns, "{text}");
         assert_eq!(
-            world.item("way")["protected_paths"],
+            fixture.item("way")["protected_paths"],
             json!(Vec::from_iter(protected))
         );
         if let Some(path) = protected {
-            assert_eq!(world.status_of(path).await, 403, "{path}");
+            assert_eq!(fixture.status_of(path).await, 403, "{path}");
         }
     }
 }

@@ -10,7 +10,7 @@ use dgate_tests::upstream::{ClosedPort, RawUpstream};
 const KEY: &str = "the-key-of-ann-0123456789";
 const WITH_KEY: &str = "apikey: the-key-of-ann-0123456789\r\n";
 
-impl World {
+impl AccessFixture {
     /// A bundle whose service `app` has this setting.
     fn requiring(&self, setting: Value, routes: Value) -> Value {
         json!({"services": [{"name": "app", "urls": [self.upstream.url()], "require_auth": setting}], "routes": routes})
@@ -22,7 +22,7 @@ impl World {
 }
 
 fn site_with(plugins: Value) -> Value {
-    open("site", "/**", json!({"plugins": plugins}))
+    public_route("site", "/**", json!({"plugins": plugins}))
 }
 
 fn add_service(bundle: &mut Value, service: Value) {
@@ -31,7 +31,7 @@ fn add_service(bundle: &mut Value, service: Value) {
 
 #[tokio::test]
 async fn only_real_authentication_and_allowlists_satisfy_it() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let checker = TestUpstream::echo();
     let down = ClosedPort::new();
     let forward = |url: String| {
@@ -44,38 +44,44 @@ async fn only_real_authentication_and_allowlists_satisfy_it() {
     for (route, without_key, with_key) in [
         (site(), 403, 403),
         (site_with(json!(["key-auth"])), 401, 200),
-        (site_with(json!([optional_login()])), 403, 200),
+        (site_with(json!([optional_auth()])), 403, 200),
         (forward(checker.url()), 200, 200),
         (forward(format!("http://{}", down.addr())), 403, 403),
         (restricted(json!({"allow": ["127.0.0.1"]})), 200, 200),
         (restricted(json!({"allow": ["0.0.0.0/0"]})), 403, 403),
         (restricted(json!({"deny": [OFFICE]})), 403, 403),
         (
-            open("site", "/**", json!({"clients": ["127.0.0.1"]})),
+            public_route("site", "/**", json!({"clients": ["127.0.0.1"]})),
             200,
             200,
         ),
         (
-            open("site", "/**", json!({"clients": ["0.0.0.0/0"]})),
+            public_route("site", "/**", json!({"clients": ["0.0.0.0/0"]})),
             403,
             403,
         ),
     ] {
-        world
-            .set(world.requiring(json!(true), json!([route])))
+        fixture
+            .set(fixture.requiring(json!(true), json!([route])))
             .await;
         assert_eq!(
-            world.status_with("/", "x-consumer-username: ann\r\n").await,
+            fixture
+                .status_with("/", "x-consumer-username: ann\r\n")
+                .await,
             without_key,
             "{route}"
         );
-        assert_eq!(world.status_with("/", WITH_KEY).await, with_key, "{route}");
+        assert_eq!(
+            fixture.status_with("/", WITH_KEY).await,
+            with_key,
+            "{route}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_transform_may_move_a_credential_but_not_supply_one() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let transform = |config| plugin("request-transform", config);
     let rename = transform(json!({"rename": {"headers": {"x-token": "apikey"}}}));
     let add = |name: &str| transform(json!({"add": {"headers": {name: KEY}}}));
@@ -101,16 +107,20 @@ async fn a_transform_may_move_a_credential_but_not_supply_one() {
         ),
     ] {
         let routes = json!([site_with(plugins.clone())]);
-        world.set(world.requiring(json!(["/admin"]), routes)).await;
-        assert_eq!(world.status_of("/").await, 200, "{plugins}");
-        assert_eq!(world.status_of("/admin").await, 403, "{plugins}");
+        fixture
+            .set(fixture.requiring(json!(["/admin"]), routes))
+            .await;
+        assert_eq!(fixture.status_of("/").await, 200, "{plugins}");
+        assert_eq!(fixture.status_of("/admin").await, 403, "{plugins}");
         assert_eq!(
-            world.status_of(&format!("/admin?q=a{KEY}")).await,
+            fixture.status_of(&format!("/admin?q=a{KEY}")).await,
             403,
             "{plugins}"
         );
         assert_eq!(
-            world.status_with(&format!("/admin{query}"), &header).await,
+            fixture
+                .status_with(&format!("/admin{query}"), &header)
+                .await,
             200,
             "{plugins}"
         );
@@ -119,7 +129,7 @@ async fn a_transform_may_move_a_credential_but_not_supply_one() {
 
 #[tokio::test]
 async fn a_transform_cannot_supply_a_custom_credential_to_a_module_or_a_service() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let checker = TestUpstream::echo();
     let forward = plugin("forward-auth", json!({"address": checker.url()}));
     let selective = plugin(
@@ -150,12 +160,12 @@ async fn a_transform_cannot_supply_a_custom_credential_to_a_module_or_a_service(
         (json!([header, selective]), 200),
         (json!([forward, header]), 200),
         (json!([add("headers", "User-Agent"), forward]), 200),
-        (json!([id, optional_login(), rename, "module/m"]), 200),
+        (json!([id, optional_auth(), rename, "module/m"]), 200),
     ] {
-        let mut bundle = world.requiring(json!(true), json!([site_with(plugins.clone())]));
+        let mut bundle = fixture.requiring(json!(true), json!([site_with(plugins.clone())]));
         bundle["modules"] =
             json!([{"name": "m", "source": "export const authenticate = () => ({ name: 'bob' })"}]);
-        let text = world.try_set(bundle).await.text();
+        let text = fixture.try_set(bundle).await.text();
         assert_eq!(
             text.contains("might accept as a credential"),
             status == 403,
@@ -164,12 +174,14 @@ async fn a_transform_cannot_supply_a_custom_credential_to_a_module_or_a_service(
         let unrelated =
             "x-old: 1\r\nx-request-id: a\r\nauthorization: Other b\r\ncookie: c=d; e\r\n";
         assert_eq!(
-            world.status_with("/?page=2", unrelated).await,
+            fixture.status_with("/?page=2", unrelated).await,
             status,
             "{plugins}"
         );
         assert_eq!(
-            world.status_with("/", &format!("x-token: {KEY}\r\n")).await,
+            fixture
+                .status_with("/", &format!("x-token: {KEY}\r\n"))
+                .await,
             200,
             "{plugins}"
         );
@@ -178,25 +190,25 @@ async fn a_transform_cannot_supply_a_custom_credential_to_a_module_or_a_service(
 
 #[tokio::test]
 async fn it_holds_after_the_hooks_of_modules() {
-    let world = World::new();
-    let url = world.upstream.url();
+    let fixture = AccessFixture::new();
+    let url = fixture.upstream.url();
     for source in [
         "export const requestHandler = (ctx) => ctx.next(new URL('/admin', ctx.url))".to_owned(),
         "export const requestHandler = (ctx) => ctx.next(new URL('/admin', ctx.url), { service: 'app' })".to_owned(),
         format!("export const fetchUpstream = () => '{url}/admin'"),
     ] {
-        let route = open("site", "/**", json!({"plugins": [optional_login()], "modules": ["m"]}));
-        let mut bundle = world.requiring(json!(["/admin"]), json!([route]));
+        let route = public_route("site", "/**", json!({"plugins": [optional_auth()], "modules": ["m"]}));
+        let mut bundle = fixture.requiring(json!(["/admin"]), json!([route]));
         bundle["modules"] = json!([{"name": "m", "source": source, "permissions": {"net": ["127.0.0.1"]}}]);
-        world.set(bundle).await;
-        assert_eq!(world.status_of("/").await, 403, "{source}");
-        assert_eq!(world.status_with("/", WITH_KEY).await, 200, "{source}");
+        fixture.set(bundle).await;
+        assert_eq!(fixture.status_of("/").await, 403, "{source}");
+        assert_eq!(fixture.status_with("/", WITH_KEY).await, 200, "{source}");
     }
 }
 
 #[tokio::test]
 async fn a_module_plugin_counts_only_through_authenticate() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let supplies_key = format!(
         "export function requestModifier(ctx) {{ ctx.request.headers.set('apikey', '{KEY}') }}"
     );
@@ -215,28 +227,28 @@ async fn a_module_plugin_counts_only_through_authenticate() {
         ),
         (supplies_key.as_str(), json!(["module/m"]), 403, true),
     ] {
-        let mut bundle = world.requiring(json!(true), json!([site_with(plugins)]));
+        let mut bundle = fixture.requiring(json!(true), json!([site_with(plugins)]));
         bundle["modules"] = json!([{"name": "m", "source": source}]);
-        world.set(json!({})).await;
-        let text = world.try_set(bundle).await.text();
+        fixture.set(json!({})).await;
+        let text = fixture.try_set(bundle).await.text();
         assert_eq!(text.contains("has no authentication"), warns, "{text}");
-        assert_eq!(world.status_of("/").await, status, "{source}");
+        assert_eq!(fixture.status_of("/").await, status, "{source}");
     }
 }
 
 #[tokio::test]
 async fn a_module_cannot_supply_the_key_for_a_chosen_service() {
-    let world = World::new();
-    let route = open("site", "/**", json!({"service": null, "modules": ["m"]}));
-    let mut bundle = world.requiring(json!(true), json!([route]));
+    let fixture = AccessFixture::new();
+    let route = public_route("site", "/**", json!({"service": null, "modules": ["m"]}));
+    let mut bundle = fixture.requiring(json!(true), json!([route]));
     bundle["services"][0]["plugins"] = json!(["key-auth"]);
     let source = format!(
         "export const requestHandler = (ctx) => ctx.next(new Request(ctx.url, {{ headers: {{ apikey: '{KEY}' }} }}), {{ service: 'app' }})"
     );
     bundle["modules"] = json!([{"name": "m", "source": source}]);
-    world.set(bundle).await;
-    assert_eq!(world.status_of("/").await, 403);
-    assert_eq!(world.status_with("/", WITH_KEY).await, 200);
+    fixture.set(bundle).await;
+    assert_eq!(fixture.status_of("/").await, 403);
+    assert_eq!(fixture.status_with("/", WITH_KEY).await, 200);
 }
 
 #[tokio::test]
@@ -252,25 +264,25 @@ async fn it_holds_for_splits_mirrors_and_fallbacks() {
         json!({"plugins": [mirror]}),
         json!({"circuit_breaker": {"consecutive_failures": 1, "fallback": {"service": "app"}}}),
     ] {
-        let world = World::new();
+        let fixture = AccessFixture::new();
         front["name"] = "front".into();
         front["urls"] = json!([format!("http://{}", down.addr())]);
-        let route = open(
+        let route = public_route(
             "site",
             "/**",
-            json!({"service": "front", "plugins": [optional_login()]}),
+            json!({"service": "front", "plugins": [optional_auth()]}),
         );
-        let mut bundle = world.requiring(json!(true), json!([route]));
+        let mut bundle = fixture.requiring(json!(true), json!([route]));
         add_service(&mut bundle, front.clone());
-        world.set(bundle.clone()).await;
+        fixture.set(bundle.clone()).await;
         poll_until(DEADLINE, "the service gets requests", async || {
-            world.status_of("/anonymous").await;
-            world.status_with("/known", WITH_KEY).await;
-            world.upstream.requests().len() > 1
+            fixture.status_of("/anonymous").await;
+            fixture.status_with("/known", WITH_KEY).await;
+            fixture.upstream.requests().len() > 1
         })
         .await;
         assert!(
-            world
+            fixture
                 .upstream
                 .requests()
                 .iter()
@@ -280,7 +292,7 @@ async fn it_holds_for_splits_mirrors_and_fallbacks() {
 
         bundle["services"][0]["require_auth"] = false.into();
         assert_eq!(
-            brief(&world.set(bundle).await),
+            summarize(&fixture.set(bundle).await),
             ["opened site around site"],
             "{front}"
         );
@@ -289,11 +301,11 @@ async fn it_holds_for_splits_mirrors_and_fallbacks() {
 
 #[tokio::test]
 async fn preflights_websockets_and_grpc_are_not_exempt_but_health_checks_are() {
-    let world = World::new();
-    let mut bundle = world.requiring(json!(true), json!([site()]));
+    let fixture = AccessFixture::new();
+    let mut bundle = fixture.requiring(json!(true), json!([site()]));
     bundle["services"][0]["health_check"] =
         json!({"active": {"path": "/health", "interval": "100ms"}});
-    world.set(bundle).await;
+    fixture.set(bundle).await;
     for (method, headers) in [
         (
             "OPTIONS",
@@ -306,7 +318,7 @@ async fn preflights_websockets_and_grpc_are_not_exempt_but_health_checks_are() {
         ),
     ] {
         let reply = ask(
-            world.gateway.addr(),
+            fixture.gateway.addr(),
             format!("{method} /a/b HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n\r\n"),
         )
         .await;
@@ -317,11 +329,11 @@ async fn preflights_websockets_and_grpc_are_not_exempt_but_health_checks_are() {
         );
     }
     poll_until(DEADLINE, "a health check", async || {
-        !world.upstream.requests().is_empty()
+        !fixture.upstream.requests().is_empty()
     })
     .await;
     assert!(
-        world
+        fixture
             .upstream
             .requests()
             .iter()
@@ -331,33 +343,33 @@ async fn preflights_websockets_and_grpc_are_not_exempt_but_health_checks_are() {
 
 #[tokio::test]
 async fn the_cache_does_not_serve_around_it() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let upstream = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\ncache-control: public, max-age=600\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok",
     );
-    let mut bundle = world.requiring(
+    let mut bundle = fixture.requiring(
         json!(false),
-        json!([site_with(json!([optional_login(), "cache"]))]),
+        json!([site_with(json!([optional_auth(), "cache"]))]),
     );
     bundle["services"][0]["urls"] = json!([upstream.url()]);
-    world.set(bundle.clone()).await;
+    fixture.set(bundle.clone()).await;
     for _ in 0..2 {
-        assert_eq!(world.status_of("/admin").await, 200);
+        assert_eq!(fixture.status_of("/admin").await, 200);
     }
     assert_eq!(upstream.connections(), 1);
 
     bundle["services"][0]["require_auth"] = json!(["/admin"]);
-    world.set(bundle).await;
+    fixture.set(bundle).await;
     for _ in 0..2 {
-        assert_eq!(world.status_of("/admin").await, 403);
-        assert_eq!(world.status_with("/admin", WITH_KEY).await, 200);
+        assert_eq!(fixture.status_of("/admin").await, 403);
+        assert_eq!(fixture.status_with("/admin", WITH_KEY).await, 200);
     }
     assert_eq!(upstream.connections(), 2);
 }
 
 #[tokio::test]
 async fn invalid_settings_are_rejected() {
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let prefixes = [
         "admin", "/admin/*", "/**/x", "/u/{id}", "/u/:id", "/a/../b", "/a?b", "/a,/b",
     ];
@@ -366,11 +378,11 @@ async fn invalid_settings_are_rejected() {
         .into_iter()
         .chain([json!([]), json!(1)]);
     let mut bundles: Vec<_> = settings
-        .map(|setting| world.requiring(setting, json!([])))
+        .map(|setting| fixture.requiring(setting, json!([])))
         .collect();
-    bundles.push(json!({"services": [{"name": "db", "urls": [format!("tcp://{}", world.upstream.addr())], "require_auth": true}]}));
+    bundles.push(json!({"services": [{"name": "db", "urls": [format!("tcp://{}", fixture.upstream.addr())], "require_auth": true}]}));
     for bundle in bundles {
-        let reply = world.try_set(bundle.clone()).await;
+        let reply = fixture.try_set(bundle.clone()).await;
         assert_eq!(reply.status, 422, "{bundle}");
         assert!(reply.text().contains("/require_auth"), "{}", reply.text());
     }

@@ -16,24 +16,24 @@ async fn the_layer_and_the_setting_cover_the_same_spellings() {
         /api;a%2Fb/private /a%2Fb/../admin /login.php/ /login%2Ephp /login http://localhost/admin /admin?x=/../y";
     let public = "/ /administrator /admin-help /x/admin /api /api/privateer /login.css /x/y/../admin /x?next=/admin
         /test/https%3A%2F%2Fa.test%2Fadmin/ /x//y /100%25 /index.php";
-    let world = World::new();
-    world
-        .set(world.requiring(json!(PREFIXES), json!([site()])))
+    let fixture = AccessFixture::new();
+    fixture
+        .set(fixture.requiring(json!(PREFIXES), json!([site()])))
         .await;
     let stack = Pipeline::builder()
         .layer(RequireAuthLayer::for_prefixes(PREFIXES).unwrap())
         .service(Pipeline::handler(|_: Exchange| async { "ok" }));
     let request = |target: &str| http::Request::get(target).body(Body::empty()).unwrap();
     for target in covered.split_whitespace() {
-        assert_eq!(world.status_of(target).await, 403, "{target}");
+        assert_eq!(fixture.status_of(target).await, 403, "{target}");
         assert!(stack.answer(request(target)).await.is_err(), "{target}");
         let mut verified = request(target);
         Exchange::ensure(&mut verified).set_verified();
         assert!(stack.answer(verified).await.is_ok(), "{target}");
     }
     for target in public.split_whitespace() {
-        assert_eq!(world.status_of(target).await, 200, "{target}");
-        assert_eq!(world.upstream.requests().last().unwrap().uri, target);
+        assert_eq!(fixture.status_of(target).await, 200, "{target}");
+        assert_eq!(fixture.upstream.requests().last().unwrap().uri, target);
         assert!(stack.answer(request(target)).await.is_ok(), "{target}");
     }
 }
@@ -58,12 +58,12 @@ fn random_route(rng: &mut Rng, priority: usize) -> Value {
         &[
             json!([]),
             json!([]),
-            json!([optional_login()]),
+            json!([optional_auth()]),
             json!(["key-auth"]),
         ],
     );
     fields["priority"] = priority.into();
-    open(&format!("r{priority}"), path, fields)
+    public_route(&format!("r{priority}"), path, fields)
 }
 
 fn random_path(rng: &mut Rng) -> String {
@@ -150,7 +150,7 @@ fn is_protected(path: &str) -> bool {
 #[tokio::test]
 async fn no_unauthenticated_request_reaches_a_protected_prefix() {
     let seeds: u64 = std::env::var("ACCESS_SEEDS").map_or(20, |count| count.parse().unwrap());
-    let world = World::new();
+    let fixture = AccessFixture::new();
     let mut forwarded = 0;
     let mut rejected = 0;
     for seed in 0..seeds {
@@ -160,13 +160,13 @@ async fn no_unauthenticated_request_reaches_a_protected_prefix() {
             .collect();
         routes.push(site());
         let base = pick(&mut rng, &["", "", "/api", "/base"]);
-        let mut bundle = world.requiring(json!(PREFIXES), json!(routes));
-        bundle["services"][0]["urls"] = json!([world.upstream.url() + base]);
-        world.set(bundle.clone()).await;
+        let mut bundle = fixture.requiring(json!(PREFIXES), json!(routes));
+        bundle["services"][0]["urls"] = json!([fixture.upstream.url() + base]);
+        fixture.set(bundle.clone()).await;
         for _ in 0..40 {
-            rejected += usize::from(world.status_of(&random_path(&mut rng)).await == 403);
+            rejected += usize::from(fixture.status_of(&random_path(&mut rng)).await == 403);
         }
-        let requests = world.upstream.requests();
+        let requests = fixture.upstream.requests();
         for request in &requests[forwarded..] {
             let path = request.path();
             assert!(
