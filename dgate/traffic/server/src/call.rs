@@ -1,4 +1,4 @@
-//! Passes a request from hyper through the handler, and records its start, its response and its end for the connection.
+//! Adapts a `Handler` to hyper's `Service` trait, and tracks each request's progress in the connection state.
 
 use super::handler::Handler;
 use super::info::{ConnInfo, InFlight};
@@ -36,13 +36,13 @@ impl<H: Handler> Service<Request<Incoming>> for HandlerService<H> {
     fn call(&self, mut req: Request<Incoming>) -> Self::Future {
         detach_head(&mut req);
         let has_body = !req.body().is_end_stream();
-        // Counted before the handler runs, so that the request is also closed if the handler panics.
+        // Create the guard before the handler runs, so that the request is marked finished even if the handler panics.
         let in_flight = InFlight::begin(&self.info, has_body);
         let is_connect = req.method() == Method::CONNECT;
         let is_http_10 = req.version() == Version::HTTP_10;
         let expect = req.headers().get(EXPECT);
         let expects_continue = has_body && expect.is_some();
-        // hyper sends it only if there is a body.
+        // hyper sends `100 Continue` only for requests with a body.
         let is_continue =
             |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"100-continue");
         if !has_body && !is_http_10 && expect.is_some_and(is_continue) {
@@ -118,7 +118,7 @@ where
         let has_unknown_length = !body.is_end_stream()
             && body.size_hint().exact().is_none()
             && !response.headers().contains_key(CONTENT_LENGTH);
-        // HTTP/1.0 has no chunks, so the end of the connection is the end of such a body.
+        // HTTP/1.0 has no chunked encoding, so closing the connection delimits a body of unknown length.
         if has_unknown_length && *this.is_http_10 {
             state.set_closing();
         }
@@ -127,8 +127,8 @@ where
             state.set_close_delimited();
         }
         state.set_chunked(has_unknown_length && supports_chunks);
-        note_response_start(&mut response, state, is_tunnel);
-        // hyper adds `keep-alive` to an HTTP/1.1 response for such a client, even beside `close`.
+        record_response_start(&mut response, state, is_tunnel);
+        // hyper adds `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client, even if `close` is present.
         let is_close = |value: &HeaderValue| value == "close";
         if *this.is_http_10 && response.headers().get(CONNECTION).is_some_and(is_close) {
             *response.version_mut() = Version::HTTP_10;
@@ -142,14 +142,15 @@ where
 }
 
 /// Records the start of an HTTP/1 response, and tells the client if the connection closes after it.
-pub(super) fn note_response_start<B>(
+pub(super) fn record_response_start<B>(
     response: &mut Response<B>,
     state: &ConnState,
     is_tunnel: bool,
 ) {
     // If much of the body is unread, the connection closes. The client must know this, or it would send its next
     // request.
-    if response.extensions().get::<BodyRefused>().is_some() || state.leaves_body(response.status())
+    if response.extensions().get::<BodyRefused>().is_some()
+        || state.must_close_for_unread_body(response.status())
     {
         state.set_closing();
     }
@@ -158,15 +159,14 @@ pub(super) fn note_response_start<B>(
         // This fails only if a handler has filled the map. The connection closes anyway.
         let _ = response.headers_mut().try_insert(CONNECTION, close);
     }
-    state.response_begins(is_tunnel);
+    state.begin_response(is_tunnel);
 }
 
-/// The response body. Its end is the end of the exchange.
+/// A response body that marks the exchange as finished when dropped.
 pub(super) struct TrackedBody<B> {
     body: B,
     _in_flight: InFlight,
-    /// The error of the body, reported one poll later. When a body fails, hyper drops everything that it has not
-    /// written yet. Without the delay, the client would not even get the head of a response whose body fails at once.
+    /// The body's error, reported one poll later. When a body fails, hyper discards its unwritten output. Without the delay, the client would not even receive the response head if the body fails immediately.
     failed: Option<axum_core::Error>,
 }
 

@@ -1,4 +1,4 @@
-//! The conditions of a server's listeners and workers, for `dgate status`.
+//! Reports problems with a server's listeners and workers to `dgate status`.
 
 use super::acceptor::ConnectionLimiter;
 use super::report::{OPEN_FILES_HINT, Reason};

@@ -1,4 +1,4 @@
-//! The `Date` header of responses.
+//! Caches the value of the `Date` response header per thread.
 
 use http::HeaderValue;
 use std::cell::RefCell;

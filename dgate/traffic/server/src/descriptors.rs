@@ -1,6 +1,6 @@
-//! The limit of open files, and the share of it that client connections may take.
+//! Raises the open file limit, and calculates how much of it client connections may use.
 //!
-//! The rest is for upstreams, health checks, storage and the Admin API, which must also work while the proxy is full.
+//! The rest is reserved for upstreams, health checks, storage and the Admin API, which must keep working when the proxy is at its connection limit.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -9,18 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const MAX_SOFT_LIMIT: u64 = 1 << 20;
 /// `OPEN_MAX` of macOS, which may reject a higher limit although its hard limit is "unlimited".
 const OPEN_MAX: u64 = 10_240;
-/// Descriptors of the process itself: standard streams, storage, the Admin API and its clients.
+/// Descriptors reserved for standard streams, storage, the Admin API and its clients.
 const RESERVED_FOR_PROCESS: usize = 32;
-/// Descriptors of a worker: its runtime and its listeners.
+/// Descriptors reserved for each worker's runtime and listeners.
 const RESERVED_PER_WORKER: usize = 8;
-/// Up to this number, each client connection has a descriptor for its upstream. Of more clients, most are idle.
+/// Up to this many clients, one upstream descriptor is reserved per client. Beyond that, most clients are assumed to be idle.
 const MAX_PAIRED_CLIENTS: usize = 4096;
 
-/// Whether the gateway manages the descriptors of the process. A program that embeds it may do that itself.
+/// Whether the gateway manages the open file limit. An embedding application may manage it instead.
 static MANAGED: AtomicBool = AtomicBool::new(false);
 
-/// Raises the soft limit of open files to the hard one, and makes listeners keep to their shares. Call it before they
-/// start.
+/// Raises the soft open file limit to the hard limit, and restricts each listener to its share. Call this before starting listeners.
 pub fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

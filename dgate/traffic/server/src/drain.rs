@@ -36,7 +36,7 @@ pub enum Level {
     Leaving = 1,
     /// Requests in flight finish, and new connections are refused.
     Draining = 2,
-    /// The time is over. Everything ends at once.
+    /// The grace period has expired, and all connections close immediately.
     Forced = 3,
 }
 
@@ -108,13 +108,13 @@ impl Drain {
         self.inner.background_tasks.clone()
     }
 
-    /// Whether modules still work for requests that this server has answered. [`Drain::wait_idle`] does not wait for them.
+    /// Returns whether modules still have background work for completed requests. [`Drain::wait_idle`] does not wait for that work. Used by `dgate-program`.
     #[doc(hidden)]
     pub fn has_background_work(&self) -> bool {
         Arc::strong_count(&self.inner.background_tasks) > 1
     }
 
-    /// Makes HTTP/1 connections end after their next response.
+    /// Makes HTTP/1 connections close after their next response. Used by `dgate-program`.
     #[doc(hidden)]
     pub fn announce(&self) {
         self.inner.raise(Level::Leaving);
@@ -178,7 +178,7 @@ impl Drain {
 }
 
 impl super::Server {
-    /// The switch of this server, with which another task can end its shutdown early.
+    /// Returns the server's shutdown coordinator, which lets another task force the shutdown.
     pub fn drain(&self) -> Drain {
         self.drain.clone()
     }
@@ -200,7 +200,7 @@ impl fmt::Debug for Drain {
 }
 
 impl Guard {
-    /// The switch that this guard belongs to.
+    /// Returns the shutdown coordinator that this guard is registered with.
     pub(super) fn drain(&self) -> Drain {
         Drain {
             inner: self.inner.clone(),

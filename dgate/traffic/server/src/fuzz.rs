@@ -1,7 +1,6 @@
-//! The fuzz target for the requests of clients. The input is all that a client sends on one connection.
+//! A differential fuzz target for HTTP/1 request parsing. The input is everything that a client sends on one connection.
 //!
-//! The connection layer serves it from memory, and its handler must get the same requests as that of a plain hyper
-//! server. The test polls the connection itself, so no timer ever ends.
+//! The connection layer serves the input from memory, and its handler must receive the same requests as a plain hyper server's handler. The connection is polled manually, so timers never fire.
 
 use super::conn::serve;
 use super::drain::Drain;
@@ -58,7 +57,7 @@ pub const TARGET: FuzzTarget = FuzzTarget {
     ],
 };
 
-/// No input of a fuzzer reaches these sizes.
+/// Limits that fuzzer inputs never reach.
 const LIMITS: ConnLimits = ConnLimits {
     max_header_bytes: 64 * 1024,
     max_headers: 100,
@@ -79,26 +78,29 @@ fn check(input: &[u8]) {
     if find(input, b"PRI * HTTP/2").is_some() {
         return;
     }
-    let expected = served_by_hyper(input);
-    // The limit of `LinePart::Unsure`: a header of a pipelined request looks like a request line.
+    let expected = serve_with_hyper(input);
+    // Skip a known limitation of `LinePart::MaybeStart`: a pipelined request's header that looks like a request line.
     let mut values = expected
         .iter()
         .skip(1)
-        .flat_map(|seen| seen.headers.values());
+        .flat_map(|recorded| recorded.headers.values());
     let is_method_end = |pair: &[u8]| pair[0].is_ascii_uppercase() && pair[1] == b' ';
     if values.any(|value| value.as_bytes().windows(2).any(is_method_end)) {
         return;
     }
     let is_encoded = |b: &u8| matches!(b, b'"' | b'<' | b'>' | b'`' | 0x80..);
-    let all = cuts(input).map(|reads| served(&reads, input.len().is_multiple_of(2)));
+    let all = cuts(input).map(|reads| serve_with_dgate(&reads, input.len().is_multiple_of(2)));
     for found in &all {
         assert_eq!(found.first(), all[0].first());
-        let both = found.len().min(expected.len());
-        assert_eq!(found[..both], expected[..both]);
+        let common_len = found.len().min(expected.len());
+        assert_eq!(found[..common_len], expected[..common_len]);
         // Whether a connection survives an unread body depends on how much of it has arrived.
-        if found.iter().all(|seen| seen.method != Method::DELETE) {
+        if found
+            .iter()
+            .all(|recorded| recorded.method != Method::DELETE)
+        {
             // hyper stops at a target that DGate encodes.
-            let more = found.len() > both && input.iter().any(is_encoded);
+            let more = found.len() > common_len && input.iter().any(is_encoded);
             assert!(
                 found.len() == expected.len() || more,
                 "{found:?}\n{expected:?}"
@@ -107,7 +109,7 @@ fn check(input: &[u8]) {
     }
 }
 
-fn served(reads: &[&[u8]], pauses: bool) -> Vec<Seen> {
+fn serve_with_dgate(reads: &[&[u8]], pauses: bool) -> Vec<RecordedRequest> {
     let _entered = RUNTIME.enter();
     let client = Client::new(reads, pauses);
     let recorder = Recorder::default();
@@ -116,14 +118,17 @@ fn served(reads: &[&[u8]], pauses: bool) -> Vec<Seen> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let info = Arc::new(ConnInfo::new(address, address, None, None));
     run(serve(client, info, LIMITS, recorder.clone(), drain.guard()));
-    let seen = take(&mut *recorder.0.lock());
-    let complete = seen.iter().filter(|seen| seen.body.is_some()).count();
+    let recorded = take(&mut *recorder.0.lock());
+    let complete = recorded
+        .iter()
+        .filter(|recorded| recorded.body.is_some())
+        .count();
     let responses = received.lock().windows(5).filter(|w| w == b" 418 ").count();
-    assert!((complete..=seen.len()).contains(&responses));
-    seen
+    assert!((complete..=recorded.len()).contains(&responses));
+    recorded
 }
 
-fn served_by_hyper(input: &[u8]) -> Vec<Seen> {
+fn serve_with_hyper(input: &[u8]) -> Vec<RecordedRequest> {
     let recorder = Recorder::default();
     let service = hyper::service::service_fn(|request| {
         let response = recorder.clone().record(request);
@@ -135,7 +140,7 @@ fn served_by_hyper(input: &[u8]) -> Vec<Seen> {
     take(&mut *recorder.0.lock())
 }
 
-/// Polls a connection to its end. The client never stalls, so a connection that waits has lost a wake-up.
+/// Polls a connection to completion. The client never stalls, so a connection that stays pending has lost a wake-up.
 fn run(connection: impl Future) {
     struct Woken(AtomicBool);
     impl Wake for Woken {
@@ -159,9 +164,9 @@ fn run(connection: impl Future) {
     panic!("the connection does not end");
 }
 
-/// A request as a handler got it.
+/// A request as the handler received it.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct RecordedRequest {
     method: Method,
     target: String,
     version: Version,
@@ -172,7 +177,7 @@ struct Seen {
 
 /// A handler that records requests. It does not read the body of `DELETE`.
 #[derive(Clone, Default)]
-struct Recorder(Arc<Mutex<Vec<Seen>>>);
+struct Recorder(Arc<Mutex<Vec<RecordedRequest>>>);
 
 impl Recorder {
     async fn record<B: http_body::Body<Data = Bytes>>(self, request: Request<B>) -> Response<Body> {
@@ -181,7 +186,7 @@ impl Recorder {
             Method::DELETE => None,
             _ => body.collect().await.ok(),
         };
-        self.0.lock().push(Seen {
+        self.0.lock().push(RecordedRequest {
             method: head.method,
             target: head.uri.to_string(),
             version: head.version,
@@ -211,9 +216,9 @@ impl Handler for Recorder {
     }
 }
 
-/// A client in memory. It closes its sending side after the last read.
+/// An in-memory client that half-closes after the last read.
 struct Client {
-    /// At an empty one, the server has to wait.
+    /// The results of successive reads. An empty entry makes the read return `Pending`.
     reads: VecDeque<Bytes>,
     received: Arc<Mutex<Vec<u8>>>,
 }
@@ -281,13 +286,13 @@ fn properties_hold_for_mutations() {
 }
 
 #[test]
-fn encodes_targets_that_outgrow_the_buffer_of_hyper() {
+fn encodes_targets_larger_than_hypers_buffer() {
     for padding in 0..8 {
         let start = "a".repeat(padding);
         let rest = "<\"\u{1f600}".repeat(3000);
         let input = format!("GET /{start}{rest}?a HTTP/1.1\r\n\r\n");
         assert_eq!(
-            served(&[input.as_bytes()], false)[0].target,
+            serve_with_dgate(&[input.as_bytes()], false)[0].target,
             format!("/{start}{}?a", rest.replace('<', "%3C"))
         );
     }

@@ -1,4 +1,4 @@
-//! What answers the requests of a connection, whatever its protocol is.
+//! The protocol-independent interface for handling requests.
 
 use super::info::ConnInfo;
 use super::upload::Upload;
@@ -21,8 +21,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// rejected it (400, 414, 431) or its headers timed out (408).
     fn refusal(&self, status: StatusCode) -> Bytes;
 
-    /// Like [`Self::refusal`], with the connection and what has arrived of the head, for the access log.
-    /// `detail` says why the head is malformed.
+    /// Like [`Self::refusal`], but also receives the connection and the partial head for the access log. `detail` explains why the head is malformed. Implemented by `dgate-gateway`.
     #[doc(hidden)]
     fn refuse_head(
         &self,
@@ -34,7 +33,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
         self.refusal(status)
     }
 
-    /// Returns the headers to add to the response when a request never reaches the handler.
+    /// Returns the response headers to add when a request never reaches the handler. Implemented by `dgate-gateway`.
     #[doc(hidden)]
     fn refusal_headers(&self) -> HeaderMap {
         HeaderMap::new()
@@ -45,7 +44,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
         HeaderCase::Lower
     }
 
-    /// The maximum number of concurrent requests on a new HTTP/2 connection.
+    /// Returns the maximum number of concurrent requests on a new HTTP/2 connection. Implemented by `dgate-gateway`.
     #[doc(hidden)]
     fn max_http2_streams(&self) -> u32 {
         dgate_model::config::LimitsConfig::MAX_HTTP2_STREAMS

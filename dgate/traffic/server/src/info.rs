@@ -1,4 +1,4 @@
-//! The data of a client connection, and the limits for its requests.
+//! Client connection metadata and request size limits.
 
 use super::acceptor::{Address, Permit};
 use super::protocol::ExpectedProtocol;
@@ -22,22 +22,22 @@ pub struct ConnInfo {
     pub peer: SocketAddr,
     /// The local address.
     pub local: SocketAddr,
-    /// The listener's own port, which no PROXY header replaces. 0 for a unix socket.
+    /// The listener's port, regardless of any PROXY header. 0 for a Unix socket. Used by `dgate-gateway`.
     #[doc(hidden)]
     pub listener_port: u16,
     /// The TLS session, if there is one.
     pub tls: Option<TlsInfo>,
-    /// Set if a load balancer has ended the client's TLS, and has said so with the PROXY protocol.
+    /// Set if the PROXY header indicates that a load balancer terminated TLS. Used by `dgate-gateway`.
     #[doc(hidden)]
     pub balancer_tls: Option<TlsVersion>,
-    /// Separate, because wakers share it and outlive the connection. The rest is dropped with the connection.
+    /// Allocated separately, because wakers reference it and may outlive the connection.
     pub(super) state: Arc<ConnState>,
     forwarded_for: OnceLock<HeaderValue>,
     forwarded_port: OnceLock<HeaderValue>,
     belongings: Belongings,
     /// Set when the connection is served.
     pub(super) drain: OnceLock<super::drain::Drain>,
-    /// Held as long as the socket is open, also after an upgrade.
+    /// Held as long as the socket is open, including after an upgrade.
     pub(super) permit: Option<Permit>,
 }
 
@@ -52,7 +52,7 @@ pub struct TlsInfo {
     pub alpn: Option<&'static str>,
     /// The domain settings that requested a client certificate in the handshake.
     pub client_auth: Option<Arc<ClientAuth>>,
-    /// Whether the port of the connection serves HTTP/3.
+    /// Whether the connection's port also serves HTTP/3. Used by `dgate-gateway`.
     #[doc(hidden)]
     pub http3: bool,
 }
@@ -77,7 +77,7 @@ pub struct ConnLimits {
     pub extended_connect: bool,
 }
 
-/// Added to the limit for heads, so that [`check_limits`] answers: separators, the version, a long method.
+/// Extra parser allowance for separators, the version and a long method, so that [`check_limits`] enforces the exact limits.
 pub(super) const HEAD_SLACK: usize = 4 * 1024;
 
 impl ConnLimits {
@@ -90,7 +90,7 @@ impl ConnLimits {
 /// Checks a request's URI length, header count and header size against `limits`, and returns the
 /// error status if any is exceeded.
 pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), StatusCode> {
-    // The usual origin-form first, whose length equals that of `path_and_query`.
+    // For the common origin-form, the target consists only of `path_and_query`.
     let uri = req.uri();
     let mut target_length = uri.path_and_query().map_or(0, |p| p.as_str().len());
     if req.version() < http::Version::HTTP_2 {
@@ -120,31 +120,31 @@ pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), Stat
     }
 }
 
-/// Exists from the call until the end of the response body.
+/// Marks a request as in flight from the handler call until the end of the response body.
 #[derive(Debug)]
 pub(super) struct InFlight(pub(super) Arc<ConnInfo>);
 
 impl InFlight {
     pub(super) fn begin(info: &Arc<ConnInfo>, has_body: bool) -> Self {
-        info.state.call_begins(has_body);
+        info.state.begin_call(has_body);
         Self(info.clone())
     }
 
     /// Keeps an HTTP/2 connection busy for a request body, which can outlast its response.
     pub(super) fn upload(&self) -> Self {
-        self.0.state.upload_begins();
+        self.0.state.begin_upload();
         Self(self.0.clone())
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.state.call_ends();
+        self.0.state.end_call();
     }
 }
 
 impl ConnInfo {
-    /// A connection of a listener.
+    /// Creates the metadata for an accepted connection.
     pub(super) fn from_addresses(
         peer: &Address,
         local: &Address,
@@ -240,7 +240,7 @@ impl Link for ConnInfo {
 
     fn note_forwarded(&self) {
         self.state.set_forwarded();
-        super::departure::note_forwarded();
+        super::client_disconnect::note_forwarded();
     }
 
     fn shutdown_guard(&self) -> Option<Box<dyn Send>> {
@@ -284,11 +284,11 @@ impl TlsInfo {
     /// Records the client certificate and the mutual TLS settings that requested it.
     pub fn with_client_auth(
         mut self,
-        asked: Option<Arc<ClientAuth>>,
+        client_auth: Option<Arc<ClientAuth>>,
         cert: Option<ClientCert>,
     ) -> Self {
         Arc::make_mut(&mut self.client).cert = cert;
-        self.client_auth = asked;
+        self.client_auth = client_auth;
         self
     }
 }

@@ -1,5 +1,4 @@
-//! Listeners from the process that started this one (`LISTEN_FDS`, sd_listen_fds(3)), identified by their address. A
-//! new process takes over the queues of the old one, so that no connection is refused in between.
+//! Socket activation (`LISTEN_FDS`, sd_listen_fds(3)). Inherited sockets are matched to listeners by address. Their accept queues survive a restart, so no connection is refused in between.
 
 use super::acceptor::{Address, Listener};
 use socket2::Socket;
@@ -14,7 +13,7 @@ pub struct Inherited {
 }
 
 impl Inherited {
-    /// No listeners.
+    /// Returns an empty set.
     pub fn none() -> Self {
         Self {
             listeners: Vec::new(),
@@ -22,7 +21,7 @@ impl Inherited {
         }
     }
 
-    /// The listeners that the environment passes to this process. Sockets of other types are ignored.
+    /// Collects the TCP, Unix and UDP sockets passed to this process. Other socket types are ignored.
     pub fn from_process() -> Self {
         let mut descriptors = listenfd::ListenFd::from_env();
         let udp = (0..descriptors.len()).filter_map(|index| {

@@ -38,10 +38,10 @@
 
 pub mod acceptor;
 mod call;
+mod client_disconnect;
 mod conditions;
 mod conn;
 mod date;
-mod departure;
 mod descriptors;
 mod direct;
 mod drain;
@@ -114,11 +114,11 @@ pub struct Server {
     limiter: Arc<ConnectionLimiter>,
     addresses: Vec<SocketAddr>,
     bound: Vec<Address>,
-    /// The listeners of streams, which are not in `bound`.
-    of_streams: Vec<Address>,
-    /// Whether each of them has TLS.
+    /// The addresses of TCP stream listeners, which are not in `bound`.
+    stream_addresses: Vec<Address>,
+    /// Whether each address in `bound` uses TLS.
     uses_tls: Vec<bool>,
-    /// Whether each of them has HTTP/3.
+    /// Whether each address in `bound` serves HTTP/3.
     http3: Vec<bool>,
     /// The files of the unix sockets that this server has created.
     files: Vec<SocketFile>,
@@ -130,31 +130,31 @@ pub struct Server {
     default: Option<DefaultCertificate>,
 }
 
-/// What a server serves.
+/// Provides a server's request handlers, limits, TCP streams and certificates.
 pub trait Host: Clone + Send + Sync + 'static {
-    /// Answers requests.
+    /// The request handler type.
     type Handler: Handler;
 
     /// Prepares the current thread, which becomes a worker.
     fn enter_worker(&self) {}
-    /// The handler for one listener of one worker.
+    /// Creates the handler for one listener on one worker.
     fn handler(&self, drain: Drain) -> Self::Handler;
-    /// The limits of a new connection.
+    /// Returns the limits for a new connection.
     fn limits(&self) -> ConnLimits;
-    /// The maximum number of connections: in total, and per client address.
+    /// Returns the maximum number of connections, in total and per client IP address.
     fn max_connections(&self) -> (Option<usize>, Option<u32>);
-    /// Whether this peer may name its client with the PROXY protocol.
+    /// Returns whether this peer is trusted to send a PROXY protocol header.
     fn is_load_balancer(&self, peer: std::net::IpAddr) -> bool;
-    /// Whether server names choose streams on this port.
+    /// Returns whether this port routes TCP streams by server name (SNI).
     fn has_named_streams(&self, port: StreamPort) -> bool;
-    /// The stream for a server name, or else the one without names.
+    /// Finds the stream for a server name, falling back to the stream without `hosts`.
     fn find_stream(&self, port: StreamPort, name: Option<&str>) -> Option<StreamHandler>;
-    /// The name for TLS clients that send none to a listener for streams.
+    /// Returns the server name to assume for TLS clients that omit SNI on a stream listener.
     fn default_server_name(&self, port: StreamPort) -> Option<Box<str>>;
     /// Chooses the certificate for a server name.
     #[cfg(feature = "tls")]
     fn handshake(&self, name: &str, port: u16, default: Option<&Served>) -> Option<Handshake>;
-    /// Whether the chain of a client is valid. A handshake with `auth` has accepted it, but may accept invalid ones too.
+    /// Returns whether a client's certificate chain is valid. A successful handshake does not prove this, because `auth` may allow invalid chains.
     #[cfg(feature = "tls")]
     fn trusts_client(
         &self,
@@ -163,17 +163,17 @@ pub trait Host: Clone + Send + Sync + 'static {
         auth: &Arc<dgate_model::tls::ClientAuth>,
         chain: &[rustls::pki_types::CertificateDer<'_>],
     ) -> bool;
-    /// Whether clients of [`Tls::Domains`] must use TLS 1.3. HTTP/3 has no other version.
+    /// Returns whether clients of [`Tls::Domains`] must use TLS 1.3. HTTP/3 always does.
     #[cfg(feature = "tls")]
     fn requires_tls13(&self) -> bool {
         false
     }
-    /// What a handshake waits for before [`Self::handshake`], because its certificate may be about to arrive.
+    /// Returns a future to await before [`Self::handshake`] if the name's certificate may be issued shortly.
     #[cfg(feature = "tls")]
     fn wait_for_certificate(&self, _name: &str) -> Option<dgate_core::BoxFuture<()>> {
         None
     }
-    /// The configuration for a handshake in which a certificate authority checks a name, by the client's first protocol.
+    /// Returns the TLS configuration for an ACME TLS-ALPN challenge, given the server name and the client's first ALPN protocol.
     #[cfg(feature = "tls")]
     fn challenge(
         &self,
@@ -190,12 +190,12 @@ pub struct Listen {
     pub address: Address,
     #[cfg(feature = "tls")]
     pub tls: Option<Tls>,
-    /// Whether its connections go to streams, and never to HTTP.
+    /// Whether the listener serves only TCP streams, and no HTTP.
     pub is_for_streams: bool,
 }
 
 impl Listen {
-    /// A listener for plain HTTP.
+    /// Parses the address of a plain HTTP listener.
     pub fn parse(text: &str) -> Result<Self, StartError> {
         let address = ListenAddr::with_sockets(text).map_err(|e| StartError::Io {
             what: format!("listen on {text}"),
@@ -241,8 +241,7 @@ impl Listen {
         Ok(listeners)
     }
 
-    /// Binds the UDP port with the number of the TCP port. With port 0, that number may be in use for UDP, and the
-    /// listeners then move to another one.
+    /// Binds the UDP port that matches the TCP port. If an ephemeral port is already in use for UDP, the TCP listeners are rebound to another port.
     #[cfg(feature = "http3")]
     fn bind_udp(
         &self,
@@ -265,7 +264,7 @@ impl Listen {
 }
 
 impl Server {
-    /// Listens, but does not answer before [`Self::release`]: clients can connect and wait.
+    /// Binds the listeners and starts the workers. Clients wait in the accept queue until [`Self::release`] is called.
     pub fn open(
         host: &impl Host,
         listen: Vec<Listen>,
@@ -275,8 +274,8 @@ impl Server {
         let workers = worker_count(workers);
         let drain = Drain::new();
         let (max, per_ip) = host.max_connections();
-        let limiter = Arc::new(ConnectionLimiter::held(max, per_ip));
-        limiter.share_descriptors(descriptors::for_clients(workers));
+        let limiter = Arc::new(ConnectionLimiter::paused(max, per_ip));
+        limiter.set_descriptor_limit(descriptors::for_clients(workers));
         let watched = Arc::new(Workers::default());
         let mut addresses = Vec::new();
         let mut files = Vec::new();
@@ -292,7 +291,7 @@ impl Server {
         let for_http = listen.iter().filter(|entry| !entry.is_for_streams);
         let uses_tls = for_http.clone().map(Listen::has_tls).collect();
         let http3 = for_http.map(Listen::has_http3).collect();
-        let mut of_streams = Vec::new();
+        let mut stream_addresses = Vec::new();
         for entry in listen {
             let only_v6 = shares_port_with_v4(entry.address.socket_addr(), &configured);
             let with_address =
@@ -316,7 +315,7 @@ impl Server {
                 });
             }
             if entry.is_for_streams {
-                of_streams.push(bound[0].address().clone());
+                stream_addresses.push(bound[0].address().clone());
             } else {
                 addresses.push(bound[0].address().clone());
             }
@@ -331,10 +330,10 @@ impl Server {
             }
         }
         let watchdog = Watchdog::start(watched.clone())?;
-        scrape::include(&limiter, &watched);
+        scrape::register_server(&limiter, &watched);
         let mut threads = Vec::new();
         #[cfg(feature = "http3")]
-        let mut shares = http3::WorkerShare::divide(ports, workers).into_iter();
+        let mut shares = http3::Http3Worker::distribute(ports, workers).into_iter();
         let (balancer, inboxes) = Balancer::new(workers, configured.len());
         for (index, (sockets, inbox)) in sockets.into_iter().zip(inboxes).enumerate() {
             let worker = Worker {
@@ -360,7 +359,7 @@ impl Server {
             limiter,
             addresses: addresses.iter().map(Address::socket_addr).collect(),
             bound: addresses,
-            of_streams,
+            stream_addresses,
             uses_tls,
             http3,
             files,
@@ -371,7 +370,7 @@ impl Server {
         })
     }
 
-    /// Begins to answer.
+    /// Starts accepting connections.
     pub fn release(&self) {
         self.limiter.release();
     }
@@ -387,17 +386,17 @@ impl Server {
         &self.bound
     }
 
-    /// Each of [`Self::bound`], and whether it has TLS.
+    /// Returns each address in [`Self::bound`], and whether it uses TLS.
     pub fn listeners(&self) -> impl Iterator<Item = (&Address, bool)> {
         self.bound.iter().zip(self.uses_tls.iter().copied())
     }
 
-    /// The bound addresses of the listeners for streams.
+    /// Returns the bound addresses of the TCP stream listeners.
     pub fn stream_listeners(&self) -> impl Iterator<Item = &Address> {
-        self.of_streams.iter()
+        self.stream_addresses.iter()
     }
 
-    /// Those of [`Self::bound`] that have HTTP/3.
+    /// Returns the addresses in [`Self::bound`] that serve HTTP/3.
     pub fn with_http3(&self) -> impl Iterator<Item = &Address> {
         let all = self.bound.iter().zip(&self.http3);
         all.filter_map(|(address, http3)| http3.then_some(address))
@@ -418,7 +417,7 @@ impl Server {
         let (max, per_ip) = host.max_connections();
         self.limiter.set(max, per_ip);
         let share = descriptors::for_clients(self.workers.len());
-        self.limiter.share_descriptors(share);
+        self.limiter.set_descriptor_limit(share);
     }
 
     /// Replaces the default certificate for new TLS handshakes. Pass `None` to serve only
@@ -466,7 +465,7 @@ async fn drains_within(drain: &Drain, limit: Duration) -> bool {
     tokio::time::timeout(limit, drain.wait_idle()).await.is_ok()
 }
 
-/// Whether `[::]` must leave IPv4 to another address with the same port. Otherwise it serves both.
+/// Returns whether an IPv4 listener uses the same port, in which case `[::]` must not be dual-stack.
 fn shares_port_with_v4(address: SocketAddr, all: &[SocketAddr]) -> bool {
     address.is_ipv6()
         && address.port() != 0
@@ -486,7 +485,7 @@ pub fn worker_count(workers: usize) -> usize {
 /// How long connections may take to end after a forced shutdown.
 const FORCED_SHUTDOWN_GRACE: Duration = Duration::from_millis(250);
 
-/// What the thread of one worker needs for its start.
+/// The state that is moved into a worker thread at startup.
 struct Worker<H> {
     index: usize,
     host: H,
@@ -496,7 +495,7 @@ struct Worker<H> {
     inbox: Inbox,
     watched: Arc<Workers>,
     #[cfg(feature = "http3")]
-    http3: Option<http3::WorkerShare>,
+    http3: Option<http3::Http3Worker>,
 }
 
 impl<H: Host> Worker<H> {
@@ -533,8 +532,10 @@ impl<H: Host> Worker<H> {
                 let balancer = self.balancer.clone();
                 let worker_index = self.index;
                 let on_connection = move |accepted: Accepted| {
-                    if let Some(kept) = balancer.place(listener_index, worker_index, accepted) {
-                        frontend.serve(kept);
+                    if let Some(accepted) =
+                        balancer.dispatch(listener_index, worker_index, accepted)
+                    {
+                        frontend.serve(accepted);
                     }
                 };
                 tokio::spawn(proxy_protocol::accept(
@@ -550,8 +551,7 @@ impl<H: Host> Worker<H> {
                 frontends[listener_index].serve(accepted);
             }));
             self.drain.draining().await;
-            // A tunnel whose client does not read, or a handshake, would outlast a forced end. The runtime then ends
-            // with it. This applies only during a shutdown.
+            // A blocked tunnel or a handshake could outlast a forced shutdown, so it is dropped with the runtime after a grace period. This polling happens only during shutdown.
             while !drains_within(&self.drain, FORCED_SHUTDOWN_GRACE).await {
                 if self.drain.level() == Level::Forced
                     && !drains_within(&self.drain, FORCED_SHUTDOWN_GRACE).await

@@ -1,4 +1,4 @@
-//! Looks at the first bytes of a connection, and leaves them in its socket.
+//! Peeks at a connection's first bytes without consuming them.
 
 use socket2::SockRef;
 use std::io;
@@ -8,24 +8,26 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A client that sends nothing for this long waits for the server to speak first.
-const SILENCE: Duration = Duration::from_secs(1);
+/// A client that sends nothing for this long is assumed to use a server-first protocol.
+const SERVER_FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the peer neither sends nor closes for a second.
 pub(super) async fn is_silent(stream: &TcpStream) -> bool {
-    timeout(SILENCE, stream.peek(&mut [0])).await.is_err()
+    timeout(SERVER_FIRST_TIMEOUT, stream.peek(&mut [0]))
+        .await
+        .is_err()
 }
 
-/// Waits until the socket has more than the `known` bytes. Returns `false` if the peer closes before.
+/// Waits until more than `known` bytes are available. Returns `false` if the peer closes first.
 ///
-/// After a cancelled wait, the runtime no longer reports the known bytes, so the connection must be closed.
+/// This is not cancel safe. After cancellation, the runtime no longer reports the socket as readable, so the connection must be closed.
 pub(super) async fn has_more_than(stream: &TcpStream, known: usize) -> io::Result<bool> {
-    let mut room = vec![MaybeUninit::uninit(); known + 1];
+    let mut buffer = vec![MaybeUninit::uninit(); known + 1];
     loop {
         let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
         // After `WouldBlock`, the socket is not ready until further bytes arrive.
-        let peek_more = || match SockRef::from(stream).peek(&mut room)? {
-            seen if seen > known || is_closed => Ok(seen > known),
+        let peek_more = || match SockRef::from(stream).peek(&mut buffer)? {
+            available if available > known || is_closed => Ok(available > known),
             _ => Err(io::ErrorKind::WouldBlock.into()),
         };
         match stream.try_io(Interest::READABLE, peek_more) {

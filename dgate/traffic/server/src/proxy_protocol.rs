@@ -1,7 +1,6 @@
-//! The PROXY protocol on listeners. A load balancer in `proxy.proxy_protocol` may begin a connection with a header that
-//! names its client. TLS and HTTP then get the connection with the addresses of that client.
+//! Accepts the PROXY protocol. A load balancer listed in `proxy.proxy_protocol` may start a connection with a header that identifies the client. The header's addresses then replace the connection's addresses.
 //!
-//! Only the header is taken from the socket, so they need no buffer for what follows it.
+//! Only the header is consumed, so TLS and HTTP can read directly from the socket.
 
 use super::Host;
 use super::acceptor::{Accepted, Address, ConnectionLimiter, Listener};
@@ -19,12 +18,11 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The number of bytes that are looked at first. Usual headers are shorter.
+/// The size of the first peek, which is enough for typical headers.
 const FIRST_PEEK_BYTES: usize = 256;
 const TRUNCATED: &str = "the connection ended within the header";
 
-/// Accepts connections until the drain, and passes them to `serve`: those of load balancers after their header, and the
-/// others at once.
+/// Accepts connections until shutdown and passes them to `serve`, first reading the PROXY header if the peer is a load balancer.
 pub(super) async fn accept(
     listener: Listener,
     drain: Drain,
@@ -43,7 +41,7 @@ pub(super) async fn accept(
         let listen = listen.clone();
         let limits = host.limits();
         tokio::spawn(async move {
-            // The header is optional, and the client of a stream may wait for the server.
+            // The header is optional, and a TCP stream's client may wait for the server to send first.
             if is_for_streams && is_silent(&accepted.stream).await {
                 let mut accepted = accepted;
                 accepted.may_hide_client = true;
@@ -61,7 +59,7 @@ pub(super) async fn accept(
         .await;
 }
 
-/// Gives a connection the addresses in its header, and counts it for its client. `None` if it is not served.
+/// Applies the PROXY header's addresses and the per-IP limit. Returns `None` if the connection should be closed.
 async fn identify_client(
     mut accepted: Accepted,
     listen: &Address,
@@ -70,7 +68,7 @@ async fn identify_client(
     let peer = accepted.peer.socket_addr();
     let idle_timeout = limits.idle_timeout.unwrap_or(Duration::MAX);
     let header_timeout = limits.header_timeout.unwrap_or(Duration::MAX);
-    // AWS sends the header only with the first bytes of the client, so a silent connection is an idle one.
+    // AWS delays the header until the client sends data, so `idle_timeout` applies to the first byte.
     let first = first_byte(&accepted.stream, &accepted.guard, &accepted.permit, peer);
     timeout(idle_timeout, first).await.ok()??;
     let timed_out = |_| Err("the header did not end within `header_timeout`".into());
@@ -101,31 +99,31 @@ async fn identify_client(
     Some(accepted)
 }
 
-/// Takes the header from the socket if there is one, and returns its addresses if it has some.
+/// Consumes the PROXY header, if present, and returns any addresses that it contains.
 async fn take_header(stream: &mut TcpStream) -> Result<Option<Addresses>, BoxError> {
     let mut bytes = vec![0; FIRST_PEEK_BYTES];
     let mut taken = 0;
     loop {
-        let seen = taken + stream.peek(&mut bytes[taken..]).await?;
-        match parse(&bytes[..seen])? {
+        let available = taken + stream.peek(&mut bytes[taken..]).await?;
+        match parse(&bytes[..available])? {
             Parsed::Absent => return Ok(None),
             Parsed::Header(addresses, length) => {
                 stream.read_exact(&mut bytes[taken..length]).await?;
                 return Ok(addresses);
             }
             // These bytes may belong to a request, so they stay in the socket.
-            Parsed::Undecided if has_more_than(stream, seen).await? => {}
+            Parsed::Undecided if has_more_than(stream, available).await? => {}
             Parsed::Undecided => return Ok(None),
-            Parsed::Partial if seen == taken => return Err(TRUNCATED.into()),
+            Parsed::Partial if available == taken => return Err(TRUNCATED.into()),
             Parsed::Partial => {
-                taken += stream.read_exact(&mut bytes[taken..seen]).await?;
+                taken += stream.read_exact(&mut bytes[taken..available]).await?;
                 bytes.resize(MAX_HEADER, 0);
             }
         }
     }
 }
 
-/// Whether a connection begins with a header instead of its TLS handshake. That is reported.
+/// Detects and logs an unexpected PROXY header where a TLS handshake should start.
 #[cfg(feature = "tls")]
 pub(super) fn precedes_tls(stream: &TcpStream, first: u8, peer: &Address) -> bool {
     use dgate_core::internal::proxy_protocol::{V1, V2};

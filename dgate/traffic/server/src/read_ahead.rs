@@ -1,8 +1,6 @@
 //! A request body from hyper, which the connection can read ahead of its handler.
 //!
-//! hyper starts the next request only after the body of this one. A handler may keep a body unread after its response,
-//! as a module with background work does. The connection then reads a short body into memory, where the handler still
-//! finds it. After a long body, the connection closes anyway.
+//! hyper starts the next request only after the current body has been read. A handler may hold an unread body after responding, as a module with background work does. The connection then buffers a short body, which the handler can still read later. After a long body, the connection closes anyway.
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -13,7 +11,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-/// The handler's side.
+/// The request body that the handler reads.
 #[derive(Debug)]
 pub(super) enum HyperBody {
     Plain(Incoming),
@@ -24,13 +22,13 @@ pub(super) enum HyperBody {
 #[derive(Debug)]
 pub(super) struct Buffered {
     body: Incoming,
-    /// What the connection has read, and the handler has not.
+    /// Data that was read ahead and that the handler has not consumed yet.
     data: Vec<u8>,
     failed: Option<hyper::Error>,
     reader: Option<Waker>,
 }
 
-/// The connection's side.
+/// The connection's handle for reading a body ahead.
 #[derive(Debug)]
 pub(super) struct ReadAhead(Weak<Mutex<Buffered>>);
 
@@ -49,7 +47,7 @@ impl ReadAhead {
         )
     }
 
-    /// Takes the next part from hyper, if there is one. Returns whether it was the last.
+    /// Buffers the next frame and returns whether it was the last. Returns `None` if no data is available.
     pub(super) fn read(&self) -> Option<bool> {
         let buffered = self.0.upgrade()?;
         let buffered = &mut *buffered.lock();

@@ -32,7 +32,7 @@ pub(super) fn problem_response(
     )
 }
 
-/// The response to plain HTTP on a TLS listener. It is text, because people meet it in a browser.
+/// Returns the response to plain HTTP on a TLS listener. It is plain text, because users typically see it in a browser.
 #[cfg(feature = "tls")]
 pub(super) fn needs_tls(case: HeaderCase, extra: &HeaderMap) -> Bytes {
     let text = b"This port serves HTTPS, but the request is plain HTTP. Use https:// in the URL.\n";
@@ -93,8 +93,8 @@ fn invalid_header(head: &[u8]) -> Option<String> {
     httparse::Request::new(&mut []).parse(lines.next()?).ok()?;
     for (index, line) in lines.enumerate() {
         let number = index + 1;
-        let mut room = [httparse::EMPTY_HEADER];
-        match httparse::parse_headers(line, &mut room) {
+        let mut buffer = [httparse::EMPTY_HEADER];
+        match httparse::parse_headers(line, &mut buffer) {
             Ok(httparse::Status::Partial) => {}
             Ok(httparse::Status::Complete(_)) => return None,
             Err(httparse::Error::HeaderValue) => {

@@ -1,7 +1,6 @@
-//! Counts the connections and streams that the gateway refuses or cuts, and logs them at a bounded rate.
+//! Metrics and rate-limited logs for connections and streams that the gateway rejects or aborts.
 //!
-//! Each reason has a rate of its own, so that a flood of one does not hide another. The field `suppressed` is the number of
-//! records that were left out before this one.
+//! Each reason has its own rate limit, so that a flood of one kind does not hide another. The `suppressed` field counts the records dropped since the previous one.
 
 use dgate_core::log_limit::LogRateLimit;
 use std::fmt::Display;
@@ -13,12 +12,12 @@ const CLOSED: &str = "dgate_connections_closed_total";
 const RESET: &str = "dgate_http2_streams_reset_total";
 const RESET_HTTP3: &str = "dgate_http3_streams_reset_total";
 
-/// Records per second for a limit of the whole gateway. They all say the same.
+/// Log records per second for gateway-wide limits, whose records are all identical.
 const GATEWAY_RATE: u32 = 1;
-/// Records per second for something that concerns one client or listener.
+/// Log records per second for events that concern one client or listener.
 const CLIENT_RATE: u32 = 5;
 
-/// Why a connection or stream is refused or cut.
+/// Why a connection or stream was rejected or aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "http3"), allow(dead_code))]
 pub(super) enum Reason {
@@ -27,18 +26,18 @@ pub(super) enum Reason {
     /// `accept` has failed for lack of descriptors.
     NoDescriptor,
     AcceptFailed,
-    /// The fixed limit of the listener for the Admin API, the status endpoints or the cluster.
+    /// The Admin API, status or cluster listener reached its fixed connection limit.
     InternalListener,
     MaxPerIp,
     TlsHandshake,
-    /// A load balancer has sent an invalid or incomplete header of the PROXY protocol.
+    /// A load balancer sent an invalid or incomplete PROXY protocol header.
     ProxyHeader,
-    /// Somebody else has sent such a header.
+    /// A peer that is not listed in `proxy.proxy_protocol` sent a PROXY protocol header.
     ProxyUnlisted,
-    /// No stream has the port and the server name of a connection.
+    /// No TCP stream matches the connection's port and server name.
     NoStream,
-    /// An idle connection makes room for a new one.
-    Full,
+    /// An idle connection was evicted at the connection limit.
+    IdleEviction,
     Unread,
     Unreachable,
     HalfClosed,
@@ -53,7 +52,7 @@ pub(super) enum Reason {
     Http3Protocol,
     Http3Flood,
     Http3StreamHeaders,
-    Http3StreamLate,
+    Http3HeaderTimeout,
     Http3StreamProtocol,
     Http3StreamUnread,
     Http3StreamPanic,
@@ -69,7 +68,7 @@ struct Entry {
     rate: LogRateLimit,
 }
 
-/// What to do about a limit of open files that is too low.
+/// The hint to log when the open file limit is too low.
 pub(super) const OPEN_FILES_HINT: &str =
     "raise the hard limit of open files: `LimitNOFILE` in systemd, `--ulimit nofile` in Docker";
 
@@ -91,7 +90,7 @@ static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         entry(ProxyHeader, REFUSED, "proxy_protocol", CLIENT_RATE, "cannot read the PROXY protocol header of a load balancer", None),
         entry(ProxyUnlisted, REFUSED, "proxy_protocol_unlisted", CLIENT_RATE, "refused a PROXY protocol header from an address that is not listed", Some("if this is your load balancer, add its network to `proxy.proxy_protocol`")),
         entry(NoStream, REFUSED, "no_stream", CLIENT_RATE, "closed a connection that no stream matches", Some("a client without a server name needs a stream that alone has this port in `ports`: with `tls: terminate` and `hosts`, or with neither")),
-        entry(Full, CLOSED, "full", GATEWAY_RATE, "closed an idle connection to make room for a new one", None),
+        entry(IdleEviction, CLOSED, "full", GATEWAY_RATE, "closed an idle connection to make room for a new one", None),
         entry(Unread, CLOSED, "unread", CLIENT_RATE, "closed a connection whose client does not read", None),
         entry(Unreachable, CLOSED, "unreachable", CLIENT_RATE, "closed a connection whose client is unreachable", None),
         entry(HalfClosed, CLOSED, "half_closed", CLIENT_RATE, "closed a half-closed connection whose response has paused", None),
@@ -106,14 +105,14 @@ static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         entry(Http3Protocol, CLOSED, "http3_protocol", CLIENT_RATE, "closed an HTTP/3 connection after a protocol error", None),
         entry(Http3Flood, CLOSED, "http3_flood", CLIENT_RATE, "closed an HTTP/3 connection with too many cancelled or invalid requests", None),
         entry(Http3StreamHeaders, RESET_HTTP3, "headers_too_large", CLIENT_RATE, "refused an HTTP/3 stream with status 431", Some("raise `proxy.limits.max_header_bytes`")),
-        entry(Http3StreamLate, RESET_HTTP3, "header_timeout", CLIENT_RATE, "reset an HTTP/3 stream whose head did not arrive in time", None),
+        entry(Http3HeaderTimeout, RESET_HTTP3, "header_timeout", CLIENT_RATE, "reset an HTTP/3 stream whose head did not arrive in time", None),
         entry(Http3StreamProtocol, RESET_HTTP3, "protocol", CLIENT_RATE, "reset an HTTP/3 stream after a protocol error", None),
         entry(Http3StreamUnread, RESET_HTTP3, "unread", CLIENT_RATE, "reset an HTTP/3 stream whose client does not read", None),
         entry(Http3StreamPanic, RESET_HTTP3, "panic", CLIENT_RATE, "reset an HTTP/3 stream after a panic", None),
     ]
 });
 
-/// The fields of a record.
+/// The optional fields of a log record.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Details<'a> {
     pub(super) client: Option<SocketAddr>,
@@ -124,7 +123,7 @@ pub(super) struct Details<'a> {
 }
 
 impl Reason {
-    /// Reports one case, of which only the client is known.
+    /// Reports an event with the client's address.
     #[cold]
     pub(super) fn report_for(self, client: SocketAddr) {
         self.report(Details {
@@ -133,7 +132,7 @@ impl Reason {
         });
     }
 
-    /// Reports one case with its cause.
+    /// Reports an event with the client's address and the cause.
     #[cold]
     pub(super) fn report_error(self, client: SocketAddr, error: &dyn Display) {
         self.report(Details {
@@ -143,7 +142,7 @@ impl Reason {
         });
     }
 
-    /// Reports one case.
+    /// Increments the reason's counter, and logs the event unless it is rate limited.
     #[cold]
     pub(super) fn report(self, details: Details<'_>) {
         let Some(entry) = ENTRIES.iter().find(|entry| entry.reason == self) else {
@@ -172,14 +171,14 @@ impl Reason {
         }
         match self {
             Self::Panic | Self::StreamPanic | Self::Http3StreamPanic => record!(error),
-            // Clients that leave are normal.
+            // Client disconnects are normal.
             Self::Unreachable | Self::HalfClosed => record!(info),
             _ => record!(warn),
         }
     }
 }
 
-/// Creates all counters at 0, because Prometheus sees no increase in a counter that appears with its first case.
+/// Initializes all counters to 0, because Prometheus would otherwise miss each counter's first increment.
 pub(super) fn publish() {
     for entry in ENTRIES.iter() {
         metrics::counter!(entry.metric, "reason" => entry.label).increment(0);

@@ -1,6 +1,6 @@
-//! Reports the streams that h2 refuses or resets by itself.
+//! Reports the HTTP/2 streams that h2 rejects or resets internally.
 //!
-//! h2 does not tell its user about them. [`ResetReporter`] therefore follows the frames that are sent to the client.
+//! h2 does not expose these streams, so [`ResetReporter`] scans the frames that are sent to the client.
 
 use super::info::ConnInfo;
 use super::report::Reason;
@@ -17,11 +17,11 @@ const RESET_LENGTH: usize = HEADER_LENGTH + 4;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 
-/// The stream below an HTTP/2 connection.
+/// Wraps an HTTP/2 connection's socket and inspects outgoing frames.
 pub(super) struct ResetReporter<S> {
     stream: S,
     info: Arc<ConnInfo>,
-    /// The start of a frame that is sent in parts.
+    /// The first bytes of the current frame, which may span several writes.
     start: [u8; RESET_LENGTH],
     /// Number of valid bytes in `start`.
     filled: usize,
@@ -68,7 +68,7 @@ impl<S> ResetReporter<S> {
                 return;
             }
             let id = u32::from_be_bytes([a, b, c, d]);
-            // The only response of h2's own is 431.
+            // The only response that h2 generates itself is 431.
             if kind == HEADERS && id > self.info.state.last_stream() {
                 self.oversized_stream = id;
                 Reason::StreamHeaders.report_for(self.info.peer);
@@ -90,7 +90,7 @@ impl<S> ResetReporter<S> {
             h2::Reason::PROTOCOL_ERROR
             | h2::Reason::FLOW_CONTROL_ERROR
             | h2::Reason::FRAME_SIZE_ERROR => Reason::StreamProtocol,
-            // The others end a request, which has its own record, or answer a late frame.
+            // Other codes either end a request, which is logged separately, or respond to a late frame.
             _ => return,
         };
         reason.report_error(self.info.peer, &format_args!("{code:?}"));

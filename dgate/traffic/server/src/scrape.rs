@@ -1,4 +1,4 @@
-//! The metrics of connections and workers that are read at a scrape, for all servers of the process.
+//! Collects connection and worker metrics at scrape time, for all servers in the process.
 
 use super::acceptor::ConnectionLimiter;
 use super::report;
@@ -8,14 +8,14 @@ use std::sync::{Arc, Weak};
 
 static SERVERS: Mutex<Vec<(Weak<ConnectionLimiter>, Weak<Workers>)>> = Mutex::new(Vec::new());
 
-/// Includes a server in the metrics until it has ended.
-pub(super) fn include(limiter: &Arc<ConnectionLimiter>, workers: &Arc<Workers>) {
+/// Includes a server in the metrics until it is dropped.
+pub(super) fn register_server(limiter: &Arc<ConnectionLimiter>, workers: &Arc<Workers>) {
     let mut servers = SERVERS.lock();
     servers.retain(|(limiter, _)| limiter.strong_count() > 0);
     servers.push((Arc::downgrade(limiter), Arc::downgrade(workers)));
 }
 
-/// Sets the metrics.
+/// Updates the connection and worker metrics. Call this before each scrape.
 pub fn publish_metrics() {
     report::publish();
     let mut open = 0;

@@ -1,5 +1,4 @@
-//! The state of a connection, shared by its tasks: the phase of the exchange, the counters for the timers of `conn`,
-//! and the interim responses that wait to be written.
+//! State shared by a connection's tasks: the current exchange's phase, activity counters for the timeouts in `conn`, and queued interim (1xx) responses.
 
 use super::unread_body::UnreadBody;
 use dgate_core::internal::buffer::put_header;
@@ -39,7 +38,7 @@ pub(super) enum Phase {
 pub(super) enum BodyProgress {
     /// The request has no body, or all of it arrived with the head.
     Nothing = 0,
-    /// The handler has the body.
+    /// The handler holds the body and has not finished reading it.
     Open = 1,
     /// The handler has dropped the body before its end.
     Abandoned = 2,
@@ -47,46 +46,45 @@ pub(super) enum BodyProgress {
     Complete = 3,
 }
 
-/// When so many bytes of interim responses wait, no further one is queued.
+/// The queue size above which further interim responses are dropped.
 const MAX_INTERIM_BYTES: usize = 64 * 1024;
 
-/// A flag beside the phase: interim responses wait to be written. Set only while the phase is `Call`.
+/// A bit stored with the phase to indicate queued interim responses. It can be set only during `Call`.
 const INTERIM_FLAG: u8 = 0x10;
 
-/// What the tasks of a connection tell each other. Only the task of the connection writes most of the fields, with
-/// plain loads and stores; `phase` and `streams` are read-modify-write.
+/// State shared by a connection's tasks. Most fields are written only by the connection's own task, so they use plain loads and stores. `phase` and `streams` need read-modify-write operations.
 #[derive(Debug, Default)]
 pub(super) struct ConnState {
     phase: AtomicU8,
     /// The [`BodyProgress`] of the last request.
     body_progress: AtomicU8,
-    /// The body is so short that the connection reads it to its end if the handler does not.
+    /// Whether the body is short enough for the connection to drain it if the handler does not.
     short_body: AtomicBool,
     unread_body: UnreadBody,
     /// The last write, or the flush after it, is pending.
     blocked: AtomicBool,
     /// Whether an HTTP/2 stream has queued enough data for a write.
     write_requested: AtomicBool,
-    /// The next flush or pending write checks whether the client is still there.
+    /// Whether the next flush or pending write should check for a client disconnect.
     liveness_check_due: AtomicBool,
-    /// The next check also sends a byte that a client which has left answers with a reset.
+    /// Whether the next check should also send a probe byte, which triggers a reset if the client has disconnected.
     probe_due: AtomicBool,
     /// The client has closed its sending side.
-    hung_up: AtomicBool,
-    /// Handlers are told so. Short requests are not, because their clients may still read.
+    half_closed: AtomicBool,
+    /// Whether the client's close is visible to handlers. This is delayed, because the client of a short request may still be reading.
     ended: AtomicBool,
     /// The body of the current response is sent in chunks.
     chunked: AtomicBool,
     /// The body of the current response ends when the connection closes.
     close_delimited: AtomicBool,
-    /// The number of the last request that is known to have reached its upstream.
+    /// The sequence number of the last request known to have reached its upstream.
     forwarded: AtomicU32,
-    /// The current request is the last one: responses say `Connection: close`.
+    /// Whether the current request is the last, so that its response carries `Connection: close`.
     closing: AtomicBool,
     requests: AtomicU32,
     progress: AtomicU32,
     streams: AtomicU32,
-    /// HTTP/2: the id of the last stream that h2 has handed over.
+    /// The ID of the last HTTP/2 stream accepted from h2.
     last_stream: AtomicU32,
     interims: Mutex<InterimQueue>,
     task: AtomicWaker,
@@ -142,7 +140,7 @@ impl ConnState {
         self.requests.load(Relaxed)
     }
 
-    /// Changes when the client or the kernel takes a part of a response, or the handler a part of an HTTP/1 upload.
+    /// Returns a counter that changes whenever response data is written or acknowledged, or the handler reads from an HTTP/1 upload.
     pub(super) fn progress(&self) -> u32 {
         self.progress.load(Relaxed)
     }
@@ -179,24 +177,24 @@ impl ConnState {
         self.write_requested.load(Relaxed) && self.write_requested.swap(false, Relaxed)
     }
 
-    /// A write was attempted.
+    /// Records whether a write completed or is blocked.
     #[inline]
-    pub(super) fn note_write(&self, done: bool) {
+    pub(super) fn record_write(&self, done: bool) {
         self.set_blocked(!done);
         if done {
-            self.note_progress();
+            self.record_progress();
         }
     }
 
     #[inline]
-    pub(super) fn note_progress(&self) {
+    pub(super) fn record_progress(&self) {
         let next = self.progress.load(Relaxed).wrapping_add(1);
         self.progress.store(next, Relaxed);
     }
 
-    /// Everything written has left the stream.
+    /// Records a completed flush, which makes the connection idle if the response is finished.
     #[inline]
-    pub(super) fn note_flushed(&self) {
+    pub(super) fn record_flush(&self) {
         if self.phase.load(Relaxed) == Phase::Done as u8 {
             self.set_phase(Phase::Idle);
         }
@@ -220,7 +218,7 @@ impl ConnState {
         self.short_body.load(Relaxed)
     }
 
-    /// Whether the handler has the body, and has not read its end.
+    /// Returns whether the handler holds a partially read request body.
     pub(super) fn is_reading(&self) -> bool {
         self.body_progress.load(Relaxed) == BodyProgress::Open as u8
     }
@@ -230,17 +228,17 @@ impl ConnState {
         &self.unread_body
     }
 
-    /// Reads a short body that the handler still has. Returns whether hyper has to be polled again.
+    /// Buffers a short body that the handler still holds. Returns whether hyper must be polled again.
     pub(super) fn read_ahead(&self) -> bool {
-        self.has_short_body() && self.note_read(self.unread_body.read_ahead())
+        self.has_short_body() && self.record_read(self.unread_body.read_ahead())
     }
 
-    /// Discards what has arrived of a body that the handler has dropped. Returns whether hyper has to be polled again.
+    /// Discards available data from a body that the handler dropped. Returns whether hyper must be polled again.
     pub(super) fn discard_rest(&self, cx: &mut Context<'_>) -> bool {
-        self.note_read(self.unread_body.discard(cx))
+        self.record_read(self.unread_body.discard(cx))
     }
 
-    fn note_read(&self, is_last: Option<bool>) -> bool {
+    fn record_read(&self, is_last: Option<bool>) -> bool {
         if is_last == Some(true) {
             self.set_body_progress(BodyProgress::Complete);
         }
@@ -263,18 +261,18 @@ impl ConnState {
 
     /// Whether a response with this status leaves so much of the body unread that the connection closes.
     #[inline]
-    pub(super) fn leaves_body(&self, status: StatusCode) -> bool {
+    pub(super) fn must_close_for_unread_body(&self, status: StatusCode) -> bool {
         // The client was too slow, so the connection does not wait for it again.
         let timed_out = status == StatusCode::REQUEST_TIMEOUT;
         !self.has_read_body() && (timed_out || !self.short_body.load(Relaxed))
     }
 
-    /// Asks for a check whether the client is still there.
+    /// Schedules a check for a client disconnect.
     pub(super) fn request_liveness_check(&self) {
         self.liveness_check_due.store(true, Relaxed);
     }
 
-    /// Whether the check is due. It is then done once.
+    /// Returns and clears the flag for a scheduled liveness check.
     #[inline]
     pub(super) fn take_liveness_check(&self) -> bool {
         let due = self.liveness_check_due.load(Relaxed);
@@ -293,20 +291,20 @@ impl ConnState {
     }
 
     #[inline]
-    pub(super) fn has_hung_up(&self) -> bool {
-        self.hung_up.load(Relaxed)
+    pub(super) fn is_half_closed(&self) -> bool {
+        self.half_closed.load(Relaxed)
     }
 
-    pub(super) fn set_hung_up(&self) {
-        self.hung_up.store(true, Relaxed);
+    pub(super) fn set_half_closed(&self) {
+        self.half_closed.store(true, Relaxed);
     }
 
-    /// Asks for a probe in the next check.
+    /// Schedules a probe for the next liveness check.
     pub(super) fn request_probe(&self) {
         self.probe_due.store(true, Relaxed);
     }
 
-    /// Whether the probe is due. It is then sent once.
+    /// Returns and clears the flag for a scheduled probe.
     pub(super) fn take_probe(&self) -> bool {
         self.probe_due.swap(false, Relaxed)
     }
@@ -346,10 +344,9 @@ impl ConnState {
         self.interims.lock().task = Some(task.clone());
     }
 
-    /// The handler is called. `Relaxed` is enough: an HTTP/1 connection is one task, and the counters of HTTP/2 are
-    /// only compared with themselves.
+    /// Records the start of a handler call. `Relaxed` is sufficient, because an HTTP/1 connection is a single task and the HTTP/2 counters synchronize no other data.
     #[inline]
-    pub(super) fn call_begins(&self, has_body: bool) {
+    pub(super) fn begin_call(&self, has_body: bool) {
         let requests = self.requests.load(Relaxed).wrapping_add(1);
         self.requests.store(requests, Relaxed);
         if self.phase.load(Relaxed) == Phase::Http2 as u8 {
@@ -365,14 +362,14 @@ impl ConnState {
         }
     }
 
-    /// Counts the body of an HTTP/2 request like a stream, until [`Self::call_ends`].
-    pub(super) fn upload_begins(&self) {
+    /// Counts the body of an HTTP/2 request like a stream, until [`Self::end_call`].
+    pub(super) fn begin_upload(&self) {
         self.streams.fetch_add(1, Relaxed);
     }
 
-    /// The handler has returned. No interim response can be queued after this.
+    /// Records that the handler has returned. No interim response can be queued after this.
     #[inline]
-    pub(super) fn response_begins(&self, tunnel: bool) {
+    pub(super) fn begin_response(&self, tunnel: bool) {
         if tunnel {
             self.set_phase(Phase::Tunnel);
         } else {
@@ -380,9 +377,9 @@ impl ConnState {
         }
     }
 
-    /// The response is complete, or was dropped.
+    /// Records that the response is complete or was dropped.
     #[inline]
-    pub(super) fn call_ends(&self) {
+    pub(super) fn end_call(&self) {
         match self.phase() {
             Phase::Response => _ = self.phase.fetch_add(1, Relaxed),
             Phase::Http2 => _ = self.streams.fetch_sub(1, Relaxed),
@@ -390,7 +387,7 @@ impl ConnState {
         }
     }
 
-    /// Queues an interim response. Returns `false` if the response has begun or too many wait.
+    /// Queues an interim response. Returns `false` if the final response has started or the queue is full.
     pub(super) fn queue_interim(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         const CALL: u8 = Phase::Call as u8;
         let mut interims = self.interims.lock();
@@ -421,13 +418,13 @@ impl ConnState {
         true
     }
 
-    /// Whether interim responses wait to be written.
+    /// Returns whether any interim responses are queued.
     #[inline]
     pub(super) fn has_interim(&self) -> bool {
         self.phase.load(Relaxed) & INTERIM_FLAG != 0
     }
 
-    /// Writes the interim responses that wait. `already_sent` bytes of the first were written before.
+    /// Writes the queued interim responses, skipping the first `already_sent` bytes, which were sent as probes.
     #[cold]
     pub(super) fn poll_interim<S: AsyncWrite + Unpin>(
         &self,

@@ -1,4 +1,4 @@
-//! The rules for requests that HTTP/2 and HTTP/3 have in common.
+//! Limits and header handling shared by HTTP/2 and HTTP/3.
 
 use super::date;
 use super::info::ConnLimits;
@@ -7,18 +7,17 @@ use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderMap, HeaderValue};
 use http_body::Body;
 
-/// Maximum number of streams with a protocol error of the client, before GOAWAY (RUSTSEC-2024-0003). Cancelled and
-/// rejected requests do not count.
+/// The number of streams with client protocol errors that triggers GOAWAY (RUSTSEC-2024-0003). Cancelled and rejected requests do not count.
 pub(super) const MAX_LOCAL_RESETS: usize = 1024;
-/// Space for some hundred cookies on separate lines. Every line counts 32 bytes more than its text (RFC 9113 §6.5.2).
+/// An allowance for a few hundred cookies sent as separate fields, each with 32 bytes of overhead (RFC 9113 §6.5.2).
 const COOKIE_LINES_BYTES: usize = 16 * 1024;
 
-/// Maximum size of a head, as the protocols count it: with 32 bytes for each line beside its text (RFC 9113 §6.5.2).
+/// Returns the maximum header list size, including the overhead of 32 bytes per field (RFC 9113 §6.5.2).
 pub(super) fn max_header_list(limits: &ConnLimits) -> usize {
     limits.max_header_bytes + limits.max_uri + 32 * limits.max_headers + COOKIE_LINES_BYTES
 }
 
-/// Removes headers of HTTP/1.1 connections (RFC 9113 §8.2.2), and adds `Date` and `Content-Length`.
+/// Removes connection-specific headers (RFC 9113 §8.2.2), and adds `Date` and `Content-Length`.
 pub(super) fn finish_headers(headers: &mut HeaderMap, body: &impl Body) {
     // One pass is cheaper than a lookup for each name.
     let mut has_hop = false;

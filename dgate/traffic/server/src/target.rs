@@ -24,7 +24,7 @@ pub(super) enum LinePart {
     Outside,
 }
 
-/// Encodes one request line. The result does not depend on how the line is cut into reads.
+/// Percent-encodes the target in one request line. The result is independent of read boundaries.
 #[derive(Debug)]
 pub(super) struct TargetEncoder {
     part: LinePart,
@@ -43,12 +43,12 @@ impl TargetEncoder {
         }
     }
 
-    /// The last bytes of a result did not fit into hyper's buffer, and will be read again.
+    /// Records that the last `count` encoded bytes did not fit into hyper's buffer and will be read again.
     pub(super) fn put_back(&mut self, count: usize) {
         self.already_encoded = count;
     }
 
-    /// Processes the next bytes. Returns other ones, perhaps none yet, if hyper might reject the original.
+    /// Processes the next input. Returns a replacement, which may be empty, or `None` if the input can be used unchanged.
     #[inline]
     pub(super) fn read(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         if self.part == LinePart::Outside {

@@ -1,4 +1,4 @@
-//! The part of an HTTP/1.1 request body that the handler does not read.
+//! Drains the part of an HTTP/1.1 request body that the handler does not read.
 //!
 //! Many clients send the whole request before they read the response. When the gateway closes a socket with unread data,
 //! TCP resets the connection, and such a client loses the response. The task of the connection therefore reads the rest
@@ -14,11 +14,11 @@ use std::time::Duration;
 
 /// Longest body that is read to its end after the response. Up to this size, reading costs less than a new connection.
 pub(super) const MAX_SHORT_BODY: u64 = 64 * 1024;
-/// How long a client may continue to send a body that is discarded, before it reads the response: as nginx.
+/// The maximum time spent discarding a body, matching nginx.
 pub(super) const LINGER: Duration = Duration::from_secs(30);
-/// The longest pause in such a body.
-pub(super) const LINGER_PAUSE: Duration = Duration::from_secs(5);
-/// The most bytes of such a body.
+/// The maximum time between reads while discarding a body.
+pub(super) const LINGER_READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of bytes to discard.
 pub(super) const LINGER_BYTES: usize = 256 * 1024 * 1024;
 
 /// Stores the unread body.
@@ -29,7 +29,7 @@ pub(super) struct UnreadBody(Mutex<BodySlot>);
 enum BodySlot {
     #[default]
     Empty,
-    /// The handler has a short body.
+    /// The handler still holds a short body.
     Held(ReadAhead),
     /// The handler has dropped the body before its end.
     Abandoned(HyperBody),
@@ -49,13 +49,13 @@ impl UnreadBody {
         true
     }
 
-    /// Notes the short body of a new request.
+    /// Registers a new request's short body for read-ahead.
     pub(super) fn hold(&self, body: ReadAhead) {
         let earlier = std::mem::replace(&mut *self.0.lock(), BodySlot::Held(body));
         drop(earlier);
     }
 
-    /// Reads the next part of a short body that the handler still has, if there is one. Returns whether it was the last.
+    /// Buffers the next frame of a short body that the handler holds. Returns whether the body is complete, or `None` if nothing was read.
     pub(super) fn read_ahead(&self) -> Option<bool> {
         match &*self.0.lock() {
             BodySlot::Held(body) => body.read(),
@@ -69,7 +69,7 @@ impl UnreadBody {
         drop(left);
     }
 
-    /// Discards the received data, if there is any. Returns whether it was the last.
+    /// Discards available data. Returns whether the body has ended, or `None` if nothing was read.
     pub(super) fn discard(&self, cx: &mut Context<'_>) -> Option<bool> {
         let mut slot = self.0.lock();
         let BodySlot::Abandoned(body) = &mut *slot else {

@@ -1,8 +1,6 @@
-//! Measures the load of the workers, and reports a worker that stands still.
+//! Measures worker utilization and reports stalled workers.
 //!
-//! A thread reads two numbers that tokio keeps anyway: the busy time, and how often the worker has parked or woken up.
-//! The workers therefore do nothing for it, and idle ones are not woken. tokio stores both numbers whenever a worker looks
-//! for I/O. If a worker is awake and they stay the same, it serves no connection.
+//! A separate thread samples two metrics that tokio already maintains: the busy time and the park/unpark count. This adds no work to the workers and does not wake idle ones. tokio updates both metrics whenever a worker polls for I/O, so a worker is stalled if it is awake and they do not change.
 
 use parking_lot::Mutex;
 use std::io;
@@ -13,11 +11,11 @@ use tokio::runtime::RuntimeMetrics;
 
 const LOG_TARGET: &str = "dgate::server::watchdog";
 
-/// A worker stands still if it has not looked for I/O for this long.
+/// A worker is stalled if it has not polled for I/O for this long.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
-/// The time between two samples while all workers sleep.
+/// The sampling interval while all workers are parked.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while one is awake.
+/// The sampling interval while any worker is awake.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 
 const STALLS: &str = "dgate_worker_stalls_total";
@@ -32,8 +30,8 @@ pub(super) struct Watchdog {
     _stop: mpsc::Sender<()>,
 }
 
-/// A worker is watched until this is dropped.
-pub(super) struct Watched<'a> {
+/// Removes a worker from the watchdog when dropped.
+pub(super) struct WatchGuard<'a> {
     workers: &'a Workers,
     index: usize,
 }
@@ -41,12 +39,12 @@ pub(super) struct Watched<'a> {
 struct Worker {
     index: usize,
     runtime: RuntimeMetrics,
-    /// tokio's numbers at the last sample, and when they were first seen.
+    /// tokio's metrics at the last sample, and when they last changed.
     park_count: u64,
     reported_busy: Duration,
     unchanged_since: Instant,
     sampled_at: Instant,
-    /// The busy time, with that of a task that is still running.
+    /// The total busy time, including the currently running task.
     busy: Duration,
     is_stalled: bool,
     stalls: u64,
@@ -56,12 +54,12 @@ impl Watchdog {
     pub(super) fn start(workers: Arc<Workers>) -> io::Result<Self> {
         let (_stop, stopped) = mpsc::channel();
         let watch = move || {
-            let mut pause = IDLE_INTERVAL;
-            while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-                pause = IDLE_INTERVAL;
+            let mut interval = IDLE_INTERVAL;
+            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                interval = IDLE_INTERVAL;
                 for worker in workers.0.lock().iter_mut() {
                     if worker.sample() {
-                        pause = BUSY_INTERVAL;
+                        interval = BUSY_INTERVAL;
                     }
                 }
             }
@@ -73,8 +71,8 @@ impl Watchdog {
 }
 
 impl Workers {
-    /// Adds a worker with its runtime, which has one thread.
-    pub(super) fn watch(&self, index: usize, runtime: RuntimeMetrics) -> Watched<'_> {
+    /// Starts monitoring a worker's single-threaded runtime.
+    pub(super) fn watch(&self, index: usize, runtime: RuntimeMetrics) -> WatchGuard<'_> {
         let now = Instant::now();
         self.0.lock().push(Worker {
             index,
@@ -87,13 +85,13 @@ impl Workers {
             is_stalled: false,
             stalls: 0,
         });
-        Watched {
+        WatchGuard {
             workers: self,
             index,
         }
     }
 
-    /// Returns the index of a worker that stood still at the last sample.
+    /// Returns the index of a worker that was stalled at the last sample.
     pub(super) fn first_stalled(&self) -> Option<usize> {
         let workers = self.0.lock();
         workers
@@ -107,7 +105,7 @@ impl Workers {
         for worker in self.0.lock().iter_mut() {
             worker.sample();
             let labels = [("worker", worker.index.to_string())];
-            // The counters of the facade have no fractions.
+            // This is a gauge, because the `metrics` crate supports only integer counters.
             metrics::gauge!("dgate_worker_busy_seconds_total", &labels)
                 .set(worker.busy.as_secs_f64());
             metrics::counter!(STALLS, &labels).absolute(worker.stalls);
@@ -116,7 +114,7 @@ impl Workers {
     }
 }
 
-impl Drop for Watched<'_> {
+impl Drop for WatchGuard<'_> {
     fn drop(&mut self) {
         let mut workers = self.workers.0.lock();
         workers.retain(|worker| worker.index != self.index);
@@ -124,7 +122,7 @@ impl Drop for Watched<'_> {
 }
 
 impl Worker {
-    /// Returns whether the worker is awake.
+    /// Takes a sample, and returns whether the worker is awake.
     fn sample(&mut self) -> bool {
         let now = Instant::now();
         let park_count = self.runtime.worker_park_unpark_count(0);

@@ -1,15 +1,11 @@
-//! Wraps the socket of a client for hyper and h2, and does on its bytes what those libraries cannot.
+//! Wraps a client socket to add byte-level features that hyper and h2 lack.
 //!
-//! A [`Wire`] is between the HTTP implementation and the stream (TCP or TLS). It recognizes the protocol, keeps the
-//! [`Phase`] of the connection for the timers of `conn`, writes interim responses, and holds back the empty error
-//! responses of hyper so that complete ones can be sent. It also finds out whether the client is still there. A
-//! `LingeringClose` closes the connection at the end.
+//! A [`Wire`] sits between the HTTP implementation and the TCP or TLS stream. It detects the protocol, tracks the connection's [`Phase`] for the timeouts in `conn`, writes interim responses, and intercepts hyper's empty error responses so that they can be replaced. It also detects client disconnects. `LingeringClose` eventually closes the connection.
 //!
-//! For each request this costs a few relaxed loads and stores, and no extra system call or wake-up. One read takes
-//! the head and recognizes the protocol. If hyper or h2 serves the request, it gets these bytes first.
+//! This costs a few relaxed loads and stores per request, and no extra system calls or wake-ups. A single read receives the head and detects the protocol. Those bytes are replayed if hyper or h2 serves the request.
 
 use super::info::ConnInfo;
-use super::protocol::{Detected, ExpectedProtocol, protocol};
+use super::protocol::{DetectedProtocol, ExpectedProtocol, protocol};
 use super::refusal;
 use super::report::Reason;
 use super::state::Phase;
@@ -32,16 +28,16 @@ use tokio::net::TcpStream;
 
 /// The first bytes of every HTTP/1 response.
 const STATUS_LINE: &[u8] = b"HTTP/1.";
-/// The probes within chunked bodies. Clients accept sizes of 16 digits.
+/// The probe bytes for chunked bodies, sent as leading zeros of a chunk size. Clients accept sizes of 16 digits.
 const ZEROS: &[u8] = b"0000000";
-/// Room on the stack for the read that checks whether the client is still there.
+/// The size of the stack buffer for the read that detects a disconnect.
 const READ_AHEAD_BUFFER: usize = 2048;
-/// With so many unused bytes, that check reads no more.
+/// Disconnect detection stops reading once this many bytes are buffered.
 const MAX_READ_AHEAD: usize = 8 * 1024;
 
 /// A stream that connections are served on.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// The TCP socket below, if there is one. The kernel knows what the client has acknowledged.
+    /// Returns the underlying TCP socket, if any, so that the kernel can be queried for acknowledgements.
     fn tcp(&self) -> Option<&TcpStream>;
 
     /// Prepares the stream for HTTP/2. See [`batch::coalesce_frames`].
@@ -81,15 +77,14 @@ impl<S: Transport> Transport for tokio_rustls::server::TlsStream<S> {
 pub(super) struct Wire<S> {
     stream: S,
     info: Arc<ConnInfo>,
-    /// Has been read, but not used yet.
+    /// Input that has been read but not consumed.
     unread: Bytes,
     eof: bool,
-    /// HTTP/2: the number of requests when the end of the stream was last held back.
+    /// The HTTP/2 request count when EOF was last deferred.
     eof_at: Option<u32>,
-    refused: Option<StatusCode>,
-    /// The position of the next byte in a request line.
+    withheld_status: Option<StatusCode>,
     target_encoder: TargetEncoder,
-    /// How many bytes of [`STATUS_LINE`] were sent before the response.
+    /// How many bytes of [`STATUS_LINE`] were sent as probes before the response.
     status_bytes_sent: usize,
     /// How many of [`ZEROS`] were sent.
     zeros_sent: usize,
@@ -98,7 +93,7 @@ pub(super) struct Wire<S> {
 }
 
 impl<S> Wire<S> {
-    /// A client that acknowledges nothing for `ack_timeout` has gone.
+    /// Wraps `stream`. The client counts as unreachable if it acknowledges nothing for `ack_timeout`.
     pub(super) fn new(stream: S, info: Arc<ConnInfo>, ack_timeout: Option<Duration>) -> Self {
         Self {
             stream,
@@ -106,7 +101,7 @@ impl<S> Wire<S> {
             unread: Bytes::new(),
             eof: false,
             eof_at: None,
-            refused: None,
+            withheld_status: None,
             target_encoder: TargetEncoder::at(LinePart::Outside),
             status_bytes_sent: 0,
             zeros_sent: 0,
@@ -115,21 +110,21 @@ impl<S> Wire<S> {
         }
     }
 
-    /// The status of a response of hyper's own that was held back.
+    /// Returns the status of an intercepted error response from hyper.
     pub(super) fn withheld_status(&self) -> Option<StatusCode> {
-        self.refused
+        self.withheld_status
     }
 
     pub(super) fn is_eof(&self) -> bool {
         self.eof
     }
 
-    /// The bytes that were read, but not used yet.
+    /// Returns the buffered input.
     pub(super) fn unread(&mut self) -> &mut Bytes {
         &mut self.unread
     }
 
-    /// Takes at most this number of unread bytes.
+    /// Consumes up to `max_bytes` of buffered input.
     pub(super) fn take_unread(&mut self, max_bytes: u64) -> Bytes {
         if let Ok(max_bytes) = usize::try_from(max_bytes)
             && max_bytes < self.unread.len()
@@ -152,24 +147,24 @@ impl<S> Wire<S> {
         }
     }
 
-    /// Copied: a slice, even an empty one, would hold hyper's whole buffer.
+    /// Prepends `bytes` to the buffered input. They are copied, because even an empty slice would retain hyper's whole buffer.
     pub(super) fn replay(&mut self, bytes: &[u8]) {
         self.unread = [bytes, &self.unread].concat().into();
     }
 
-    /// The stream and its watch.
+    /// Returns the stream and its acknowledgement monitor.
     pub(super) fn into_parts(self) -> (S, Option<Watch>) {
         (self.stream, self.ack_watch)
     }
 }
 
 impl<S: Transport> Wire<S> {
-    /// Waits for as many bytes as it takes to know the protocol.
+    /// Reads until the protocol can be detected.
     pub(super) fn poll_protocol(
         &mut self,
         cx: &mut Context<'_>,
         expect: ExpectedProtocol,
-    ) -> Poll<io::Result<Detected>> {
+    ) -> Poll<io::Result<DetectedProtocol>> {
         loop {
             if expect != ExpectedProtocol::Http2 {
                 self.skip_empty_lines();
@@ -178,9 +173,9 @@ impl<S: Transport> Wire<S> {
             if !matches!(self.unread[..], [] | [b'\r']) {
                 self.info.state.set_phase(Phase::Head);
                 if let Some(begin) = protocol(&self.unread, expect) {
-                    if begin == Detected::Http1 {
+                    if begin == DetectedProtocol::Http1 {
                         self.target_encoder = TargetEncoder::at(LinePart::Method);
-                    } else if begin == Detected::Http2 {
+                    } else if begin == DetectedProtocol::Http2 {
                         self.stream.coalesce_frames();
                     }
                     return Poll::Ready(Ok(begin));
@@ -189,7 +184,7 @@ impl<S: Transport> Wire<S> {
             let new = ready!(buffer::poll_read(&mut self.stream, ReadSize::Small, cx))?;
             if new.is_empty() {
                 self.eof = true;
-                return Poll::Ready(Ok(Detected::Nothing));
+                return Poll::Ready(Ok(DetectedProtocol::Nothing));
             }
             self.unread = if self.unread.is_empty() {
                 new
@@ -218,8 +213,7 @@ impl<S: Transport> Wire<S> {
         Poll::Ready(Ok(self.take_unread(max_bytes)))
     }
 
-    /// Sends interim responses first, and holds back a refusal of hyper's own. Returns the number of bytes that count as
-    /// written without a write, if there are any.
+    /// Sends queued interim responses, and intercepts hyper's error responses. Returns `Some(n)` if the caller should report `n` bytes as written without writing them.
     #[inline]
     fn poll_before_write(
         &mut self,
@@ -236,7 +230,7 @@ impl<S: Transport> Wire<S> {
             && first.len() == total
             && let Some(status) = refusal::hyper_error_status(first)
         {
-            self.refused = Some(status);
+            self.withheld_status = Some(status);
             return Poll::Ready(Ok(Some(total)));
         }
         Poll::Ready(Ok(None))
@@ -251,14 +245,14 @@ impl<S: Transport> Wire<S> {
         if self.info.state.is_close_delimited() {
             self.set_reset_on_drop(true);
         }
-        self.info.state.note_write(result.is_ready());
+        self.info.state.record_write(result.is_ready());
         if result.is_pending() {
             self.while_blocked(cx)?;
         }
         result
     }
 
-    /// A flush would not get as far as [`Self::check_liveness`] while there is no room.
+    /// Checks for an unreachable client while a write is blocked, because no flush calls [`Self::check_liveness`] in that state.
     #[cold]
     fn while_blocked(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.info.state.phase() == Phase::Tunnel {
@@ -270,10 +264,10 @@ impl<S: Transport> Wire<S> {
         Ok(())
     }
 
-    /// Asks the kernel whether the client still acknowledges what is sent to it, and counts its progress.
+    /// Checks whether the client is still acknowledging data, and records any progress.
     ///
     /// # Errors
-    /// The client has gone.
+    /// Fails if the client is unreachable.
     fn check_acks(&mut self) -> io::Result<()> {
         let Some(ack_watch) = &mut self.ack_watch else {
             return Ok(());
@@ -281,28 +275,28 @@ impl<S: Transport> Wire<S> {
         let Some(tcp) = self.stream.tcp() else {
             return Ok(());
         };
-        let has_progressed = ack_watch.look(tcp).map_err(|error| self.abandon(error))?;
+        let has_progressed = ack_watch.look(tcp).map_err(|error| self.abort(error))?;
         if has_progressed {
-            self.info.state.note_progress();
+            self.info.state.record_progress();
         }
         Ok(())
     }
 
-    /// The timers of `conn` end with an upgrade, so a tunnel has one of its own.
+    /// Applies the acknowledgement timeout to a tunnel, because the timers in `conn` stop after an upgrade.
     fn watch_tunnel(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(ack_watch) = &mut self.ack_watch
             && let Some(tcp) = self.stream.tcp()
             && let Poll::Ready(error) = ack_watch.poll_gone(tcp, cx)
         {
             Reason::Unreachable.report_error(self.info.peer, &error);
-            return Err(self.abandon(error));
+            return Err(self.abort(error));
         }
         Ok(())
     }
 
-    /// An HTTP/1.0 client takes a normal close for the end of the body, so only a reset tells it
-    /// that a response is truncated. Setting this when the response starts covers every kind of
-    /// failure, including a timeout and the end of the process.
+    /// Sets whether dropping the socket resets the connection.
+    ///
+    /// An HTTP/1.0 client treats a normal close as the end of the body, so only a reset signals truncation. Setting this when the response starts covers every kind of failure, including timeouts and process exit.
     pub(super) fn set_reset_on_drop(&mut self, resets: bool) {
         if std::mem::replace(&mut self.resets_on_drop, resets) != resets
             && let Some(tcp) = self.stream.tcp()
@@ -311,8 +305,8 @@ impl<S: Transport> Wire<S> {
         }
     }
 
-    /// Ends both directions, since different tasks may use them, and has the kernel discard what it holds.
-    fn abandon(&self, error: io::Error) -> io::Error {
+    /// Shuts down both directions, which different tasks may be using, and makes the kernel discard unsent data.
+    fn abort(&self, error: io::Error) -> io::Error {
         if let Some(tcp) = self.stream.tcp() {
             let socket = SockRef::from(tcp);
             let _ = socket.set_linger(Some(Duration::ZERO));
@@ -321,10 +315,9 @@ impl<S: Transport> Wire<S> {
         error
     }
 
-    /// Has the task woken when the client hangs up while it waits for a response. The runtime knows whether anything
-    /// has arrived, so this makes no system call otherwise.
+    /// Registers for a wake-up if the client half-closes while waiting for a response. This makes no system call unless the socket is readable.
     #[inline]
-    fn watch_for_hang_up(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    fn watch_for_half_close(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let state = &self.info.state;
         if matches!(state.phase(), Phase::Call | Phase::Response)
             && state.has_read_body()
@@ -336,7 +329,7 @@ impl<S: Transport> Wire<S> {
         Ok(())
     }
 
-    /// Reads what has arrived, to see whether the end of the stream follows.
+    /// Buffers available input to check whether EOF follows it.
     #[cold]
     fn read_ahead(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let state = &self.info.state;
@@ -345,7 +338,7 @@ impl<S: Transport> Wire<S> {
             let mut buf = ReadBuf::uninit(&mut storage);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
                 Poll::Pending => break,
-                // A whole request should still reach its upstream. The first probe then fails.
+                // A complete request should still reach its upstream. The first probe reports the failure later.
                 Poll::Ready(Err(_)) if state.phase() == Phase::Call && state.has_read_body() => {}
                 // Some TLS clients close their sending side without an alert.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
@@ -355,12 +348,12 @@ impl<S: Transport> Wire<S> {
             self.unread = [&self.unread, buf.filled()].concat().into();
         }
         if self.eof {
-            state.set_hung_up();
+            state.set_half_closed();
         }
         Ok(())
     }
 
-    /// Finds out whether the client is still there. `conn/hang_up.rs` decides when to probe.
+    /// Checks whether the client is still connected. `conn/half_close.rs` schedules the probes.
     ///
     /// # Errors
     /// The client has closed the connection, or acknowledges nothing.
@@ -383,8 +376,7 @@ impl<S: Transport> Wire<S> {
         Ok(())
     }
 
-    /// Sends a byte that does not change the response: the next one of the status line, or a leading zero of the next
-    /// chunk's size. A flush comes only between two chunks.
+    /// Sends a byte that does not alter the response: the next byte of the status line, or a leading zero of the next chunk size. This is safe because flushes occur only between chunks.
     fn probe(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let state = &self.info.state;
         let (bytes, sent) = match state.phase() {
@@ -421,7 +413,7 @@ impl<S: Transport> AsyncRead for Wire<S> {
             }
             let read = ready!(read);
             if buf.filled().len() == before {
-                // At the end of the stream, h2 drops the requests that it has not handed out yet.
+                // Defer EOF, because it makes h2 drop requests that have not been accepted yet.
                 let state = &this.info.state;
                 let requests = this.info.state.requests();
                 if state.phase() == Phase::Http2 && this.eof_at.replace(requests) != Some(requests)
@@ -450,7 +442,7 @@ impl<S: Transport> AsyncRead for Wire<S> {
         }
         if let Some(encoded) = this.target_encoder.read(&buf.filled()[before..]) {
             buf.set_filled(before);
-            // No bytes would mean the end of the stream.
+            // An empty read would signal EOF.
             if encoded.is_empty() {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -505,7 +497,7 @@ impl<S: Transport> AsyncWrite for Wire<S> {
         self.stream.is_write_vectored()
     }
 
-    /// Writers flush when they have written everything, so a finished response is out after this.
+    /// Callers flush only after writing all their data, so a finished response is fully sent when this completes.
     #[inline]
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
@@ -516,12 +508,12 @@ impl<S: Transport> AsyncWrite for Wire<S> {
         if state.take_liveness_check() {
             this.check_liveness(cx)?;
         }
-        this.watch_for_hang_up(cx)?;
+        this.watch_for_half_close(cx)?;
         let flushed = Pin::new(&mut this.stream).poll_flush(cx);
         // TLS accepts more than the socket has room for, and waits for it here.
         this.info.state.set_blocked(flushed.is_pending());
         ready!(flushed)?;
-        this.info.state.note_flushed();
+        this.info.state.record_flush();
         Poll::Ready(Ok(()))
     }
 

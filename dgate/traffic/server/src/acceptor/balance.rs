@@ -95,21 +95,21 @@ impl Balancer {
     }
 
     /// Transfers a connection that the worker `acceptor` has accepted, or returns it if that worker should serve it.
-    pub(crate) fn place(
+    pub(crate) fn dispatch(
         self: &Arc<Self>,
         listener: usize,
         acceptor: usize,
         mut accepted: Accepted,
     ) -> Option<Accepted> {
-        // During a shutdown, another worker may have exited. Before it, the connection's guard keeps all of them running.
+        // During shutdown, another worker may already have exited. Before shutdown, the connection's guard keeps all workers running.
         if self.workers.len() == 1 || accepted.guard.level() >= Level::Draining {
             return Some(accepted);
         }
         let mut assignment = self.assign(listener, acceptor);
         if assignment.worker != acceptor {
-            if let Ok(room) = self.workers[assignment.worker].inbox.try_reserve() {
+            if let Ok(slot) = self.workers[assignment.worker].inbox.try_reserve() {
                 accepted.permit.assignment = Some(assignment);
-                room.send(Transfer { listener, accepted });
+                slot.send(Transfer { listener, accepted });
                 return None;
             }
             assignment = self.assign_to(listener, acceptor).0;
@@ -132,7 +132,7 @@ impl Balancer {
         self.assign_to(listener, acceptor).0
     }
 
-    /// Also returns how many connections the worker already had on this listener.
+    /// Assigns a connection to `worker`, and also returns the worker's previous connection count on this listener.
     fn assign_to(self: &Arc<Self>, listener: usize, worker: usize) -> (Assignment, usize) {
         let load = &self.workers[worker];
         let previous_count = load.by_listener[listener].0.fetch_add(1, Relaxed);

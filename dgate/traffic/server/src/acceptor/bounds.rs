@@ -32,15 +32,15 @@ const FEW_CONNECTIONS: usize = 4096;
 pub struct ConnectionLimiter {
     /// 0 means unlimited.
     max: AtomicUsize,
-    /// The connections that the limit of open files allows. 0 means unlimited.
+    /// The number of connections that the open file limit allows. 0 means unlimited.
     descriptors: AtomicUsize,
     /// Whether the warning that `descriptors` is below `max` has been logged.
     warned: AtomicBool,
-    /// The limits are the settings of the proxy, and not the fixed ones of another listener.
+    /// Whether these are the proxy's configurable limits. Other listeners have fixed limits.
     is_proxy: bool,
     per_ip: AtomicU32,
-    /// No connections are accepted yet.
-    held: AtomicBool,
+    /// Set until the server starts accepting connections.
+    paused: AtomicBool,
     open: AtomicUsize,
     /// Wakes the accept loops when a connection closes or a limit changes.
     freed: Notify,
@@ -49,12 +49,12 @@ pub struct ConnectionLimiter {
     last_wait: Mutex<Option<Instant>>,
     /// When `accept` last failed, and why.
     last_accept_failure: Mutex<Option<(Instant, String)>>,
-    /// The number of open connections of each address.
+    /// The number of open connections per client IP address.
     clients: [Mutex<HashMap<IpAddr, u32>>; SHARDS],
 }
 
 impl ConnectionLimiter {
-    /// Allows `max` connections, and `per_ip` from one address.
+    /// Allows `max` connections in total, and `per_ip` from one IP address.
     pub fn new(max: Option<usize>, per_ip: Option<u32>) -> Self {
         let limiter = Self::default();
         limiter.set(max, per_ip);
@@ -62,30 +62,30 @@ impl ConnectionLimiter {
     }
 
     /// Creates the proxy's limiter, which accepts no connections until [`Self::release`] is called.
-    pub(crate) fn held(max: Option<usize>, per_ip: Option<u32>) -> Self {
+    pub(crate) fn paused(max: Option<usize>, per_ip: Option<u32>) -> Self {
         Self {
-            held: true.into(),
+            paused: true.into(),
             is_proxy: true,
             ..Self::new(max, per_ip)
         }
     }
 
-    /// Begins to accept connections.
+    /// Starts accepting connections.
     pub(crate) fn release(&self) {
-        self.held.store(false, SeqCst);
-        self.warn_of_descriptors(0);
+        self.paused.store(false, SeqCst);
+        self.warn_if_descriptor_limited(0);
         self.freed.notify_waiters();
     }
 
-    /// Changes the limits. Open connections stay. Connections per address are counted only while that limit is set.
+    /// Changes the limits without closing any connections. Connections are counted per IP address only while `per_ip` is set.
     pub(crate) fn set(&self, max: Option<usize>, per_ip: Option<u32>) {
         self.max.store(max.unwrap_or(0), SeqCst);
         self.per_ip.store(per_ip.unwrap_or(0), Relaxed);
         self.freed.notify_waiters();
     }
 
-    /// Sets how many connections the limit of open files allows.
-    pub(crate) fn share_descriptors(&self, connections: Option<usize>) {
+    /// Sets how many connections the open file limit allows.
+    pub(crate) fn set_descriptor_limit(&self, connections: Option<usize>) {
         self.descriptors.store(connections.unwrap_or(0), SeqCst);
         self.freed.notify_waiters();
     }
@@ -108,7 +108,7 @@ impl ConnectionLimiter {
         Some((max, self.reason_for_listener(Reason::MaxConnections)))
     }
 
-    /// The reason itself for the proxy. All other listeners report one common reason.
+    /// Returns `reason` for the proxy, and `InternalListener` for all other listeners.
     fn reason_for_listener(&self, reason: Reason) -> Reason {
         if self.is_proxy {
             reason
@@ -119,7 +119,7 @@ impl ConnectionLimiter {
 
     /// Warns once if the open file limit is the effective limit. That is common, so a high limit is
     /// reported only when nearly reached.
-    fn warn_of_descriptors(&self, open: usize) {
+    fn warn_if_descriptor_limited(&self, open: usize) {
         if let Some((limit, Reason::Descriptors)) = self.lowest_limit()
             && (limit < FEW_CONNECTIONS || open >= limit / 5 * 4)
             && !self.warned.swap(true, Relaxed)
@@ -139,7 +139,7 @@ impl ConnectionLimiter {
     }
 
     /// Returns a permit for a connection from `peer`, or `None` if its IP address is at the limit.
-    /// [`ConnectionLimiter::wait_for_room`] enforces the total limit beforehand, so that clients
+    /// [`ConnectionLimiter::wait_for_capacity`] enforces the total limit beforehand, so that clients
     /// wait instead of being rejected.
     pub(crate) fn admit(
         self: &Arc<Self>,
@@ -156,7 +156,7 @@ impl ConnectionLimiter {
     /// the per-IP limit later.
     pub(super) fn admit_unknown(self: &Arc<Self>) -> Permit {
         let open = self.open.fetch_add(1, SeqCst) + 1;
-        self.warn_of_descriptors(open);
+        self.warn_if_descriptor_limited(open);
         Permit {
             limiter: self.clone(),
             ip: None,
@@ -164,7 +164,7 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Counts a connection for its client, and returns that address while there is a limit. `None` if it has too many.
+    /// Counts a connection against its client's IP address. Returns `None` if the client is at the limit, and `Some(None)` if there is no per-IP limit.
     fn count(&self, client: SocketAddr, listen: &dyn Display) -> Option<Option<IpAddr>> {
         let per_ip = self.per_ip.load(Relaxed);
         if per_ip == 0 {
@@ -189,7 +189,7 @@ impl ConnectionLimiter {
 
     /// Returns whether a connection from `ip` would be admitted immediately.
     #[cfg(feature = "http3")]
-    pub(crate) fn has_room_for(&self, ip: IpAddr) -> bool {
+    pub(crate) fn has_capacity_for(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         let per_ip = self.per_ip.load(Relaxed);
         let count = || self.shard(&ip).lock().get(&ip).copied().unwrap_or(0);
@@ -198,16 +198,16 @@ impl ConnectionLimiter {
 
     /// Waits for [`Self::release`].
     pub(crate) async fn released(&self) {
-        while self.held.load(SeqCst) {
+        while self.paused.load(SeqCst) {
             let mut freed = pin!(self.freed.notified());
             freed.as_mut().enable();
-            if self.held.load(SeqCst) {
+            if self.paused.load(SeqCst) {
                 freed.await;
             }
         }
     }
 
-    /// The limit that is reached, if there is one.
+    /// Returns the total connection limit if it has been reached.
     pub(crate) fn reached_limit(&self) -> Option<(usize, Reason)> {
         self.lowest_limit()
             .filter(|(limit, _)| self.open_connections() >= *limit)
@@ -215,7 +215,7 @@ impl ConnectionLimiter {
 
     /// Waits while the limit is reached, and closes idle connections meanwhile. Several workers may check at the same
     /// time, so each can admit one connection too many.
-    pub(crate) async fn wait_for_room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         while self.reached_limit().is_some() {
             let mut freed = pin!(self.freed.notified());
             // Registered before the second check, or a connection that closes in between would be missed.
@@ -228,18 +228,18 @@ impl ConnectionLimiter {
         }
     }
 
-    /// The limit for which a client has waited within [`REPORT_TIME`].
+    /// Returns the limit if it made a client wait within the last [`REPORT_TIME`].
     pub(crate) fn recently_reached_limit(&self) -> Option<(usize, Reason)> {
         let last_wait = (*self.last_wait.lock())?;
         self.lowest_limit()
             .filter(|_| last_wait.elapsed() < REPORT_TIME)
     }
 
-    pub(super) fn note_accept_failure(&self, cause: String) {
+    pub(super) fn record_accept_failure(&self, cause: String) {
         *self.last_accept_failure.lock() = Some((Instant::now(), cause));
     }
 
-    /// Why `accept` has failed within [`REPORT_TIME`].
+    /// Returns the cause if `accept` failed within the last [`REPORT_TIME`].
     pub(crate) fn recent_accept_failure(&self) -> Option<String> {
         let (time, cause) = self.last_accept_failure.lock().clone()?;
         (time.elapsed() < REPORT_TIME).then_some(cause)

@@ -23,7 +23,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Does the handshake if there is a configuration. `None` if it fails.
+/// Performs the TLS handshake if `tls` is set. Returns `None` if the handshake fails.
 #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
 pub async fn secure(
     stream: TcpStream,
@@ -50,7 +50,7 @@ pub async fn secure(
     Some(Box::new(stream))
 }
 
-/// Limits the time of a handshake. An `async fn` would store the large future twice.
+/// Applies a deadline to a handshake. This is not an `async fn`, which would store the large future twice.
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]
 pub(crate) fn handshake_until<T, E: Into<BoxError>>(
     deadline: Instant,

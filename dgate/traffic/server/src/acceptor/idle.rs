@@ -23,7 +23,7 @@ const OPEN: u8 = 0;
 const TAKEN: u8 = 1;
 const WITHDRAWN: u8 = 2;
 
-/// The offers of all workers.
+/// The queue of evictable idle connections, shared by all workers.
 #[derive(Debug, Default)]
 pub(super) struct IdleOffers(Mutex<Queue>);
 
@@ -41,12 +41,12 @@ struct IdleConnection {
     offers: Arc<IdleOffers>,
 }
 
-/// The offer of one connection, until it is dropped.
+/// An idle connection's entry in the eviction queue. Dropping it removes the entry.
 #[derive(Debug)]
 pub(crate) struct IdleOffer(Arc<IdleConnection>);
 
 impl IdleOffers {
-    /// Adds an offer. `task` is woken when it is taken.
+    /// Adds a connection to the queue. `task` is woken when the connection is selected for eviction.
     pub(super) fn add(self: &Arc<Self>, task: &Waker) -> IdleOffer {
         let mut queue = self.0.lock();
         queue.last_number += 1;

@@ -1,8 +1,6 @@
 //! Listening sockets and their addresses.
 //!
-//! Each worker of the proxy has its own socket on the same port (`SO_REUSEPORT`). The kernel distributes connections by a
-//! hash of their addresses, and `balance.rs` evens out the result. Such a bind also succeeds if another
-//! process uses the port, so a normal bind comes first.
+//! Each proxy worker has its own socket on the same port (`SO_REUSEPORT`). The kernel distributes connections by a hash of their addresses, and `balance.rs` evens out the result. Binding with `SO_REUSEPORT` can succeed even if another process uses the port, so a normal bind first checks that the port is free.
 
 use super::{bind_error, unix};
 use dgate_model::config::ListenAddr;
@@ -16,8 +14,7 @@ use std::{fmt, io};
 /// How many connections wait in the kernel while a worker is busy. Linux limits it to `net.core.somaxconn`, which is
 /// 4096 by default. With a smaller number, the kernel drops SYNs in a burst, and clients try again after a second.
 pub(super) const BACKLOG: i32 = 4096;
-/// Probes a client after a minute without data, and closes the connection half a minute later if there is no response.
-/// Only tunnels and event streams are quiet for so long, and nothing else detects that their clients have gone.
+/// Probes a client after 60 s without data, and closes the connection 30 s later if there is no response. Only tunnels and event streams stay idle that long, and nothing else detects that their clients are unreachable.
 const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
@@ -44,8 +41,7 @@ impl Address {
         }
     }
 
-    /// The address for limits, access rules and hooks, which all need an IP address. Both ends of a unix socket have
-    /// `127.0.0.1:0`.
+    /// Returns the address to use for limits, access rules and hooks, which all need an IP address. Both ends of a Unix socket are reported as `127.0.0.1:0`.
     pub fn socket_addr(&self) -> SocketAddr {
         match self {
             Self::Tcp(address) => *address,
@@ -53,7 +49,7 @@ impl Address {
         }
     }
 
-    /// The path, if it is a unix socket.
+    /// Returns the path of a Unix socket.
     pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Tcp(_) => None,
@@ -71,7 +67,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// A socket that listens. Its TCP connections have `TCP_NODELAY` and `SO_KEEPALIVE`. It belongs to no runtime yet.
+/// A listening socket that is not yet registered with a runtime. Its TCP connections inherit `TCP_NODELAY` and `SO_KEEPALIVE`.
 #[derive(Debug)]
 pub struct Listener {
     pub(super) socket: Socket,
@@ -112,18 +108,17 @@ impl Listener {
             return Ok(vec![Self::listen(first)?]);
         }
         let bound = first.local_addr()?.as_socket().unwrap_or(*address);
-        // On Linux, this socket reserves the port until the listeners have it. Other systems would refuse their binds.
-        // It never listens, so closing it loses no connection.
+        // On Linux, this socket reserves the port until the listeners are bound. On other systems, it would make their binds fail. It never listens, so closing it drops no connections.
         #[cfg(not(target_os = "linux"))]
         drop(first);
         let sockets = (0..workers)
             .map(|_| socket(bound, only_v6, true))
             .collect::<io::Result<Vec<_>>>()?;
-        // All listen at the same time, so that the first connections are distributed too.
+        // Start listening on all sockets together, so that the first connections are distributed too.
         sockets.into_iter().map(Self::listen).collect()
     }
 
-    /// Takes over the socket of another process.
+    /// Wraps a socket inherited from the parent process.
     pub(crate) fn inherit(socket: Socket, address: Address) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         if address.path().is_none() {
@@ -132,7 +127,7 @@ impl Listener {
         Ok(Self { socket, address })
     }
 
-    /// One listener per worker. They have one queue, and a descriptor each.
+    /// Duplicates the descriptor for each worker. The copies share one accept queue.
     pub(crate) fn share(&self, workers: usize) -> io::Result<Vec<Self>> {
         let copy = |_| {
             Ok(Self {
@@ -174,7 +169,7 @@ fn socket(addr: SocketAddr, only_v6: bool, reuse_port: bool) -> io::Result<Socke
     Ok(socket)
 }
 
-/// [`MAX_UNSENT_BYTES`], or the limit of the system if the operator has set a lower one.
+/// Returns [`MAX_UNSENT_BYTES`], or the system-wide limit if that is lower.
 #[cfg(target_os = "linux")]
 fn unsent_limit() -> u32 {
     let system = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_notsent_lowat").ok();

@@ -25,6 +25,7 @@ pub(super) use unix::SocketFile;
 
 use super::drain::{Drain, Guard};
 use super::report::{Details, Reason};
+use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_core::internal::batch::as_tcp;
 use dgate_core::internal::proxy_protocol::TlsVersion;
 use futures_util::FutureExt;
@@ -40,10 +41,10 @@ use tokio::time::{Instant, Sleep, sleep};
 
 const LOG_TARGET: &str = "dgate::server::acceptor";
 
-/// The pause after file descriptors or memory have run out. It doubles up to the maximum.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Shorter than the first timer of a new connection. See [`keep_running`].
+/// The retry schedule after `accept` fails for lack of file descriptors or memory.
+const ACCEPT_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// Shorter than the first timer of a new connection. See [`rearm_early_timer`].
 const EARLY_TIMER: Duration = Duration::from_millis(350);
 /// `ENFILE` and `EMFILE`, which have the same numbers on all Unix systems and no `ErrorKind`.
 const NO_DESCRIPTOR: [i32; 2] = [23, 24];
@@ -51,13 +52,13 @@ const NO_DESCRIPTOR: [i32; 2] = [23, 24];
 /// A new connection.
 #[derive(Debug)]
 pub struct Accepted {
-    /// It may be a unix socket: see [`as_tcp`].
+    /// The socket, which may be a Unix socket. See [`as_tcp`].
     pub stream: TcpStream,
     pub peer: Address,
     pub(crate) local: Address,
-    /// The listener's own port, which no PROXY header replaces. 0 for a unix socket.
+    /// The listener's port, regardless of any PROXY header. 0 for a Unix socket.
     pub(crate) listener_port: u16,
-    /// The peer may name its client with the PROXY protocol, so the permit does not count for an address yet.
+    /// Whether the peer may send a PROXY header. If so, the per-IP limit is applied once the client is known.
     pub(super) is_load_balancer: bool,
     /// Set if a load balancer's connection is served before any data arrives, so its PROXY header
     /// may still follow.
@@ -95,7 +96,7 @@ impl Listener {
         self.accept(signal, limiter, |_| false, on_connection).await;
     }
 
-    /// Accepts connections until the drain, and passes them to `on_connection`, which spawns a task. No accept error ends it.
+    /// Accepts connections until shutdown and passes them to `on_connection`, which spawns a task. Accept errors are retried.
     pub(super) async fn accept(
         self,
         drain: Drain,
@@ -139,14 +140,14 @@ impl Listener {
     }
 }
 
-/// A listener in a runtime.
+/// A listener that is registered with a tokio runtime.
 enum AsyncListener {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
 impl AsyncListener {
-    /// Returns the address of the peer too, if it has one.
+    /// Accepts a connection. The peer address is `None` for Unix sockets.
     async fn accept(&self) -> io::Result<(TcpStream, Option<SocketAddr>)> {
         match self {
             Self::Tcp(socket) => {
@@ -161,7 +162,7 @@ impl AsyncListener {
     }
 }
 
-/// Fails only if the runtime cannot register the socket.
+/// Accepts connections until shutdown. Fails only if the runtime cannot register the socket.
 async fn accept_loop(
     socket: Socket,
     listen: &Address,
@@ -173,16 +174,16 @@ async fn accept_loop(
         Address::Tcp(_) => AsyncListener::Tcp(TcpListener::from_std(socket.into())?),
         Address::Unix(..) => AsyncListener::Unix(UnixListener::from_std(socket.into())?),
     };
-    // The drain ends when the queue is empty.
+    // Delays shutdown until the accept queue is empty.
     let hold = drain.hold();
     // One client is accepted before a slot is free, because that is the only way to detect that
     // clients are waiting.
     let mut waiting = None;
     let accepting = async {
         limiter.released().await;
-        let mut pause = FIRST_PAUSE;
+        let mut retry_delay = ACCEPT_BACKOFF.initial();
         let mut early_timer = pin!(sleep(Duration::ZERO));
-        // The limit for which the clients in the queue have waited.
+        // The limit that made the queued clients wait.
         let mut limit_reached = None;
         while !drain.is_draining() {
             let queued = if limit_reached.is_some() {
@@ -199,8 +200,8 @@ async fn accept_loop(
             };
             match accepted {
                 Ok(client) => {
-                    pause = FIRST_PAUSE;
-                    keep_running(early_timer.as_mut());
+                    retry_delay = ACCEPT_BACKOFF.initial();
+                    rearm_early_timer(early_timer.as_mut());
                     limit_reached = limiter.reached_limit().or(limit_reached);
                     if let Some((limit, reason)) = limit_reached {
                         reason.report(Details {
@@ -210,7 +211,7 @@ async fn accept_loop(
                         });
                     }
                     waiting = Some(client);
-                    limiter.wait_for_room().await;
+                    limiter.wait_for_capacity().await;
                     if let Some((stream, peer)) = waiting.take() {
                         admit(stream, peer);
                     }
@@ -218,10 +219,10 @@ async fn accept_loop(
                 Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
                     report_failure(listen, &error);
-                    limiter.note_accept_failure(format!("{listen}: {error}"));
+                    limiter.record_accept_failure(format!("{listen}: {error}"));
                     limiter.close_idle();
-                    sleep(pause).await;
-                    pause = (pause * 2).min(MAX_PAUSE);
+                    sleep(retry_delay).await;
+                    retry_delay = ACCEPT_BACKOFF.after(retry_delay);
                 }
             }
         }
@@ -240,18 +241,16 @@ async fn accept_loop(
 
 /// Restarts a timer that nothing waits for. tokio wakes its own thread with a system call whenever a new timer is the
 /// earliest one, which would otherwise happen for each connection of a lightly loaded worker.
-fn keep_running(early_timer: Pin<&mut Sleep>) {
+fn rearm_early_timer(early_timer: Pin<&mut Sleep>) {
     let now = Instant::now();
     if early_timer.deadline() <= now {
         early_timer.reset(now + EARLY_TIMER);
     }
 }
 
-/// Accepts the connections that wait at a shutdown, because closing the socket would reset them.
+/// Accepts the connections that are still queued at shutdown, because closing the socket would reset them.
 ///
-/// They are taken directly from the kernel, because the runtime may not know the last ones yet. The total limit does not
-/// apply, since no other listener would accept them. One queue is enough, because an inherited socket also gets
-/// connections for the next process.
+/// This bypasses the runtime, which may not have been notified of the latest connections. The total limit does not apply, since no other listener would accept them. It stops after `BACKLOG` connections, because an inherited socket keeps receiving connections for the next process.
 fn accept_queued(
     socket: &AsyncListener,
     listen: &Address,
@@ -281,7 +280,7 @@ fn accept_queued(
     }
 }
 
-/// Reports an error of the listener.
+/// Logs and counts a listener error.
 fn report_failure(listen: &Address, error: &io::Error) {
     let reason = match error.raw_os_error() {
         Some(code) if NO_DESCRIPTOR.contains(&code) => Reason::NoDescriptor,

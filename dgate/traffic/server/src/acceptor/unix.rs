@@ -1,4 +1,4 @@
-//! The file of a listening unix socket. A stale one is replaced, and one that another process listens on is not.
+//! Binds Unix sockets and cleans up their files. A stale socket file is replaced, but binding fails if another process is still listening on it.
 
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs::{self, Permissions};
@@ -12,7 +12,7 @@ fn socket() -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Binds a socket. It does not listen yet, so nobody can connect before the file has its permissions.
+/// Binds a socket without listening, so that no client can connect before the file's permissions are set.
 pub(super) fn bind(path: &Path, mode: Option<u32>) -> io::Result<Socket> {
     let address = SockAddr::unix(path)?;
     if let Ok(file) = fs::symlink_metadata(path) {
@@ -41,8 +41,7 @@ pub(super) fn bind(path: &Path, mode: Option<u32>) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Removes the file of a socket when it is dropped. Drop it while the socket still listens, because afterwards, the next
-/// process may replace the file.
+/// Removes a socket file when dropped. Drop it while the socket is still listening, because the next process may replace the file afterwards.
 pub(crate) struct SocketFile {
     path: PathBuf,
     inode: Option<u64>,
@@ -60,7 +59,7 @@ impl SocketFile {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         if inode(&self.path) == self.inode {
-            // A file that stays is replaced at the next start.
+            // A leftover file is replaced at the next startup.
             let _ = fs::remove_file(&self.path);
         }
     }

@@ -7,11 +7,11 @@ use crate::call::HandlerService;
 use crate::direct::Direct;
 use crate::http2::Http2;
 use crate::info::HEAD_SLACK;
-use crate::protocol::Detected;
+use crate::protocol::DetectedProtocol;
 use crate::refusal;
 use crate::report::Reason;
 use crate::state::Phase;
-use crate::unread_body::LINGER_PAUSE;
+use crate::unread_body::LINGER_READ_TIMEOUT;
 use crate::wire::{Transport, Wire};
 use bytes::Bytes;
 use dgate_core::internal::proxy_protocol::{V1, V2};
@@ -26,12 +26,11 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::server::conn::drive";
 
-/// Number of pipelined requests after which other tasks get their turn.
-const REQUESTS_PER_TURN: usize = 16;
-/// The least size of hyper's buffer for bodies and queued responses. hyper's own 408 KiB are much for each client that
-/// reads slowly.
+/// The number of pipelined requests to serve before yielding to other tasks.
+const REQUESTS_PER_POLL: usize = 16;
+/// The minimum limit on hyper's buffer for bodies and queued responses. hyper's default of 408 KiB is too much to spend on every slow client.
 const MIN_HYPER_BUFFER: usize = 128 * 1024;
-/// hyper parses up to 100 headers on the stack. With any number set, it allocates for each request.
+/// hyper parses up to 100 headers on the stack. Setting any explicit limit makes it allocate for each request.
 const HYPER_HEADERS: usize = 100;
 
 impl<S, H> Driver<S, H>
@@ -39,7 +38,7 @@ where
     S: Transport,
     H: Handler,
 {
-    /// Runs the protocol as far as it goes.
+    /// Drives the protocol until it would block or the connection closes.
     pub(super) fn drive(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut served = 0;
         loop {
@@ -49,24 +48,28 @@ where
                     service,
                     exchange: Some(exchange),
                 } => {
-                    // After the response, a drain waits only for a body that the handler still has.
+                    // After the response, shutdown waits only for a request body that the handler still holds.
                     let result = ready!(exchange.as_mut().poll(wire, service, cx));
                     self.end_direct(result);
                     served += 1;
-                    if served == REQUESTS_PER_TURN {
+                    if served == REQUESTS_PER_POLL {
                         cx.waker().wake_by_ref();
                         return Poll::Pending;
                     }
                 }
                 Stage::Direct { wire, .. } => {
                     match wire.poll_protocol(cx, self.info.expected_protocol()) {
-                        Poll::Ready(Ok(Detected::Http1)) => self.start_http1(cx),
-                        Poll::Ready(Ok(Detected::Http2)) => self.start_http2(),
+                        Poll::Ready(Ok(DetectedProtocol::Http1)) => self.start_http1(cx),
+                        Poll::Ready(Ok(DetectedProtocol::Http2)) => self.start_http2(),
                         // The end of the last response may still be unsent.
-                        Poll::Ready(Ok(Detected::Nothing)) if !self.is_before_first_request() => {
+                        Poll::Ready(Ok(DetectedProtocol::Nothing))
+                            if !self.is_before_first_request() =>
+                        {
                             self.close()
                         }
-                        Poll::Ready(Ok(Detected::Nothing) | Err(_)) => return Poll::Ready(()),
+                        Poll::Ready(Ok(DetectedProtocol::Nothing) | Err(_)) => {
+                            return Poll::Ready(());
+                        }
                         Poll::Pending => {
                             if self.update_head_timer() != Phase::Idle || !self.is_drained() {
                                 return Poll::Pending;
@@ -86,7 +89,7 @@ where
                         if self.update_head_timer() != Phase::Idle {
                             return Poll::Pending;
                         }
-                        // The handler still has the body, for example for an upstream that has accepted it early.
+                        // The handler still holds the request body, for example because the upstream responded early.
                         let state = &self.info.state;
                         if state.is_reading() {
                             if state.read_ahead() {
@@ -121,7 +124,7 @@ where
         }
     }
 
-    /// Starts the time limit of a head that has arrived in part. Most arrive whole and never get here.
+    /// Starts `header_timeout` for a partially received head, and returns the phase. Most heads arrive in one read and need no timer.
     fn update_head_timer(&mut self) -> Phase {
         let phase = self.info.state.phase();
         if phase != Phase::Head {
@@ -134,8 +137,7 @@ where
         phase
     }
 
-    /// Whether a drain closes this idle connection now. Its client does not know about the drain and may be sending a
-    /// request, so that request is waited for. Its response then announces the end.
+    /// Returns whether shutdown should close this idle connection now. The client may already be sending a request, so it gets a grace period, and the response then carries `Connection: close`.
     fn is_drained(&mut self) -> bool {
         if !self.is_draining {
             return false;
@@ -154,8 +156,8 @@ where
         if self.is_before_first_request() {
             self.info.state.set_task(cx.waker());
         }
-        // While the connection was quiet, the timer was set to the end of the idle time.
-        if let Some(since) = self.quiet_since.take() {
+        // While the connection was idle, the timer was set to the idle deadline.
+        if let Some(since) = self.inactive_since.take() {
             let now = Instant::now();
             if now - since > self.tick {
                 self.tick = timers::first_tick(&self.limits);
@@ -198,15 +200,15 @@ where
         let head = self.limits.max_head();
         let mut builder = http1::Builder::new();
         builder
-            // It would also run while a connection is idle. `timers.rs` has both limits.
+            // hyper's timeout would also run while the connection is idle. `timers.rs` enforces both timeouts instead.
             .header_read_timeout(None)
-            // An upstream might understand such a request in another way.
+            // An upstream might interpret a malformed request differently.
             .ignore_invalid_headers(false)
             .allow_multiple_spaces_in_request_line_delimiters(false)
             // A response must not wait for the next one, and `Wire` acts on each flush.
             .pipeline_flush(false)
             .title_case_headers(service.handler.header_case() == HeaderCase::Title)
-            // A client that has closed its sending side may still wait for the response: `Wire::check_liveness` finds out.
+            // A half-closed client may still be waiting for the response. `Wire::check_liveness` detects whether it is.
             .half_close(true)
             .max_header_size(head)
             .max_buf_size(head.max(MIN_HYPER_BUFFER));
@@ -226,14 +228,14 @@ where
         };
         self.info.state.set_phase(Phase::Http2);
         self.head_since = None;
-        self.quiet_since = None;
+        self.inactive_since = None;
         self.stage = Stage::Http2(Box::new(Http2::new(wire, service, &self.limits)));
         if self.is_draining {
             self.send_goaway();
         }
     }
 
-    /// hyper has finished: the connection was upgraded or closed, or has failed.
+    /// Cleans up after hyper returns because the connection was upgraded, closed or failed.
     fn end_hyper(&mut self, result: hyper::Result<()>) {
         let Stage::Hyper(conn) = mem::replace(&mut self.stage, Stage::Closed) else {
             return;
@@ -254,20 +256,20 @@ where
             let response = self.refusal(&parts.service, status, &parts.read_buf, detail.as_deref());
             self.close_with(wire, response, true);
         } else if let Err(error) = result {
-            // The response or the client broke off, so nothing can be sent any more.
+            // The response body failed or the client disconnected, so nothing more can be sent.
             let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
             match cause {
                 Some(cause) if !error.is_user() => self.report_failure(cause),
                 _ => tracing::debug!(target: LOG_TARGET, %error, "connection failed"),
             }
         } else {
-            // The end of a response may wait for room, also when the client sends no more.
+            // The end of the response may still be buffered, even if the client has stopped sending.
             let linger = !wire.is_eof() && !self.info.state.has_read_body();
             self.close_with(wire, Bytes::new(), linger);
         }
     }
 
-    /// A client that leaves is normal, and a failed response has a record of its own.
+    /// Reports an I/O error. Only timeouts are counted, because disconnects are normal and failed responses are logged separately.
     #[cold]
     fn report_failure(&self, error: &io::Error) {
         match error.kind() {
@@ -293,7 +295,7 @@ where
         }
     }
 
-    /// hyper returns 431 also when the target alone is too long.
+    /// Changes hyper's 431 to 414 if the request target alone is too long.
     fn correct_status(&self, status: StatusCode, head: &[u8]) -> StatusCode {
         let line = &head[..head.len().min(self.limits.max_uri + HEAD_SLACK)];
         if status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
@@ -327,13 +329,13 @@ where
     pub(super) fn close_with(&mut self, mut wire: Wire<S>, response: Bytes, linger: bool) {
         wire.set_reset_on_drop(false);
         let now = Instant::now();
-        self.quiet_since = Some(now);
-        self.new_deadline = Some(now + LINGER_PAUSE);
+        self.inactive_since = Some(now);
+        self.new_deadline = Some(now + LINGER_READ_TIMEOUT);
         let closing = LingeringClose::new(wire, response, linger);
         self.stage = Stage::Closing(Box::new(closing));
     }
 
-    /// Ends a connection that is between requests.
+    /// Closes a connection between requests.
     pub(super) fn close(&mut self) {
         let wire = match mem::replace(&mut self.stage, Stage::Closed) {
             Stage::Direct { wire, .. } => wire,
@@ -347,10 +349,10 @@ where
         self.close_with(wire, Bytes::new(), linger);
     }
 
-    /// Ends a connection whose head did not end in time.
+    /// Closes a connection after `header_timeout` expires.
     pub(super) fn time_out_head(&mut self) {
         match mem::replace(&mut self.stage, Stage::Closed) {
-            // A part of an HTTP/2 preface has no response.
+            // An incomplete HTTP/2 preface gets no response.
             Stage::Direct { wire, .. } => {
                 let error = "the preface did not end within `header_timeout`";
                 Reason::Http2Protocol.report_error(self.info.peer, &error);
@@ -368,8 +370,7 @@ where
         }
     }
 
-    /// Whether hyper is certainly idle between requests. After a request with a body it may still read, which cannot be
-    /// seen from here.
+    /// Returns whether hyper is known to be idle. After a request with a body, hyper may still be reading, and it does not expose that state.
     fn is_hyper_idle(&self) -> bool {
         !self.is_before_first_request() && !self.info.state.had_body()
     }
@@ -391,7 +392,7 @@ where
         };
     }
 
-    /// Begins the drain. HTTP/1 responses say `Connection: close` from now on.
+    /// Starts a graceful shutdown. Later HTTP/1 responses carry `Connection: close`.
     pub(super) fn drain(&mut self) {
         if mem::replace(&mut self.is_draining, true) {
             return;
@@ -401,7 +402,7 @@ where
         self.send_goaway();
     }
 
-    /// Sends GOAWAY.
+    /// Sends GOAWAY on an HTTP/2 connection, at most once.
     pub(super) fn send_goaway(&mut self) {
         if let Stage::Http2(conn) = &mut self.stage
             && !mem::replace(&mut self.sent_goaway, true)
@@ -411,7 +412,7 @@ where
     }
 }
 
-/// Whether an invalid head is a header of the PROXY protocol. The empty lines before a head have been skipped.
+/// Returns whether an invalid head is a PROXY protocol header. Leading empty lines have already been skipped.
 fn is_proxy_header(head: &[u8]) -> bool {
     head.starts_with(V1) || head.starts_with(V2.trim_ascii_start())
 }

@@ -1,5 +1,4 @@
-//! The lingering close of an HTTP/1 connection: sends what is left, shuts the write side down, and discards what the
-//! client still sends.
+//! Implements lingering close for HTTP/1: sends the remaining output, shuts down the write side, and discards further input from the client.
 //!
 //! hyper does not do this. Closing a socket with unread data resets the connection, and a client that is reset can lose
 //! the response.
@@ -13,16 +12,16 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::ReadBuf;
 
-/// What one read of a refused upload takes.
+/// The buffer size for discarding a rejected upload.
 const LINGER_READ: usize = 16 * 1024;
 
-/// A connection that ends.
+/// A connection that is being closed.
 #[derive(Debug)]
 pub(super) struct LingeringClose<S> {
     stream: S,
     unsent: Bytes,
     linger: bool,
-    /// The kernel has everything that was to be sent, and the write side is shut down.
+    /// Whether all output has been written to the kernel and the write side is shut down.
     sent: bool,
     discard_budget: usize,
     watch: Option<Watch>,
@@ -31,7 +30,7 @@ pub(super) struct LingeringClose<S> {
 }
 
 impl<S: Transport> LingeringClose<S> {
-    /// With `linger`, more of the request may arrive that nobody reads.
+    /// Starts closing. Set `linger` if the client may still be sending an unread request.
     pub(super) fn new(wire: Wire<S>, unsent: Bytes, linger: bool) -> Self {
         let (stream, watch) = wire.into_parts();
         Self {
@@ -63,7 +62,7 @@ impl<S: Transport> LingeringClose<S> {
         previous != remaining_bytes
     }
 
-    /// Ready when the stream can be dropped. The caller limits the time.
+    /// Completes when the stream can be dropped. The caller applies the timeout.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.unsent)) {
@@ -83,7 +82,7 @@ impl<S: Transport> LingeringClose<S> {
             let mut buf = ReadBuf::uninit(&mut storage);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
                 Poll::Pending if self.linger => return Poll::Pending,
-                // A pipelined request that was not expected needs the same care.
+                // An unexpected pipelined request must be discarded too.
                 Poll::Ready(Ok(())) if (1..self.discard_budget).contains(&buf.filled().len()) => {
                     self.discard_budget -= buf.filled().len();
                     self.linger = true;

@@ -1,5 +1,4 @@
-//! One client connection, from its first byte to the last: HTTP/1 or HTTP/2, under the timers, limits and drain of the
-//! gateway.
+//! Serves one HTTP/1 or HTTP/2 client connection, including its timeouts, limits and graceful shutdown.
 //!
 //! ```text
 //!   Hyper ◀──▶ Direct ──▶ Http2
@@ -11,21 +10,21 @@
 //! requests](super::direct) there. hyper serves all other HTTP/1 requests.
 //!
 //! `drive.rs` runs the protocols and switches between stages. `timers.rs` enforces timeouts,
-//! `linger.rs` closes HTTP/1 connections, `hang_up.rs` handles half-closed connections, and
-//! `spare.rs` closes idle connections at the connection limit. `silent.rs` waits for the first byte
+//! `linger.rs` closes HTTP/1 connections, `half_close.rs` handles half-closed connections, and
+//! `eviction.rs` closes idle connections at the connection limit. `first_read.rs` waits for the first byte
 //! before TLS or the PROXY protocol.
 //!
 //! [`serve`] returns the future. Spawn it as a task of its own, because the timer and the drain keep the waker of the
 //! first poll.
 
 mod drive;
-mod hang_up;
+mod eviction;
+mod first_read;
+mod half_close;
 mod linger;
-mod silent;
-mod spare;
 mod timers;
 
-pub(super) use silent::first_byte;
+pub(super) use first_read::first_byte;
 #[cfg(feature = "http3")]
 pub(super) use timers::DRAIN_GRACE;
 
@@ -38,7 +37,7 @@ use super::http2::Http2;
 use super::info::{ConnInfo, ConnLimits};
 use super::report::Reason;
 use super::wire::{Transport, Wire};
-use hang_up::HangUp;
+use half_close::HalfCloseMonitor;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use linger::LingeringClose;
@@ -53,8 +52,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Serves one connection until it ends or is upgraded.
 ///
-/// A drain waits for `guard`. It came with the accepted socket, so that it covers the TLS handshake too. Must be
-/// created and polled inside a tokio runtime, as a task of its own.
+/// Graceful shutdown waits for `guard`, which is created on accept so that it also covers the TLS handshake. Call this inside a tokio runtime, and run the future as its own task.
 pub(super) fn serve<S, H>(
     stream: S,
     info: Arc<ConnInfo>,
@@ -86,11 +84,11 @@ where
             guard,
             is_draining: false,
             drain_deadline: None,
-            hang_up: None,
+            half_close: None,
             request_seen_at: now,
             sent_goaway: false,
             head_since: None,
-            quiet_since: Some(now),
+            inactive_since: Some(now),
             new_deadline: None,
             linger_deadline: None,
             last_tick: now,
@@ -121,7 +119,7 @@ pin_project! {
 #[cfg(feature = "tls")]
 impl<S: Transport, H: Handler> Connection<S, H> {
     /// Sends this response instead of serving requests, and closes the connection.
-    pub(super) fn refusing(mut self, response: bytes::Bytes) -> Self {
+    pub(super) fn reject_with(mut self, response: bytes::Bytes) -> Self {
         if let Stage::Direct { wire, .. } = mem::replace(&mut self.driver.stage, Stage::Closed) {
             self.driver.close_with(wire, response, true);
         }
@@ -156,9 +154,9 @@ where
             if driver.offer.is_some() && driver.close_if_offer_taken() {
                 continue;
             }
-            if driver.info.state.has_hung_up() && driver.hang_up.is_none() {
+            if driver.info.state.is_half_closed() && driver.half_close.is_none() {
                 let now = Instant::now();
-                driver.hang_up = Some(Box::new(HangUp::new(&driver.info.state, now)));
+                driver.half_close = Some(Box::new(HalfCloseMonitor::new(&driver.info.state, now)));
                 driver.new_deadline = Some(now);
             }
             if let Some(deadline) = driver.new_deadline.take()
@@ -171,7 +169,7 @@ where
             }
             let now = Instant::now();
             let next = driver.on_timer(now);
-            let next = driver.offer_place(now, next, cx.waker());
+            let next = driver.offer_slot_if_idle(now, next, cx.waker());
             // A millisecond is the timer's resolution, and keeps this loop from spinning.
             let next = next.max(now + Duration::from_millis(1));
             arm(this.sleep.as_mut(), Some(next), cx);
@@ -191,24 +189,24 @@ fn arm(mut sleep: Pin<&mut Sleep>, deadline: Option<Instant>, cx: &mut Context<'
 /// A [`Connection`] without its pinned timer. It runs the protocol and keeps the deadlines.
 struct Driver<S, H: Handler> {
     stage: Stage<S, H>,
-    /// The waker that hyper gets on HTTP/1.
+    /// The waker passed to hyper for HTTP/1.
     waker: Waker,
     info: Arc<ConnInfo>,
     limits: ConnLimits,
     guard: Guard,
-    /// Whether the drain has reached this connection.
+    /// Whether graceful shutdown has started on this connection.
     is_draining: bool,
-    /// Until when the drain waits for another request.
+    /// When graceful shutdown stops waiting for another request.
     drain_deadline: Option<Instant>,
-    hang_up: Option<Box<HangUp>>,
-    /// The first tick of the current request.
+    half_close: Option<Box<HalfCloseMonitor>>,
+    /// When the timer first observed the current request.
     request_seen_at: Instant,
     /// HTTP/2: GOAWAY has been sent.
     sent_goaway: bool,
     /// When the first part of an incomplete head arrived.
     head_since: Option<Instant>,
-    /// The start of the time that counts towards `idle_timeout`.
-    quiet_since: Option<Instant>,
+    /// The instant from which `idle_timeout` is measured.
+    inactive_since: Option<Instant>,
     /// A deadline set during a poll, which may precede the timer's deadline.
     new_deadline: Option<Instant>,
     /// When the lingering close ends, once everything has been sent.
@@ -223,18 +221,18 @@ struct Driver<S, H: Handler> {
     idle_requests: u32,
     /// The progress counter at the last idle check.
     idle_progress: u32,
-    /// Set while a full gateway may close this idle connection.
+    /// Set while this idle connection may be evicted at the connection limit.
     offer: Option<IdleOffer>,
 }
 
 type Hyper<S, H> = http1::UpgradeableConnection<TokioIo<Wire<S>>, HandlerService<H>>;
 
-/// The larger stages are boxed: a connection that waits needs a hundredth of their memory.
+/// The protocol state. The larger variants are boxed, because an idle connection needs only 1% of their memory.
 enum Stage<S, H: Handler> {
     Direct {
         wire: Wire<S>,
         service: HandlerService<H>,
-        /// `None` while the connection waits.
+        /// `None` while the connection is idle.
         exchange: Option<Pin<Box<Direct<H>>>>,
     },
     Hyper(Box<Hyper<S, H>>),

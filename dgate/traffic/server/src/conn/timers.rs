@@ -1,38 +1,37 @@
-//! The timeouts of a client connection.
+//! Enforces the timeouts of a client connection.
 //!
-//! There is one timer, and requests do not touch it. It ticks, finds out what happened since the last tick, and sets
-//! itself for the next deadline. Only a head that arrives in parts sets it earlier.
+//! Each connection has one periodic timer, which requests do not reset. On each tick, it checks for activity since the previous tick and schedules the next deadline. A partially received head moves the deadline earlier.
 
 use super::{Driver, Handler, Stage};
 use crate::info::ConnLimits;
 use crate::report::Reason;
 use crate::state::Phase;
-use crate::unread_body::{LINGER, LINGER_PAUSE};
+use crate::unread_body::{LINGER, LINGER_READ_TIMEOUT};
 use crate::wire::Transport;
 use std::mem;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The shortest tick.
+/// The minimum tick interval.
 const MIN_TICK: Duration = Duration::from_millis(400);
-/// The longest tick, for connections that are busy or in a long exchange.
+/// The maximum tick interval, used for busy connections and long exchanges.
 const MAX_TICK: Duration = Duration::from_secs(4);
-/// More requests than this in a tick make a connection busy.
+/// A connection counts as busy above this number of requests per tick.
 const BUSY_REQUESTS: u32 = 4;
-/// "Never" for a timer.
+/// The timer duration used when a timeout is disabled.
 const FAR_FUTURE: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a drain waits for a request on an idle connection.
 pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(1);
-/// The shortest time without an acknowledgement after which a client has gone: a line may be down for a moment.
+/// The minimum time without a TCP acknowledgement before a client counts as unreachable. It allows for brief network outages.
 const MIN_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The first tick of a connection.
+/// Returns a new connection's tick interval.
 pub(super) fn first_tick(limits: &ConnLimits) -> Duration {
     let idle = limits.idle_timeout;
     idle.map_or(MIN_TICK, |idle| (idle / 2).min(MIN_TICK))
 }
 
-/// How long a client may acknowledge nothing of what is sent to it.
+/// Returns how long sent data may remain unacknowledged.
 pub(super) fn ack_timeout(limits: &ConnLimits) -> Option<Duration> {
     limits.idle_timeout.map(|idle| idle.max(MIN_ACK_TIMEOUT))
 }
@@ -42,7 +41,7 @@ where
     S: Transport,
     H: Handler,
 {
-    /// Ends what took too long. Returns the time of the next tick.
+    /// Applies expired timeouts, and returns the time of the next tick.
     pub(super) fn on_timer(&mut self, now: Instant) -> Instant {
         let state = &self.info.state;
         let requests = state.requests();
@@ -65,7 +64,7 @@ where
             (Stage::Closed, _) => now,
             (Stage::Closing(closing), _) => {
                 if closing.has_progressed() {
-                    self.quiet_since = None;
+                    self.inactive_since = None;
                 }
                 let is_sent = closing.is_sent();
                 self.tick_closing(now, is_sent)
@@ -74,14 +73,14 @@ where
             (_, Phase::Head) => self.tick_head(now),
             (Stage::Direct { exchange: None, .. }, _) => {
                 if !was_inactive {
-                    self.quiet_since = Some(now);
+                    self.inactive_since = Some(now);
                 }
                 self.close_if_idle(now, previous_tick)
             }
             (Stage::Hyper(_) | Stage::Direct { .. }, Phase::Idle) => {
-                // An upload that outlasts its response has the time limits of its reader.
+                // An upload that outlasts its response is subject only to its reader's timeouts.
                 if !was_inactive || self.info.state.is_reading() {
-                    self.quiet_since = None;
+                    self.inactive_since = None;
                     return now + self.tick;
                 }
                 let deadline = self.close_if_idle(now, previous_tick);
@@ -93,14 +92,14 @@ where
         }
     }
 
-    /// Ends a lingering close that takes too long.
+    /// Applies the timeouts for a lingering close.
     fn tick_closing(&mut self, now: Instant, is_sent: bool) -> Instant {
         let deadline = if is_sent {
             let linger_deadline = *self.linger_deadline.get_or_insert(now + LINGER);
-            let since = *self.quiet_since.get_or_insert(now);
-            linger_deadline.min(since + LINGER_PAUSE)
+            let since = *self.inactive_since.get_or_insert(now);
+            linger_deadline.min(since + LINGER_READ_TIMEOUT)
         } else {
-            // The end of a response that the client has not read yet.
+            // The client has not yet read the end of the response.
             self.idle_deadline(now, now)
         };
         if now >= deadline {
@@ -109,7 +108,7 @@ where
             }
             self.stage = Stage::Closed;
         }
-        deadline.min(now + LINGER_PAUSE)
+        deadline.min(now + LINGER_READ_TIMEOUT)
     }
 
     /// Applies `header_timeout` to an incomplete head.
@@ -133,7 +132,7 @@ where
         deadline
     }
 
-    /// Ends an HTTP/1 exchange whose client does not read its response, or has left it.
+    /// Aborts an HTTP/1 exchange if the client has stopped reading or has disconnected.
     fn tick_exchange(
         &mut self,
         now: Instant,
@@ -144,24 +143,24 @@ where
         let state = &self.info.state;
         state.request_liveness_check();
         let mut next = now + self.tick;
-        let mut max_pause = None;
-        if let Some(hang_up) = &mut self.hang_up {
-            next = hang_up.tick(state, now, self.request_seen_at);
-            max_pause = hang_up.max_pause(state);
+        let mut max_stall = None;
+        if let Some(half_close) = &mut self.half_close {
+            next = half_close.tick(state, now, self.request_seen_at);
+            max_stall = half_close.max_stall(state);
         }
 
-        let may_have_left = self.hang_up.is_some() && phase == Phase::Response;
+        let may_have_left = self.half_close.is_some() && phase == Phase::Response;
         let is_blocked = state.is_blocked();
         let is_stalled = was_inactive && (may_have_left || is_blocked);
         if !is_stalled {
-            self.quiet_since = None;
+            self.inactive_since = None;
             return next;
         }
 
         let deadline = self.idle_deadline(now, previous_tick);
-        let pause = now - self.quiet_since.unwrap_or(now);
-        let paused_too_long = !is_blocked && max_pause.is_some_and(|max| pause >= max);
-        if now >= deadline || paused_too_long {
+        let stalled_for = now - self.inactive_since.unwrap_or(now);
+        let stalled_too_long = !is_blocked && max_stall.is_some_and(|max| stalled_for >= max);
+        if now >= deadline || stalled_too_long {
             let reason = if is_blocked {
                 Reason::Unread
             } else {
@@ -175,14 +174,14 @@ where
 
     /// Sends GOAWAY after `idle_timeout`, and ends a connection whose client ignores it.
     fn tick_http2(&mut self, now: Instant, no_request: bool, was_inactive: bool) -> Instant {
-        // The ends of responses whose streams are over may wait for a client that reads slowly.
+        // Data from finished streams may still be buffered for a slow client.
         let unsent = self.info.state.is_blocked();
         let streams = self.info.state.streams();
         if streams > 0 || unsent {
             self.info.state.request_liveness_check();
         }
         if streams > 0 || !no_request || (unsent && !was_inactive) {
-            self.quiet_since = None;
+            self.inactive_since = None;
         } else if self.sent_goaway
             && was_inactive
             && (!unsent || now >= self.idle_deadline(now, now))
@@ -201,15 +200,15 @@ where
         now + self.tick_at_most(MAX_TICK)
     }
 
-    /// The end of the idle time, which begins at `begin` unless it has begun before.
+    /// Returns the idle deadline. The idle period starts at `begin` unless it is already running.
     fn idle_deadline(&mut self, now: Instant, begin: Instant) -> Instant {
-        let since = *self.quiet_since.get_or_insert(begin);
+        let since = *self.inactive_since.get_or_insert(begin);
         self.limits
             .idle_timeout
             .map_or(now + FAR_FUTURE, |timeout| since + timeout)
     }
 
-    /// Short idle times need short ticks.
+    /// Caps a tick interval at half of `idle_timeout`.
     fn tick_at_most(&self, longest: Duration) -> Duration {
         self.limits
             .idle_timeout

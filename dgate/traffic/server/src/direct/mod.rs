@@ -1,8 +1,6 @@
-//! Serves the usual HTTP/1.1 request without hyper, which keeps 17 to 40 KiB of buffers for a connection.
+//! The HTTP/1.1 fast path. It serves common requests without hyper, which keeps 17 to 40 KiB of buffers per connection.
 //!
-//! Here, an exchange holds only the bytes that are not forwarded yet. `request.rs` decides which requests are usual. It
-//! never rejects one: hyper gets every other request with all its bytes. hyper returns the connection after it has
-//! served a request without a body.
+//! A fast path exchange buffers only the bytes that it has not forwarded yet. `request.rs` decides which requests qualify. It never rejects a request, and passes all others to hyper unchanged. The connection returns to the fast path after hyper serves a request without a body.
 //!
 //! ```text
 //!   request::parse ──▶ Handler::call ──▶ response::head ──▶ ResponseWriter
@@ -13,7 +11,7 @@ mod request;
 mod response;
 mod send;
 
-use super::call::{HandlerService, note_response_start};
+use super::call::{HandlerService, record_response_start};
 use super::handler::Handler;
 use super::info::ConnLimits;
 use super::state::ConnState;
@@ -32,24 +30,24 @@ use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
 pin_project! {
-    /// One request with its response.
+    /// A request and its response on the fast path.
     pub(super) struct Direct<H: Handler> {
         // `None` after the handler has returned.
         #[pin]
         call: Option<H::Future>,
         // Set while the response is being sent.
         writer: Option<ResponseWriter<H::Body>>,
-        // `None` when the request body has arrived, or cannot arrive.
+        // `None` once the request body is complete or has failed.
         feed: Option<BodyFeed>,
-        // Whether the response has only a head.
+        // Whether the request method is HEAD.
         head_only: bool,
-        // Whether the response has announced the end of the connection.
+        // Whether the response carries `Connection: close`.
         closes_connection: bool,
     }
 }
 
 impl<H: Handler> Direct<H> {
-    /// Calls the handler if the unread bytes of `wire` begin with a usual request. Otherwise, leaves them there.
+    /// Calls the handler if the buffered input starts with a fast path request. Otherwise, returns `None` without consuming it.
     pub(super) fn begin<S>(
         wire: &mut Wire<S>,
         service: &HandlerService<H>,
@@ -59,12 +57,12 @@ impl<H: Handler> Direct<H> {
         let state = &service.info.state;
         let received = wire.take_unread(head.length);
         let missing = head.length - received.len() as u64;
-        state.call_begins(missing > 0);
+        state.begin_call(missing > 0);
         state.set_short_body(!head.expects_continue && head.length <= MAX_SHORT_BODY);
         if head.closes_connection {
             state.set_closing();
         }
-        // boto3 and Java wait for it even if they have nothing to send.
+        // boto3 and Java wait for `100 Continue` even if the body is empty.
         if head.expects_continue && head.length == 0 {
             state.queue_interim(StatusCode::CONTINUE, &HeaderMap::new());
         }
@@ -82,8 +80,7 @@ impl<H: Handler> Direct<H> {
         }))
     }
 
-    /// Ready when the response is sent and nobody waits for more of the request. Returns whether the connection can
-    /// take another one.
+    /// Completes when the response is sent and no more of the request body is needed. Returns whether the connection can be reused.
     ///
     /// # Errors
     /// The connection or the response body has failed, so nothing more can be sent.
@@ -124,7 +121,7 @@ impl<H: Handler> Direct<H> {
         let state = &service.info.state;
         if let Some(call) = this.call.as_mut().as_pin_mut() {
             let Poll::Ready(response) = call.poll(cx) else {
-                // The flush sends interim responses, and finds out whether the client is still there.
+                // The flush sends interim responses and detects client disconnects.
                 ready!(Pin::new(wire).poll_flush(cx))?;
                 return Poll::Pending;
             };
@@ -147,7 +144,7 @@ fn begin_response<B: http_body::Body>(
     head_only: bool,
     title_case: bool,
 ) -> ResponseWriter<B> {
-    note_response_start(&mut response, state, false);
+    record_response_start(&mut response, state, false);
     let head = response::head(&response, head_only, title_case);
     if head.closes_connection {
         state.set_closing();

@@ -1,7 +1,6 @@
-//! Parses a usual request: HTTP/1.1 with a path, a head that has arrived whole, and no body or one with a length.
+//! Parses requests for the fast path, which requires HTTP/1.1, an origin-form target, a fully received head, and either no body or a `Content-Length`.
 //!
-//! The end of such a request is unambiguous. Everything else is left to hyper: chunked bodies, repeated
-//! lengths, upgrades, trailers, HTTP/1.0, and all invalid requests.
+//! The framing of these requests is unambiguous. hyper handles everything else: chunked bodies, duplicate `Content-Length` headers, upgrades, trailers, HTTP/1.0, and all invalid requests.
 
 use bytes::{Buf, Bytes};
 use dgate_core::internal::buffer::parse_length;
@@ -12,10 +11,10 @@ use std::mem::MaybeUninit;
 
 /// Maximum number of header lines.
 const MAX_HEADERS: usize = 100;
-/// Room for the headers that the gateway adds, so that the map does not grow.
+/// Extra capacity for the headers that the gateway adds, so that the map does not reallocate.
 const EXTRA_HEADERS: usize = 9;
 
-/// The head of a usual request.
+/// The parsed head of a fast path request.
 #[derive(Debug)]
 pub(super) struct RequestHead {
     pub(super) request: Request<()>,
@@ -23,11 +22,11 @@ pub(super) struct RequestHead {
     pub(super) length: u64,
     /// Whether the client waits for `100 Continue`.
     pub(super) expects_continue: bool,
-    /// Whether the client asks to close the connection.
+    /// Whether the client sent `Connection: close`.
     pub(super) closes_connection: bool,
 }
 
-/// Takes a usual head of at most `limit` bytes from `input`. Otherwise, leaves `input` unchanged.
+/// Consumes a head of at most `limit` bytes if it qualifies for the fast path. Otherwise, leaves `input` unchanged.
 pub(super) fn parse(input: &mut Bytes, limit: usize) -> Option<RequestHead> {
     let mut lines = [const { MaybeUninit::uninit() }; MAX_HEADERS];
     let mut parsed = httparse::Request::new(&mut []);

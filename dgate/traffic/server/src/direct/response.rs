@@ -1,4 +1,4 @@
-//! Writes the head of a response. Only this file decides how the body is framed, so head and body always agree.
+//! Encodes response heads for the HTTP/1.1 fast path. The body's framing is chosen here too, so it always matches the headers.
 
 use crate::date;
 use dgate_core::internal::buffer::{parse_length, put_header};
@@ -8,12 +8,12 @@ use hyper::ext::ReasonPhrase;
 
 const LOG_TARGET: &str = "dgate::server::direct::response";
 
-/// Room for a usual head and a small body.
+/// Enough for a typical head and a small body.
 const INITIAL_CAPACITY: usize = 1024;
 
 /// An encoded head.
 pub(super) struct Head {
-    pub(super) text: Vec<u8>,
+    pub(super) buffer: Vec<u8>,
     pub(super) framing: Framing,
     /// Whether the connection closes after this response.
     pub(super) closes_connection: bool,
@@ -26,10 +26,10 @@ pub(super) enum Framing {
     Chunks,
 }
 
-/// `head_only`: the request is HEAD. With `title_case`, header names are written like `Content-Type`.
+/// Encodes a response head. Set `head_only` for HEAD requests. With `title_case`, header names are written like `Content-Type`.
 pub(super) fn head(response: &Response<impl Body>, head_only: bool, title_case: bool) -> Head {
     let mut out = HeadWriter {
-        text: Vec::with_capacity(INITIAL_CAPACITY),
+        buffer: Vec::with_capacity(INITIAL_CAPACITY),
         title_case,
     };
     let status = response.status();
@@ -104,7 +104,7 @@ pub(super) fn head(response: &Response<impl Body>, head_only: bool, title_case: 
         _ => Framing::Length(0),
     };
     Head {
-        text: out.end(has_date),
+        buffer: out.end(has_date),
         framing,
         closes_connection,
     }
@@ -116,7 +116,7 @@ fn internal_error(mut out: HeadWriter) -> Head {
     out.length(0);
     out.line("connection", b"close");
     Head {
-        text: out.end(false),
+        buffer: out.end(false),
         framing: Framing::Length(0),
         closes_connection: true,
     }
@@ -131,7 +131,7 @@ fn is_token(word: &str) -> impl Fn(&[u8]) -> bool {
 }
 
 struct HeadWriter {
-    text: Vec<u8>,
+    buffer: Vec<u8>,
     title_case: bool,
 }
 
@@ -141,16 +141,16 @@ impl HeadWriter {
             Some(reason) => reason.as_bytes(),
             None => status.canonical_reason().unwrap_or("<none>").as_bytes(),
         };
-        self.text.extend_from_slice(b"HTTP/1.1 ");
-        self.text.extend_from_slice(status.as_str().as_bytes());
-        self.text.push(b' ');
-        self.text.extend_from_slice(reason);
-        self.text.extend_from_slice(b"\r\n");
+        self.buffer.extend_from_slice(b"HTTP/1.1 ");
+        self.buffer.extend_from_slice(status.as_str().as_bytes());
+        self.buffer.push(b' ');
+        self.buffer.extend_from_slice(reason);
+        self.buffer.extend_from_slice(b"\r\n");
     }
 
     #[inline]
     fn line(&mut self, name: &str, value: &[u8]) {
-        put_header(&mut self.text, name, value, self.title_case);
+        put_header(&mut self.buffer, name, value, self.title_case);
     }
 
     fn length(&mut self, length: u64) {
@@ -162,7 +162,7 @@ impl HeadWriter {
         if !has_date {
             date::with_current(|date| self.line("date", date.as_bytes()));
         }
-        self.text.extend_from_slice(b"\r\n");
-        self.text
+        self.buffer.extend_from_slice(b"\r\n");
+        self.buffer
     }
 }

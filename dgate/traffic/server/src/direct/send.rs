@@ -1,4 +1,4 @@
-//! Sends a response. It has no buffer while its body is silent, so an event stream takes little memory.
+//! Writes responses on the HTTP/1.1 fast path. The buffer is freed while waiting for body data, so an idle event stream uses little memory.
 
 use super::response::{Framing, Head};
 use crate::state::ConnState;
@@ -12,33 +12,33 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
-/// Frames up to this size are copied, so that those which are ready together are sent in one write.
+/// Frames up to this size are copied, so that several of them can be sent in one write.
 const MAX_COPIED_FRAME: usize = 4 * 1024;
-/// Small frames are joined up to this size.
+/// Small frames are coalesced up to this size.
 const MAX_JOINED_BYTES: usize = 32 * 1024;
-/// Number of frames and writes after which other tasks get their turn.
-const STEPS_PER_TURN: usize = 64;
+/// The number of frames and writes to process before yielding to other tasks.
+const STEPS_PER_POLL: usize = 64;
 
-/// The part of a response that is not written yet.
+/// Writes one response, and holds its unwritten data.
 pub(super) struct ResponseWriter<B> {
     /// The head, small frames and the sizes of chunks. They are written first, then `data`, then `suffix`.
-    text: Vec<u8>,
-    /// Number of bytes of `text` that are written.
+    buffer: Vec<u8>,
+    /// Number of bytes of `buffer` that are written.
     written: usize,
     data: Bytes,
     suffix: &'static [u8],
     /// `None` after its last frame.
     body: Option<B>,
-    /// With a length: the remaining bytes.
+    /// For `Framing::Length`, the number of bytes that remain.
     framing: Framing,
-    /// The error of the body, which is reported after the bytes before it are sent.
+    /// The body's error, which is reported after the preceding bytes are sent.
     failed: Option<io::Error>,
 }
 
 impl<B> ResponseWriter<B> {
     pub(super) fn new(head: Head, body: B) -> Self {
         Self {
-            text: head.text,
+            buffer: head.buffer,
             written: 0,
             data: Bytes::new(),
             suffix: b"",
@@ -59,15 +59,15 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
     ) -> Poll<io::Result<()>> {
         let mut wire = Pin::new(wire);
         let mut is_body_pending = false;
-        for _ in 0..STEPS_PER_TURN {
+        for _ in 0..STEPS_PER_POLL {
             if !is_body_pending && self.has_room() {
                 is_body_pending = self.poll_body(cx).is_pending();
                 if self.body.is_none() {
-                    state.call_ends();
+                    state.end_call();
                 }
                 continue;
             }
-            let parts = [&self.text[self.written..], &self.data, self.suffix];
+            let parts = [&self.buffer[self.written..], &self.data, self.suffix];
             if parts.iter().any(|part| !part.is_empty()) {
                 let written = match parts {
                     [only, [], []] | [[], only, []] => wire.as_mut().poll_write(cx, only),
@@ -80,11 +80,11 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
                     written => self.advance(written),
                 }
             } else if self.failed.is_some() {
-                // The connection closes next, which would lose what the kernel does not have yet.
+                // The connection is about to close, which would discard data not yet written to the kernel.
                 ready!(batch::strictly(|| wire.as_mut().poll_flush(cx)))?;
                 return Poll::Ready(self.failed.take().map_or(Ok(()), Err));
             } else {
-                // The flush also finds out whether the client is still there.
+                // The flush also detects client disconnects.
                 ready!(wire.as_mut().poll_flush(cx))?;
                 return match self.body {
                     Some(_) => Poll::Pending,
@@ -96,15 +96,15 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
         Poll::Pending
     }
 
-    /// Whether another frame can be added to what is not written yet.
+    /// Returns whether another frame can be buffered before the next write.
     fn has_room(&self) -> bool {
         self.body.is_some()
             && self.data.is_empty()
             && self.suffix.is_empty()
-            && self.text.len() < MAX_JOINED_BYTES
+            && self.buffer.len() < MAX_JOINED_BYTES
     }
 
-    /// Takes the next frame of the body, or its end.
+    /// Buffers the next body frame, or finishes the body.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(body) = &mut self.body else {
             return Poll::Ready(());
@@ -115,7 +115,7 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
         }
         match ready!(Pin::new(body).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
             Some(Ok(Ok(data))) => self.add(data),
-            // Trailers end the body. They are not sent, because the request has not asked for them.
+            // Trailers end the body. They are dropped, because fast path requests never carry `TE: trailers`.
             Some(Ok(Err(_))) | None => self.end(),
             Some(Err(error)) => self.fail(io::Error::other(error)),
         }
@@ -134,16 +134,16 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
             }
             Framing::Chunks => {
                 // Writing to a vector cannot fail.
-                let _ = write!(self.text, "{:X}\r\n", data.len());
+                let _ = write!(self.buffer, "{:X}\r\n", data.len());
                 suffix = b"\r\n";
             }
         }
         if data.len() <= MAX_COPIED_FRAME {
-            self.text.extend_from_slice(&data);
-            self.text.extend_from_slice(suffix);
+            self.buffer.extend_from_slice(&data);
+            self.buffer.extend_from_slice(suffix);
         } else {
             if self.framing == Framing::Chunks && self.body.as_ref().is_some_and(B::is_end_stream) {
-                // The last chunk needs no write of its own.
+                // Send the terminating chunk in the same write.
                 self.body = None;
                 suffix = b"\r\n0\r\n\r\n";
             }
@@ -162,7 +162,7 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
             Framing::Length(_) => self.fail(io::Error::other(
                 "the response body is shorter than its announced length",
             )),
-            Framing::Chunks => self.text.extend_from_slice(b"0\r\n\r\n"),
+            Framing::Chunks => self.buffer.extend_from_slice(b"0\r\n\r\n"),
         }
     }
 
@@ -174,10 +174,10 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
     /// Removes written bytes, and frees their memory.
     fn advance(&mut self, mut written: usize) {
         self.written += written;
-        if self.written < self.text.len() {
+        if self.written < self.buffer.len() {
             return;
         }
-        written = take(&mut self.written) - take(&mut self.text).len();
+        written = take(&mut self.written) - take(&mut self.buffer).len();
         if written < self.data.len() {
             return self.data.advance(written);
         }

@@ -1,7 +1,6 @@
-//! Checks the response to the handshake of a WebSocket over HTTP/2, as the client would over HTTP/1.1 (RFC 6455 §4.1).
+//! Validates the handshake response for a WebSocket over HTTP/2, as an HTTP/1.1 client would (RFC 6455 §4.1).
 //!
-//! Over HTTP/2, each 2xx status opens the socket, and the client does not know the key. The gateway does this check
-//! before it writes the access record, so that the log has the status that the client gets.
+//! An HTTP/2 client cannot do this, because it treats any 2xx status as success and does not know the key. Validation runs before the access log is written, so that the log shows the status that the client receives.
 
 use data_encoding::BASE64;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Request, Response};
@@ -9,23 +8,23 @@ use http::header::{SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
 use http::{StatusCode, Version};
 use sha1::{Digest as _, Sha1};
 
-/// Follows the key in the digest (RFC 6455 §1.3).
+/// Appended to the key before hashing (RFC 6455 §1.3).
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// Marks a socket that a handler of the program has accepted. Unlike a tunnel, it does not end itself in a shutdown.
+/// Marks a WebSocket accepted by an application's handler. Unlike a tunnel, it does not close itself during shutdown.
 #[derive(Clone, Copy)]
-pub(super) struct Unguarded;
+pub(super) struct NeedsShutdownReset;
 
-/// What the response to a handshake must have.
+/// Validates the response to one WebSocket handshake.
 pub struct WebSocketHandshake {
     ctx: Exchange,
     accept: String,
 }
 
 impl WebSocketHandshake {
-    /// For a request that asks for an upgrade. `None` if its client checks the response itself.
+    /// Creates the validator for an upgrade request. Returns `None` if the client validates the response itself.
     pub fn from_request(ctx: &Exchange, req: &Request) -> Option<Self> {
         if req.version() < Version::HTTP_2 {
             return None;
@@ -38,7 +37,7 @@ impl WebSocketHandshake {
         })
     }
 
-    /// Makes the future fail if its response neither accepts nor refuses the socket.
+    /// Wraps `future` so that it fails unless the response is a valid upgrade or a rejection.
     pub fn check(self, future: ResponseFuture) -> ResponseFuture {
         Box::pin(async move {
             let mut response = future.await?;
@@ -48,7 +47,7 @@ impl WebSocketHandshake {
             }
             // A tunnel takes the upgrade out of the exchange.
             if self.ctx.wants_upgrade() {
-                response.extensions_mut().insert(Unguarded);
+                response.extensions_mut().insert(NeedsShutdownReset);
             }
             Ok(response)
         })
@@ -76,7 +75,7 @@ impl WebSocketHandshake {
         if is_websocket && has_valid_accept {
             return None;
         }
-        let violation = "the response to a WebSocket handshake has a wrong or no `Upgrade` or `Sec-WebSocket-Accept` header";
+        let violation = "the response to a WebSocket handshake has an invalid or missing `Upgrade` or `Sec-WebSocket-Accept` header";
         Some(violation.to_owned())
     }
 }

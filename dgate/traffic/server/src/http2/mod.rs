@@ -1,15 +1,14 @@
-//! HTTP/2 connections from clients. Their streams run in the task of the connection (`scheduler.rs`), except WebSockets.
+//! Serves HTTP/2 client connections. All streams except WebSockets run in the connection's task (`scheduler.rs`).
 //!
-//! This uses `h2` directly. hyper's server is based on it too, but cannot send `100 Continue`, and does not show
-//! whether a client reads the response.
+//! This uses `h2` directly, because hyper's server cannot send `100 Continue` and does not expose whether a client is reading the response.
 //!
 //! A stream is closed if the client does not read its response within `idle_timeout`, because it
 //! would otherwise hold an upstream connection and a `max_inflight` slot.
 
 mod handshake;
+mod poll_cache;
 mod scheduler;
 mod send;
-mod settled;
 mod socket;
 mod upgrade;
 mod websocket;
@@ -17,15 +16,15 @@ mod websocket;
 pub use handshake::WebSocketHandshake;
 
 use super::call::HandlerService;
-use super::departure::finish_forwarding;
+use super::client_disconnect::finish_forwarding;
 use super::handler::Handler;
 use super::info::{ConnLimits, InFlight};
 use super::report;
 use super::resets::ResetReporter;
 use super::streams::{MAX_LOCAL_RESETS, finish_headers, max_header_list};
 use super::upload::Upload;
-use super::upload::discard::Discarding;
-use super::upload::window::{WINDOW_SIZES, Windows};
+use super::upload::discard::BodyDiscarder;
+use super::upload::window::{WINDOW_SIZES, WindowTuner};
 use bytes::Bytes;
 use dgate_core::body::pin_in_place;
 use dgate_core::exchange::Link;
@@ -39,9 +38,9 @@ use http::header::{CONTENT_LENGTH, EXPECT};
 use http::response::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
+use poll_cache::{CachedPollResults, PollCachingStream};
 use scheduler::Scheduler;
 use send::{SendTimeout, send_body};
-use settled::{LastAnswers, SettledStream};
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -59,7 +58,7 @@ const LOG_TARGET: &str = "dgate::server::http2";
 /// its streams together, as browsers do.
 const MIN_PENDING_RESETS: usize = 128;
 const MAX_PENDING_RESETS: usize = 1024;
-/// The most data that h2 queues for a stream, within the client's windows. One read from an upstream fits.
+/// The maximum amount of data that h2 queues per stream, within the client's windows. It holds one upstream read.
 const SEND_BUFFER: usize = 128 * 1024;
 /// Maximum size of a received frame. Some clients, such as httpx, copy the rest of an upload for each frame.
 const MAX_FRAME_SIZE: u32 = 1024 * 1024;
@@ -68,30 +67,30 @@ const MAX_FRAME_SIZE: u32 = 1024 * 1024;
 const HEAD_WITH_LARGE_FRAMES: usize = 7 * 16 * 1024;
 /// Maximum size of a write. The stream then waits for the client, which shows whether the client reads.
 const MAX_WRITE_SIZE: usize = 16 * 1024;
-/// The number of refused uploads that may outlast their responses. A client that abandons them needs the other streams.
-const MAX_REFUSED_UPLOADS: usize = 16;
+/// The maximum number of rejected uploads that are drained after their responses. The limit keeps streams available for a client that abandons such uploads.
+const MAX_REJECTED_UPLOADS: usize = 16;
 
 /// An HTTP/2 connection.
 pub(super) struct Http2<S, H> {
     stage: Stage<S>,
     scheduler: Scheduler,
-    /// The waker that h2 and the socket get.
+    /// The waker passed to h2 and the socket.
     waker: Waker,
-    socket_answers: Arc<LastAnswers>,
+    poll_cache: Arc<CachedPollResults>,
     service: HandlerService<H>,
     /// How long a client may leave a part of a response unread.
     idle_timeout: Option<Duration>,
     is_shutting_down: bool,
-    windows: Option<Windows>,
-    /// Each WebSocket has a reference.
+    windows: Option<WindowTuner>,
+    /// Counts open WebSockets, each of which holds a clone.
     websockets: Option<Arc<()>>,
-    /// Has a permit for each of [`MAX_REFUSED_UPLOADS`]. The first upload creates it.
-    refused_uploads: Option<Arc<Semaphore>>,
-    /// The number of streams that WebSockets or refused uploads may hold, so that other requests have room.
-    max_lasting_streams: u32,
+    /// Enforces [`MAX_REJECTED_UPLOADS`]. Created for the first upload.
+    rejected_uploads: Option<Arc<Semaphore>>,
+    /// The maximum number of streams that WebSockets or rejected uploads may hold, leaving the rest for other requests.
+    max_long_lived_streams: u32,
 }
 
-type Io<S> = SettledStream<TolerantStream<ResetReporter<S>>>;
+type Io<S> = PollCachingStream<TolerantStream<ResetReporter<S>>>;
 
 enum Stage<S> {
     Handshaking(h2::server::Handshake<Io<S>, Bytes>),
@@ -107,8 +106,7 @@ where
         let max_head = max_header_list(limits);
         let streams = service.handler.max_http2_streams();
         let max_pending_resets = (streams as usize).clamp(MIN_PENDING_RESETS, MAX_PENDING_RESETS);
-        // Two settings keep h2's values. A header table of 4 KiB is what all clients expect. Small unread frames may
-        // take as much memory as half the connection's window, and more of them are a flood.
+        // Two settings keep h2's defaults. All clients expect a 4 KiB header table. Small unread frames may use memory up to half the connection window before h2 treats them as a flood.
         let mut builder = Builder::new();
         builder
             .max_concurrent_streams(streams)
@@ -128,21 +126,21 @@ where
         }
         let stream = ResetReporter::new(stream, service.info.clone());
         let stream = TolerantStream::from_client(stream);
-        let socket_answers = Arc::new(LastAnswers::default());
-        let stream = SettledStream::new(stream, socket_answers.clone());
+        let poll_cache = Arc::new(CachedPollResults::default());
+        let stream = PollCachingStream::new(stream, poll_cache.clone());
         let scheduler = Scheduler::new(service.info.background_token());
         Self {
             stage: Stage::Handshaking(builder.handshake(stream)),
             waker: scheduler.connection_waker(),
             scheduler,
-            socket_answers,
+            poll_cache,
             service,
             idle_timeout: limits.idle_timeout,
             is_shutting_down: false,
             windows: None,
             websockets: None,
-            refused_uploads: None,
-            max_lasting_streams: streams - streams / 4,
+            rejected_uploads: None,
+            max_long_lived_streams: streams - streams / 4,
         }
     }
 
@@ -167,7 +165,7 @@ where
     /// Ready when the connection has ended.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         let has_woken_streams = self.scheduler.resume();
-        // A round begins with what the client has sent. If nothing is woken, a timer wants the socket checked.
+        // Read the client's frames before starting a round. If nothing was woken, a timer has requested a socket check.
         if !self.scheduler.is_in_round()
             && (self.scheduler.take_connection_wakeup() || !has_woken_streams)
             && self.poll_frames()?.is_ready()
@@ -199,7 +197,7 @@ where
 
     /// Sends and receives frames, and begins the new requests. Ready when the connection has ended.
     fn poll_frames(&mut self) -> Poll<Result<(), h2::Error>> {
-        self.socket_answers.forget();
+        self.poll_cache.clear();
         loop {
             let cx = &mut Context::from_waker(&self.waker);
             match &mut self.stage {
@@ -239,7 +237,7 @@ where
             return self.begin_websocket(request, reply);
         }
         let info = &self.service.info;
-        // Counted before the handler runs, so that the stream is also closed if the handler panics.
+        // Create the guard before the handler runs, so that the stream is marked finished even if the handler panics.
         let in_flight = InFlight::begin(info, false);
         let mut expects_continue = false;
         let mut length = None;
@@ -251,15 +249,15 @@ where
             meter = Some(self.windows.get_or_insert_default().meter());
         }
         // The response to a gRPC call ends the call, and its client expects the reset.
-        let (mut discarding, return_sender) = if meter.is_some() && !is_grpc(request.headers()) {
-            let (discarding, return_sender) = Discarding::new();
-            (discarding, Some(return_sender))
+        let (mut discarder, return_sender) = if meter.is_some() && !is_grpc(request.headers()) {
+            let (discarder, return_sender) = BodyDiscarder::new();
+            (discarder, Some(return_sender))
         } else {
-            (Discarding::default(), None)
+            (BodyDiscarder::default(), None)
         };
-        let refused_uploads = return_sender.is_some().then(|| {
-            self.refused_uploads
-                .get_or_insert_with(|| Arc::new(Semaphore::new(MAX_REFUSED_UPLOADS)))
+        let rejected_uploads = return_sender.is_some().then(|| {
+            self.rejected_uploads
+                .get_or_insert_with(|| Arc::new(Semaphore::new(MAX_REJECTED_UPLOADS)))
                 .clone()
         });
         let mut stream = Stream {
@@ -275,21 +273,21 @@ where
             self.service.handler.call(info, request)
         };
         let call = stream.hints.during(info, call, drop);
-        let max_lasting_streams = self.max_lasting_streams;
+        let max_long_lived_streams = self.max_long_lived_streams;
         self.scheduler.add(pin_in_place(|| async move {
             let responded = {
                 let call = pin!(call);
                 let respond = pin!(stream.run(call, |_, _| Ok(false)));
-                discarding.during(respond).await
+                discarder.during(respond).await
             };
             match responded {
-                // On a crowded connection, the rest of an upload is refused with a reset.
-                Ok(()) if in_flight.0.state.streams() > max_lasting_streams => {}
+                // When few streams are free, reset the upload instead of draining it.
+                Ok(()) if in_flight.0.state.streams() > max_long_lived_streams => {}
                 Ok(()) => {
-                    if let Some(permits) = &refused_uploads
+                    if let Some(permits) = &rejected_uploads
                         && let Ok(_permit) = permits.try_acquire()
                     {
-                        discarding.finish().await;
+                        discarder.finish().await;
                     }
                 }
                 Err(error) => {
@@ -308,7 +306,7 @@ struct Stream {
     hints: EarlyHints,
     /// Whether the client waits for `100 Continue` before it sends the body.
     expects_continue: bool,
-    /// Whether the response has only a head.
+    /// Whether the request method is HEAD.
     head_only: bool,
     send_timeout: SendTimeout,
 }
@@ -322,8 +320,9 @@ impl Drop for Stream {
 }
 
 impl Stream {
-    /// The arguments are borrowed, because the future would otherwise have space for each of them three times.
-    /// `take_over` sees the head of the response first, and returns whether it has taken over the stream.
+    /// Runs the handler and sends its response. `take_over` receives the response head first, and returns whether it has taken over the stream.
+    ///
+    /// The arguments are borrowed, because the future would otherwise reserve space for each of them three times.
     async fn run<B>(
         &mut self,
         mut call: Pin<&mut impl Future<Output = Response<B>>>,
@@ -332,10 +331,10 @@ impl Stream {
     where
         B: Body<Data = Bytes, Error = axum_core::Error> + Unpin,
     {
-        // A response is large, so its head is sent at once and its body moves only here.
+        // `Response` is a large type, so the head is sent immediately and the body is moved only once.
         let mut body = None;
         let begun = Instant::now();
-        let answered = poll_fn(|cx| {
+        let head_sent = poll_fn(|cx| {
             let send_hint = |hint| drop(self.reply.send_informational(hint));
             let info = &self.send_timeout.info;
             let Poll::Ready(response) =
@@ -352,7 +351,7 @@ impl Stream {
                 Err(error) => Err(error),
             }))
         });
-        let open_stream = match answered.await {
+        let open_stream = match head_sent.await {
             Ok(sent) => sent?,
             // The client has cancelled this request.
             Err(Ok(reason)) => return Err(reason.into()),
@@ -384,7 +383,7 @@ impl Stream {
         self.reply.poll_reset(cx)
     }
 
-    /// Returns the stream for the body, unless the response ends with its head.
+    /// Sends the response head, and returns the stream if a body follows.
     #[inline]
     fn send_head(
         &mut self,

@@ -1,11 +1,9 @@
-//! Runs the streams of an HTTP/2 connection in the task of that connection.
+//! Runs the streams of an HTTP/2 connection within the connection's task.
 //!
 //! A tokio task for each stream would cost over 1,000 instructions more per request. Each stream still has a waker of its
 //! own, so only woken streams are polled, and a panic ends only its stream.
 //!
-//! The streams run in rounds. A round has those that were woken before it began, in that order. It pauses when the task
-//! has had its turn or used up its budget, and other tasks run before the next one. So a busy stream holds up neither the
-//! other streams nor other connections.
+//! Streams run in rounds. Each round polls the streams that were woken before it started, in wake order. The task yields after a fixed number of streams, when its cooperative budget is exhausted, and between rounds. A busy stream therefore cannot starve other streams or connections.
 
 use dgate_core::BoxFuture;
 use dgate_core::error::catch_panic;
@@ -18,9 +16,8 @@ use std::task::{Context, Wake, Waker};
 use tokio::runtime::Handle;
 use tokio::task::coop::has_budget_remaining;
 
-/// Number of streams after which a round pauses. The runtime looks for I/O only every few dozen turns, and a hook that
-/// computes uses no budget.
-const STREAMS_PER_TURN: usize = 16;
+/// The number of streams to poll before yielding. The runtime polls for I/O only every few dozen task polls, and a CPU-bound hook consumes no cooperative budget.
+const STREAMS_PER_POLL: usize = 16;
 
 /// The states of a [`StreamWaker`]. A slot without a stream is never `ASLEEP`, so a late wake-up does nothing.
 const ASLEEP: u8 = 0;
@@ -31,14 +28,14 @@ pub(super) struct Scheduler {
     slots: Vec<Slot>,
     /// The slots without a stream.
     free: Vec<usize>,
-    /// The slots that have not had their turn in this round.
+    /// The slots that remain to be polled in this round.
     round: VecDeque<usize>,
     wakeups: Arc<Wakeups>,
     /// Delays graceful shutdown for streams that outlive the connection, because their modules may have background work.
     background_token: Option<Arc<()>>,
 }
 
-/// The place of a stream. The next stream uses its waker again.
+/// Holds one stream. The slot and its waker are reused for later streams.
 struct Slot {
     stream: Option<BoxFuture<()>>,
     state: Arc<StreamWaker>,
@@ -51,7 +48,7 @@ struct StreamWaker {
     wakeups: Arc<Wakeups>,
 }
 
-/// What has been woken. It is also the waker of the connection itself.
+/// Collects pending wake-ups, and acts as the connection's waker.
 #[derive(Default)]
 struct Wakeups(Mutex<Woken>);
 
@@ -74,7 +71,7 @@ impl Scheduler {
         }
     }
 
-    /// The waker for h2. Each frame of a stream wakes it, which must not make the task run once more.
+    /// Returns the waker for h2. Every queued frame wakes it, so it avoids rescheduling a task that is already running.
     pub(super) fn connection_waker(&self) -> Waker {
         self.wakeups.clone().into()
     }
@@ -103,7 +100,7 @@ impl Scheduler {
         slot
     }
 
-    /// Notes that the task runs. Returns whether streams wait for the next round.
+    /// Marks the task as running, and returns whether any streams are queued for the next round.
     pub(super) fn resume(&mut self) -> bool {
         let mut woken = self.wakeups.0.lock();
         let _task = woken.task.take();
@@ -115,7 +112,7 @@ impl Scheduler {
         take(&mut self.wakeups.0.lock().connection)
     }
 
-    /// Whether a round has paused.
+    /// Returns whether a round is unfinished.
     pub(super) fn is_in_round(&self) -> bool {
         !self.round.is_empty()
     }
@@ -125,7 +122,7 @@ impl Scheduler {
         if !self.is_in_round() {
             swap(&mut self.round, &mut self.wakeups.0.lock().slots);
         }
-        for _ in 0..STREAMS_PER_TURN {
+        for _ in 0..STREAMS_PER_POLL {
             if !has_budget_remaining() {
                 return;
             }
@@ -173,7 +170,7 @@ impl Scheduler {
 }
 
 impl Drop for Scheduler {
-    /// Makes the remaining streams tasks, because a request may still have to reach its upstream.
+    /// Spawns the remaining streams as tasks, because their requests may still have to reach an upstream.
     fn drop(&mut self) {
         self.resume();
         let Ok(runtime) = Handle::try_current() else {
@@ -191,7 +188,7 @@ impl Drop for Scheduler {
 
 impl Wakeups {
     #[inline]
-    fn note(&self, change: impl FnOnce(&mut Woken)) {
+    fn update_and_wake(&self, change: impl FnOnce(&mut Woken)) {
         let mut woken = self.0.lock();
         change(&mut woken);
         let task = woken.task.take();
@@ -208,7 +205,7 @@ impl Wake for Wakeups {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.note(|woken| woken.connection = true);
+        self.update_and_wake(|woken| woken.connection = true);
     }
 }
 
@@ -219,7 +216,8 @@ impl Wake for StreamWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if self.state.swap(WOKEN, AcqRel) == ASLEEP {
-            self.wakeups.note(|woken| woken.slots.push_back(self.slot));
+            self.wakeups
+                .update_and_wake(|woken| woken.slots.push_back(self.slot));
         }
     }
 }
@@ -233,7 +231,7 @@ mod tests {
     use tokio::sync::oneshot;
     use tokio::task::coop::consume_budget;
 
-    /// Runs the streams until the receiver has its value.
+    /// Runs the streams until `done` receives a value.
     async fn run_until<T>(scheduler: &mut Scheduler, mut done: oneshot::Receiver<T>) -> T {
         poll_fn(|cx| {
             if let Ok(value) = done.try_recv() {
@@ -270,13 +268,13 @@ mod tests {
     }
 
     #[test]
-    fn a_long_round_takes_several_turns() {
+    fn a_long_round_takes_several_polls() {
         let mut scheduler = Scheduler::new(None);
-        for _ in 0..=STREAMS_PER_TURN {
+        for _ in 0..=STREAMS_PER_POLL {
             scheduler.add(Box::pin(async {}));
         }
         scheduler.run_round(|| false);
-        assert_eq!(scheduler.free.len(), STREAMS_PER_TURN);
+        assert_eq!(scheduler.free.len(), STREAMS_PER_POLL);
         assert!(scheduler.is_in_round());
         scheduler.run_round(|| false);
         assert!(!scheduler.is_in_round());

@@ -101,7 +101,7 @@ fn poll_reset(stream: &mut SendStream<Bytes>, cx: &mut Context<'_>) -> Poll<h2::
     })
 }
 
-/// Data that closes a channel when it is dropped. h2 reports in no other way that it has written a frame.
+/// Data that closes a channel when dropped. This is the only way to learn that h2 has written a frame.
 struct TrackedData {
     data: Bytes,
     _sender: oneshot::Sender<()>,
@@ -166,8 +166,7 @@ async fn send_data(
             Poll::Ready(Ok::<_, h2::Error>(capacity))
         })
         .await?;
-        // h2 would keep the rest until the client takes more, and lose it if the connection ends before that. Here,
-        // the stream is still open.
+        // h2 would buffer excess data, and lose it if the connection closed first. Holding it here keeps the stream open.
         let room = capacity.min(MAX_WRITE_SIZE);
         if data.len() <= room {
             return stream.send_data(data, is_last);
@@ -177,12 +176,12 @@ async fn send_data(
     Ok(())
 }
 
-/// Measures how long a part of a response has waited for the client.
+/// Times out a response that the client has stopped reading.
 pub(super) struct SendTimeout {
     idle_timeout: Option<Duration>,
     pub(super) info: Arc<ConnInfo>,
     since: Option<Instant>,
-    /// The progress of the connection when it was last looked at.
+    /// The connection's progress counter at the last check.
     progress: u32,
     /// Created at the first wait, and reset only when it fires.
     sleep: Option<Pin<Box<Sleep>>>,
@@ -199,7 +198,7 @@ impl SendTimeout {
         }
     }
 
-    /// Ready if the client has taken too long.
+    /// Completes when the timeout expires.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(idle_timeout) = self.idle_timeout else {
             return Poll::Pending;
@@ -214,7 +213,7 @@ impl SendTimeout {
             .get_or_insert_with(|| Box::pin(sleep(idle_timeout / 2)));
         loop {
             ready!(sleep.as_mut().poll(cx));
-            // On a slow connection, the stream waits for its turn while the client reads others.
+            // On a slow connection, this stream may be waiting only because the client is reading other streams.
             let progress = state.progress();
             if progress != self.progress && state.is_blocked() {
                 *since = Instant::now();

@@ -1,11 +1,9 @@
 //! An HTTP/2 stream that behaves like a TCP connection: END_STREAM closes one direction, and a reset fails both.
 //!
-//! The [`Socket`] writes to the stream itself. What the client sends is collected by the [`Receiver`], in the task of the
-//! stream, because h2 takes many small unread frames for a flood and closes the whole connection. The window of the stream
-//! limits the collected bytes: it opens only when the socket reads them.
+//! The [`Socket`] writes directly to the stream. The [`Receiver`] buffers incoming data in the stream's task, because h2 treats many small unread frames as a flood and closes the connection. Flow control bounds that buffer, since capacity is released only when the socket is read.
 
 use super::MAX_WRITE_SIZE;
-use crate::upload::window::Meter;
+use crate::upload::window::UploadMeter;
 use bytes::Bytes;
 use h2::{FlowControl, RecvStream, SendStream};
 use parking_lot::Mutex;
@@ -20,13 +18,13 @@ use tokio::io::ReadBuf;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// How long one side may take after the other has left. Browsers report a reset before their own end as a failure.
+/// How long to wait for one side to finish after the other has closed. Browsers report a failure if the stream is reset before they end it.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// What the client has sent, and the socket has not read.
+/// Received data that has not been read from the socket yet.
 struct Inbox {
     data: VecDeque<u8>,
-    /// What follows the data.
+    /// How the stream ended. Reported after the buffered data.
     end: Option<Result<(), io::ErrorKind>>,
     window: FlowControl,
     reader: Option<Waker>,
@@ -40,28 +38,28 @@ impl Inbox {
     }
 }
 
-/// The side of a tunnel or a handler.
+/// The byte stream used by a tunnel or handler.
 pub(super) struct Socket {
     inbox: Arc<Mutex<Inbox>>,
-    meter: Meter,
+    meter: UploadMeter,
     out: SendStream<Bytes>,
     finished: bool,
-    /// Tells the receiver when the socket is dropped.
+    /// Notifies the receiver when the socket is dropped.
     _alive: oneshot::Sender<()>,
 }
 
-/// The side of the stream's task.
+/// Buffers incoming frames. Runs in the stream's task.
 pub(super) struct Receiver {
     inbox: Arc<Mutex<Inbox>>,
     stream: RecvStream,
     dropped: oneshot::Receiver<()>,
 }
 
-/// The two sides of a stream whose response head has been sent.
+/// Creates the socket and receiver for a stream whose response head has been sent.
 pub(super) fn open(
     mut stream: RecvStream,
     out: SendStream<Bytes>,
-    meter: Meter,
+    meter: UploadMeter,
 ) -> (Socket, Receiver) {
     let inbox = Arc::new(Mutex::new(Inbox {
         data: VecDeque::new(),
@@ -103,7 +101,7 @@ impl Socket {
         let length = first.len().min(buf.remaining());
         buf.put_slice(&first[..length]);
         if length == inbox.data.len() {
-            // A silent socket has no buffer.
+            // Free the buffer while the socket is idle.
             inbox.data = VecDeque::new();
         } else {
             drop(inbox.data.drain(..length));
@@ -140,7 +138,7 @@ impl Socket {
         })
     }
 
-    /// Closes the direction to the client.
+    /// Closes the write side by sending END_STREAM.
     pub(super) fn finish(&mut self) {
         if !replace(&mut self.finished, true) {
             let _ = self.out.send_data(Bytes::new(), true);
@@ -155,7 +153,7 @@ impl Drop for Socket {
 }
 
 impl Receiver {
-    /// Ends with the stream.
+    /// Receives frames until the stream ends.
     pub(super) async fn run(&mut self) {
         let Self {
             inbox,
@@ -177,7 +175,7 @@ impl Receiver {
 impl Drop for Receiver {
     fn drop(&mut self) {
         let inbox = &mut *self.inbox.lock();
-        // The other streams share the window of the connection.
+        // Release the capacity, because other streams share the connection window.
         let unread = take(&mut inbox.data).len();
         let _ = inbox.window.release_capacity(unread);
         inbox.end = Some(Err(io::ErrorKind::ConnectionReset));

@@ -1,7 +1,6 @@
-//! Makes hyper's `OnUpgrade` for a stream, so that tunnels and the handlers of programs accept it like a connection.
+//! Creates hyper's `OnUpgrade` for an HTTP/2 stream, so that tunnels and application handlers can treat the stream as an upgraded connection.
 //!
-//! hyper has no constructor for that type. It therefore gets a [`SimulatedConnection`], which plays a handshake of HTTP/1.1 in
-//! memory and then becomes the stream.
+//! `OnUpgrade` has no public constructor. hyper is therefore given a [`SimulatedConnection`], which simulates an HTTP/1.1 upgrade in memory and then delegates to the stream.
 
 use super::socket::Socket;
 use http::{Request, Response, StatusCode};
@@ -25,13 +24,13 @@ const LOG_TARGET: &str = "dgate::server::http2::upgrade";
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
 
 /// An upgrade that waits for its socket. If this is dropped, the upgrade fails.
-pub(super) struct Pending {
+pub(super) struct PendingUpgrade {
     hyper: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
     socket: oneshot::Sender<Socket>,
 }
 
-impl Pending {
-    /// Also returns the handler's side.
+impl PendingUpgrade {
+    /// Returns the pending upgrade and the `OnUpgrade` to pass to the handler.
     pub(super) fn new() -> (Self, Option<OnUpgrade>) {
         let (socket, socket_receiver) = oneshot::channel();
         let upgrade_slot = Arc::new(Mutex::new(None));
@@ -49,13 +48,13 @@ impl Pending {
             .serve_connection(TokioIo::new(connection), service)
             .with_upgrades();
         let mut hyper = Box::pin(hyper);
-        // This reads the request, and stops at the write of the response.
+        // This poll reads the request, and blocks on writing the response.
         let _ = hyper.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         let upgrade = upgrade_slot.lock().take();
         (Self { hyper, socket }, upgrade)
     }
 
-    /// Gives the socket to whoever waits for the upgrade.
+    /// Resolves the `OnUpgrade` future with `socket`.
     pub(super) async fn complete(self, socket: Socket) {
         let _ = self.socket.send(socket);
         if let Err(error) = self.hyper.await {
@@ -65,7 +64,7 @@ impl Pending {
 }
 
 enum SimulatedConnection {
-    /// With the part of the request that hyper has not read.
+    /// Holds the part of the simulated request that hyper has not read yet.
     Handshake(&'static [u8], oneshot::Receiver<Socket>),
     Open(Socket),
 }
@@ -78,7 +77,7 @@ impl AsyncRead for SimulatedConnection {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Open(socket) => socket.poll_read(cx, buf),
-            // The write of the response wakes hyper.
+            // No waker is needed, because the pending response write wakes hyper.
             Self::Handshake([], _) => Poll::Pending,
             Self::Handshake(request, _) => Pin::new(request).poll_read(cx, buf),
         }
@@ -94,7 +93,7 @@ impl AsyncWrite for SimulatedConnection {
         let this = self.get_mut();
         match this {
             Self::Open(socket) => socket.poll_write(cx, data),
-            // hyper writes a head at once. It is discarded.
+            // Discard the simulated response, which hyper sends in a single write.
             Self::Handshake(_, socket_receiver) => {
                 let socket =
                     ready!(Pin::new(socket_receiver).poll(cx)).map_err(io::Error::other)?;
@@ -104,7 +103,7 @@ impl AsyncWrite for SimulatedConnection {
         }
     }
 
-    /// The task of the connection sends the frames.
+    /// Does nothing, because the connection's task sends the frames.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

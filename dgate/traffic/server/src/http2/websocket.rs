@@ -1,7 +1,7 @@
-//! WebSocket over HTTP/2 (RFC 8441). The handler gets the handshake of HTTP/1.1, and its 101 becomes status 200.
+//! WebSocket over HTTP/2 (RFC 8441). The request is converted to an HTTP/1.1 handshake for the handler, and the handler's 101 response is converted to 200.
 
-use super::handshake::Unguarded;
-use super::upgrade::Pending;
+use super::handshake::NeedsShutdownReset;
+use super::upgrade::PendingUpgrade;
 use super::{Http2, SendTimeout, Stage, Stream, socket};
 use crate::handler::Handler;
 use crate::info::{ConnInfo, InFlight};
@@ -25,10 +25,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 const LOG_TARGET: &str = "dgate::server::http2::websocket";
 
-/// How long the handler of a program has to close its socket in a shutdown.
+/// How long an application's handler has to close its WebSocket during shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
-/// Whether a request opens a WebSocket. The handler refuses any other `CONNECT`.
+/// Returns whether a request opens a WebSocket. The handler rejects any other `CONNECT`.
 #[inline]
 pub(super) fn is_handshake<B>(request: &Request<B>) -> bool {
     request.method() == Method::CONNECT
@@ -55,7 +55,7 @@ where
         let meter = self.windows.get_or_insert_default().meter();
         let (mut head, input) = request.into_parts();
         let has_key = to_http1_handshake(&mut head);
-        let (upgrade, handle) = Pending::new();
+        let (upgrade, handle) = PendingUpgrade::new();
         if let Some(handle) = handle {
             head.extensions.insert(handle);
         }
@@ -76,11 +76,11 @@ where
         tokio::spawn(async move {
             let _held = (counted, in_flight);
             let mut opened = None;
-            let mut is_unguarded = false;
-            let answered = async {
+            let mut needs_shutdown_reset = false;
+            let respond = async {
                 let call = pin!(call);
                 let take_over = |reply: &mut SendResponse<Bytes>, head: &mut response::Parts| {
-                    is_unguarded = head.extensions.get::<Unguarded>().is_some();
+                    needs_shutdown_reset = head.extensions.get::<NeedsShutdownReset>().is_some();
                     if let Some(head) = accepting_head(head, has_key) {
                         opened = Some(reply.send_response(head, false)?);
                     }
@@ -88,8 +88,8 @@ where
                 };
                 stream.run(call, take_over).await
             };
-            // The box is freed, so that an open socket needs little memory.
-            if let Err(error) = Box::pin(answered).await {
+            // Boxed, so that the future's memory is freed once the WebSocket is open.
+            if let Err(error) = Box::pin(respond).await {
                 tracing::debug!(target: LOG_TARGET, %error, "an HTTP/2 response ended early");
             }
             let Some(output) = opened else {
@@ -99,19 +99,18 @@ where
             upgrade.complete(socket).await;
             tokio::select! {
                 () = receiver.run() => {}
-                () = shutdown(&info), if is_unguarded => stream.reply.send_reset(Reason::CANCEL),
+                () = shutdown(&info), if needs_shutdown_reset => stream.reply.send_reset(Reason::CANCEL),
             }
         });
     }
 
-    /// Returns a value that counts a socket until it is dropped.
+    /// Returns a guard that counts a WebSocket until dropped.
     ///
-    /// Sockets keep their streams for hours. Before they leave none for other requests, GOAWAY makes the client open
-    /// another connection for those. The sockets stay open.
+    /// WebSockets hold their streams for hours. Before they exhaust the stream limit, GOAWAY makes the client open another connection for new requests. Existing WebSockets stay open.
     fn count_websocket(&mut self) -> Arc<()> {
         let websockets = self.websockets.get_or_insert_default();
         // The connection's own reference stands for the new socket.
-        if Arc::strong_count(websockets) >= self.max_lasting_streams as usize
+        if Arc::strong_count(websockets) >= self.max_long_lived_streams as usize
             && let Stage::Open(open) = &mut self.stage
         {
             open.graceful_shutdown();
@@ -120,8 +119,7 @@ where
     }
 }
 
-/// Makes the head that of HTTP/1.1, except for its version. Returns whether the client has sent a key, as a proxy does
-/// that passes on the handshake of its own client.
+/// Converts the request head to an HTTP/1.1 handshake, keeping its version. Returns whether the client sent a key, as a proxy does when forwarding its own client's handshake.
 fn to_http1_handshake(head: &mut request::Parts) -> bool {
     head.method = Method::GET;
     head.extensions.remove::<Protocol>();
@@ -138,10 +136,10 @@ fn to_http1_handshake(head: &mut request::Parts) -> bool {
     has_key
 }
 
-/// The head that opens the socket, if the handler has accepted it.
+/// Returns the HTTP/2 success response if the handler accepted the WebSocket.
 fn accepting_head(head: &mut response::Parts, has_key: bool) -> Option<Response<()>> {
     if head.status != StatusCode::SWITCHING_PROTOCOLS {
-        // The client would take this response for an open socket.
+        // The client would interpret any 2xx status as a successful handshake.
         if head.status.is_success() {
             head.status = StatusCode::BAD_GATEWAY;
         }
@@ -158,7 +156,7 @@ fn accepting_head(head: &mut response::Parts, has_key: bool) -> Option<Response<
     Some(accepted)
 }
 
-/// Waits until a shutdown ends the sockets of the program's handlers. It would otherwise wait for their connections.
+/// Completes when application-handled WebSockets must be closed, so that their connections do not block shutdown.
 async fn shutdown(info: &ConnInfo) {
     match info.drain.get() {
         Some(drain) => drain.draining().await,

@@ -1,12 +1,11 @@
 //! The body of an HTTP/3 request.
 //!
-//! A head does not say whether a body follows: the end of the stream belongs to QUIC, and may arrive in a later packet.
-//! [`Content`] therefore reads one frame ahead. It also compares the body with `Content-Length`, which h3 does not.
+//! An HTTP/3 head does not indicate whether a body follows, because QUIC signals the end of the stream, possibly in a later packet. [`BodyReader`] therefore reads one frame ahead. It also validates the body against `Content-Length`, which h3 does not do.
 
 use super::fields::check_trailers;
 use super::frames::Violation;
 use super::transport::RequestHalf;
-use crate::upload::discard::{Discarding, Rest};
+use crate::upload::discard::{BodyDiscarder, DiscardableBody};
 use bytes::{Buf, Bytes};
 use dgate_core::BoxError;
 use h3::error::StreamError;
@@ -15,7 +14,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
 
-/// Why a part of a request cannot be read.
+/// An error while reading a request.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
     #[error(transparent)]
@@ -35,38 +34,38 @@ impl From<StreamError> for ReadError {
     }
 }
 
-/// What follows the head of a request.
-pub(super) struct Content {
+/// Reads a request's data frames and trailers.
+pub(super) struct BodyReader {
     stream: RequestHalf,
-    part: Part,
-    /// The part of a declared length that was not read from the stream yet.
+    part: ReadState,
+    /// The number of bytes still expected, if the request has a `Content-Length`.
     remaining: Option<u64>,
     peeked: Option<Frame<Bytes>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum ReadState {
     Data,
     Trailers,
     End,
     Failed,
 }
 
-impl Content {
+impl BodyReader {
     pub(super) fn new(stream: RequestHalf, length: Option<u64>) -> Self {
         Self {
             stream,
-            part: Part::Data,
+            part: ReadState::Data,
             remaining: length,
             peeked: None,
         }
     }
 
-    /// Ready when it is known whether more follows.
+    /// Reads ahead to the next frame or the end of the stream.
     pub(super) fn poll_peek(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
         if self.peeked.is_none() {
             self.peeked = ready!(self.poll_stream(cx)).inspect_err(|error| {
-                self.part = Part::Failed;
+                self.part = ReadState::Failed;
                 if let ReadError::Violation(violation) = error {
                     self.stream.stop_sending(violation.code());
                 }
@@ -76,15 +75,16 @@ impl Content {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.part == Part::End && self.peeked.is_none()
+        self.part == ReadState::End && self.peeked.is_none()
     }
 
     fn poll_stream(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Frame<Bytes>>, ReadError>> {
-        let malformed = |why| Poll::Ready(Err(ReadError::Violation(Violation::Malformed(why))));
-        if self.part == Part::Data {
+        let malformed =
+            |reason| Poll::Ready(Err(ReadError::Violation(Violation::Malformed(reason))));
+        if self.part == ReadState::Data {
             let data = ready!(self.stream.poll_recv_data(cx))?;
             if let Some(data) = data.map(|mut data| data.copy_to_bytes(data.remaining())) {
                 if let Some(remaining) = &mut self.remaining {
@@ -98,20 +98,20 @@ impl Content {
             if self.remaining.is_some_and(|remaining| remaining > 0) {
                 return malformed("the body is shorter than Content-Length");
             }
-            self.part = Part::Trailers;
+            self.part = ReadState::Trailers;
         }
         match self.part {
-            Part::Trailers => {
+            ReadState::Trailers => {
                 let trailers = ready!(self.stream.poll_recv_trailers(cx))?;
-                if let Some(Err(why)) = trailers.as_ref().map(check_trailers) {
-                    return malformed(why);
+                if let Some(Err(reason)) = trailers.as_ref().map(check_trailers) {
+                    return malformed(reason);
                 }
-                self.part = Part::End;
+                self.part = ReadState::End;
                 Poll::Ready(Ok(trailers.map(Frame::trailers)))
             }
             // quinn reports a reset once, and then a clean end.
-            Part::Failed => malformed("the body has failed before"),
-            Part::Data | Part::End => Poll::Ready(Ok(None)),
+            ReadState::Failed => malformed("the body has already failed"),
+            ReadState::Data | ReadState::End => Poll::Ready(Ok(None)),
         }
     }
 
@@ -121,7 +121,7 @@ impl Content {
     ) -> Poll<Result<Option<Frame<Bytes>>, ReadError>> {
         ready!(self.poll_peek(cx))?;
         let frame = self.peeked.take();
-        // A body that is too long fails before the upstream has all of its declared length, if that is known by now.
+        // Check for excess data now, so that an overlong body can fail before the upstream receives its full declared length.
         if self.remaining == Some(0) {
             let _ = self.poll_peek(cx)?;
         }
@@ -134,23 +134,23 @@ impl Content {
     }
 }
 
-/// The body as the handler has it.
+/// The request body that is passed to the handler.
 pub(super) struct Http3Body {
-    /// The content, and the channel that passes its unread part to [`Discarding`]. `None` after the end.
-    unread: Option<(Content, oneshot::Sender<Content>)>,
+    /// The content, and the channel that passes its unread part to [`BodyDiscarder`]. `None` after the end.
+    unread: Option<(BodyReader, oneshot::Sender<BodyReader>)>,
 }
 
 impl Http3Body {
-    /// Also returns the work that lasts until the body has ended, which may be after the response.
-    pub(super) fn new(content: Content) -> (Self, Discarding) {
-        let (discarding, return_sender) = Discarding::new();
+    /// Returns the body, and a discarder that drains any unread data, possibly after the response.
+    pub(super) fn new(content: BodyReader) -> (Self, BodyDiscarder) {
+        let (discarder, return_sender) = BodyDiscarder::new();
         let unread = Some((content, return_sender));
-        (Self { unread }, discarding)
+        (Self { unread }, discarder)
     }
 }
 
-impl Rest for Content {
-    /// Chromium would show nothing after a larger upload, so only the time is limited.
+impl DiscardableBody for BodyReader {
+    /// Only the time is limited, because Chromium displays no response if its upload is interrupted.
     const MAX_BYTES: usize = usize::MAX;
 
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {

@@ -1,7 +1,6 @@
-//! An HTTP/3 connection after its handshake: accepts requests, and ends with GOAWAY. Each request is a task.
+//! Serves an established HTTP/3 connection, spawning a task for each request.
 //!
-//! A connection leaves in two steps, as with HTTP/2. The first GOAWAY tells the client to send no further requests.
-//! The second one, a moment later, names the last request that is served, so that the client can repeat later ones.
+//! Graceful shutdown takes two steps, as in HTTP/2. The first GOAWAY tells the client to stop sending requests. Shortly afterwards, a second GOAWAY identifies the last accepted request, so that the client can retry any later ones.
 
 use super::request::{self, Shared};
 use super::transport::{Stream, Transport, code};
@@ -25,18 +24,18 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long a frame of the control stream waits for the client's windows.
+/// How long flow control may block a frame on the control stream.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time between two checks whether the connection is idle. Requests do not touch the timer.
+/// The interval between idle checks. Requests do not reset the timer.
 const TICK: Duration = Duration::from_secs(1);
-/// The same while it is busy, or has offered its place.
+/// The interval while the connection is busy or is already queued for eviction.
 const LONG_TICK: Duration = Duration::from_secs(4);
-/// How long a leaving connection waits for a silent client that has not acknowledged the last responses.
+/// How long a closing connection waits for an unresponsive client to acknowledge the last responses.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// h3 panics on a head with more lines than a `HeaderMap` holds. Each line counts at least 32 bytes.
 const LARGEST_HEAD: usize = 24_576 * 32;
 
-/// Serves the requests of a connection, and closes it. A drain waits for `guard`.
+/// Serves a connection until it closes. Graceful shutdown waits for `guard`.
 pub(super) async fn serve<H: Handler>(
     quic: quinn::Connection,
     info: Arc<ConnInfo>,
@@ -46,7 +45,7 @@ pub(super) async fn serve<H: Handler>(
     guard: Guard,
 ) {
     let _ = info.drain.set(guard.drain());
-    // Requests are counted like those of HTTP/2.
+    // Streams are counted in the same way as for HTTP/2.
     info.state.set_phase(Phase::Http2);
     let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     guard.watch(&task);
@@ -90,7 +89,7 @@ struct Connection<H> {
     max_head: usize,
     shared: Arc<Shared<H>>,
     guard: Guard,
-    /// The drain and a full gateway wake it.
+    /// Woken on shutdown and on eviction.
     task: Waker,
     stage: Stage,
     /// The number of requests at the last tick.
@@ -98,17 +97,17 @@ struct Connection<H> {
     /// The first tick that found the connection idle.
     idle_since: Option<Instant>,
     offer: Option<IdleOffer>,
-    /// While it leaves: the number of received packets, and the first tick that found it.
+    /// While closing, the number of received packets and when that number last changed.
     last_received: Option<(u64, Instant)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Serving,
-    /// Requests that are on their way are still served.
-    Leaving,
+    /// Graceful shutdown has started. Requests already in transit are still served.
+    Draining,
     /// Further requests are rejected.
-    Refusing,
+    Rejecting,
     /// The client has sent GOAWAY, and h3 has finished.
     Finished,
 }
@@ -146,7 +145,7 @@ impl<H: Handler> Connection<H> {
                         Ok(halves) => halves,
                         Err(error) => return self.on_closed(&error),
                     };
-                    if self.stage >= Stage::Refusing {
+                    if self.stage >= Stage::Rejecting {
                         let _ = send.reset(code(Code::H3_REQUEST_REJECTED));
                         let _ = recv.stop(code(Code::H3_REQUEST_REJECTED));
                         continue;
@@ -172,13 +171,13 @@ impl<H: Handler> Connection<H> {
         }
     }
 
-    /// A shutdown or a full gateway wants the connection to end.
+    /// Handles server shutdown, or eviction at the connection limit.
     async fn on_close_request(&mut self) -> ControlFlow<()> {
         if self.guard.level() == Level::Forced {
             return Break(());
         }
         if self.offer.take().is_some_and(|offer| offer.is_taken()) {
-            Reason::Full.report_for(self.shared.info.peer);
+            Reason::IdleEviction.report_for(self.shared.info.peer);
             self.send_final_goaway().await?;
             // Closing discards what quinn has not sent.
             tokio::task::yield_now().await;
@@ -193,7 +192,7 @@ impl<H: Handler> Connection<H> {
         let idle = self.update_idle_time();
         let stage = self.stage;
         match stage {
-            Stage::Serving if self.shared.has_too_many_broken_streams() => {
+            Stage::Serving if self.shared.has_too_many_failed_streams() => {
                 self.offer = None;
                 self.send_first_goaway().await
             }
@@ -219,16 +218,16 @@ impl<H: Handler> Connection<H> {
             }
             // The client has had a whole tick to read what it has acknowledged.
             _ if was_idle && idle.is_some() => Break(()),
-            Stage::Leaving => self.send_final_goaway().await,
+            Stage::Draining => self.send_final_goaway().await,
             _ if self.is_client_gone() => {
                 Reason::Unreachable.report_for(self.shared.info.peer);
                 Break(())
             }
-            Stage::Refusing | Stage::Finished => Continue(()),
+            Stage::Rejecting | Stage::Finished => Continue(()),
         }
     }
 
-    /// Whether only acknowledgements are missing, and the client sends nothing. It would delay a shutdown in vain.
+    /// Returns whether only acknowledgements are outstanding and the client is unresponsive, so that shutdown need not wait.
     fn is_client_gone(&mut self) -> bool {
         let packets = self.shared.quic.stats().udp_rx.datagrams;
         let running = self.shared.info.state.streams() > self.shared.unacknowledged.load(Relaxed);
@@ -269,17 +268,17 @@ impl<H: Handler> Connection<H> {
 
     /// Sends the first GOAWAY.
     async fn send_first_goaway(&mut self) -> ControlFlow<()> {
-        self.stage = Stage::Leaving;
-        // Before the first request, h3 can only refuse all of them. That request is probably on its way.
+        self.stage = Stage::Draining;
+        // Before the first request, h3's GOAWAY would reject every request, including one that is probably in transit.
         match self.shared.info.state.requests() {
             0 => Continue(()),
             _ => self.go_away(usize::MAX).await,
         }
     }
 
-    /// Sends the second GOAWAY. It names the first stream that is not served, which is one after the last accepted one.
+    /// Sends the second GOAWAY, with the ID that follows the last accepted stream.
     async fn send_final_goaway(&mut self) -> ControlFlow<()> {
-        self.stage = Stage::Refusing;
+        self.stage = Stage::Rejecting;
         self.go_away(1).await
     }
 

@@ -1,10 +1,9 @@
-//! Tells the client of a crowded connection at once that it may open further streams.
+//! Sends MAX_STREAMS promptly when a connection is close to its stream limit.
 //!
-//! quinn sends MAX_STREAMS only when more than an eighth of the limit has become free. That never happens while the other
-//! seven eighths stay open, as event streams do. A higher limit for quinn does not help: streams that wait in the
-//! gateway would fill the receive window of those that run.
+//! quinn sends MAX_STREAMS only after more than an eighth of the limit has been freed. That never happens while the other seven eighths stay open, as event streams do. Raising quinn's limit does not help, because streams queued in the gateway would fill the receive window that active streams need.
 
 use crate::info::ConnInfo;
+use dgate_core::internal::backoff::ExponentialBackoff;
 use quinn::{Connection, VarInt};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,22 +11,22 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// The pauses between two announcements. They double, and begin again with each request that starts or ends.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The delay between announcements. It resets whenever a request starts or ends.
+const ANNOUNCE_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(2), Duration::from_secs(1));
 
-/// The streams that a client may open.
+/// Announces freed streams to one connection's client.
 pub(super) struct StreamCredit {
     limit: u32,
     info: Arc<ConnInfo>,
     changed: Notify,
 }
 
-/// Exists while a request runs.
-pub(super) struct UsedCredit<'a>(&'a StreamCredit);
+/// A guard that is held while a request runs.
+pub(super) struct CreditGuard<'a>(&'a StreamCredit);
 
 impl StreamCredit {
-    /// `limit` is that of the handshake.
+    /// `limit` must be the stream limit advertised in the handshake.
     pub(super) fn new(limit: u32, info: Arc<ConnInfo>) -> Self {
         Self {
             limit,
@@ -36,51 +35,50 @@ impl StreamCredit {
         }
     }
 
-    /// Notes the start of a request, and its end when the result is dropped. The connection must count the request at both times.
-    pub(super) fn begin_request(&self) -> UsedCredit<'_> {
-        self.note_change();
-        UsedCredit(self)
+    /// Records the start of a request, and its end when the guard is dropped. The connection's stream count must include the request at both points.
+    pub(super) fn begin_request(&self) -> CreditGuard<'_> {
+        self.notify_if_near_limit();
+        CreditGuard(self)
     }
 
-    /// Announces free streams whenever the connection is crowded.
+    /// Announces freed streams while the connection is near its limit.
     ///
-    /// quinn frees a stream that was reset or stopped only after the client's reply, and reports that to nobody. So the
-    /// announcement is repeated. It sends no packet if nothing has become free.
+    /// quinn frees a reset or stopped stream only after the client replies, and provides no notification, so the announcement is repeated. No packet is sent unless a stream was freed.
     pub(super) async fn run(&self, quic: &Connection) -> Infallible {
         loop {
             self.changed.notified().await;
             self.announce(quic);
-            let mut pause = FIRST_PAUSE;
-            while self.is_crowded() {
-                pause = match Box::pin(timeout(pause, self.changed.notified())).await {
-                    Ok(()) => FIRST_PAUSE,
-                    Err(_) => LONGEST_PAUSE.min(pause * 2),
+            let mut delay = ANNOUNCE_BACKOFF.initial();
+            while self.is_near_limit() {
+                delay = match Box::pin(timeout(delay, self.changed.notified())).await {
+                    Ok(()) => ANNOUNCE_BACKOFF.initial(),
+                    Err(_) => ANNOUNCE_BACKOFF.after(delay),
                 };
                 self.announce(quic);
             }
         }
     }
 
-    fn note_change(&self) {
-        if self.is_crowded() {
+    fn notify_if_near_limit(&self) {
+        if self.is_near_limit() {
             self.changed.notify_one();
         }
     }
 
-    /// Half of the limit leaves room for streams that quinn still counts after their request has ended.
-    fn is_crowded(&self) -> bool {
+    /// The threshold is half the limit, to allow for streams that quinn still counts after their requests have ended.
+    fn is_near_limit(&self) -> bool {
         self.info.state.streams() > self.limit / 2
     }
 
-    /// With a limit of 0, every free stream is worth a frame to quinn. It takes back no stream that it has allowed.
+    /// Briefly sets the limit to 0, which makes quinn send MAX_STREAMS for any freed stream. quinn never revokes credit that it has granted.
     fn announce(&self, quic: &Connection) {
         quic.set_max_concurrent_bi_streams(VarInt::from_u32(0));
         quic.set_max_concurrent_bi_streams(self.limit.into());
     }
 }
 
-impl Drop for UsedCredit<'_> {
+impl Drop for CreditGuard<'_> {
     fn drop(&mut self) {
-        self.0.note_change();
+        self.0.notify_if_near_limit();
     }
 }

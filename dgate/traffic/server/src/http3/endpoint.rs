@@ -1,7 +1,6 @@
-//! The QUIC endpoint of an address. It runs on one worker, and hands new connections to all workers in turn.
+//! The QUIC endpoint for one listen address. It runs on one worker, and distributes new connections round-robin to all workers.
 //!
-//! It finds the connection of a packet by its id, so a client can change its address. One socket per worker would not
-//! allow that, because the kernel chooses the socket by the address.
+//! Packets are routed by connection ID, so clients can migrate to another address. One socket per worker would prevent migration, because the kernel selects the socket by the client's address.
 
 use super::handshake::{EndpointContext, NewConnection};
 use super::socket::Port;
@@ -19,31 +18,31 @@ use tokio::time::timeout;
 
 const LOG_TARGET: &str = "dgate::server::http3::endpoint";
 
-/// Handshakes with addresses that may be forged. Further clients prove their address first, which takes a round trip.
+/// The maximum number of concurrent handshakes with unvalidated addresses. Further clients receive a Retry, which costs a round trip.
 const MAX_UNVALIDATED: usize = 64;
-/// Clients that wait for a worker or for a place. Further ones get no response, and send their packet again.
+/// The maximum number of clients waiting for a worker or a connection slot. Further clients get no response and retransmit.
 const MAX_WAITING: usize = 1024;
-/// The packets that are kept for one waiting client.
+/// The packet buffer limit for one waiting client.
 const WAITING_BYTES_PER_CLIENT: u64 = 32 << 10;
-/// The same for all of them.
+/// The packet buffer limit for all waiting clients.
 const WAITING_BYTES_TOTAL: u64 = 8 << 20;
-/// How long the endpoint stays for the packets that close its connections.
+/// How long the endpoint stays open to send CONNECTION_CLOSE packets.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 const H3_NO_ERROR: VarInt = VarInt::from_u32(0x100);
 
 const RETRIES: &str = "dgate_http3_retries_total";
 
-/// An endpoint before its start.
+/// An endpoint that has not started yet.
 pub(super) struct Endpoint {
     pub(super) port: Port,
     pub(super) default: DefaultCertificate,
     pub(super) reset_secret: Option<ResetSecret>,
-    /// The queues of all workers, its own first. [`MAX_WAITING`] limits them.
+    /// The queues of all workers, starting with this endpoint's worker. [`MAX_WAITING`] bounds their length.
     pub(super) workers: Vec<UnboundedSender<NewConnection>>,
 }
 
 impl Endpoint {
-    /// Serves until the end of the drain. `hold` keeps the workers running, which send the last packets.
+    /// Serves until shutdown completes. `hold` keeps the workers running so that they can send the last packets.
     pub(super) async fn run(self, limiter: Arc<ConnectionLimiter>, hold: Guard) {
         let listen = self.port.address;
         if let Err(error) = self.serve(limiter, hold).await {
@@ -69,7 +68,7 @@ impl Endpoint {
             .incoming_buffer_size(WAITING_BYTES_PER_CLIENT)
             .incoming_buffer_size_total(WAITING_BYTES_TOTAL);
         let mut endpoint_config = reset::endpoint_config(self.reset_secret.as_ref(), address)?;
-        // quinn also speaks drafts.
+        // Disable the draft versions that quinn supports by default.
         endpoint_config.supported_versions(vec![1]);
         let server_config = Some(config.clone());
         let runtime = Arc::new(TokioRuntime);
@@ -94,8 +93,10 @@ impl Endpoint {
             };
             let mut unvalidated_permit = None;
             if !incoming.remote_address_validated() {
-                // A forged address must not close an idle connection, or appear in the log of a limit.
-                let has_room = context.limiter.has_room_for(incoming.remote_address().ip());
+                // A spoofed address must not evict an idle connection or be logged as exceeding a limit.
+                let has_room = context
+                    .limiter
+                    .has_capacity_for(incoming.remote_address().ip());
                 if has_room {
                     unvalidated_permit = unvalidated.clone().try_acquire_owned().ok();
                 }
@@ -105,7 +106,7 @@ impl Endpoint {
                 }
             }
             if let Some(worker) = workers.next() {
-                // A worker that has ended drops the client, which refuses it.
+                // If the worker has exited, dropping `incoming` refuses the connection.
                 let _ = worker.send(NewConnection {
                     incoming,
                     context: context.clone(),
@@ -121,7 +122,7 @@ impl Endpoint {
                 () = hold.forced() => break,
                 Some(incoming) = endpoint.accept() => {
                     if is_inherited {
-                        // The client sends its packet again, and the next process gets it.
+                        // The client will retransmit, and the next process will receive the packet.
                         incoming.ignore();
                     } else {
                         incoming.refuse();
@@ -135,9 +136,9 @@ impl Endpoint {
     }
 }
 
-/// Asks the client to prove its address. This keeps no state, and the response is smaller than the client's packet.
+/// Sends a Retry to validate the client's address. This is stateless, and the response is smaller than the client's packet.
 fn retry(incoming: Incoming) {
     metrics::counter!(RETRIES).increment(1);
-    // Only a client that has proved its address cannot be asked again.
+    // This fails only if the address is already validated.
     let _ = incoming.retry();
 }

@@ -1,15 +1,14 @@
-//! Finds the malformed heads and trailers that h3 accepts (RFC 9114 §4.1.2, §4.2 and §4.3).
+//! Rejects malformed heads and trailers that h3 would accept (RFC 9114 §4.1.2, §4.2 and §4.3).
 //!
-//! [`check_encoded`] runs before h3, for what its decoding hides. The other checks run after it. Errors are texts for
-//! the log, and quote nothing of the request.
+//! [`check_encoded`] runs before h3, because decoding hides some errors. The other checks run after decoding. Error messages are logged, so they never quote the request.
 
-use super::qpack::{Lines, Text};
+use super::qpack::{FieldLines, FieldString};
 use dgate_core::internal::trailers::CONNECTION_FIELDS;
 use http::header::{CONTENT_LENGTH, TE};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, Method, Request};
 
-/// The pseudo-headers of requests. `:protocol` is not among them, because the gateway does not offer it (RFC 9220 §3).
+/// The allowed request pseudo-headers. `:protocol` is excluded, because the gateway does not enable extended CONNECT for HTTP/3 (RFC 9220 §3).
 const PSEUDO_HEADERS: [&str; 4] = [":method", ":scheme", ":authority", ":path"];
 
 /// What a HEADERS frame contains.
@@ -23,7 +22,7 @@ pub(super) enum Section {
 pub(super) fn check_encoded(payload: &[u8], section: Section) -> Result<(), &'static str> {
     let mut seen = [false; PSEUDO_HEADERS.len()];
     let mut has_headers = false;
-    for line in Lines::new(payload).into_iter().flatten() {
+    for line in FieldLines::new(payload).into_iter().flatten() {
         if line.name.clone().next() != Some(b':') {
             has_headers = true;
             continue;
@@ -38,7 +37,7 @@ pub(super) fn check_encoded(payload: &[u8], section: Section) -> Result<(), &'st
             .iter()
             .position(|name| line.name.clone().eq(name.bytes()))
         else {
-            return Err("a pseudo-header is not one of requests");
+            return Err("a pseudo-header is not valid in requests");
         };
         if std::mem::replace(&mut seen[index], true) {
             return Err("a pseudo-header is repeated");
@@ -50,7 +49,7 @@ pub(super) fn check_encoded(payload: &[u8], section: Section) -> Result<(), &'st
     Ok(())
 }
 
-fn has_fragment(mut path: Text<'_>) -> bool {
+fn has_fragment(mut path: FieldString<'_>) -> bool {
     path.any(|byte| byte == b'#')
 }
 
@@ -88,7 +87,7 @@ pub(super) fn check_trailers(trailers: &HeaderMap) -> Result<(), &'static str> {
 
 fn check_name(name: &HeaderName) -> Result<(), &'static str> {
     if CONNECTION_FIELDS.contains(name) {
-        return Err("the request has a field of HTTP/1.1 connections");
+        return Err("the request contains a connection-specific header");
     }
     // The only invalid character that `http` accepts in a name.
     if name.as_str().contains('"') {
@@ -97,7 +96,7 @@ fn check_name(name: &HeaderName) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// h3 has required an authority, and either both `:scheme` and `:path` or none of them.
+/// Validates the request target. h3 has already checked that there is an authority, and either both or neither of `:scheme` and `:path`.
 fn check_target(request: &Request<()>) -> Result<(), &'static str> {
     let uri = request.uri();
     if !uri.authority().is_some_and(is_valid_authority) {
@@ -122,7 +121,7 @@ fn check_target(request: &Request<()>) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// `http` also accepts credentials, an empty host, and any text as the port.
+/// Rejects credentials, an empty host and a non-numeric port, all of which the `http` crate accepts.
 fn is_valid_authority(authority: &Authority) -> bool {
     let host = authority.host();
     let Some(rest) = authority.as_str().strip_prefix(host) else {

@@ -1,9 +1,6 @@
 //! Checks the frames of a stream before h3 reads them.
 //!
-//! h3 keeps every frame other than DATA in memory until it is complete, whatever its length. It takes an empty DATA
-//! frame for the end of the body, and panics after a stream that ends inside a DATA frame. [`CheckedStream`] therefore passes
-//! on only complete frames of a limited size, and DATA frames with content. It skips the rest without a buffer.
-//! It also has the pseudo-headers of each HEADERS frame checked.
+//! h3 buffers every non-DATA frame until it is complete, regardless of its length. It also mistakes an empty DATA frame for the end of the body, and panics if a stream ends inside a DATA frame. [`CheckedStream`] therefore forwards only non-empty DATA frames and complete frames of a limited size, and skips the rest without buffering. It also validates the pseudo-headers in each HEADERS frame.
 
 use super::fields::{self, Section};
 use bytes::{Buf, Bytes};
@@ -16,12 +13,12 @@ const DATA: u64 = 0;
 const HEADERS: u64 = 1;
 /// The type of the control stream.
 const CONTROL: u64 = 0;
-/// Maximum size of all known frames of the control stream. Clients send one SETTINGS frame and perhaps GOAWAY.
+/// The maximum total size of known frames on the control stream. Clients send one SETTINGS frame and possibly GOAWAY.
 const CONTROL_BYTES: usize = 16 * 1024;
 /// Maximum number of empty and unknown frames in a row on a request stream.
 const MAX_IGNORED_FRAMES: u32 = 1024;
 
-/// What a client has done wrong on a stream.
+/// A protocol violation by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Violation {
     #[error("a frame is too large")]
@@ -47,27 +44,27 @@ impl Violation {
     }
 }
 
-/// A stream from the client.
+/// Wraps an incoming stream and validates its frames.
 pub(super) struct CheckedStream<S> {
     stream: S,
-    /// What was read from the stream and not checked yet.
+    /// Received bytes that have not been validated yet.
     input: Bytes,
     parser: FrameParser,
     violation: Option<Violation>,
 }
 
 impl<S> CheckedStream<S> {
-    /// A request stream, whose head and trailers have at most `limit` bytes each.
+    /// Wraps a request stream, limiting its head and trailers to `limit` bytes each.
     pub(super) fn request(stream: S, limit: usize) -> Self {
-        Self::new(stream, Part::Header, true, limit)
+        Self::new(stream, ReadState::Header, true, limit)
     }
 
-    /// A unidirectional stream, which begins with its type.
+    /// Wraps a unidirectional stream, which starts with its stream type.
     pub(super) fn unidirectional(stream: S) -> Self {
-        Self::new(stream, Part::StreamType, false, CONTROL_BYTES)
+        Self::new(stream, ReadState::StreamType, false, CONTROL_BYTES)
     }
 
-    fn new(stream: S, part: Part, is_request: bool, limit: usize) -> Self {
+    fn new(stream: S, part: ReadState, is_request: bool, limit: usize) -> Self {
         let parser = FrameParser {
             part,
             is_request,
@@ -92,7 +89,7 @@ impl<S> CheckedStream<S> {
 impl<S: RecvStream<Buf = Bytes>> RecvStream for CheckedStream<S> {
     type Buf = Bytes;
 
-    /// Returns one piece, because h3 takes one out of its buffer for each one that it reads.
+    /// Returns one chunk per call, because h3 consumes only one buffered chunk per read.
     fn poll_data(
         &mut self,
         cx: &mut Context<'_>,
@@ -122,21 +119,21 @@ impl<S: RecvStream<Buf = Bytes>> RecvStream for CheckedStream<S> {
     }
 }
 
-/// The position within the frames of a stream.
+/// An incremental parser for a stream's frames.
 struct FrameParser {
-    part: Part,
+    part: ReadState,
     is_request: bool,
     limit: usize,
-    /// The start of a frame that h3 gets as one piece.
+    /// The received part of a frame that must be passed to h3 in one chunk.
     buffered: Vec<u8>,
     ignored: u32,
     /// What the next HEADERS frame contains.
     section: Section,
 }
 
-/// What the next byte belongs to. The numbers are the remaining bytes of a frame.
+/// The parser's state. The numbers are the bytes remaining in the current frame.
 #[derive(Clone, Copy)]
-enum Part {
+enum ReadState {
     StreamType,
     /// The type and the length of a frame.
     Header,
@@ -148,27 +145,27 @@ enum Part {
 }
 
 impl FrameParser {
-    /// The next piece for h3, which is never empty. `None` if `input` is used up.
+    /// Returns the next non-empty chunk for h3, or `None` if `input` is exhausted.
     fn next(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, Violation> {
         while !input.is_empty() {
             let complete = match self.part {
-                Part::Unframed => return Ok(Some(take(input))),
-                Part::StreamType => {
+                ReadState::Unframed => return Ok(Some(take(input))),
+                ReadState::StreamType => {
                     self.buffered.push(input.get_u8());
                     self.begin_stream()
                 }
-                Part::Header => {
+                ReadState::Header => {
                     self.buffered.push(input.get_u8());
                     self.begin_frame()?
                 }
-                Part::Data(left) => return Ok(Some(self.take(input, left, Part::Data))),
-                Part::Collected(left) => {
-                    let piece = self.take(input, left, Part::Collected);
+                ReadState::Data(left) => return Ok(Some(self.take(input, left, ReadState::Data))),
+                ReadState::Collected(left) => {
+                    let piece = self.take(input, left, ReadState::Collected);
                     self.buffered.extend_from_slice(&piece);
-                    matches!(self.part, Part::Header)
+                    matches!(self.part, ReadState::Header)
                 }
-                Part::Skipped(left) => {
-                    self.take(input, left, Part::Skipped);
+                ReadState::Skipped(left) => {
+                    self.take(input, left, ReadState::Skipped);
                     false
                 }
             };
@@ -192,28 +189,32 @@ impl FrameParser {
         Ok(())
     }
 
-    /// Takes what has arrived of a frame with `left` remaining bytes.
-    fn take(&mut self, input: &mut Bytes, left: u64, part: fn(u64) -> Part) -> Bytes {
+    /// Consumes up to `left` bytes of the current frame.
+    fn take(&mut self, input: &mut Bytes, left: u64, part: fn(u64) -> ReadState) -> Bytes {
         let length = left.min(input.len() as u64);
         self.expect(left - length, part);
         input.split_to(length as usize)
     }
 
-    fn expect(&mut self, left: u64, part: fn(u64) -> Part) {
-        self.part = if left == 0 { Part::Header } else { part(left) };
+    fn expect(&mut self, left: u64, part: fn(u64) -> ReadState) {
+        self.part = if left == 0 {
+            ReadState::Header
+        } else {
+            part(left)
+        };
     }
 
-    /// Returns whether the type of the stream is complete.
+    /// Parses the stream type, and returns whether it is complete.
     fn begin_stream(&mut self) -> bool {
         self.part = match parse_varint(&self.buffered) {
             None => return false,
-            Some((CONTROL, _)) => Part::Header,
-            Some(_) => Part::Unframed,
+            Some((CONTROL, _)) => ReadState::Header,
+            Some(_) => ReadState::Unframed,
         };
         true
     }
 
-    /// Returns whether h3 gets the header of the frame now.
+    /// Parses a frame header, and returns whether it should be passed to h3 now.
     fn begin_frame(&mut self) -> Result<bool, Violation> {
         let Some((kind, after_kind)) = parse_varint(&self.buffered) else {
             return Ok(false);
@@ -221,47 +222,47 @@ impl FrameParser {
         let Some((length, _)) = parse_varint(after_kind) else {
             return Ok(false);
         };
-        // With the types of HTTP/2 that are errors here (RFC 9114 §7.2.8).
+        // This includes the reserved HTTP/2 frame types, which are errors in HTTP/3 (RFC 9114 §7.2.8).
         let known = matches!(kind, 0..=9 | 0xd);
         if known && self.is_request != matches!(kind, DATA | HEADERS) {
             return Err(Violation::Unexpected);
         }
         if !known || (kind == DATA && length == 0) {
-            // Browsers send priorities on the control stream, as long as the connection lasts.
+            // The control stream is exempt, because browsers keep sending priority updates on it.
             self.ignored += u32::from(self.is_request);
             if self.ignored > MAX_IGNORED_FRAMES {
                 return Err(Violation::Flood);
             }
             self.buffered.clear();
-            self.expect(length, Part::Skipped);
+            self.expect(length, ReadState::Skipped);
             return Ok(false);
         }
         self.ignored = 0;
         if kind == DATA {
-            self.expect(length, Part::Data);
+            self.expect(length, ReadState::Data);
             return Ok(true);
         }
         let size = length.saturating_add(self.buffered.len() as u64);
         let rest = (self.limit as u64).checked_sub(size);
         let rest = rest.ok_or(Violation::TooLarge)?;
-        // h3 waits forever for the rest of a control frame that is too short, and keeps all that follow.
+        // The limit is cumulative, because h3 waits forever on a truncated control frame and buffers all later frames.
         if !self.is_request {
             self.limit = rest as usize;
         }
-        self.expect(length, Part::Collected);
+        self.expect(length, ReadState::Collected);
         Ok(length == 0)
     }
 
     fn may_end(&self) -> bool {
         match self.part {
-            Part::StreamType | Part::Unframed => true,
-            Part::Header => self.buffered.is_empty(),
-            Part::Data(_) | Part::Collected(_) | Part::Skipped(_) => false,
+            ReadState::StreamType | ReadState::Unframed => true,
+            ReadState::Header => self.buffered.is_empty(),
+            ReadState::Data(_) | ReadState::Collected(_) | ReadState::Skipped(_) => false,
         }
     }
 }
 
-/// The integer at the start (RFC 9000 §16) and the bytes after it. `None` if it is incomplete.
+/// Parses a variable-length integer (RFC 9000 §16), and returns it with the remaining bytes. Returns `None` if it is incomplete.
 fn parse_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (first, rest) = bytes.split_first()?;
     let (more, rest) = rest.split_at_checked((1 << (first >> 6)) - 1)?;

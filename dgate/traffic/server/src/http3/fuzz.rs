@@ -1,4 +1,4 @@
-//! Seeded mutations of the frames of a request stream and of a unidirectional stream.
+//! Fuzzes HTTP/3 frame validation on request streams and unidirectional streams.
 
 use super::frames::{CheckedStream, Violation};
 use bytes::Bytes;
@@ -43,8 +43,8 @@ impl RecvStream for Reads<'_> {
     }
 }
 
-/// What h3 gets, and why it gets no more.
-fn passed(mut stream: CheckedStream<Reads<'_>>) -> (Vec<u8>, Option<Violation>) {
+/// Returns the bytes that h3 would receive, and any violation that ended the stream.
+fn validated_output(mut stream: CheckedStream<Reads<'_>>) -> (Vec<u8>, Option<Violation>) {
     let mut bytes = Vec::new();
     let mut cx = Context::from_waker(Waker::noop());
     while let Poll::Ready(Ok(Some(piece))) = stream.poll_data(&mut cx) {
@@ -54,14 +54,14 @@ fn passed(mut stream: CheckedStream<Reads<'_>>) -> (Vec<u8>, Option<Violation>) 
     (bytes, stream.violation())
 }
 
-/// Reads do not matter, and a second check changes nothing.
+/// Asserts that validation is independent of read boundaries, and is idempotent.
 fn check(input: &[u8]) {
     for is_request in [true, false] {
         let read = |reads: Vec<&[u8]>| {
             if is_request {
-                passed(CheckedStream::request(Reads(reads.into_iter()), LIMIT))
+                validated_output(CheckedStream::request(Reads(reads.into_iter()), LIMIT))
             } else {
-                passed(CheckedStream::unidirectional(Reads(reads.into_iter())))
+                validated_output(CheckedStream::unidirectional(Reads(reads.into_iter())))
             }
         };
         let [whole, halves, short] = cuts(input).map(read);

@@ -1,7 +1,6 @@
-//! A new QUIC connection on its worker: its place within the limits, its transport settings, and its handshake.
+//! Establishes a QUIC connection on its worker: applies the connection limits and transport settings, and performs the handshake.
 //!
-//! The sender of a UDP packet can be forged. A client therefore gets its place only when it has proved its address:
-//! by a Retry, or else by the handshake.
+//! UDP source addresses can be spoofed, so a client gets a connection slot only after a Retry or the handshake has validated its address.
 
 use super::connection;
 use super::session::TlsSelector;
@@ -12,7 +11,7 @@ use crate::drain::Drain;
 use crate::handler::Handler;
 use crate::info::{ConnInfo, ConnLimits, TlsInfo};
 use crate::report::{Details, Reason};
-use crate::tls::{DefaultCertificate, with_client};
+use crate::tls::{DefaultCertificate, with_client_certificate};
 use crate::upload::window::WINDOW_SIZES;
 use dgate_core::BoxError;
 use metrics::Gauge;
@@ -24,23 +23,23 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
-/// The time limit of a handshake. Browsers give up after the same time.
+/// Matches the handshake timeout of browsers.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a client waits for a place in a full gateway.
+/// How long a client waits for a slot when the connection limit is reached.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The range of the time after which a silent client has gone. TCP has the same.
+/// The bounds of the timeout for unresponsive clients, matching those for TCP.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// The longest pause between two packets. Browsers and many NATs forget a connection after 30 s, also during a request.
+/// The maximum keep-alive interval. Browsers and many NATs drop a connection after 30 s of inactivity, even during a request.
 const MAX_PING_INTERVAL: Duration = Duration::from_secs(10);
-/// Response data that the client has not acknowledged. It is the largest send buffer of TCP on Linux.
+/// The maximum amount of unacknowledged response data, matching the largest TCP send buffer on Linux.
 const SEND_WINDOW: u64 = 4 << 20;
 /// HTTP/3 needs three unidirectional streams, and clients open some of unknown types.
 const MAX_UNIDIRECTIONAL_STREAMS: u32 = 16;
-/// Tells the client that it may send its requests again.
+/// Tells the client that it may retry its requests.
 const H3_REQUEST_REJECTED: VarInt = VarInt::from_u32(0x10b);
 
-/// What the connections of one address share.
+/// State shared by all connections on one endpoint.
 pub(super) struct EndpointContext {
     address: SocketAddr,
     default: DefaultCertificate,
@@ -53,7 +52,7 @@ pub(super) struct EndpointContext {
 pub(super) struct NewConnection {
     pub(super) incoming: Incoming,
     pub(super) context: Arc<EndpointContext>,
-    /// Counts the handshake if the address is not proved.
+    /// Held during the handshake if the client's address is not validated yet.
     pub(super) unvalidated_permit: Option<OwnedSemaphorePermit>,
     /// The endpoint stays open as long as one of these exists.
     pub(super) open: watch::Receiver<()>,
@@ -75,7 +74,7 @@ impl EndpointContext {
         }
     }
 
-    /// Waits for a place. `None` if the gateway stays full, or the address has too many connections.
+    /// Waits for a connection slot. Returns `None` on timeout, or if the client is at the per-IP limit.
     async fn acquire_permit(&self, peer: SocketAddr) -> Option<Permit> {
         if let Some((limit, reason)) = self.limiter.reached_limit() {
             reason.report(Details {
@@ -83,7 +82,7 @@ impl EndpointContext {
                 limit: Some(limit),
                 ..Details::default()
             });
-            timeout(QUEUE_TIMEOUT, self.limiter.wait_for_room())
+            timeout(QUEUE_TIMEOUT, self.limiter.wait_for_capacity())
                 .await
                 .ok()?;
         }
@@ -104,7 +103,7 @@ impl NewConnection {
             guard.draining().await;
             sleep(DRAIN_GRACE).await;
         };
-        // Boxed, because the task keeps its size for the whole connection.
+        // Boxed, because it would otherwise enlarge the task for the connection's entire lifetime.
         let established = tokio::select! {
             biased;
             established = Box::pin(self.establish(host, transport)) => established,
@@ -135,7 +134,7 @@ impl NewConnection {
             host,
             port: local.port(),
             default: context.default.clone(),
-            blank: context.config.crypto.clone(),
+            placeholder: context.config.crypto.clone(),
             selection: OnceLock::new(),
         });
         let mut config = context.config.clone();
@@ -158,7 +157,7 @@ impl NewConnection {
             None => context.acquire_permit(peer).await,
             early_permit => early_permit,
         };
-        // Only now, so that it also limits the connections that wait for a place.
+        // Released only now, so that it also limits the connections waiting for a slot.
         drop(self.unvalidated_permit);
         let Some(permit) = permit else {
             quic.close(H3_REQUEST_REJECTED, b"too many connections");
@@ -170,7 +169,7 @@ impl NewConnection {
         let mut tls = TlsInfo::new(selection.name.clone(), "TLSv1.3", Some("h3"));
         tls.http3 = true;
         let chain = chain.unwrap_or_default();
-        let tls = with_client(
+        let tls = with_client_certificate(
             tls,
             &selector.host,
             selector.port,
@@ -183,7 +182,7 @@ impl NewConnection {
 }
 
 async fn handshake(incoming: Incoming, config: ServerConfig) -> Result<Connection, BoxError> {
-    // This starts the task that sends the packets of the connection, so it has to run on the connection's worker.
+    // This spawns the connection's driver task, so it must run on the connection's worker.
     let connecting = incoming.accept_with(Arc::new(config))?;
     match timeout(HANDSHAKE_TIMEOUT, connecting).await {
         Ok(done) => Ok(done?),
@@ -191,8 +190,7 @@ async fn handshake(incoming: Incoming, config: ServerConfig) -> Result<Connectio
     }
 }
 
-/// The limits of a new connection. QUIC's idle timeout only finds clients that have gone, because the others
-/// acknowledge the PINGs. `connection` closes one that has no requests.
+/// Returns a new connection's transport settings. QUIC's idle timeout detects only unreachable clients, because other clients acknowledge the PINGs. `connection.rs` closes connections that have no requests.
 fn transport(limits: &ConnLimits, streams: u32) -> TransportConfig {
     let idle_timeout = limits.idle_timeout.unwrap_or(MAX_IDLE_TIMEOUT);
     let idle_timeout = idle_timeout.clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);

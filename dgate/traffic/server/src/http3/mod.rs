@@ -1,10 +1,10 @@
-//! HTTP/3 for clients, on quinn. A connection passes these parts in order:
+//! The HTTP/3 server, built on quinn. A connection passes through these modules in order:
 //!
 //! 1. `socket` and `endpoint`: one UDP socket per address, read by one worker. `reset` provides the
 //!    keys.
-//! 2. `handshake` and `session`: the limits and TLS, on the worker that keeps the connection.
+//! 2. `handshake` and `session`: connection limits and TLS, on the worker that owns the connection.
 //! 3. `connection` and `request`: HTTP/3 itself, with `credit`, `body`, `frames` and `transport`.
-//! 4. `fields`, with `qpack`: what makes a request malformed.
+//! 4. `fields`, with `qpack`: header and trailer validation.
 
 mod body;
 mod connection;
@@ -40,15 +40,15 @@ pub(super) struct Binding {
     pub(super) reset_secret: Option<ResetSecret>,
 }
 
-/// The part of HTTP/3 that one worker runs.
-pub(super) struct WorkerShare {
+/// One worker's HTTP/3 endpoints and its queue of new connections.
+pub(super) struct Http3Worker {
     endpoints: Vec<Endpoint>,
     new_connections: UnboundedReceiver<NewConnection>,
 }
 
-impl WorkerShare {
-    /// Distributes ports over the workers. Without ports, there are no shares.
-    pub(super) fn divide(ports: Vec<Binding>, workers: usize) -> Vec<Self> {
+impl Http3Worker {
+    /// Distributes the ports across the workers. Returns an empty list if there are no ports.
+    pub(super) fn distribute(ports: Vec<Binding>, workers: usize) -> Vec<Self> {
         if ports.is_empty() {
             return Vec::new();
         }
@@ -75,7 +75,7 @@ impl WorkerShare {
         shares
     }
 
-    /// Starts the tasks on the runtime of the worker.
+    /// Spawns the tasks on the current worker's runtime.
     pub(super) fn start(self, host: &impl Host, drain: &Drain, limiter: &Arc<ConnectionLimiter>) {
         for endpoint in self.endpoints {
             tokio::spawn(endpoint.run(limiter.clone(), drain.hold()));

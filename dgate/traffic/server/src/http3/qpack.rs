@@ -1,10 +1,8 @@
-//! Reads the lines of a HEADERS frame in their order (RFC 9204 §4.5), as far as `fields` needs them.
+//! A minimal QPACK decoder that yields a HEADERS frame's field lines in order (RFC 9204 §4.5), for validation in `fields.rs`.
 //!
-//! h3 decodes the frame, but keeps only the last pseudo-header of each name and not its position. The gateway offers no
-//! dynamic table, so a line is a literal or refers to the static table.
+//! h3 also decodes the frame, but discards duplicate pseudo-headers and their positions. The gateway disables the dynamic table, so each line is a literal or a static table reference.
 
-/// The visible characters, in the order of their Huffman codes (RFC 7541, appendix B). Each entry has the length of its
-/// codes in bits. The codes of one length are consecutive numbers, and the next length continues them.
+/// The printable characters in Huffman code order (RFC 7541, appendix B), grouped by code length in bits. The code is canonical, so codes of one length are consecutive and the next length continues from them.
 const HUFFMAN_CODES: [(u32, &[u8]); 11] = [
     (5, b"012aceiost"),
     (6, b" %-./3456789=A_bdfghlmnpru"),
@@ -18,7 +16,7 @@ const HUFFMAN_CODES: [(u32, &[u8]); 11] = [
     (15, b"<`{"),
     (19, b"\\\xc3\xd0"),
 ];
-/// The longer codes, as their length and their number. They are control characters and bytes beyond ASCII.
+/// The longer codes, as pairs of length and count. They encode control characters and non-ASCII bytes.
 const OTHER_CODES: [(u32, usize); 10] = [
     (20, 8),
     (21, 13),
@@ -31,22 +29,22 @@ const OTHER_CODES: [(u32, usize); 10] = [
     (28, 29),
     (30, 4),
 ];
-/// Stands for all of [`OTHER_CODES`].
+/// The placeholder returned for any of the [`OTHER_CODES`].
 const OTHER: u8 = 0xff;
 
 /// A header or a trailer.
-pub(super) struct Line<'a> {
-    /// Empty for the names of the static table that are no pseudo-headers.
-    pub(super) name: Text<'a>,
-    /// `None` if it is in the static table.
-    pub(super) value: Option<Text<'a>>,
+pub(super) struct FieldLine<'a> {
+    /// Empty for static table entries other than pseudo-headers.
+    pub(super) name: FieldString<'a>,
+    /// `None` if the value comes from the static table.
+    pub(super) value: Option<FieldString<'a>>,
 }
 
-/// The lines of a field section. They end early at a line that is invalid, for which h3 closes the connection.
-pub(super) struct Lines<'a>(&'a [u8]);
+/// Iterates over a field section. It stops at an invalid line, for which h3 closes the connection.
+pub(super) struct FieldLines<'a>(&'a [u8]);
 
-impl<'a> Lines<'a> {
-    /// `None` if the section does not begin with its two numbers for the dynamic table.
+impl<'a> FieldLines<'a> {
+    /// Skips the section prefix (Required Insert Count and Base). Returns `None` if the prefix is invalid.
     pub(super) fn new(section: &'a [u8]) -> Option<Self> {
         let mut lines = Self(section);
         lines.integer(8)?;
@@ -72,35 +70,35 @@ impl<'a> Lines<'a> {
         None
     }
 
-    /// Reads a string whose length begins in the lowest `bits` of the next byte. The bit above them means Huffman.
-    fn text(&mut self, bits: u32) -> Option<Text<'a>> {
+    /// Reads a string whose length starts in the lowest `bits` of the next byte. The next higher bit is the Huffman flag.
+    fn string(&mut self, bits: u32) -> Option<FieldString<'a>> {
         let is_huffman = self.0.first()? & (1 << bits) != 0;
         let length = self.integer(bits)?;
-        Some(Text::new(self.0.split_off(..length)?, is_huffman))
+        Some(FieldString::new(self.0.split_off(..length)?, is_huffman))
     }
 }
 
-impl<'a> Iterator for Lines<'a> {
-    type Item = Line<'a>;
+impl<'a> Iterator for FieldLines<'a> {
+    type Item = FieldLine<'a>;
 
-    fn next(&mut self) -> Option<Line<'a>> {
+    fn next(&mut self) -> Option<FieldLine<'a>> {
         let name = match self.0.first()? >> 4 {
             0b1100..=0b1111 => {
                 let name = static_name(self.integer(6)?);
-                return Some(Line { name, value: None });
+                return Some(FieldLine { name, value: None });
             }
             0b0101 | 0b0111 => static_name(self.integer(4)?),
-            0b0010 | 0b0011 => self.text(3)?,
+            0b0010 | 0b0011 => self.string(3)?,
             // A reference to the dynamic table.
             _ => return None,
         };
-        let value = Some(self.text(7)?);
-        Some(Line { name, value })
+        let value = Some(self.string(7)?);
+        Some(FieldLine { name, value })
     }
 }
 
 /// The name of a pseudo-header in the static table (RFC 9204, appendix A).
-fn static_name(index: usize) -> Text<'static> {
+fn static_name(index: usize) -> FieldString<'static> {
     let name = match index {
         0 => ":authority",
         1 => ":path",
@@ -109,20 +107,20 @@ fn static_name(index: usize) -> Text<'static> {
         24..=28 | 63..=71 => ":status",
         _ => "",
     };
-    Text::new(name.as_bytes(), false)
+    FieldString::new(name.as_bytes(), false)
 }
 
-/// The bytes of a name or a value. They are decoded only when they are read.
+/// Lazily decodes the bytes of a field name or value.
 #[derive(Clone)]
-pub(super) struct Text<'a> {
+pub(super) struct FieldString<'a> {
     unread: &'a [u8],
     is_huffman: bool,
-    /// Bits that are read and not decoded yet, from the highest one.
+    /// Undecoded bits, aligned to the most significant bit.
     bits: u64,
     bit_count: u32,
 }
 
-impl<'a> Text<'a> {
+impl<'a> FieldString<'a> {
     fn new(bytes: &'a [u8], is_huffman: bool) -> Self {
         Self {
             unread: bytes,
@@ -134,7 +132,7 @@ impl<'a> Text<'a> {
 
     /// The next character and the length of its code.
     fn peek_code(&self) -> Option<(u8, u32)> {
-        // The first code of the current length, from the highest bit.
+        // The first code of the current length, aligned to the most significant bit.
         let mut first = 0_u64;
         let mut position_among = |length: u32, count: usize| {
             let position = ((self.bits - first) >> (64 - length)) as usize;
@@ -155,7 +153,7 @@ impl<'a> Text<'a> {
     }
 }
 
-impl Iterator for Text<'_> {
+impl Iterator for FieldString<'_> {
     type Item = u8;
 
     fn next(&mut self) -> Option<u8> {
@@ -169,7 +167,7 @@ impl Iterator for Text<'_> {
             self.bit_count += 8;
         }
         let (character, length) = self.peek_code()?;
-        // The padding at the end is shorter than any code that begins like it.
+        // Trailing padding is only a prefix of a code, so the subtraction fails and ends the string.
         self.bit_count = self.bit_count.checked_sub(length)?;
         self.bits <<= length;
         Some(character)

@@ -3,18 +3,18 @@
 //! A stream is reset unless its response is complete. It also ends when the client leaves the response unread for
 //! `idle_timeout`, as with HTTP/2.
 
-use super::body::{Content, Http3Body, ReadError};
+use super::body::{BodyReader, Http3Body, ReadError};
 use super::credit::StreamCredit;
 use super::fields;
 use super::frames::Violation;
 use super::transport::{ResponseHalf, Transport, code};
-use crate::departure::finish_forwarding;
+use crate::client_disconnect::finish_forwarding;
 use crate::handler::Handler;
 use crate::info::{ConnInfo, ConnLimits, InFlight};
 use crate::report::Reason;
 use crate::streams::{MAX_LOCAL_RESETS, finish_headers};
 use crate::upload::Upload;
-use crate::upload::discard::Discarding;
+use crate::upload::discard::BodyDiscarder;
 use crate::upload::feed::BodyReceiver;
 use bytes::Bytes;
 use dgate_core::internal::exchange::EarlyHints;
@@ -35,14 +35,13 @@ use tokio::time::{Instant, Sleep, sleep};
 
 const LOG_TARGET: &str = "dgate::server::http3::request";
 
-/// How many more requests a client may cancel before they start than it lets start. More of them are a flood.
+/// The flood threshold: how far the number of requests cancelled before they start may exceed the number of started requests.
 const MAX_CANCELLED: usize = 1024;
-/// After this number of broken streams, the client has to use a new connection. h3 and quinn keep some bytes until the
-/// connection ends, for each stream that has no head or that the gateway resets.
-const MAX_BROKEN: usize = 2048;
-/// How long a request that usually has no body waits for the end of its stream. Then it counts as one with a body.
+/// After this many failed streams, the client must reconnect. For each stream that has no head or that the gateway resets, h3 and quinn retain some memory until the connection closes.
+const MAX_FAILED_STREAMS: usize = 2048;
+/// How long to wait for the end of the stream if a request normally has no body. After that, a body is assumed.
 const STREAM_END_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum size of a DATA frame. Each is a copy, which waits until the client reads.
+/// The maximum size of a DATA frame. Each frame is copied and buffered until the client reads it.
 const MAX_WRITE_SIZE: usize = 32 * 1024;
 
 /// Ready when the client cancels the request, has acknowledged the whole response, or the connection has ended.
@@ -50,7 +49,7 @@ pub(super) trait Stopped: Future<Output = Result<Option<VarInt>, StoppedError>> 
 
 impl<F: Future<Output = Result<Option<VarInt>, StoppedError>>> Stopped for F {}
 
-/// What the requests of a connection share.
+/// State shared by a connection's requests.
 pub(super) struct Shared<H> {
     pub(super) quic: quinn::Connection,
     pub(super) info: Arc<ConnInfo>,
@@ -59,26 +58,26 @@ pub(super) struct Shared<H> {
     /// Number of complete responses that the client has not acknowledged yet.
     pub(super) unacknowledged: AtomicU32,
     handler: H,
-    /// Number of streams with an error of the client.
+    /// The number of streams that failed because of a client error.
     errors: AtomicUsize,
     /// See [`MAX_CANCELLED`].
     cancelled: AtomicUsize,
-    /// See [`MAX_BROKEN`].
-    broken: AtomicUsize,
+    /// See [`MAX_FAILED_STREAMS`].
+    failed_streams: AtomicUsize,
 }
 
 /// Why a stream does not reach the handler.
-enum Refusal {
+enum Rejection {
     Cancelled,
     HeadTimeout,
     Invalid(Violation),
 }
 
-impl From<ReadError> for Refusal {
+impl From<ReadError> for Rejection {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Violation(violation) => Self::Invalid(violation),
-            // The text of h3 is not for the log, because it quotes header values.
+            // h3's message must not be logged, because it quotes header values.
             ReadError::Stream(StreamError::StreamError {
                 code: Code::H3_MESSAGE_ERROR,
                 ..
@@ -107,10 +106,10 @@ enum ResponseError {
 struct ValidRequest<'a> {
     request: Request<Upload>,
     reply: Reply<'a>,
-    discarding: Discarding,
+    discarder: BodyDiscarder,
 }
 
-/// Serves a stream. The connection counts as busy until the client has the whole response.
+/// Serves a stream. The connection counts as busy until the client acknowledges the whole response.
 pub(super) async fn serve<H: Handler>(
     shared: Arc<Shared<H>>,
     resolver: RequestResolver<Transport, Bytes>,
@@ -121,28 +120,28 @@ pub(super) async fn serve<H: Handler>(
     let mut stopped = pin!(stopped);
     let opened = match shared.open(resolver).await {
         Ok(opened) => opened,
-        Err(refusal) => return shared.refuse(refusal),
+        Err(rejection) => return shared.reject(rejection),
     };
     let ValidRequest {
         request,
         mut reply,
-        mut discarding,
+        mut discarder,
     } = opened;
     // A request that is cancelled before it is read starts no work.
     if poll_fn(|cx| Poll::Ready(stopped.as_mut().poll(cx).is_ready())).await {
         reply.reset_code = Some(Code::H3_REQUEST_REJECTED);
-        return shared.refuse(Refusal::Cancelled);
+        return shared.reject(Rejection::Cancelled);
     }
     let cancelled = shared.cancelled.load(Relaxed);
     shared.cancelled.store(cancelled.saturating_sub(1), Relaxed);
     let responded = {
         let respond = pin!(reply.run(&shared.handler, request, stopped.as_mut()));
-        discarding.during(respond).await
+        discarder.during(respond).await
     };
     match responded {
         Ok(()) => {
             reply.reset_code = None;
-            discarding.finish().await;
+            discarder.finish().await;
             shared.unacknowledged.fetch_add(1, Relaxed);
             let _ = stopped.await;
             shared.unacknowledged.fetch_sub(1, Relaxed);
@@ -150,7 +149,7 @@ pub(super) async fn serve<H: Handler>(
         Err(error) => {
             tracing::debug!(target: LOG_TARGET, %error, "an HTTP/3 response ended early");
             if !matches!(error, ResponseError::Cancelled) {
-                shared.broken.fetch_add(1, Relaxed);
+                shared.failed_streams.fetch_add(1, Relaxed);
             }
             match error {
                 ResponseError::Cancelled | ResponseError::Unread => {
@@ -181,22 +180,24 @@ impl<H> Shared<H> {
             unacknowledged: AtomicU32::new(0),
             errors: AtomicUsize::new(0),
             cancelled: AtomicUsize::new(0),
-            broken: AtomicUsize::new(0),
+            failed_streams: AtomicUsize::new(0),
         }
     }
 
-    /// Whether the connection has had [`MAX_BROKEN`] streams.
-    pub(super) fn has_too_many_broken_streams(&self) -> bool {
-        self.broken.load(Relaxed) >= MAX_BROKEN
+    /// Returns whether [`MAX_FAILED_STREAMS`] has been reached.
+    pub(super) fn has_too_many_failed_streams(&self) -> bool {
+        self.failed_streams.load(Relaxed) >= MAX_FAILED_STREAMS
     }
 
-    /// Reads the head, and finds out whether a body follows.
+    /// Reads and validates the head, and determines whether a body follows.
     async fn open(
         &self,
         resolver: RequestResolver<Transport, Bytes>,
-    ) -> Result<ValidRequest<'_>, Refusal> {
+    ) -> Result<ValidRequest<'_>, Rejection> {
         let head = lazy_timeout(self.limits.header_timeout, pin!(resolver.resolve_request())).await;
-        let (mut request, stream) = head.ok_or(Refusal::HeadTimeout)?.map_err(ReadError::from)?;
+        let (mut request, stream) = head
+            .ok_or(Rejection::HeadTimeout)?
+            .map_err(ReadError::from)?;
         let (response, mut content) = stream.split();
         let mut reply = Reply {
             stream: response,
@@ -204,11 +205,11 @@ impl<H> Shared<H> {
             idle_timeout: self.limits.idle_timeout,
             reset_code: Some(Code::H3_MESSAGE_ERROR),
         };
-        let length = fields::check_head(&mut request).map_err(|why| {
+        let length = fields::check_head(&mut request).map_err(|reason| {
             content.stop_sending(Code::H3_MESSAGE_ERROR);
-            Refusal::Invalid(Violation::Malformed(why))
+            Rejection::Invalid(Violation::Malformed(reason))
         })?;
-        let mut content = Content::new(content, length);
+        let mut content = BodyReader::new(content, length);
         let wait = if is_usually_empty(&request, length) {
             STREAM_END_TIMEOUT
         } else {
@@ -217,43 +218,43 @@ impl<H> Shared<H> {
         let ahead = lazy_timeout(Some(wait), pin!(poll_fn(|cx| content.poll_peek(cx)))).await;
         ahead.transpose()?;
         reply.reset_code = Some(Code::H3_INTERNAL_ERROR);
-        let (body, discarding) = if content.has_ended() {
+        let (body, discarder) = if content.has_ended() {
             (
                 Upload::from_receiver(BodyReceiver::new(Bytes::new(), None, 0)),
-                Discarding::default(),
+                BodyDiscarder::default(),
             )
         } else {
-            let (body, discarding) = Http3Body::new(content);
-            (Upload::from_http3(Box::new(body)), discarding)
+            let (body, discarder) = Http3Body::new(content);
+            (Upload::from_http3(Box::new(body)), discarder)
         };
         Ok(ValidRequest {
             request: request.map(|()| body),
             reply,
-            discarding,
+            discarder,
         })
     }
 
-    /// Counts a stream that has ended without a handler, and closes a connection that has too many.
+    /// Counts a stream that never reached the handler, and closes the connection if there are too many.
     #[cold]
-    fn refuse(&self, refusal: Refusal) {
+    fn reject(&self, rejection: Rejection) {
         if self.quic.close_reason().is_some() {
             return;
         }
-        self.broken.fetch_add(1, Relaxed);
+        self.failed_streams.fetch_add(1, Relaxed);
         let peer = self.info.peer;
-        let (count, limit, message) = match refusal {
-            Refusal::Cancelled => (
+        let (count, limit, message) = match rejection {
+            Rejection::Cancelled => (
                 &self.cancelled,
                 MAX_CANCELLED,
                 "too many cancelled requests",
             ),
             _ => (&self.errors, MAX_LOCAL_RESETS, "too many invalid requests"),
         };
-        match refusal {
-            Refusal::Cancelled => (),
-            Refusal::HeadTimeout => Reason::Http3StreamLate.report_for(peer),
-            Refusal::Invalid(Violation::TooLarge) => Reason::Http3StreamHeaders.report_for(peer),
-            Refusal::Invalid(violation) => {
+        match rejection {
+            Rejection::Cancelled => (),
+            Rejection::HeadTimeout => Reason::Http3HeaderTimeout.report_for(peer),
+            Rejection::Invalid(Violation::TooLarge) => Reason::Http3StreamHeaders.report_for(peer),
+            Rejection::Invalid(violation) => {
                 Reason::Http3StreamProtocol.report_error(peer, &violation);
             }
         }
@@ -265,7 +266,7 @@ impl<H> Shared<H> {
     }
 }
 
-/// Other requests start at once, because their clients may wait for the response before they send the body.
+/// Returns whether the request is unlikely to have a body. Other requests must start immediately, because their clients may wait for the response before sending the body.
 fn is_usually_empty(request: &Request<()>, length: Option<u64>) -> bool {
     match length {
         Some(length) => length == 0,
@@ -276,7 +277,7 @@ fn is_usually_empty(request: &Request<()>, length: Option<u64>) -> bool {
     }
 }
 
-/// Like [`tokio::time::timeout`], but without a timer for work that is ready at once. `None` if the time is over.
+/// Like [`tokio::time::timeout`], but creates no timer if `work` is ready immediately. Returns `None` on timeout.
 fn lazy_timeout<F: Future>(
     limit: Option<Duration>,
     mut work: Pin<&mut F>,
@@ -293,13 +294,13 @@ fn lazy_timeout<F: Future>(
     })
 }
 
-/// The response of a stream.
+/// Sends a stream's response.
 struct Reply<'a> {
     stream: ResponseHalf,
     info: &'a Arc<ConnInfo>,
     /// How long a client may leave a part of the response unread.
     idle_timeout: Option<Duration>,
-    /// The code of the reset, until the response is complete.
+    /// The code with which to reset the stream on drop. `None` once the response is complete.
     reset_code: Option<Code>,
 }
 
@@ -314,7 +315,7 @@ impl Drop for Reply<'_> {
     }
 }
 
-/// What happens while the handler runs.
+/// An event that occurs while waiting for the handler.
 enum Event<B> {
     Response(Response<B>),
     Interim,
@@ -424,8 +425,7 @@ async fn send_interim(
 
 /// Sends a frame as fast as the client reads it.
 ///
-/// quinn wakes the task when the client takes more, and when the stream could send but others come first on a slow
-/// connection. So the client does not read if nothing but the timer wakes the task.
+/// quinn wakes the task when the client grants more credit, and when other streams make progress on a slow connection. If only the timer wakes the task, the client has therefore stopped reading.
 fn write<F: Future<Output = Result<(), StreamError>>>(
     mut frame: Pin<&mut F>,
     idle_timeout: Option<Duration>,

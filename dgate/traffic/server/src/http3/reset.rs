@@ -1,10 +1,8 @@
 //! Stateless resets (RFC 9000 §10.3): after a crash, the next process tells clients that their connections are gone.
 //!
-//! It needs two keys of the previous process: one recognizes its connection ids, and one makes their reset tokens.
+//! This requires two keys to survive the restart: one authenticates connection IDs, and the other derives their reset tokens.
 //!
-//! An endpoint gives the token of an id that it does not know to whoever asks. So no two endpoints that run at the same
-//! time may have the same keys (§21.11), although nodes and restored backups share their secrets. The keys therefore
-//! also depend on the running kernel, the host name and the address.
+//! An endpoint reveals the token for an unknown connection ID to any sender, so concurrently running endpoints must never share keys (§21.11). Cluster nodes and restored backups do share their secrets, so the keys are also derived from the kernel's boot ID, the host name and the listen address.
 
 use crate::tls::ResetSecret;
 use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
@@ -18,17 +16,17 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::server::http3::reset";
 
-/// The first file tells machines apart, also clones of one image. The second one tells the containers of a machine apart.
+/// The boot ID distinguishes machines, including clones of one image. The host name distinguishes containers on one machine.
 const HOST_FILES: [&str; 2] = [
     "/proc/sys/kernel/random/boot_id",
     "/proc/sys/kernel/hostname",
 ];
-/// The random part of a connection id. With the 3 bytes of quinn, an id would return after its token has become known.
+/// The length of a connection ID's random part. With quinn's default of 3 bytes, an ID could recur after its token was revealed.
 const NONCE_BYTES: usize = 8;
-/// The part of a connection id that marks it as one of this endpoint.
+/// The length of the HMAC tag that identifies a connection ID as issued by this endpoint.
 const TAG_BYTES: usize = 4;
 
-/// The settings of the endpoint at `address`. Its keys are random without a secret, or if the host cannot be identified.
+/// Returns the configuration for the endpoint at `address`. The keys are random if there is no secret or the host cannot be identified.
 pub(super) fn endpoint_config(
     secret: Option<&ResetSecret>,
     address: SocketAddr,
@@ -39,20 +37,19 @@ pub(super) fn endpoint_config(
             derive(&secret, &format!("{host}{address}"))
         }
         _ => {
-            tracing::debug!(target: LOG_TARGET, %address, "the keys for stateless resets end with this process");
+            tracing::debug!(target: LOG_TARGET, %address, "the keys for stateless resets will not survive a restart");
             Key::generate(HMAC_SHA256, &rand::SystemRandom::new())?
         }
     };
     let ids = ConnectionIds(derive(&root, "connection ids"));
     let mut config = EndpointConfig::new(Arc::new(derive(&root, "reset tokens")));
     config.cid_generator(move || Box::new(ids.clone()));
-    // quinn's 50 resets per second would leave most clients waiting. Only a packet with an id of this endpoint gets one,
-    // and it is smaller than that packet.
+    // quinn's default of 50 resets per second would leave most clients waiting. Removing the limit is safe, because only a packet with a valid connection ID triggers a reset, and the reset is smaller than that packet.
     config.min_reset_interval(Duration::ZERO);
     Ok(config)
 }
 
-/// The lines of [`HOST_FILES`], which only Linux has.
+/// Returns the concatenated contents of [`HOST_FILES`], which exist only on Linux.
 fn host_identity() -> Option<String> {
     HOST_FILES
         .into_iter()
@@ -64,7 +61,7 @@ fn derive(key: &Key, purpose: &str) -> Key {
     Key::new(HMAC_SHA256, hmac::sign(key, purpose.as_bytes()).as_ref())
 }
 
-/// Makes and recognizes the connection ids of an endpoint.
+/// Generates and validates an endpoint's connection IDs.
 #[derive(Clone)]
 struct ConnectionIds(Key);
 

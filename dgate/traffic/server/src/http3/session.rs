@@ -1,8 +1,6 @@
-//! The TLS of a QUIC connection. It has the same configuration as over TCP: the certificate, the client authentication
-//! and the ticket keys of the domain.
+//! Selects a QUIC connection's TLS configuration by server name. Each domain uses the same certificate, client authentication and ticket keys as over TCP.
 //!
-//! quinn wants the configuration before it has read the ClientHello. So a [`Session`] collects that message, which may
-//! come in several packets, and then starts the real session.
+//! quinn requires the configuration before it reads the ClientHello. A [`Session`] therefore buffers the ClientHello, which may span several packets, and then starts the real session.
 
 use crate::Host;
 use crate::tls::DefaultCertificate;
@@ -20,7 +18,7 @@ use rustls::server::{Acceptor, ResolvesServerCertUsingSni};
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
-/// The maximum size of a ClientHello: that of one TLS record. Browsers send 2 KiB.
+/// The maximum size of a ClientHello, equal to one TLS record. Browsers send 2 KiB.
 const MAX_HELLO: usize = 16 * 1024;
 
 /// A configuration without certificates, for the packets before the ClientHello.
@@ -35,14 +33,14 @@ pub(super) fn config_without_certificates() -> Result<Arc<dyn crypto::ServerConf
 /// Chooses the configuration of one connection.
 pub(super) struct TlsSelector<H> {
     pub(super) host: H,
-    /// That of the listener.
+    /// The listener's port.
     pub(super) port: u16,
     pub(super) default: DefaultCertificate,
-    pub(super) blank: Arc<dyn crypto::ServerConfig>,
+    pub(super) placeholder: Arc<dyn crypto::ServerConfig>,
     pub(super) selection: OnceLock<TlsSelection>,
 }
 
-/// What the ClientHello has led to.
+/// The server name and client authentication settings selected by the ClientHello.
 pub(super) struct TlsSelection {
     pub(super) name: Option<Arc<str>>,
     pub(super) client_auth: Option<Arc<ClientAuth>>,
@@ -61,7 +59,7 @@ impl<H: Host> TlsSelector<H> {
             });
         let client_auth = handshake.as_ref().ok().and_then(|h| h.client_auth.clone());
         let _ = self.selection.set(TlsSelection { name, client_auth });
-        // The clone shares the ticket keys of the domain, and has no early data either.
+        // The clone shares the domain's ticket keys, and keeps early data disabled.
         let mut config = Arc::unwrap_or_clone(handshake?.config);
         config.alpn_protocols = vec![b"h3".to_vec()];
         match QuicServerConfig::try_from(config) {
@@ -73,11 +71,11 @@ impl<H: Host> TlsSelector<H> {
 
 impl<H: Host> crypto::ServerConfig for TlsSelector<H> {
     fn initial_keys(&self, version: u32, id: &ConnectionId) -> Result<Keys, UnsupportedVersion> {
-        self.blank.initial_keys(version, id)
+        self.placeholder.initial_keys(version, id)
     }
 
     fn retry_tag(&self, version: u32, id: &ConnectionId, packet: &[u8]) -> [u8; 16] {
-        self.blank.retry_tag(version, id, packet)
+        self.placeholder.retry_tag(version, id, packet)
     }
 
     fn start_session(
@@ -86,7 +84,7 @@ impl<H: Host> crypto::ServerConfig for TlsSelector<H> {
         parameters: &TransportParameters,
     ) -> Box<dyn crypto::Session> {
         Box::new(Session {
-            inner: self.blank.clone().start_session(version, parameters),
+            inner: self.placeholder.clone().start_session(version, parameters),
             pending: Some(Box::new(PendingHello {
                 selector: self,
                 version,
@@ -97,7 +95,7 @@ impl<H: Host> crypto::ServerConfig for TlsSelector<H> {
     }
 }
 
-/// The name in a ClientHello. rustls reads one only from a TLS record, which QUIC does not have.
+/// Extracts the server name from a ClientHello. rustls parses only TLS records, which QUIC does not use, so the message is wrapped in one.
 fn server_name(hello: &[u8]) -> Result<Option<Arc<str>>, TransportError> {
     let invalid = |error: &dyn ToString| alert(AlertDescription::DecodeError, error.to_string());
     let length = u16::try_from(hello.len()).map_err(|error| invalid(&error))?;
@@ -122,12 +120,12 @@ fn alert(description: AlertDescription, reason: impl ToString) -> TransportError
 }
 
 struct Session<H> {
-    /// A blank session that gets no data, until the ClientHello is complete.
+    /// A placeholder session until the ClientHello is complete, and then the real session.
     inner: Box<dyn crypto::Session>,
     pending: Option<Box<PendingHello<H>>>,
 }
 
-/// What the real session needs for its start.
+/// The partial ClientHello, and the parameters for starting the real session.
 struct PendingHello<H> {
     selector: Arc<TlsSelector<H>>,
     version: u32,

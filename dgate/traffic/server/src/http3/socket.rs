@@ -1,8 +1,6 @@
-//! The UDP socket of an address, and how the next process gets its port.
+//! The UDP socket for HTTP/3, including port handover during a zero-downtime upgrade.
 //!
-//! A process that drains still needs the port for its connections, and two sockets on one port would get each other's
-//! packets. So the next process starts without HTTP/3, and binds the port when it is free. It recognizes a gateway by
-//! `SO_REUSEPORT`, which is set after the bind. Any other owner of the port is an error.
+//! A draining process still needs the port for its connections, and two sockets on one port would receive each other's packets. The new process therefore starts without HTTP/3, and binds the port once it is free. A gateway sets `SO_REUSEPORT` after binding, which lets the new process recognize it. If any other process owns the port, startup fails.
 
 use crate::Inherited;
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
@@ -23,19 +21,19 @@ const LOG_TARGET: &str = "dgate::server::http3::socket";
 
 /// The size of both kernel buffers. All connections of an address share them.
 const BUFFER_SIZE: usize = 4 << 20;
-/// How often a port of the previous process is tried.
+/// How often to retry binding a port that the previous process still holds.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a connection waits for space in the send buffer. That is the shortest timer of tokio.
-const SEND_PAUSE: Duration = Duration::from_millis(1);
+/// How long a connection waits for space in the send buffer. This is tokio's timer resolution.
+const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// A UDP port that belongs to no runtime yet.
+/// A UDP port that is not yet registered with a runtime.
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(super) address: SocketAddr,
     /// The parent process keeps the socket open for the next process.
     pub(super) is_inherited: bool,
     only_v6: bool,
-    /// `None` while the previous process has the port.
+    /// `None` while the previous process holds the port.
     socket: Option<UdpSocket>,
 }
 
@@ -65,7 +63,7 @@ impl Port {
         })
     }
 
-    /// Registers the socket with this runtime, as soon as the previous process has left the port.
+    /// Waits for the previous process to release the port, and registers the socket with the current runtime.
     pub(super) async fn open(self) -> io::Result<Udp> {
         if let Some(socket) = self.socket {
             return Udp::new(socket, self.address);
@@ -85,7 +83,7 @@ impl Port {
     }
 }
 
-/// With `reuse_port`, the bind also succeeds on the port of another gateway.
+/// Binds a UDP socket. With `reuse_port`, this succeeds even if another gateway holds the port.
 fn bind(address: SocketAddr, only_v6: bool, reuse_port: bool) -> io::Result<UdpSocket> {
     let socket = Socket::new(
         Domain::for_address(address),
@@ -143,13 +141,12 @@ fn enlarge_buffers(socket: &SockRef<'_>, address: SocketAddr) {
 
 /// A socket that one worker reads and all workers write.
 ///
-/// quinn's own socket also waits for space to write. The kernel reports that after each packet, and would wake the
-/// reading worker for every response of another one.
+/// quinn's default socket also registers for write readiness. The kernel signals that after each packet, which would wake the reading worker whenever another worker sends a response.
 #[derive(Debug)]
 pub(super) struct Udp {
     socket: AsyncFd<UdpSocket>,
     state: UdpSocketState,
-    /// A packet has not fitted into the send buffer.
+    /// Set when a send fails because the send buffer is full.
     full: AtomicBool,
 }
 
@@ -170,7 +167,7 @@ impl AsyncUdpSocket for Udp {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Box::pin(WritePoller {
             udp: self,
-            pause: None,
+            delay: None,
         })
     }
 
@@ -190,14 +187,14 @@ impl AsyncUdpSocket for Udp {
             let mut readable = ready!(self.socket.poll_read_ready(cx))?;
             match self.state.recv(self.socket.get_ref().into(), buffers, meta) {
                 Ok(packets) => {
-                    // The queue is empty, which saves the system call that would find that out.
+                    // A partial batch means that the queue is empty, so skip the system call that would return `WouldBlock`.
                     if packets < buffers.len() {
                         readable.clear_ready();
                     }
                     return Poll::Ready(Ok(packets));
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => readable.clear_ready(),
-                // quinn would end the endpoint with all its connections. The next packet tries again.
+                // An error would make quinn close the endpoint and all its connections. Retry when the next packet arrives.
                 Err(error) => {
                     tracing::debug!(target: LOG_TARGET, %error, "cannot receive a UDP packet");
                     readable.clear_ready();
@@ -227,18 +224,18 @@ impl AsyncUdpSocket for Udp {
 #[derive(Debug)]
 struct WritePoller {
     udp: Arc<Udp>,
-    pause: Option<Pin<Box<Sleep>>>,
+    delay: Option<Pin<Box<Sleep>>>,
 }
 
 impl UdpPoller for WritePoller {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.pause.is_none() && self.udp.full.load(Relaxed) {
+        if self.delay.is_none() && self.udp.full.load(Relaxed) {
             self.udp.full.store(false, Relaxed);
-            self.pause = Some(Box::pin(sleep(SEND_PAUSE)));
+            self.delay = Some(Box::pin(sleep(SEND_RETRY_DELAY)));
         }
-        if let Some(pause) = &mut self.pause {
-            ready!(pause.as_mut().poll(cx));
-            self.pause = None;
+        if let Some(delay) = &mut self.delay {
+            ready!(delay.as_mut().poll(cx));
+            self.delay = None;
         }
         Poll::Ready(Ok(()))
     }

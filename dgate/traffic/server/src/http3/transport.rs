@@ -1,7 +1,6 @@
-//! A QUIC connection and its streams, as h3 uses them.
+//! Implements h3's QUIC transport traits for quinn.
 //!
-//! h3-quinn serves the control streams. Request streams have types of their own, because those of h3-quinn hide when a
-//! client cancels, and end cleanly when they are dropped. All that h3 reads passes through [`CheckedStream`].
+//! Control streams use h3-quinn. Request streams use custom types, because h3-quinn's streams hide client cancellation and finish cleanly when dropped. Everything that h3 reads passes through [`CheckedStream`].
 
 use super::frames::{CheckedStream, Violation};
 use bytes::{Buf, Bytes};
@@ -14,7 +13,7 @@ use std::slice;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// Maximum number of packets whose data is read as one piece. Each piece is a write to the upstream.
+/// The maximum number of packets to combine into one chunk. Each chunk costs one upstream write.
 const MAX_PACKETS_PER_READ: usize = 32;
 /// A HEADERS frame with only `:status: 431`.
 const HEADERS_TOO_LARGE: &[u8] = b"\x01\x08\x00\x00\x5f\x09\x03431";
@@ -26,7 +25,7 @@ pub(super) type RequestHalf = h3::server::RequestStream<CheckedStream<Incoming>,
 /// The half of a request that sends its response.
 pub(super) type ResponseHalf = h3::server::RequestStream<Outgoing, Bytes>;
 
-/// An error code of HTTP/3 for quinn.
+/// Converts an HTTP/3 error code to quinn's representation.
 pub(super) fn code(code: Code) -> VarInt {
     to_varint(code.value())
 }
@@ -39,16 +38,16 @@ fn id(id: quinn::StreamId) -> StreamId {
     StreamId::try_from(u64::from(id)).expect("both libraries have ids of 62 bits")
 }
 
-/// h3 passes such errors on unchanged. The task of the connection finds out by itself when the connection has ended.
+/// Wraps an error so that h3 propagates it unchanged. The connection's task detects a closed connection separately.
 fn stream_error(error: impl std::error::Error + Send + Sync + 'static) -> StreamErrorIncoming {
     StreamErrorIncoming::Unknown(Box::new(error))
 }
 
-/// The connection.
+/// Adapts a quinn connection for h3.
 pub(super) struct Transport {
     quic: quinn::Connection,
     control: h3_quinn::Connection,
-    /// The task of the connection accepts request streams, puts one here, and polls h3.
+    /// The next request stream. The connection's task stores it here before polling h3.
     next: Arc<Mutex<Option<Stream>>>,
 }
 
@@ -105,14 +104,14 @@ impl quic::OpenStreams<Bytes> for Transport {
     }
 }
 
-/// A request stream until its head is read.
+/// A bidirectional request stream, which is split after its head is read.
 pub(super) struct Stream {
     outgoing: Outgoing,
     incoming: CheckedStream<Incoming>,
 }
 
 impl Stream {
-    /// A stream whose head and trailers have at most `limit` bytes each.
+    /// Creates a stream whose head and trailers are limited to `limit` bytes each.
     pub(super) fn new(send: quinn::SendStream, recv: quinn::RecvStream, limit: usize) -> Self {
         let incoming = Incoming {
             stream: recv,
@@ -128,9 +127,9 @@ impl Stream {
         }
     }
 
-    /// Tells the client what is wrong with the head. h3 only drops the stream.
+    /// Rejects an invalid head with status 431 or an error code. h3 would only drop the stream.
     #[cold]
-    fn refuse(&mut self, violation: Violation, cx: &mut Context<'_>) {
+    fn reject(&mut self, violation: Violation, cx: &mut Context<'_>) {
         use quic::{RecvStream, SendStream};
         if violation == Violation::TooLarge {
             self.outgoing.begun = true;
@@ -158,7 +157,7 @@ impl quic::RecvStream for Stream {
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Polled<Option<Bytes>> {
         let polled = self.incoming.poll_data(cx);
         if let Some(violation) = self.incoming.violation() {
-            self.refuse(violation, cx);
+            self.reject(violation, cx);
         }
         polled
     }
@@ -194,7 +193,7 @@ impl quic::SendStream<Bytes> for Stream {
     }
 }
 
-/// The direction of a request stream from the client.
+/// The receiving half of a request stream.
 pub(super) struct Incoming {
     stream: quinn::RecvStream,
     ended: bool,
@@ -226,14 +225,14 @@ impl quic::RecvStream for Incoming {
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        // With another code, such as the 0 of quinn, clients discard the response (RFC 9114 §4.1).
+        // Any other code, including quinn's default of 0, makes clients discard the response (RFC 9114 §4.1).
         if !self.ended {
             let _ = self.stream.stop(code(Code::H3_NO_ERROR));
         }
     }
 }
 
-/// The direction of a request stream to the client.
+/// The sending half of a request stream.
 pub(super) struct Outgoing {
     stream: quinn::SendStream,
     /// The rest of the current frame.
@@ -272,7 +271,7 @@ impl quic::SendStream<Bytes> for Outgoing {
 }
 
 impl Drop for Outgoing {
-    /// quinn ends the stream cleanly otherwise, which the status 431 of h3 relies on.
+    /// Resets the stream if nothing was sent or a frame is incomplete. Otherwise, quinn finishes it cleanly, which h3's 431 response relies on.
     fn drop(&mut self) {
         if !self.begun || !self.unsent.is_empty() {
             let _ = self.stream.reset(code(Code::H3_REQUEST_INCOMPLETE));

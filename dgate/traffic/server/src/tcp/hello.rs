@@ -1,45 +1,45 @@
-//! Reads the server name from a ClientHello, which stays in the socket for whoever ends TLS.
+//! Peeks at a ClientHello to extract the server name, leaving the bytes in the socket for the TLS handshake.
 
 use crate::peek::has_more_than;
 use dgate_core::BoxError;
 use rustls::server::Acceptor;
 use tokio::net::TcpStream;
 
-/// The type of a handshake record, and the major version of all TLS.
-const START: [u8; 2] = [22, 3];
+/// The first bytes of a TLS handshake: the record type and the major version.
+const TLS_RECORD_PREFIX: [u8; 2] = [22, 3];
 
-/// Room for a hello with post-quantum keys. Larger ones get more.
-const FIRST_BYTES: usize = 2 << 10;
-/// The socket's buffer must be able to hold it all.
+/// The initial buffer size, which is enough for a ClientHello with post-quantum keys.
+const INITIAL_BUFFER_SIZE: usize = 2 << 10;
+/// The maximum ClientHello size. The whole message must fit into the socket's receive buffer.
 const MAX_BYTES: usize = 32 << 10;
 
-/// What a client asks for.
+/// The ClientHello fields that are needed for routing.
 pub(super) struct Hello {
     pub(super) server_name: Option<Box<str>>,
-    /// Its first protocol of ALPN.
+    /// The client's first ALPN protocol.
     pub(super) protocol: Option<Vec<u8>>,
 }
 
-/// `None` if the client does not begin with a valid hello of TLS 1.2 or later.
+/// Peeks at the ClientHello. Returns `None` unless the connection starts with a valid one for TLS 1.2 or later.
 ///
 /// # Errors
-/// The hello is too large, or ends early.
+/// Fails if the ClientHello is too large or truncated.
 pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> {
     let mut acceptor = Acceptor::default();
-    let mut bytes = vec![0; FIRST_BYTES];
+    let mut bytes = vec![0; INITIAL_BUFFER_SIZE];
     let mut known = 0;
     loop {
-        let seen = stream.peek(&mut bytes).await?;
-        if !START.starts_with(&bytes[..seen.min(START.len())]) {
+        let available = stream.peek(&mut bytes).await?;
+        if !TLS_RECORD_PREFIX.starts_with(&bytes[..available.min(TLS_RECORD_PREFIX.len())]) {
             return Ok(None);
         }
-        let mut unread = bytes.get(known..seen).unwrap_or_default();
+        let mut unread = bytes.get(known..available).unwrap_or_default();
         while !unread.is_empty() {
             acceptor.read_tls(&mut unread)?;
             let accepted = match acceptor.accept() {
                 Ok(Some(accepted)) => accepted,
                 Ok(None) => continue,
-                // HTTPS answers it with an alert, and the upstream of a port may understand it.
+                // This is not fatal: an HTTPS listener responds with an alert, and a stream's upstream may accept the message.
                 Err(_) => return Ok(None),
             };
             let hello = accepted.client_hello();
@@ -49,7 +49,7 @@ pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> 
                 protocol: protocol.map(<[u8]>::to_vec),
             }));
         }
-        known = seen;
+        known = available;
         if known >= MAX_BYTES {
             return Err(format!("the ClientHello has more than {MAX_BYTES} bytes").into());
         }
@@ -59,7 +59,7 @@ pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> 
         if has_more_than(stream, known).await? {
             continue;
         }
-        if known < START.len() {
+        if known < TLS_RECORD_PREFIX.len() {
             return Ok(None);
         }
         return Err("the connection ended within the ClientHello".into());

@@ -1,4 +1,4 @@
-//! Dispatches a TCP connection to its stream by port, or by server name in `named`.
+//! Dispatches a TCP connection to a stream (a TCP proxy route) by port. `named` adds routing by server name.
 
 #[cfg(feature = "tls")]
 mod hello;
@@ -13,11 +13,11 @@ use super::report::{Details, Reason};
 use std::sync::Arc;
 use tokio::net::TcpStream;
 
-/// A listener on which streams can get connections.
+/// A port on which TCP streams can receive connections.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamPort {
     pub number: u16,
-    /// Whether other names go to HTTPS.
+    /// Whether server names without a stream are served as HTTPS.
     pub has_https: bool,
 }
 
@@ -27,7 +27,7 @@ pub type StreamHandler = Box<dyn FnOnce(Incoming) + Send>;
 /// A connection for a stream. Nothing but a PROXY header has been read from it.
 pub struct Incoming {
     pub socket: TcpStream,
-    /// Counts the connection in the limits of the server. Keep it while the socket is open.
+    /// Counts towards the server's connection limits. Keep it while the socket is open.
     pub info: Arc<ConnInfo>,
     pub guard: Guard,
     /// Whether the peer is a load balancer whose PROXY header may still arrive.
@@ -54,7 +54,7 @@ impl From<Accepted> for Incoming {
     }
 }
 
-/// Serves a connection of a listener for streams. Without a stream, it is closed.
+/// Dispatches a connection from a stream listener, or closes it if no stream matches.
 pub(super) fn accept(accepted: Accepted, host: &impl Host) {
     let port = StreamPort {
         number: accepted.listener_port,
@@ -65,15 +65,10 @@ pub(super) fn accept(accepted: Accepted, host: &impl Host) {
         tokio::spawn(named::serve(accepted, port, host.clone()));
         return;
     }
-    hand_over(accepted, port, None, host);
+    dispatch(accepted, port, None, host);
 }
 
-fn hand_over(
-    accepted: Accepted,
-    port: StreamPort,
-    server_name: Option<Box<str>>,
-    host: &impl Host,
-) {
+fn dispatch(accepted: Accepted, port: StreamPort, server_name: Option<Box<str>>, host: &impl Host) {
     let Some(handler) = host.find_stream(port, server_name.as_deref()) else {
         return report_unmatched(&accepted, server_name.as_deref());
     };

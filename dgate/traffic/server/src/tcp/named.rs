@@ -1,7 +1,7 @@
-//! Chooses a stream by the server name, on ports that have such streams.
+//! Routes connections to TCP streams by TLS server name (SNI).
 
 use super::hello::{self, Hello};
-use super::{Incoming, StreamPort, hand_over, report_unmatched};
+use super::{Incoming, StreamPort, dispatch, report_unmatched};
 use crate::Host;
 use crate::acceptor::{Accepted, handshake_until};
 use crate::conn::first_byte;
@@ -11,17 +11,17 @@ use crate::report::Reason;
 use crate::tls::{self, HANDSHAKE_TIMEOUT, Tls};
 use tokio::time::{Instant, timeout_at};
 
-/// How a connection begins.
-enum Start {
+/// The result of inspecting a connection's first bytes.
+enum FirstBytes {
     Tls(Hello),
     Other,
-    /// The client has sent nothing within the time for a handshake.
+    /// The client sent nothing within the handshake timeout.
     Silent,
-    /// It is to be closed.
+    /// The connection must be closed.
     Failed,
 }
 
-/// Serves a connection of a TLS listener. Names without a stream get HTTPS.
+/// Serves a connection on a TLS listener, falling back to HTTPS if no stream matches its server name.
 pub(crate) fn accept_tls<H: Host>(
     tls: &Tls,
     accepted: Accepted,
@@ -39,8 +39,8 @@ pub(crate) fn accept_tls<H: Host>(
     let tls = tls.clone();
     tokio::spawn(async move {
         match read_start(&accepted).await {
-            Start::Silent | Start::Failed => return,
-            Start::Tls(hello) if !is_own_challenge(&host, &hello) => {
+            FirstBytes::Silent | FirstBytes::Failed => return,
+            FirstBytes::Tls(hello) if !is_own_challenge(&host, &hello) => {
                 let name = hello.server_name.as_deref();
                 if let Some(stream) = name.and_then(|name| host.find_stream(port, Some(name))) {
                     return stream(Incoming {
@@ -50,54 +50,54 @@ pub(crate) fn accept_tls<H: Host>(
                     });
                 }
             }
-            Start::Tls(_) | Start::Other => {}
+            FirstBytes::Tls(_) | FirstBytes::Other => {}
         }
         tls::accept(&tls, accepted, limits, host, handler);
     });
 }
 
-/// Serves a connection of a listener for streams. The stream without names gets what no other one takes.
+/// Serves a connection on a stream listener, falling back to the stream without `hosts`.
 pub(super) async fn serve(accepted: Accepted, port: StreamPort, host: impl Host) {
     let has_unnamed = host.find_stream(port, None).is_some();
     let start = if !has_unnamed {
         read_start(&accepted).await
     } else if is_silent(&accepted.stream).await {
-        Start::Other
+        FirstBytes::Other
     } else {
         read_hello(&accepted, Instant::now() + HANDSHAKE_TIMEOUT).await
     };
     let server_name = match start {
-        Start::Tls(hello) => hello.server_name.or_else(|| host.default_server_name(port)),
-        Start::Other => None,
-        Start::Silent => return report_unmatched(&accepted, None),
-        Start::Failed => return,
+        FirstBytes::Tls(hello) => hello.server_name.or_else(|| host.default_server_name(port)),
+        FirstBytes::Other => None,
+        FirstBytes::Silent => return report_unmatched(&accepted, None),
+        FirstBytes::Failed => return,
     };
-    hand_over(accepted, port, server_name, &host);
+    dispatch(accepted, port, server_name, &host);
 }
 
-async fn read_start(accepted: &Accepted) -> Start {
+async fn read_start(accepted: &Accepted) -> FirstBytes {
     let peer = accepted.peer.socket_addr();
     let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
     let first = first_byte(&accepted.stream, &accepted.guard, &accepted.permit, peer);
     match timeout_at(deadline, first).await {
         Ok(Some(_)) => read_hello(accepted, deadline).await,
-        Ok(None) => Start::Failed,
-        Err(_) => Start::Silent,
+        Ok(None) => FirstBytes::Failed,
+        Err(_) => FirstBytes::Silent,
     }
 }
 
-async fn read_hello(accepted: &Accepted, deadline: Instant) -> Start {
+async fn read_hello(accepted: &Accepted, deadline: Instant) -> FirstBytes {
     match handshake_until(deadline, hello::peek(&accepted.stream)).await {
-        Ok(Some(hello)) => Start::Tls(hello),
-        Ok(None) => Start::Other,
+        Ok(Some(hello)) => FirstBytes::Tls(hello),
+        Ok(None) => FirstBytes::Other,
         Err(error) => {
             Reason::TlsHandshake.report_error(accepted.peer.socket_addr(), &error);
-            Start::Failed
+            FirstBytes::Failed
         }
     }
 }
 
-/// Whether a certificate authority checks a name that this gateway has ordered a certificate for.
+/// Returns whether this is an ACME TLS-ALPN challenge for a certificate that this gateway has ordered.
 fn is_own_challenge(host: &impl Host, hello: &Hello) -> bool {
     match (&hello.server_name, &hello.protocol) {
         (Some(name), Some(protocol)) => host.challenge(name, protocol).is_some(),

@@ -20,7 +20,7 @@ async fn clients_wait_above_max_connections() {
             .is_err()
     );
     drop(a);
-    assert!(third.answer().await.contains(" 200 "));
+    assert!(third.response().await.contains(" 200 "));
     // A change of the limit wakes waiting clients.
     let mut fourth = server.connect().await;
     server.limiter.set(None, None);
@@ -33,10 +33,10 @@ async fn closes_connections_above_the_limit_per_client() {
     let mut first = server.connect().await;
     assert!(first.get("/a").await.contains(" 200 "));
     let mut second = server.connect().await;
-    assert_eq!(second.rest().await, "");
+    assert_eq!(second.read_to_end().await, "");
     drop(first);
     server
-        .until("given back", |s| s.limiter.open_connections() == 0)
+        .wait_until("released", |s| s.limiter.open_connections() == 0)
         .await;
     assert!(server.connect().await.get("/b").await.contains(" 200 "));
 }
@@ -84,14 +84,14 @@ async fn dropping_an_acceptor_drains_its_connections() {
     let mut client = Client(TcpStream::connect(addr).await.unwrap());
     assert_eq!(&client.read3().await.unwrap(), b"hi!");
     task.abort();
-    assert_eq!(client.rest().await, "bye");
+    assert_eq!(client.read_to_end().await, "bye");
 }
 
 #[cfg(feature = "tls")]
 #[tokio::test(start_paused = true)]
 async fn a_stalled_handshake_times_out() {
     let stalled = std::future::pending::<std::io::Result<()>>();
-    let deadline = tokio::time::Instant::now() + BOUND;
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     let handshake = crate::acceptor::handshake_until(deadline, stalled);
     assert!(handshake.await.is_err());
 }

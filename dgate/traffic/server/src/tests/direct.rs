@@ -1,20 +1,20 @@
-//! Usual requests are served without hyper. Clients must not see a difference, so most tests compare the two.
+//! Tests of the HTTP/1.1 fast path. It must be indistinguishable from hyper, so most tests compare the two.
 
 use super::*;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use std::io;
 
-/// Sends a request to hyper, and changes nothing else.
-const UNUSUAL: &str = "te: deflate\r\n";
+/// A header that disables the fast path and has no other effect.
+const FORCE_HYPER: &str = "te: deflate\r\n";
 
-type Answer =
+type HandlerFn =
     dyn Fn(Request<Upload>) -> Pin<Box<dyn Future<Output = Response<Body>> + Send>> + Send + Sync;
 
 #[derive(Clone)]
-struct Custom(Arc<Answer>);
+struct FnHandler(Arc<HandlerFn>);
 
-impl Handler for Custom {
+impl Handler for FnHandler {
     type Body = Body;
     type Future = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
@@ -27,12 +27,12 @@ impl Handler for Custom {
     }
 }
 
-/// Starts a server that responds with `answer`.
-fn start<F>(answer: impl Fn(Request<Upload>) -> F + Send + Sync + 'static) -> SocketAddr
+/// Starts a server that handles requests with `respond`.
+fn start<F>(respond: impl Fn(Request<Upload>) -> F + Send + Sync + 'static) -> SocketAddr
 where
     F: Future<Output = Response<Body>> + Send + 'static,
 {
-    let handler = Custom(Arc::new(move |req| Box::pin(answer(req))));
+    let handler = FnHandler(Arc::new(move |req| Box::pin(respond(req))));
     let limits = Server::start(|_| ()).app.limits;
     let (listener, addr) = listen();
     let on_accept = move |a: Accepted| {
@@ -48,11 +48,11 @@ async fn connect(addr: SocketAddr) -> Client {
     Client(TcpStream::connect(addr).await.unwrap())
 }
 
-/// Everything that a client receives for these bytes, without dates.
+/// Sends `requests` and returns the raw responses without their `Date` headers.
 async fn received(addr: SocketAddr, requests: &str) -> String {
     let mut client = connect(addr).await;
     client.send(requests).await;
-    let all = client.rest().await;
+    let all = client.read_to_end().await;
     let lines = all.split_inclusive("\r\n");
     lines.filter(|line| !line.starts_with("date: ")).collect()
 }
@@ -64,8 +64,8 @@ fn streamed(frames: Vec<io::Result<&str>>) -> Body {
     Body::new(StreamBody::new(futures_util::stream::iter(frames)))
 }
 
-/// A response whose status, header and body are the parts of the path.
-async fn described(req: Request<Upload>) -> Response<Body> {
+/// Builds a response from a path of the form `/status/header/body`.
+async fn respond_from_path(req: Request<Upload>) -> Response<Body> {
     let parts: Vec<_> = req.uri().path().split('/').skip(1).collect();
     let mut response = Response::builder().status(parts[0]);
     if let Some((name, value)) = parts[1].split_once('=') {
@@ -85,8 +85,8 @@ async fn described(req: Request<Upload>) -> Response<Body> {
 const LAST: &str = "GET /200//known HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
 
 #[tokio::test]
-async fn responses_equal_those_of_hyper() {
-    let addr = start(described);
+async fn responses_match_hyper() {
+    let addr = start(respond_from_path);
     let mut cases = Vec::new();
     for status in ["200", "204", "304", "404", "599"] {
         for body in ["none", "known", "streamed", "large", "failing"] {
@@ -112,21 +112,25 @@ async fn responses_equal_those_of_hyper() {
             let with = |more| format!("{method} {case} HTTP/1.1\r\nhost: a\r\n{more}\r\n{LAST}");
             let own = received(addr, &with("")).await;
             assert!(own.starts_with("HTTP/1.1 "), "{method} {case}");
-            assert_eq!(own, received(addr, &with(UNUSUAL)).await, "{method} {case}");
+            assert_eq!(
+                own,
+                received(addr, &with(FORCE_HYPER)).await,
+                "{method} {case}"
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn the_head_of_a_response_agrees_with_its_body() {
-    let addr = start(described);
+    let addr = start(respond_from_path);
     let last = received(addr, LAST).await;
     for (case, expected) in [
         (
             "/200/content-length=9/known",
             format!("200 OK\r\ncontent-length: 5\r\n\r\n12345{last}"),
         ),
-        // The connection closes, so the client does not take the next response for the missing bytes.
+        // The connection closes, so the client cannot mistake the next response for the missing bytes.
         (
             "/200/content-length=9/streamed",
             "200 OK\r\ncontent-length: 9\r\n\r\n12345".to_owned(),
@@ -149,7 +153,7 @@ async fn the_head_of_a_response_agrees_with_its_body() {
     }
 }
 
-/// Responds with the path and the body, which another task reads if the path says so.
+/// Echoes the path and the body. `/task` reads the body in another task, and `/unread` ignores it.
 async fn echo(req: Request<Upload>) -> Response<Body> {
     let path = req.uri().path().to_owned();
     let read = async { req.into_body().collect().await.map(|all| all.to_bytes()) };
@@ -163,22 +167,22 @@ async fn echo(req: Request<Upload>) -> Response<Body> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pipelined_requests_keep_their_bounds_in_pieces_of_any_size() {
+async fn pipelined_request_framing_is_independent_of_read_sizes() {
     let addr = start(echo);
-    let mut dice = fastrand::Rng::with_seed(21);
+    let mut rng = fastrand::Rng::with_seed(21);
     for _ in 0..60 {
         let mut sent = String::new();
         let mut expected = Vec::new();
-        for _ in 0..dice.usize(1..40) {
-            let path = dice.choice(["/here", "/task", "/unread"]).unwrap();
+        for _ in 0..rng.usize(1..40) {
+            let path = rng.choice(["/here", "/task", "/unread"]).unwrap();
             // The body looks like a request, and must never become one.
-            let body = "GET /hidden HTTP/1.1\r\nhost: a\r\n\r\n".repeat(dice.usize(..3).pow(10));
+            let body = "GET /hidden HTTP/1.1\r\nhost: a\r\n\r\n".repeat(rng.usize(..3).pow(10));
             let size = body.len();
-            let rest = match dice.usize(..4) {
+            let rest = match rng.usize(..4) {
                 0 if size > 0 && path != "/unread" => {
                     format!("transfer-encoding: chunked\r\n\r\n{size:x}\r\n{body}\r\n0\r\n\r\n")
                 }
-                1 => format!("{UNUSUAL}content-length: {size}\r\n\r\n{body}"),
+                1 => format!("{FORCE_HYPER}content-length: {size}\r\n\r\n{body}"),
                 2 => format!("content-length: {size}\r\n\r\n{body}\r\n"),
                 _ => format!("content-length: {size}\r\n\r\n{body}"),
             };
@@ -189,17 +193,17 @@ async fn pipelined_requests_keep_their_bounds_in_pieces_of_any_size() {
         expected.push("/last".to_owned());
         let (mut reading, mut writing) = connect(addr).await.0.into_split();
         let mut all = String::new();
-        let most = dice.choice([200, 5000, 200_000]).unwrap();
+        let max_chunk = rng.choice([200, 5000, 200_000]).unwrap();
         let write = async {
             let mut rest = sent.as_bytes();
             while !rest.is_empty() {
-                let piece = rest.split_off(..dice.usize(1..=most).min(rest.len()));
+                let piece = rest.split_off(..rng.usize(1..=max_chunk).min(rest.len()));
                 writing.write_all(piece.unwrap()).await.unwrap();
                 tokio::task::yield_now().await;
             }
         };
         let both = async { tokio::join!(write, reading.read_to_string(&mut all)).1 };
-        timeout(BOUND, both).await.unwrap().unwrap();
+        timeout(TEST_TIMEOUT, both).await.unwrap().unwrap();
         let bodies = all.split('<').skip(1);
         let bodies: Vec<_> = bodies.map(|text| text.split('>').next().unwrap()).collect();
         assert!(bodies == expected, "{} of {}", bodies.len(), expected.len());
@@ -207,7 +211,7 @@ async fn pipelined_requests_keep_their_bounds_in_pieces_of_any_size() {
 }
 
 #[tokio::test]
-async fn a_client_is_asked_for_its_body_only_if_the_handler_reads_it() {
+async fn sends_100_continue_only_if_the_handler_reads_the_body() {
     let addr = start(echo);
     let expects = "HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 2\r\n\r\n";
     let mut client = connect(addr).await;
@@ -215,12 +219,12 @@ async fn a_client_is_asked_for_its_body_only_if_the_handler_reads_it() {
         client.send(format!("PUT {path} {expects}")).await;
         assert_eq!(client.head().await, "HTTP/1.1 100 Continue\r\n\r\n");
         client.send("ab").await;
-        assert!(client.answer().await.ends_with(&format!("<{path}ab>")));
+        assert!(client.response().await.ends_with(&format!("<{path}ab>")));
     }
     client.send(format!("PUT /unread {expects}")).await;
-    let answer = client.rest().await;
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(answer.contains("connection: close\r\n"), "{answer}");
+    let response = client.read_to_end().await;
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
+    assert!(response.contains("connection: close\r\n"), "{response}");
 }
 
 #[tokio::test]
@@ -231,8 +235,11 @@ async fn an_incomplete_body_is_an_error_for_its_reader() {
         let request = format!("PUT {path} HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\nab");
         client.send(request).await;
         client.0.shutdown().await.unwrap();
-        let answer = client.rest().await;
-        assert!(answer.ends_with(&format!("<{path}incomplete>")), "{answer}");
+        let response = client.read_to_end().await;
+        assert!(
+            response.ends_with(&format!("<{path}incomplete>")),
+            "{response}"
+        );
     }
 }
 
@@ -261,13 +268,13 @@ async fn a_short_body_that_is_kept_unread_does_not_block_the_next_request() {
     client
         .send("PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\n")
         .await;
-    assert!(client.answer().await.ends_with("kept"));
+    assert!(client.response().await.ends_with("kept"));
     client.send("ab").await;
     assert!(client.get("/").await.ends_with("kept"));
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_is_noticed_behind_unused_bytes() {
+async fn detects_a_disconnect_behind_pipelined_input() {
     let (called, mut calls) = tokio::sync::mpsc::unbounded_channel();
     let addr = start(move |_| {
         let (running, dropped) = tokio::sync::oneshot::channel::<()>();
@@ -283,7 +290,7 @@ async fn a_client_that_leaves_is_noticed_behind_unused_bytes() {
         .await;
     let dropped = calls.recv().await.unwrap();
     drop(client);
-    assert!(timeout(BOUND, dropped).await.unwrap().is_err());
+    assert!(timeout(TEST_TIMEOUT, dropped).await.unwrap().is_err());
 }
 
 #[tokio::test]
@@ -299,7 +306,7 @@ async fn a_line_break_after_a_body_does_not_start_a_request() {
                 "PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nab{end}"
             ))
             .await;
-        assert!(client.answer().await.starts_with("HTTP/1.1 200 OK"));
-        assert_eq!(client.rest().await, "");
+        assert!(client.response().await.starts_with("HTTP/1.1 200 OK"));
+        assert_eq!(client.read_to_end().await, "");
     }
 }

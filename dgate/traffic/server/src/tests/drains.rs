@@ -11,7 +11,7 @@ async fn shutdown_closes_idle_connections_and_finishes_requests() {
     posted
         .send("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx")
         .await;
-    assert!(posted.answer().await.contains(" 200 "));
+    assert!(posted.response().await.contains(" 200 "));
     let mut parked = server.connect().await;
     assert!(parked.get("/a").await.contains(" 200 "));
     assert!(
@@ -25,25 +25,25 @@ async fn shutdown_closes_idle_connections_and_finishes_requests() {
 
     server.app.drain.start();
     for c in [&mut idle, &mut posted, &mut parked] {
-        assert_eq!(c.rest().await, "");
+        assert_eq!(c.read_to_end().await, "");
     }
     server
-        .until("refusing", |s| {
+        .wait_until("refusing", |s| {
             std::net::TcpStream::connect(s.addr).is_err()
         })
         .await;
     assert_eq!(server.app.drain.open(), 1);
     server.app.gate.add_permits(1);
-    let answer = busy.rest().await;
+    let response = busy.read_to_end().await;
     assert!(
-        answer.contains("connection: close\r\n") && answer.ends_with("waited"),
-        "{answer}"
+        response.contains("connection: close\r\n") && response.ends_with("waited"),
+        "{response}"
     );
     server.drained().await;
 }
 
 #[tokio::test]
-async fn shutdown_answers_the_first_request_of_accepted_connections() {
+async fn shutdown_serves_the_first_request_on_accepted_connections() {
     // Without timeouts, only the shutdown can close the silent connection.
     let server = Server::start(|limits| {
         limits.header_timeout = None;
@@ -53,16 +53,18 @@ async fn shutdown_answers_the_first_request_of_accepted_connections() {
     let mut late = server.connect().await;
     let mut half = server.connect().await;
     half.send("GET /half HTTP/1.1\r\nho").await;
-    server.until("accepted", |s| s.app.drain.open() == 3).await;
+    server
+        .wait_until("accepted", |s| s.app.drain.open() == 3)
+        .await;
     server.app.drain.start();
     late.send("GET /late HTTP/1.1\r\nhost: a\r\n\r\n").await;
     half.send("st: a\r\n\r\n").await;
     for (c, path) in [(&mut late, "/late"), (&mut half, "/half")] {
-        let answer = c.rest().await;
-        assert!(answer.contains("connection: close\r\n"), "{answer}");
-        assert!(answer.ends_with(&format!("{path} 1 0")), "{answer}");
+        let response = c.read_to_end().await;
+        assert!(response.contains("connection: close\r\n"), "{response}");
+        assert!(response.ends_with(&format!("{path} 1 0")), "{response}");
     }
-    assert_eq!(silent.rest().await, "");
+    assert_eq!(silent.read_to_end().await, "");
     server.drained().await;
 }
 
@@ -95,7 +97,7 @@ async fn shutdown_sends_goaway_and_finishes_streams() {
     server.app.drain.start();
     let mut goaways = 0;
     let mut ended = false;
-    timeout(BOUND, async {
+    timeout(TEST_TIMEOUT, async {
         while let Ok(length) = c.read3().await {
             let length =
                 usize::from(length[0]) << 16 | usize::from(length[1]) << 8 | usize::from(length[2]);
@@ -144,24 +146,24 @@ async fn shutdown_notifies_tunnels_and_waits_for_them() {
     assert!(c.head().await.starts_with("HTTP/1.1 101 "));
     c.send("ping").await;
     let mut echo = [0; 4];
-    timeout(BOUND, c.0.read_exact(&mut echo))
+    timeout(TEST_TIMEOUT, c.0.read_exact(&mut echo))
         .await
         .unwrap()
         .unwrap();
     assert_eq!(&echo, b"ping");
     server
-        .until("one guard left", |s| s.app.drain.open() == 1)
+        .wait_until("one guard left", |s| s.app.drain.open() == 1)
         .await;
     assert_eq!(
         server.limiter.open_connections(),
         1,
-        "a tunnel keeps its place"
+        "a tunnel keeps its connection slot"
     );
     server.app.drain.start();
-    assert_eq!(c.rest().await, "bye");
+    assert_eq!(c.read_to_end().await, "bye");
     server.drained().await;
     server
-        .until("given back", |s| s.limiter.open_connections() == 0)
+        .wait_until("released", |s| s.limiter.open_connections() == 0)
         .await;
 }
 

@@ -32,12 +32,12 @@ async fn http1_and_http2_with_prior_knowledge_share_a_port() {
 async fn accepts_request_heads_byte_by_byte() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
-    // The first letters equal those of the HTTP/2 preface.
+    // `PROPFIND` shares its first letters with the HTTP/2 preface.
     for byte in b"PROPFIND /slow HTTP/1.1\r\nhost: a\r\ncontent-length: 3\r\n\r\nabc" {
         c.send([*byte]).await;
         tokio::task::yield_now().await;
     }
-    assert!(c.answer().await.ends_with("/slow 1 3"));
+    assert!(c.response().await.ends_with("/slow 1 3"));
 
     let mut c = server.connect().await;
     for byte in b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" {
@@ -46,7 +46,7 @@ async fn accepts_request_heads_byte_by_byte() {
     }
     c.send(b"\0\0\0\x04\0\0\0\0\0").await; // an empty SETTINGS frame
     let mut settings = [0; 4];
-    timeout(BOUND, c.0.read_exact(&mut settings))
+    timeout(TEST_TIMEOUT, c.0.read_exact(&mut settings))
         .await
         .unwrap()
         .unwrap();
@@ -62,7 +62,7 @@ async fn pipelined_requests_are_answered_in_order() {
         .collect();
     c.send(all).await;
     for n in 0..20 {
-        assert!(c.answer().await.ends_with(&format!("/{n} {} 0", n + 1)));
+        assert!(c.response().await.ends_with(&format!("/{n} {} 0", n + 1)));
     }
 }
 
@@ -77,13 +77,13 @@ async fn early_hints_precede_the_response() {
             "HTTP/1.1 103 Early Hints\r\nlink: </a.css>\r\n\r\n"
         );
         server.app.gate.add_permits(1);
-        assert!(c.answer().await.ends_with("late"));
+        assert!(c.response().await.ends_with("late"));
     }
     // The early hints arrive together with the response.
     server.app.gate.add_permits(1);
     c.send("GET /early HTTP/1.1\r\nhost: a\r\n\r\n").await;
     assert!(c.head().await.starts_with("HTTP/1.1 103 "));
-    assert!(c.answer().await.ends_with("late"));
+    assert!(c.response().await.ends_with("late"));
 }
 
 #[tokio::test]
@@ -93,10 +93,10 @@ async fn a_panic_ends_only_its_connection() {
     let mut good = server.connect().await;
     assert!(good.get("/a").await.contains(" 200 "));
     bad.send("GET /panic HTTP/1.1\r\nhost: a\r\n\r\n").await;
-    assert_eq!(bad.rest().await, "");
+    assert_eq!(bad.read_to_end().await, "");
     assert!(good.get("/a").await.contains(" 200 "));
     server
-        .until("counted", |s| {
+        .wait_until("counted", |s| {
             s.app.drain.open() == 1 && s.limiter.open_connections() == 1
         })
         .await;
@@ -109,7 +109,9 @@ async fn drops_the_handler_when_the_client_disconnects() {
     c.send("GET /wait HTTP/1.1\r\nhost: a\r\n\r\n").await;
     server.in_flight(1).await;
     drop(c);
-    server.until("closed", |s| s.app.drain.open() == 0).await;
+    server
+        .wait_until("closed", |s| s.app.drain.open() == 0)
+        .await;
 }
 
 #[tokio::test]
@@ -118,9 +120,9 @@ async fn http10_connections_close_by_default() {
     let mut c = server.connect().await;
     c.send("GET /a HTTP/1.0\r\nconnection: keep-alive\r\n\r\n")
         .await;
-    assert!(c.answer().await.contains("connection: keep-alive\r\n"));
+    assert!(c.response().await.contains("connection: keep-alive\r\n"));
     c.send("GET /b HTTP/1.0\r\n\r\n").await;
-    assert!(c.rest().await.ends_with("/b 2 0"));
+    assert!(c.read_to_end().await.ends_with("/b 2 0"));
 }
 
 #[test]
@@ -141,7 +143,7 @@ async fn http2_clients_get_100_continue() {
     let mut c = server.connect().await;
     let next_head = async |c: &mut Client| loop {
         let mut frame = [0; 9];
-        timeout(BOUND, c.0.read_exact(&mut frame))
+        timeout(TEST_TIMEOUT, c.0.read_exact(&mut frame))
             .await
             .expect("a frame in time")
             .unwrap();

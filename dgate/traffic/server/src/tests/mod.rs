@@ -45,7 +45,7 @@ use super::{
 };
 
 /// Ends a test that hangs. No passing test waits this long.
-const BOUND: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 struct App {
@@ -155,7 +155,7 @@ impl Server {
             max_header_bytes: 8 * 1024,
             max_headers: 100,
             max_uri: 1024,
-            header_timeout: Some(BOUND),
+            header_timeout: Some(TEST_TIMEOUT),
             idle_timeout: Some(Duration::from_secs(60)),
             extended_connect: false,
         };
@@ -191,9 +191,9 @@ impl Server {
         Client(TcpStream::connect(self.addr).await.unwrap())
     }
 
-    async fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        timeout(BOUND, async {
-            while !holds(self) {
+    async fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
+        timeout(TEST_TIMEOUT, async {
+            while !condition(self) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         })
@@ -202,12 +202,12 @@ impl Server {
     }
 
     async fn in_flight(&self, calls: usize) {
-        self.until("called", |s| s.app.calls.load(SeqCst) >= calls)
+        self.wait_until("called", |s| s.app.calls.load(SeqCst) >= calls)
             .await;
     }
 
     async fn drained(&self) {
-        timeout(BOUND, self.app.drain.wait_idle())
+        timeout(TEST_TIMEOUT, self.app.drain.wait_idle())
             .await
             .expect("drained in time");
     }
@@ -223,13 +223,13 @@ impl Client {
     async fn get(&mut self, path: &str) -> String {
         self.send(format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n"))
             .await;
-        self.answer().await
+        self.response().await
     }
 
     async fn head(&mut self) -> String {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
-            let byte = timeout(BOUND, self.0.read_u8())
+            let byte = timeout(TEST_TIMEOUT, self.0.read_u8())
                 .await
                 .expect("a head in time");
             head.push(byte.unwrap_or_else(|e| panic!("{e} after {:?}", head.escape_ascii())));
@@ -238,7 +238,7 @@ impl Client {
     }
 
     /// Reads one response with a `Content-Length`.
-    async fn answer(&mut self) -> String {
+    async fn response(&mut self) -> String {
         let head = self.head().await;
         let length = head
             .lines()
@@ -255,9 +255,9 @@ impl Client {
     }
 
     /// Reads everything up to the end.
-    async fn rest(&mut self) -> String {
+    async fn read_to_end(&mut self) -> String {
         let mut rest = Vec::new();
-        timeout(BOUND, self.0.read_to_end(&mut rest))
+        timeout(TEST_TIMEOUT, self.0.read_to_end(&mut rest))
             .await
             .expect("an end in time")
             .unwrap();
@@ -265,18 +265,18 @@ impl Client {
     }
 }
 
-fn refused(answer: &str, status: u16) {
+fn assert_rejected(response: &str, status: u16) {
     assert!(
-        answer.starts_with(&format!("HTTP/1.1 {status} ")),
-        "{answer}"
+        response.starts_with(&format!("HTTP/1.1 {status} ")),
+        "{response}"
     );
     assert!(
-        answer.contains("content-type: application/problem+json\r\n"),
-        "{answer}"
+        response.contains("content-type: application/problem+json\r\n"),
+        "{response}"
     );
-    assert!(answer.contains("connection: close\r\n"), "{answer}");
+    assert!(response.contains("connection: close\r\n"), "{response}");
     assert!(
-        answer.ends_with(&format!("\r\n\r\n{{\"status\":{status}}}")),
-        "{answer}"
+        response.ends_with(&format!("\r\n\r\n{{\"status\":{status}}}")),
+        "{response}"
     );
 }

@@ -33,22 +33,25 @@ async fn responds_with_a_problem_document_when_hyper_rejects() {
                 assert!(c.get(path).await.contains(" 200 "));
             }
             c.send(request).await;
-            refused(&c.rest().await, *status);
+            assert_rejected(&c.read_to_end().await, *status);
         }
         // Directly behind another request.
         let mut c = server.connect().await;
         c.send(format!("GET /first HTTP/1.1\r\nhost: a\r\n\r\n{request}"))
             .await;
-        assert!(c.answer().await.contains(" 200 "));
-        refused(&c.rest().await, *status);
+        assert!(c.response().await.contains(" 200 "));
+        assert_rejected(&c.read_to_end().await, *status);
     }
     let mut c = server.connect().await;
     c.send("HEAD / HTTP/1.1\r\nbad header\r\n\r\n").await;
-    assert!(c.rest().await.ends_with("\r\n\r\n"), "no body for HEAD");
+    assert!(
+        c.read_to_end().await.ends_with("\r\n\r\n"),
+        "no body for HEAD"
+    );
 }
 
 #[tokio::test]
-async fn limits_below_those_of_hyper_apply_in_the_handler() {
+async fn handler_enforces_limits_stricter_than_hypers() {
     let server = Server::start(|l| l.max_headers = 30);
     let many: String = (0..40).map(|n| format!("x-{n}: v\r\n")).collect();
     for (request, status) in [
@@ -67,7 +70,11 @@ async fn limits_below_those_of_hyper_apply_in_the_handler() {
     ] {
         let mut c = server.connect().await;
         c.send(request).await;
-        assert!(c.answer().await.starts_with(&format!("HTTP/1.1 {status} ")));
+        assert!(
+            c.response()
+                .await
+                .starts_with(&format!("HTTP/1.1 {status} "))
+        );
         // The handler has responded, so the connection stays open.
         assert!(c.get("/next").await.contains(" 200 "));
     }
@@ -75,17 +82,17 @@ async fn limits_below_those_of_hyper_apply_in_the_handler() {
     let mut c = server.connect().await;
     let many: String = (0..150).map(|n| format!("x-{n}: v\r\n")).collect();
     c.send(format!("GET / HTTP/1.1\r\n{many}\r\n")).await;
-    assert!(c.answer().await.contains(" 200 "));
+    assert!(c.response().await.contains(" 200 "));
 }
 
 #[tokio::test]
 async fn keeps_error_responses_of_the_handler() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
-    let answer = c.get("/refuse").await;
+    let response = c.get("/refuse").await;
     assert!(
-        answer.starts_with("HTTP/1.1 413 ") && !answer.contains("problem+json"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 413 ") && !response.contains("problem+json"),
+        "{response}"
     );
     assert!(c.get("/after").await.contains(" 200 "));
 }
@@ -105,9 +112,9 @@ async fn clients_can_read_responses_during_an_upload() {
     for _ in 0..9 {
         c.send(vec![b'x'; 100 * 1024]).await;
     }
-    let answer = c.answer().await;
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
-    assert_eq!(c.rest().await, "");
+    let response = c.response().await;
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
+    assert_eq!(c.read_to_end().await, "");
 }
 
 #[tokio::test]
@@ -116,10 +123,10 @@ async fn lingering_ends() {
     let mut c = server.connect().await;
     c.send("POST /refuse HTTP/1.1\r\nhost: a\r\ncontent-length: 9000000\r\n\r\nx")
         .await;
-    assert!(c.answer().await.starts_with("HTTP/1.1 413 "));
+    assert!(c.response().await.starts_with("HTTP/1.1 413 "));
     // The client neither sends nor closes.
     server.app.drain.start();
-    timeout(BOUND, server.app.drain.wait_idle())
+    timeout(TEST_TIMEOUT, server.app.drain.wait_idle())
         .await
         .expect("closed in time");
 }

@@ -10,9 +10,9 @@ async fn responds_with_408_to_incomplete_heads() {
     let server = Server::start(|l| l.header_timeout = Some(Duration::from_millis(150)));
     let mut c = server.connect().await;
     c.send("GET / HTTP/1.1\r\nhost: a\r\nx-ha").await;
-    refused(&c.rest().await, 408);
+    assert_rejected(&c.read_to_end().await, 408);
 
-    // Also after another request, and if bytes keep arriving.
+    // The timeout also applies to later requests, even if bytes keep arriving.
     let mut c = server.connect().await;
     assert!(c.get("/a").await.contains(" 200 "));
     c.send("GET / HTTP/1.1\r\n").await;
@@ -23,13 +23,13 @@ async fn responds_with_408_to_incomplete_heads() {
     {
         c.send("x-a: b\r\n").await;
     }
-    let answer = c.head().await;
-    assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
+    let response = c.head().await;
+    assert!(response.starts_with("HTTP/1.1 408 "), "{response}");
 
     // An incomplete HTTP/2 preface gets no response.
     let mut c = server.connect().await;
     c.send("PRI *").await;
-    assert_eq!(c.rest().await, "");
+    assert_eq!(c.read_to_end().await, "");
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn header_timeout_ignores_idle_connections_and_slow_bodies() {
             .is_err()
     );
     c.send("y").await;
-    assert!(c.answer().await.ends_with("/b 3 2"));
+    assert!(c.response().await.ends_with("/b 3 2"));
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn closes_idle_connections() {
     let server = Server::start(|l| l.idle_timeout = Some(idle));
     let begun = Instant::now();
     let mut silent = server.connect().await;
-    assert_eq!(silent.rest().await, "");
+    assert_eq!(silent.read_to_end().await, "");
     assert!(begun.elapsed() >= idle);
 
     for body in ["", "x"] {
@@ -73,8 +73,8 @@ async fn closes_idle_connections() {
             "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {n}\r\n\r\n{body}"
         ))
         .await;
-        assert!(c.answer().await.contains(" 200 "));
-        assert_eq!(c.rest().await, "");
+        assert!(c.response().await.contains(" 200 "));
+        assert_eq!(c.read_to_end().await, "");
         assert!(begun.elapsed() >= idle);
     }
 
@@ -82,13 +82,13 @@ async fn closes_idle_connections() {
     let (h2, conn) = hyper::client::conn::http2::handshake::<_, _, Body>(TokioExecutor::new(), io)
         .await
         .unwrap();
-    timeout(BOUND, conn)
+    timeout(TEST_TIMEOUT, conn)
         .await
         .expect("ended in time")
         .expect("by GOAWAY");
     drop(h2);
     server
-        .until("closed", |s| {
+        .wait_until("closed", |s| {
             s.app.drain.open() == 0 && s.limiter.open_connections() == 0
         })
         .await;
@@ -109,16 +109,16 @@ async fn requests_keep_a_connection_open() {
     }
     c.send("POST /b HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx")
         .await;
-    assert!(c.answer().await.ends_with("/b 5 1"));
+    assert!(c.response().await.ends_with("/b 5 1"));
 }
 
-/// TLS over a socket with a full buffer: it accepts all data, but flushes only when there is room again.
-struct Full {
+/// Simulates TLS over a socket with a full send buffer: writes succeed, but flushes block while `full` is set.
+struct BlockedStream {
     io: tokio::io::DuplexStream,
     full: Arc<AtomicBool>,
 }
 
-impl AsyncRead for Full {
+impl AsyncRead for BlockedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -128,7 +128,7 @@ impl AsyncRead for Full {
     }
 }
 
-impl AsyncWrite for Full {
+impl AsyncWrite for BlockedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -148,7 +148,7 @@ impl AsyncWrite for Full {
     }
 }
 
-impl Transport for Full {
+impl Transport for BlockedStream {
     fn tcp(&self) -> Option<&TcpStream> {
         None
     }
@@ -157,12 +157,12 @@ impl Transport for Full {
 #[tokio::test(start_paused = true)]
 async fn disconnects_clients_that_leave_the_end_of_a_response_unread() {
     let idle = Duration::from_secs(10);
-    for reads_on in [false, true] {
+    for resumes_reading in [false, true] {
         let server = Server::start(|l| l.idle_timeout = Some(idle));
         let (mut client, io) = tokio::io::duplex(64 * 1024);
         let full = Arc::new(AtomicBool::new(true));
         let info = Arc::new(ConnInfo::new(server.addr, server.addr, None, None));
-        let stream = Full {
+        let stream = BlockedStream {
             io,
             full: full.clone(),
         };
@@ -172,13 +172,13 @@ async fn disconnects_clients_that_leave_the_end_of_a_response_unread() {
         let request = "GET /a HTTP/1.1\r\nhost: a\r\n\r\n";
         client.write_all(request.as_bytes()).await.unwrap();
         server.in_flight(1).await;
-        if !reads_on {
+        if !resumes_reading {
             timeout(3 * idle, served).await.expect("dropped").unwrap();
             continue;
         }
         tokio::time::sleep(idle / 2).await;
         full.store(false, SeqCst);
-        // The next request takes longer than a client may pause.
+        // The next request takes longer than the idle timeout.
         client
             .write_all(b"GET /wait HTTP/1.1\r\nhost: a\r\n\r\n")
             .await
@@ -189,8 +189,8 @@ async fn disconnects_clients_that_leave_the_end_of_a_response_unread() {
         server.app.gate.add_permits(1);
         let mut seen = Vec::new();
         while !seen.ends_with(b"waited") {
-            let read = timeout(BOUND, client.read_buf(&mut seen)).await;
-            assert_ne!(read.expect("an answer").unwrap(), 0);
+            let read = timeout(TEST_TIMEOUT, client.read_buf(&mut seen)).await;
+            assert_ne!(read.expect("a response").unwrap(), 0);
         }
     }
 }
@@ -229,5 +229,7 @@ async fn disconnects_clients_that_do_not_read() {
     ));
     tokio::spawn(serve(stream, info, limits, Flood, server.app.drain.guard()));
     c.send("GET / HTTP/1.1\r\nhost: a\r\n\r\n").await;
-    server.until("dropped", |s| s.app.drain.open() == 0).await;
+    server
+        .wait_until("dropped", |s| s.app.drain.open() == 0)
+        .await;
 }

@@ -1,5 +1,4 @@
-//! TLS for listeners: rustls with aws-lc-rs, TLS 1.2 and 1.3, and HTTP/2 through ALPN. The certificate is chosen for
-//! each ClientHello from the current snapshot: that of a domain, or the default one.
+//! TLS for listeners, using rustls with aws-lc-rs. It supports TLS 1.2 and 1.3, and HTTP/2 through ALPN. Each handshake uses the matching domain's certificate from the current snapshot, or the default certificate.
 
 mod subject;
 
@@ -79,12 +78,13 @@ impl TlsKeys {
         Ok(Self(Served::from_der(vec![generated.cert.into()], key)?))
     }
 
+    /// Returns the rustls configuration. Used by `dgate-admin`.
     #[doc(hidden)]
     pub fn config(self) -> Arc<rustls::ServerConfig> {
         self.0.config
     }
 
-    /// When the certificate expires.
+    /// Returns the certificate's expiry time. Used by `dgate-admin`.
     #[doc(hidden)]
     pub fn not_after(&self) -> Option<time::OffsetDateTime> {
         self.0.facts.as_ref().map(|facts| facts.not_after)
@@ -95,7 +95,7 @@ impl TlsKeys {
     }
 }
 
-/// The certificate for names without their own one. All TLS listeners share it. It may be missing.
+/// The optional fallback certificate, shared by all TLS listeners.
 #[derive(Clone, Default)]
 pub struct DefaultCertificate(Arc<ArcSwapOption<TlsKeys>>);
 
@@ -108,7 +108,7 @@ impl DefaultCertificate {
         self.0.load().as_ref().map(|keys| keys.0.clone())
     }
 
-    /// Chooses the configuration for a client that asks for `name`. `None` if there is no certificate.
+    /// Selects the TLS configuration for a server name. Returns `None` if there is no certificate.
     pub(super) fn choose(&self, host: &impl Host, name: &str, port: u16) -> Option<Handshake> {
         host.handshake(name, port, self.0.load().as_deref().map(|keys| &keys.0))
     }
@@ -127,21 +127,21 @@ impl DefaultCertificate {
     }
 }
 
-/// A secret that the next process of this gateway has too.
+/// The secret for QUIC stateless resets, which must persist across restarts.
 pub type ResetSecret = [u8; 32];
 
 /// The source of a listener's certificates.
 #[derive(Clone)]
 pub enum Tls {
-    /// The domains of the configuration, and a default.
+    /// Per-domain certificates, with a fallback.
     Domains {
         default: DefaultCertificate,
         /// The UDP port with the same number serves HTTP/3.
         http3: bool,
-        /// Without it, the stateless resets of HTTP/3 do not work after a restart.
+        /// Required for HTTP/3 stateless resets to work after a restart.
         reset_secret: Option<ResetSecret>,
     },
-    /// The configuration of a program.
+    /// A rustls configuration supplied by the application.
     Fixed(Arc<rustls::ServerConfig>),
 }
 
@@ -176,14 +176,21 @@ pub(super) fn accept<H: Host>(
             let info = ConnInfo::from_addresses(&peer, &local, port, None, balancer_tls, permit);
             let response = refusal::needs_tls(handler.header_case(), &handler.refusal_headers());
             let connection = serve(BatchedStream::new(stream), info, limits, handler, guard);
-            tokio::spawn(connection.refusing(response));
+            tokio::spawn(connection.reject_with(response));
             return;
         }
         let stream = BatchedStream::new(stream);
         let mut name = None;
         let (stream, tls) = match handshake_until(
             deadline,
-            handshake(stream, port, &tls, &host, &mut name, Carries::Http),
+            handshake(
+                stream,
+                port,
+                &tls,
+                &host,
+                &mut name,
+                ApplicationProtocol::Http,
+            ),
         )
         .await
         {
@@ -205,7 +212,7 @@ pub(super) fn accept<H: Host>(
     });
 }
 
-/// Ends the TLS of a stream. `default_name` applies if the client sends no name. `None` after the challenge of a certificate authority.
+/// Terminates TLS for a TCP stream, using `default_name` if the client omits SNI. Returns `None` if the connection was an ACME challenge.
 ///
 /// # Errors
 /// The handshake fails, or takes too long.
@@ -220,22 +227,28 @@ pub async fn terminate(
     let mut name = Some(default_name.to_owned());
     let done = handshake_until(
         deadline,
-        handshake(stream, port, tls, host, &mut name, Carries::AnyProtocol),
+        handshake(
+            stream,
+            port,
+            tls,
+            host,
+            &mut name,
+            ApplicationProtocol::AnyProtocol,
+        ),
     )
     .await?;
     Ok(done.map(|(stream, _)| stream))
 }
 
-/// What a connection speaks after its handshake.
+/// The protocol that runs over a TLS connection.
 #[derive(Clone, Copy, PartialEq)]
-enum Carries {
+enum ApplicationProtocol {
     Http,
     AnyProtocol,
 }
 
-/// The protocol that a stream confirms. Clients such as `psql` insist on theirs, and the upstream cannot be asked. Every HTTP server
-/// speaks HTTP/1.1, and clients of gRPC list another name before `h2`.
-fn protocol_of_stream<'a>(offered: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
+/// Selects the ALPN protocol for a TCP stream. Clients such as `psql` require their protocol to be confirmed, and the upstream's protocols are unknown. HTTP/1.1 is preferred because every HTTP server supports it, followed by `h2` because gRPC clients list another protocol first.
+fn select_stream_alpn<'a>(offered: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
     let rank = |protocol: &&[u8]| match *protocol {
         b"http/1.1" => 0,
         b"h2" => 1,
@@ -244,20 +257,20 @@ fn protocol_of_stream<'a>(offered: impl Iterator<Item = &'a [u8]>) -> Option<Vec
     offered.min_by_key(rank).map(<[u8]>::to_vec)
 }
 
-/// rustls does not show the versions of a ClientHello. The numbers of the cipher suites of TLS 1.3 begin with 0x13.
-fn has_suite_of_tls13(hello: &ClientHello<'_>) -> bool {
+/// Returns whether the client offers a TLS 1.3 cipher suite (`0x13xx`), because rustls does not expose the offered versions.
+fn offers_tls13_suite(hello: &ClientHello<'_>) -> bool {
     let mut suites = hello.cipher_suites().iter();
     suites.any(|suite| u16::from(*suite) >> 8 == 0x13)
 }
 
-/// Stores the name that the client asks for in `requested_name`. `None` after the challenge of a certificate authority.
+/// Performs the handshake, and stores the client's server name in `requested_name`. Returns `None` if the connection was an ACME challenge.
 async fn handshake(
     stream: BatchedStream,
     port: u16,
     tls: &Tls,
     host: &impl Host,
     requested_name: &mut Option<String>,
-    carries: Carries,
+    application_protocol: ApplicationProtocol,
 ) -> Result<Option<(TlsStream<BatchedStream>, TlsInfo)>, BoxError> {
     let mut started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let hello = started.client_hello();
@@ -270,7 +283,7 @@ async fn handshake(
     let is_challenge = challenge.is_some();
     let is_for_domain = !is_challenge && matches!(tls, Tls::Domains { .. });
     let requires_tls13 = is_for_domain && host.requires_tls13();
-    if requires_tls13 && !has_suite_of_tls13(&started.client_hello()) {
+    if requires_tls13 && !offers_tls13_suite(&started.client_hello()) {
         started.io.write_all(&PROTOCOL_VERSION).await?;
         started.io.shutdown().await?;
         return Err(OLD_VERSION.into());
@@ -299,19 +312,19 @@ async fn handshake(
         started.io.shutdown().await?;
         return Err(error.into());
     };
-    if carries == Carries::AnyProtocol && !is_challenge {
-        let protocol = started.client_hello().alpn().and_then(protocol_of_stream);
+    if application_protocol == ApplicationProtocol::AnyProtocol && !is_challenge {
+        let protocol = started.client_hello().alpn().and_then(select_stream_alpn);
         Arc::make_mut(&mut chosen.config).alpn_protocols = protocol.into_iter().collect();
     }
     let mut stream = started.into_stream(chosen.config).await?;
-    // This handshake has not asked for a client certificate, so no request may follow.
+    // A challenge handshake skips client authentication, so it must not serve requests.
     if is_challenge {
         let _ = stream.shutdown().await;
         return Ok(None);
     }
     let session = stream.get_ref().1;
     let is_tls12 = session.protocol_version() == Some(ProtocolVersion::TLSv1_2);
-    // A client can list the suites of TLS 1.3 without that version.
+    // A client can offer TLS 1.3 cipher suites without offering TLS 1.3.
     if requires_tls13 && is_tls12 {
         return Err(OLD_VERSION.into());
     }
@@ -327,12 +340,12 @@ async fn handshake(
         Arc::make_mut(&mut info.client).cipher = openssl_name(suite.suite());
     }
     let chain = session.peer_certificates().unwrap_or_default();
-    let info = with_client(info, host, port, chosen.client_auth, chain);
+    let info = with_client_certificate(info, host, port, chosen.client_auth, chain);
     Ok(Some((stream, info)))
 }
 
-/// Adds the settings that have asked for a client certificate, and the one that the client has shown, if it is valid.
-pub(super) fn with_client(
+/// Adds the mutual TLS settings to `info`, along with the client's certificate if it is valid.
+pub(super) fn with_client_certificate(
     info: TlsInfo,
     host: &impl Host,
     port: u16,
@@ -350,7 +363,7 @@ pub(super) fn with_client(
     info.with_client_auth(client_auth, certificate.map(client_cert))
 }
 
-/// The data of a verified client certificate for hooks.
+/// Extracts the details of a verified client certificate that are exposed to hooks.
 fn client_cert(der: &CertificateDer<'_>) -> ClientCert {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, der);
     let mut cert = ClientCert::default();
@@ -359,14 +372,14 @@ fn client_cert(der: &CertificateDer<'_>) -> ClientCert {
     cert.sha1 = data_encoding::HEXLOWER.encode(digest.as_ref());
     cert.der = der.to_vec();
     if let Ok((_, parsed)) = x509_parser::parse_x509_certificate(der) {
-        cert.subject = subject::text(parsed.subject());
-        cert.issuer = subject::text(parsed.issuer());
+        cert.subject = subject::format_name(parsed.subject());
+        cert.issuer = subject::format_name(parsed.issuer());
         cert.serial = data_encoding::HEXUPPER.encode(&parsed.serial.to_bytes_be());
     }
     cert
 }
 
-/// The name under which applications know a cipher suite from other proxies.
+/// Returns a cipher suite's OpenSSL name, which is the name that other proxies report.
 fn openssl_name(suite: rustls::CipherSuite) -> &'static str {
     use rustls::CipherSuite as Suite;
     match suite {

@@ -20,7 +20,7 @@ const SHORT_NAMES: [(&str, &str); 10] = [
 ];
 
 /// Formats a name.
-pub(super) fn text(name: &X509Name<'_>) -> String {
+pub(super) fn format_name(name: &X509Name<'_>) -> String {
     let mut parts: Vec<String> = name
         .iter_rdn()
         .map(|rdn| {
@@ -83,7 +83,7 @@ mod tests {
         let cert = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let (_, parsed) = x509_parser::parse_x509_certificate(cert.der()).unwrap();
         assert_eq!(
-            text(parsed.subject()),
+            format_name(parsed.subject()),
             r#"CN=\ #client\ ,O=A\, B \+ \"C\",C=DE"#
         );
     }

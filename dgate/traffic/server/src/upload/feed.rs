@@ -14,11 +14,11 @@ use std::mem::take;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-/// What the two sides share.
+/// State shared by the connection and the body's reader.
 #[derive(Default)]
 struct Slot {
     data: Bytes,
-    /// Why the rest will not arrive.
+    /// The error that ended the body early.
     failed: Option<io::ErrorKind>,
     /// Set while the reader waits for data.
     reader: Option<Waker>,
@@ -28,7 +28,7 @@ struct Slot {
     reader_dropped: bool,
 }
 
-/// The connection's side.
+/// The sending half, which the connection fills from its socket.
 pub(crate) struct BodyFeed {
     slot: Arc<Mutex<Slot>>,
     /// Number of bytes that are still expected.
@@ -91,7 +91,7 @@ impl BodyFeed {
                     state.set_body_progress(BodyProgress::Complete);
                 }
                 if reader_waits {
-                    state.note_progress();
+                    state.record_progress();
                 }
                 if !slot.data.is_empty() {
                     let mut joined = Vec::from(take(&mut slot.data));
@@ -138,11 +138,11 @@ fn wake_other(other: Option<Waker>, cx: &Context<'_>) {
     }
 }
 
-/// The handler's side.
+/// The receiving half, which the handler reads.
 pub(crate) struct BodyReceiver {
     /// The bytes that arrived together with the head.
     first: Bytes,
-    /// `None` if they are the whole body.
+    /// `None` if `first` is the whole body.
     slot: Option<Arc<Mutex<Slot>>>,
     /// Number of bytes that were not returned yet.
     remaining: u64,
@@ -161,7 +161,7 @@ impl BodyReceiver {
         self.remaining
     }
 
-    /// The next bytes. They are never empty.
+    /// Returns the next chunk, which is never empty.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         let data = match &self.slot {
             _ if self.remaining == 0 => return Poll::Ready(None),

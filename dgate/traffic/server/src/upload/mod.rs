@@ -1,8 +1,6 @@
-//! Request bodies as handlers read them.
+//! A single request body type for all HTTP versions.
 //!
-//! hyper wakes the connection whenever a frame of a body is taken, so that it can read the next one. The frame is
-//! usually taken by the connection's own task, which would then run once more for nothing, handler included. An
-//! [`Upload`] therefore suppresses the wake-up after the last frame.
+//! hyper wakes the connection whenever a body frame is consumed, so that it can read the next one. The consumer is usually the connection's own task, which would then be polled again needlessly, along with the handler. [`Upload`] therefore suppresses the wake-up after the last frame.
 
 pub(super) mod discard;
 pub(super) mod feed;
@@ -14,7 +12,7 @@ use super::state::{BodyProgress, ConnState};
 use super::unread_body::LINGER_BYTES;
 use bytes::Bytes;
 use dgate_core::{BoxError, Error, ErrorKind};
-use discard::Rest;
+use discard::DiscardableBody;
 use feed::BodyReceiver;
 use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
@@ -23,10 +21,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, ready};
 use tokio::sync::oneshot;
-use window::Meter;
+use window::UploadMeter;
 
 thread_local! {
-    /// Set while a frame is taken on this thread. Records whether a connection was woken.
+    /// `Some` while a body is being polled on this thread. The flag records whether hyper woke the connection.
     static DEFERRED_WAKE: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
@@ -65,7 +63,7 @@ struct Http1Body {
     body: Option<HyperBody>,
     /// `None` for a request without a body.
     conn: Option<Arc<ConnState>>,
-    /// The number of the request on its connection.
+    /// The request's sequence number on its connection.
     request_number: u32,
     /// Whether the client waits for `100 Continue`, which hyper sends when the body is read.
     expects_continue: bool,
@@ -77,18 +75,18 @@ struct Http1Body {
 struct Http2Body {
     /// `None` after the unread part was returned to the stream.
     body: Option<RecvStream>,
-    /// Takes the unread part.
+    /// Passes the unread part to the discarder on drop.
     return_sender: Option<oneshot::Sender<RecvStream>>,
-    /// The remaining part of a declared length.
+    /// The number of bytes still expected, if the request has a `Content-Length`.
     remaining: Option<u64>,
     /// `None` for a request without a body.
-    meter: Option<Meter>,
+    meter: Option<UploadMeter>,
     /// Set until the body has ended.
     in_flight: Option<InFlight>,
 }
 
 impl Upload {
-    /// An HTTP/1 body and its connection, if there is one. `expects_continue`: the client waits for `100 Continue`.
+    /// Wraps an HTTP/1 body from hyper. `conn` is `None` if the request has no body.
     pub(super) fn new(
         body: HyperBody,
         conn: Option<Arc<ConnState>>,
@@ -104,7 +102,7 @@ impl Upload {
         }))
     }
 
-    /// The body of a usual HTTP/1.1 request.
+    /// Wraps a body from the HTTP/1.1 fast path.
     pub(super) fn from_receiver(body: BodyReceiver) -> Self {
         Self(ByProtocol::Direct(body))
     }
@@ -118,7 +116,7 @@ impl Upload {
     pub(super) fn from_http2(
         body: RecvStream,
         remaining: Option<u64>,
-        meter: Option<Meter>,
+        meter: Option<UploadMeter>,
         return_sender: Option<oneshot::Sender<RecvStream>>,
         call: &InFlight,
     ) -> Self {
@@ -169,7 +167,7 @@ impl Http1Body {
         let woken = DEFERRED_WAKE.replace(None) == Some(true);
         self.was_polled = true;
         if polled.is_ready() {
-            conn.note_progress();
+            conn.record_progress();
         }
         let last = matches!(polled, Poll::Ready(Some(Ok(_)))) && body.is_end_stream();
         if last || matches!(polled, Poll::Ready(None)) {
@@ -196,7 +194,7 @@ impl Drop for Http2Body {
     }
 }
 
-impl Rest for RecvStream {
+impl DiscardableBody for RecvStream {
     const MAX_BYTES: usize = LINGER_BYTES;
 
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {

@@ -1,10 +1,8 @@
-//! The flow-control windows for uploads. They grow for a client that is far away and fast.
+//! Auto-tunes the HTTP/2 flow-control windows for uploads over fast, high-latency links.
 //!
-//! A client can send one window per round trip. The [`Meter`] of an upload reports how fast the handler reads, and
-//! [`Windows`] compares this with the round trip of a PING. A slow client or a slow upstream causes no growth.
+//! A client can send one window per round trip. An upload's [`UploadMeter`] measures how fast the handler reads, and [`WindowTuner`] compares that with the round-trip time of a PING. The windows do not grow if the client or the upstream is the bottleneck.
 //!
-//! h2 has one size for all streams of a connection. The size never shrinks, because h2 then keeps back the
-//! WINDOW_UPDATE that a stream waits for.
+//! h2 uses one window size for all streams on a connection. The size never shrinks, because h2 would then withhold a WINDOW_UPDATE that a stream is waiting for.
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -17,11 +15,10 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
-/// How much is buffered for uploads whose upstreams do not read.
+/// Receive window sizes, which bound the data buffered when an upstream stops reading.
 pub(crate) struct WindowSize {
     pub(crate) stream: u32,
-    /// A multiple of `stream`, so that an upload that is not read does not block all others. Behind a load balancer,
-    /// those belong to other clients.
+    /// A multiple of `stream`, so that one stalled upload does not block the others, which may belong to different clients behind a load balancer.
     pub(crate) connection: u32,
 }
 
@@ -42,14 +39,14 @@ pub(crate) static WINDOW_SIZES: [WindowSize; 3] = [
 ];
 /// With a shorter round trip, the first size is enough for 100 MB/s.
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
-/// The round trip is measured when an upload reaches this size. A client can send it before it has the settings.
+/// The upload size that triggers a round-trip measurement. A client can send this much before it receives SETTINGS.
 const LARGE_UPLOAD: usize = 48 * 1024;
-/// The window before the client has the settings. It then waits for a round trip, which says nothing about its speed.
+/// The window before the client receives SETTINGS. The resulting stall is excluded from measurements, because it does not reflect the client's bandwidth.
 const DEFAULT_WINDOW: usize = 65_535;
 
-/// The windows of a connection that has had an upload.
+/// Tunes one connection's windows. Created for the first upload.
 #[derive(Default)]
-pub(crate) struct Windows {
+pub(crate) struct WindowTuner {
     shared: Arc<Shared>,
     ping: Option<(PingPong, Instant)>,
     round_trip: Option<Duration>,
@@ -61,20 +58,20 @@ struct Shared {
     connection: AtomicWaker,
 }
 
-/// What the meters of a connection have measured with the current window size.
+/// A connection's measurements at the current window size.
 #[derive(Clone, Copy, Default)]
 struct Measurements {
-    /// The position in [`WINDOW_SIZES`].
+    /// The index into [`WINDOW_SIZES`].
     step: usize,
     has_large_upload: bool,
     /// The shortest time in which a handler has read half a window of this size.
     fastest: Option<Duration>,
 }
 
-impl Windows {
+impl WindowTuner {
     /// The meter for a new upload.
-    pub(crate) fn meter(&self) -> Meter {
-        Meter {
+    pub(crate) fn meter(&self) -> UploadMeter {
+        UploadMeter {
             shared: self.shared.clone(),
             bytes: 0,
             since: None,
@@ -126,7 +123,7 @@ impl Windows {
 }
 
 impl Measurements {
-    /// The position of a larger size, if it would help. h2 returns a window in thirds, so a client cannot use all of it.
+    /// Returns the index of a larger window size if it would help. h2 replenishes a window in thirds, so a client cannot use all of it.
     fn next_step(&self, round_trip: Duration) -> Option<usize> {
         let fastest = self.fastest?;
         let last = WINDOW_SIZES.len() - 1;
@@ -141,13 +138,13 @@ impl Measurements {
 }
 
 /// Measures how fast one upload is read.
-pub(crate) struct Meter {
+pub(crate) struct UploadMeter {
     shared: Arc<Shared>,
     bytes: usize,
     since: Option<Instant>,
 }
 
-impl Meter {
+impl UploadMeter {
     /// Counts bytes that the handler has read.
     pub(crate) fn count(&mut self, bytes: usize) {
         self.bytes += bytes;
@@ -183,7 +180,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_wait_for_the_settings_does_not_count() {
-        let windows = Windows::default();
+        let windows = WindowTuner::default();
         let mut meter = windows.meter();
         meter.count(DEFAULT_WINDOW);
         tokio::time::advance(Duration::from_millis(50)).await;

@@ -1,4 +1,4 @@
-//! An idle connection offers its place to new clients, and closes if a full gateway takes the offer.
+//! Evicts idle connections at the connection limit. An idle connection offers its slot to new clients (see `acceptor/idle.rs`), and closes if the acceptor takes the offer.
 
 use super::{Driver, Handler, Stage};
 use crate::acceptor::{OFFER_DELAY, OFFER_DELAY_HTTP2, OFFER_DELAY_UNUSED};
@@ -14,12 +14,16 @@ where
     S: Transport,
     H: Handler,
 {
-    /// Makes the offer when it is due. Called at each tick; returns the time of the next one, which is `next` or earlier.
-    pub(super) fn offer_place(&mut self, now: Instant, next: Instant, task: &Waker) -> Instant {
+    /// Offers the connection's slot once it has been idle long enough. Called on each timer tick. Returns the time of the next tick, which is no later than `next`.
+    pub(super) fn offer_slot_if_idle(
+        &mut self,
+        now: Instant,
+        next: Instant,
+        task: &Waker,
+    ) -> Instant {
         let requests = self.info.state.requests();
         let withdrawn = self.offer.take_if(|offer| offer.is_withdrawn()).is_some();
-        // The kernel may still hold the end of a response. An HTTP/2 client sends frames while it reads, and a closed
-        // socket would answer them with a reset.
+        // The kernel may still be sending the end of a response. An HTTP/2 client sends frames while it reads, and a closed socket would respond to them with a reset.
         let may_still_read = requests > 0 && matches!(self.stage, Stage::Http2(_));
         let progress = self.info.state.progress();
         let has_progressed = mem::replace(&mut self.idle_progress, progress) != progress;
@@ -49,7 +53,7 @@ where
         next
     }
 
-    /// Withdraws the offer after a request, or keeps it. Returns whether the connection now closes.
+    /// Closes the connection and returns `true` if a new client needs its slot. Withdraws the offer instead if a request has arrived.
     #[cold]
     pub(super) fn close_if_offer_taken(&mut self) -> bool {
         let Some(offer) = &self.offer else {
@@ -62,7 +66,7 @@ where
             return false;
         }
         self.offer = None;
-        Reason::Full.report_for(self.info.peer);
+        Reason::IdleEviction.report_for(self.info.peer);
         match &mut self.stage {
             Stage::Http2(conn) => {
                 self.sent_goaway = true;
@@ -74,7 +78,7 @@ where
         true
     }
 
-    /// Whether no request is under way, and no response waits for the client.
+    /// Returns whether there is no request in flight and no unsent response data.
     fn is_idle(&self) -> bool {
         let state = &self.info.state;
         !state.is_blocked()

@@ -1,7 +1,6 @@
-//! Keeps h2 from asking the socket the same question for each request.
+//! Avoids redundant socket polls by h2.
 //!
-//! h2 reads all requests that have arrived, but hands them out one by one. Before each of them, it reads and flushes
-//! again. A [`SettledStream`] repeats the last answer of the socket until the next poll of the connection.
+//! h2 reads all available requests but returns them one at a time, reading and flushing the socket again before each. A [`PollCachingStream`] caches the results of those calls until the connection is polled again.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,60 +9,60 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What the socket has answered in this poll of the connection.
+/// The socket's results during the current poll of the connection.
 #[derive(Default)]
-pub(super) struct LastAnswers {
-    /// A read is pending, so the socket has the waker.
+pub(super) struct CachedPollResults {
+    /// A read returned `Pending`, so the waker is already registered.
     is_read_pending: AtomicBool,
     is_flushed: AtomicBool,
 }
 
-impl LastAnswers {
+impl CachedPollResults {
     /// Must be called at the start of each poll of the connection.
-    pub(super) fn forget(&self) {
+    pub(super) fn clear(&self) {
         self.is_read_pending.store(false, Relaxed);
         self.is_flushed.store(false, Relaxed);
     }
 }
 
-/// The stream below an HTTP/2 connection.
-pub(super) struct SettledStream<S> {
+/// Wraps an HTTP/2 connection's socket, and skips reads and flushes whose results are cached.
+pub(super) struct PollCachingStream<S> {
     stream: S,
-    answers: Arc<LastAnswers>,
+    cache: Arc<CachedPollResults>,
 }
 
-impl<S> SettledStream<S> {
-    pub(super) fn new(stream: S, answers: Arc<LastAnswers>) -> Self {
-        Self { stream, answers }
+impl<S> PollCachingStream<S> {
+    pub(super) fn new(stream: S, cache: Arc<CachedPollResults>) -> Self {
+        Self { stream, cache }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for SettledStream<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for PollCachingStream<S> {
     #[inline]
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.answers.is_read_pending.load(Relaxed) {
+        if self.cache.is_read_pending.load(Relaxed) {
             return Poll::Pending;
         }
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        let answers = &self.answers;
-        answers.is_read_pending.store(read.is_pending(), Relaxed);
-        // TLS may have to answer what it has read.
-        answers.is_flushed.store(false, Relaxed);
+        let cache = &self.cache;
+        cache.is_read_pending.store(read.is_pending(), Relaxed);
+        // A TLS read may produce output that needs flushing.
+        cache.is_flushed.store(false, Relaxed);
         read
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for SettledStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for PollCachingStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.answers.is_flushed.store(false, Relaxed);
+        self.cache.is_flushed.store(false, Relaxed);
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
@@ -72,7 +71,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SettledStream<S> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.answers.is_flushed.store(false, Relaxed);
+        self.cache.is_flushed.store(false, Relaxed);
         Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
     }
 
@@ -82,9 +81,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SettledStream<S> {
 
     #[inline]
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.answers.is_flushed.load(Relaxed) {
+        if !self.cache.is_flushed.load(Relaxed) {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
-            self.answers.is_flushed.store(true, Relaxed);
+            self.cache.is_flushed.store(true, Relaxed);
         }
         Poll::Ready(Ok(()))
     }
@@ -103,12 +102,12 @@ mod tests {
     #[tokio::test]
     async fn reads_again_in_the_next_poll() {
         let (near, mut far) = duplex(8);
-        let answers = Arc::new(LastAnswers::default());
-        let mut near = SettledStream::new(near, answers.clone());
+        let cache = Arc::new(CachedPollResults::default());
+        let mut near = PollCachingStream::new(near, cache.clone());
         assert!(near.read_u8().now_or_never().is_none());
         far.write_u8(7).await.unwrap();
         assert!(near.read_u8().now_or_never().is_none());
-        answers.forget();
+        cache.clear();
         assert_eq!(near.read_u8().await.unwrap(), 7);
     }
 }

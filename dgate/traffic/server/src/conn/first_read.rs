@@ -1,4 +1,4 @@
-//! A new connection that waits for its first bytes, before TLS or HTTP has begun.
+//! Waits for the first byte of a new connection, before TLS or HTTP starts.
 
 use super::timers::DRAIN_GRACE;
 use crate::acceptor::{OFFER_DELAY_UNUSED, Permit};
@@ -10,8 +10,7 @@ use std::task::Poll;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// Waits for the first byte, and leaves it unread. `None` if the client closes, as a TCP health check does, or stays
-/// silent during a drain or in a full gateway, as the spare connections of browsers do.
+/// Peeks at the first byte. Returns `None` if the client closes the connection, as TCP health checks do. Also returns `None` if the connection stays unused, like a browser's preconnect, during shutdown or at the connection limit.
 pub(crate) async fn first_byte(
     stream: &TcpStream,
     guard: &Guard,
@@ -24,7 +23,7 @@ pub(crate) async fn first_byte(
         sleep(DRAIN_GRACE).await;
     };
     let evicted = async {
-        // Boxed, because the task keeps its size for the whole connection.
+        // Boxed, because it would otherwise enlarge the task for the connection's entire lifetime.
         Box::pin(sleep(OFFER_DELAY_UNUSED)).await;
         let offer = poll_fn(|cx| Poll::Ready(permit.offer(cx.waker()))).await;
         poll_fn(|_| {
@@ -35,7 +34,7 @@ pub(crate) async fn first_byte(
             }
         })
         .await;
-        Reason::Full.report_for(peer);
+        Reason::IdleEviction.report_for(peer);
     };
     let read = tokio::select! {
         biased;

@@ -1,7 +1,6 @@
-//! How long a request goes on after its client has closed the connection.
+//! Delays cancelling a request after its client disconnects.
 //!
-//! Some clients send a request and leave on purpose, so it gets a moment to reach its upstream. `conn/hang_up.rs` applies
-//! these times to HTTP/1, and [`finish_forwarding`] to HTTP/2 and HTTP/3.
+//! Fire-and-forget clients disconnect right after sending a request, so the request gets a grace period to reach its upstream. `conn/half_close.rs` applies it to HTTP/1, and [`finish_forwarding`] to HTTP/2 and HTTP/3.
 
 use crate::state::ConnState;
 use std::cell::Cell;
@@ -11,7 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The age from which a request is checked for a client that has left. Most end earlier, and upstreams can read theirs.
+/// The minimum age at which a disconnect cancels a request. Most requests finish sooner, and upstreams get time to read the others.
 pub(super) const MIN_REQUEST_AGE: Duration = Duration::from_millis(300);
 /// How long a request may take to reach its upstream.
 pub(super) const FORWARD_GRACE: Duration = Duration::from_secs(2);
@@ -19,17 +18,16 @@ pub(super) const FORWARD_GRACE: Duration = Duration::from_secs(2);
 pub(super) const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 thread_local! {
-    /// Whether the handler that was just polled waits for the response of an upstream. The flag of the connection cannot
-    /// tell its streams apart.
+    /// Whether the handler that was just polled is waiting for an upstream response. The flag in `ConnState` cannot distinguish between streams.
     static IS_FORWARDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Records that the upstream has the request whose handler runs.
+/// Records that the request being polled has been sent to its upstream.
 pub(super) fn note_forwarded() {
     IS_FORWARDED.set(true);
 }
 
-/// Runs the handler of a stream whose connection has ended, until its request can be cancelled.
+/// Keeps polling a stream's handler after the connection closes, until the request is forwarded or the grace period expires.
 pub(super) async fn finish_forwarding(
     mut call: Pin<&mut impl Future>,
     begun: Instant,
@@ -49,7 +47,7 @@ pub(super) async fn finish_forwarding(
             return;
         }
         let is_forwarded = IS_FORWARDED.get();
-        // A forwarded request waits once more, because the task of an HTTP/2 upstream may still have to write it.
+        // Wait one more interval after forwarding, because an HTTP/2 upstream's task may not have written the request yet.
         let has_ended = timeout(MIN_CHECK_INTERVAL, call.as_mut()).await.is_ok();
         if has_ended || is_forwarded {
             return;
