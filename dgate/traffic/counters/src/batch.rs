@@ -1,34 +1,33 @@
-//! The arguments and the reply of the Lua script that updates a batch of counts in Redis.
+//! Encodes the arguments and decodes the reply of `batch.lua`, which updates a batch of counts in Redis.
 //!
-//! A gateway numbers its batches, and the server remembers the last one that it has applied. That tells the gateway
-//! whether a batch without a reply has counted, and whether the server has lost data.
+//! Each gateway gives its batches sequence numbers, and Redis stores the last one that it applied. The gateway uses that number to determine whether a batch with a lost reply was applied, and whether Redis has lost data.
 
 use dgate_core::internal::quota::{CalendarPeriod, UsageRow, key_partition};
 use dgate_core::quota::{AccountOwner, Claim};
 use redis::{Cmd, ParsingError, Value};
 
-/// It is sent each time, so it does not matter whether a server or proxy keeps scripts.
+/// The script is sent with every batch, so it does not depend on a server's or proxy's script cache.
 const SCRIPT: &str = include_str!("batch.lua");
 
 /// How long the count of a quota outlives its period, for gateways whose clocks are behind.
 const QUOTA_TTL_MARGIN_SECONDS: u64 = 600;
 
-/// What distinguishes the count of a calendar quota from other counts.
+/// Additional state for a calendar quota's count.
 #[derive(Clone, Debug)]
 pub(crate) struct QuotaCount {
     pub(crate) period: CalendarPeriod,
-    /// Set once this gateway has charged the account. The server stores the amount in front of the row.
+    /// The usage report row, set once this gateway has charged the account. Redis stores it prefixed with the amount.
     pub(crate) row: Option<UsageRow>,
-    /// Whether the count is included in the gateway's account limit, which ends when its period closes.
+    /// Whether the count is included in the gateway's limit on accounts. Cleared when the period closes.
     pub(crate) counts_towards_limit: bool,
-    /// The account's usage in this gateway's storage, from before `counters` or from a backup.
+    /// The account's usage in local storage, recorded before `counters` was enabled or restored from a backup.
     pub(crate) in_storage: f64,
-    /// How much stored usage the server's count includes, if the server has recorded that.
+    /// How much of that locally stored usage has already been added to the count in Redis, if known.
     pub(crate) inherited: Option<f64>,
 }
 
 impl QuotaCount {
-    /// Whether the gateway keeps its copy until the period ends.
+    /// Returns whether the local copy is exempt from eviction until the period ends.
     pub(crate) fn is_pinned(&self) -> bool {
         self.row
             .as_ref()
@@ -54,7 +53,7 @@ pub(crate) fn report_key(prefix: &str, period: CalendarPeriod, partition: usize)
     format!("{prefix}usage:{}:{partition}", period.name())
 }
 
-/// Parses a value of that hash.
+/// Parses a usage report value of the form `<amount> <JSON row>`.
 pub(crate) fn parse_report_row(value: &str) -> Option<UsageRow> {
     let (used, row) = value.split_once(' ')?;
     let mut row: UsageRow = serde_json::from_str(row).ok()?;
@@ -62,26 +61,26 @@ pub(crate) fn parse_report_row(value: &str) -> Option<UsageRow> {
     Some(row)
 }
 
-/// Parses the other kind of value in that hash: the key of a count, and its inherited amount.
+/// Parses a usage report value of the form `<count key>=<inherited amount>`.
 pub(crate) fn parse_inherited(value: &str) -> Option<(u128, f64)> {
     let (key, amount) = value.split_once('=')?;
     Some((u128::from_str_radix(key, 16).ok()?, amount.parse().ok()?))
 }
 
-/// What the server does with one count, in the order of the fields. The default only reads it.
+/// The operations on one count, which Redis applies in field order. The default only reads the count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Update {
     pub(crate) key: u128,
-    /// From now on, the amount falls by this much in a second.
+    /// The new decay rate per second.
     pub(crate) rate: Option<f64>,
-    /// A lower amount is raised to this one.
+    /// The minimum to which the amount is raised.
     pub(crate) floor: f64,
     pub(crate) added: f64,
     /// `added` does not raise the amount above this.
     pub(crate) max: Option<f64>,
-    /// Takes up to `needed` and `spare` tokens.
+    /// Reserves up to `needed + spare` tokens.
     pub(crate) claim: Claim,
-    /// The amount that the server should have, and its rate. They restore an evicted count.
+    /// The last known amount and rate, used to restore a count that Redis has evicted.
     pub(crate) known: f64,
     pub(crate) known_rate: f64,
     pub(crate) quota: Option<Box<QuotaCount>>,
@@ -99,7 +98,7 @@ impl Update {
 
 /// A count after its [`Update`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Updated {
+pub(crate) struct UpdateResult {
     pub(crate) amount: f64,
     pub(crate) rate: f64,
     pub(crate) tokens: u64,
@@ -112,12 +111,12 @@ pub(crate) struct Updated {
 pub(crate) struct Batch<'a> {
     /// The random id of this process.
     pub(crate) gateway: u64,
-    /// The server refuses a batch that arrives after a later one.
+    /// The sequence number. Redis rejects batches that arrive out of order.
     pub(crate) number: u64,
-    /// The last batch that is known to be applied. A server that lacks it applies no updates.
+    /// The last batch known to be applied. If Redis has lost that batch, it applies no updates.
     pub(crate) confirmed: u64,
     pub(crate) updates: &'a [Update],
-    /// Seconds since 1970.
+    /// The current Unix time in seconds.
     pub(crate) now: u64,
 }
 
@@ -190,13 +189,13 @@ impl Batch<'_> {
 }
 
 pub(crate) struct Reply {
-    /// The last earlier batch of this gateway whose updates the server has, or 0.
+    /// The sequence number of this gateway's last previously applied batch, or 0.
     pub(crate) applied: u64,
-    /// The last earlier batch of this gateway that the server has received, or 0.
+    /// The sequence number of this gateway's last previously received batch, or 0.
     pub(crate) received: u64,
     /// The number of gateways that use the prefix.
     pub(crate) gateways: u64,
-    pub(crate) counts: Vec<Updated>,
+    pub(crate) counts: Vec<UpdateResult>,
     /// Why the usage report was not updated, or empty.
     pub(crate) report_error: String,
 }
@@ -208,7 +207,7 @@ impl Reply {
         let mut counts = Vec::with_capacity(rows.len());
         for row in rows {
             let (amount, rate, tokens, report_created, inherited) = redis::from_redis_value(row)?;
-            counts.push(Updated {
+            counts.push(UpdateResult {
                 amount,
                 rate,
                 tokens,

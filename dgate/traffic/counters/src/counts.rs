@@ -1,7 +1,6 @@
-//! This gateway's copy of the counts in Redis that it uses. Budgets are always charged here, and tokens are taken here
-//! while the server is absent. The next batch brings both to the server.
+//! A local write-behind cache of the counts in Redis. Budgets are always charged locally, and tokens are granted locally while Redis is unavailable. The next batch sends both kinds of change to Redis.
 
-use crate::batch::{QuotaCount, Update, Updated};
+use crate::batch::{QuotaCount, Update, UpdateResult};
 use dgate_core::internal::quota::{CalendarPeriod, UsageCharge, UsageRow, key_partition};
 use dgate_core::quota::{Charge, Claim, Grant};
 use parking_lot::{Mutex, MutexGuard};
@@ -16,30 +15,30 @@ const SHARDS: usize = 64;
 /// The capacity of a hash map with 2048 buckets.
 const KEYS_PER_SHARD: usize = 1792;
 
-/// The amount of a token bucket is a time in nanoseconds.
+/// The decay rate of a token bucket, whose amount is the number of nanoseconds until it is full.
 const BUCKET_RATE: f64 = 1e9;
 
-/// A budget in use is read again at this age, in the background.
+/// The age at which an active budget is refreshed in the background.
 const REFRESH_AGE: Duration = Duration::from_millis(200);
 
-/// A request waits for a budget that is older. With the pause between batches, it sees what was spent a second ago.
+/// The age at which requests wait for a refresh. Including the batch interval, requests see spending that is at most one second out of date.
 const MAX_AGE: Duration = Duration::from_millis(800);
 
 struct Count {
     amount: f64,
-    /// When it had this amount.
+    /// When `amount` was last updated.
     at: Instant,
-    /// How much it falls in a second.
+    /// The decay rate per second.
     rate: f64,
-    /// Set if the count has changed since the last batch: the part of the amount that was added.
+    /// The amount added since the last batch, or `None` if the count is unchanged.
     unsent: Option<f64>,
-    /// Whether the server may lack the rest of the amount too.
-    is_lost: bool,
-    /// Whether it has got an amount from the gateway's storage. A restored backup can bring one at any time.
-    has_taken_over: bool,
-    /// Set for a token bucket. It gets no debt from an outage, which would lock its client out for several windows.
+    /// Whether Redis may also be missing the previously sent amount.
+    needs_restore: bool,
+    /// Whether an amount has been imported from local storage. Restoring a backup can trigger an import at any time.
+    has_imported: bool,
+    /// A token bucket's capacity. It caps the debt from an outage, which could otherwise lock the client out for several windows.
     capacity: Option<f64>,
-    /// When the server last told the amount.
+    /// When the amount was last read from Redis.
     read_at: Option<Instant>,
     quota: Option<Box<QuotaCount>>,
 }
@@ -51,8 +50,8 @@ impl Count {
             at,
             rate: 0.0,
             unsent: None,
-            is_lost: false,
-            has_taken_over: false,
+            needs_restore: false,
+            has_imported: false,
             capacity: None,
             read_at: None,
             quota: None,
@@ -93,7 +92,7 @@ impl Count {
 #[derive(Default)]
 struct Shard {
     counts: HashMap<u128, Count>,
-    /// The keys for the next batches.
+    /// The keys to synchronize in upcoming batches.
     due: HashSet<u128>,
     /// The number of counts that are never evicted.
     pinned: usize,
@@ -101,8 +100,8 @@ struct Shard {
 }
 
 impl Shard {
-    /// The count of a key at this moment.
-    fn open(&mut self, key: u128) -> &mut Count {
+    /// Returns a key's count with decay applied up to now, creating it if necessary.
+    fn entry(&mut self, key: u128) -> &mut Count {
         let now = Instant::now();
         if self.counts.len() - self.pinned >= KEYS_PER_SHARD && !self.counts.contains_key(&key) {
             self.evict(now);
@@ -110,24 +109,24 @@ impl Shard {
         let count = self.counts.entry(key).or_insert_with(|| Count::new(now));
         count.amount = count.amount_at(now);
         count.at = now;
-        // What has been refilled during an outage is no longer owed.
+        // Usage that has decayed during an outage no longer needs to be sent.
         count.unsent = count.unsent.map(|unsent| unsent.min(count.amount));
         count
     }
 
-    /// Forgets the quarter that is refilled first. Counts that the server has go before the others.
+    /// Evicts the quarter of the counts that will reach zero soonest, preferring counts without unsent changes.
     fn evict(&mut self, now: Instant) {
         let mut ranked = Vec::with_capacity(self.counts.len());
         for (key, count) in self.counts.iter().filter(|(_, count)| !count.is_pinned()) {
             let millis_left = (count.seconds_left(now) * 1000.0) as u64;
-            let is_owed = count.unsent.is_some() && millis_left > 0;
-            // The quotas of IP addresses never refill, so they would otherwise displace all budgets.
+            let has_unsent_usage = count.unsent.is_some() && millis_left > 0;
+            // Per-IP quotas never decay, so they would otherwise displace all budgets.
             let is_client_quota = count
                 .quota
                 .as_ref()
                 .is_some_and(|quota| quota.row.is_some());
             let rank = if is_client_quota { 1 } else { millis_left };
-            ranked.push((is_owed, rank, *key));
+            ranked.push((has_unsent_usage, rank, *key));
         }
         let (evicted, _, _) = ranked.select_nth_unstable(KEYS_PER_SHARD / 4);
         for (_, _, key) in evicted.iter() {
@@ -138,7 +137,7 @@ impl Shard {
 
     fn take_update(&mut self, key: u128) -> Update {
         self.due.remove(&key);
-        let count = self.open(key);
+        let count = self.entry(key);
         let mut update = Update {
             key,
             max: count.capacity,
@@ -151,7 +150,7 @@ impl Shard {
             update.rate = Some(count.rate);
             update.added = unsent;
         }
-        if take(&mut count.is_lost) {
+        if take(&mut count.needs_restore) {
             update.rate = Some(count.rate);
             update.floor = update.known;
         }
@@ -174,21 +173,21 @@ impl Default for Counts {
     }
 }
 
-/// For requests.
+/// Operations on the request path.
 impl Counts {
     fn shard(&self, key: u128) -> MutexGuard<'_, Shard> {
         self.shards[key as usize % SHARDS].lock()
     }
 
     pub(crate) fn amount(&self, key: u128) -> f64 {
-        self.shard(key).open(key).amount
+        self.shard(key).entry(key).amount
     }
 
     pub(crate) fn rate(&self, key: u128) -> Option<f64> {
         self.shard(key).counts.get(&key).map(|count| count.rate)
     }
 
-    /// Whether the copy is recent enough for a decision. Asking keeps it so.
+    /// Returns whether the cached count is fresh enough to use, and schedules a refresh if one is due.
     pub(crate) fn is_current(&self, key: u128) -> bool {
         let mut shard = self.shard(key);
         let Some(read_at) = shard.counts.get(&key).and_then(|count| count.read_at) else {
@@ -201,27 +200,27 @@ impl Counts {
         age <= MAX_AGE
     }
 
-    /// Raises a count, once, to a stored amount that the server may lack.
-    pub(crate) fn take_over(&self, key: u128, rate: f64, amount: f64) {
+    /// Raises a count to a locally stored amount that Redis may be missing. This applies at most once per count.
+    pub(crate) fn import_stored(&self, key: u128, rate: f64, amount: f64) {
         let mut shard = self.shard(key);
         if amount <= 0.0 {
             return;
         }
-        let count = shard.open(key);
-        if count.has_taken_over {
+        let count = shard.entry(key);
+        if count.has_imported {
             return;
         }
-        count.has_taken_over = true;
+        count.has_imported = true;
         count.amount = count.amount.max(amount);
         count.rate = rate;
-        count.is_lost = true;
+        count.needs_restore = true;
         shard.due.insert(key);
     }
 
-    /// Returns the amount before the charge.
+    /// Charges a budget, and returns the previous amount.
     pub(crate) fn charge(&self, charge: Charge) -> f64 {
         let mut shard = self.shard(charge.account);
-        let count = shard.open(charge.account);
+        let count = shard.entry(charge.account);
         let before = count.amount;
         let added = if before > charge.ceiling {
             0.0
@@ -237,10 +236,10 @@ impl Counts {
         before
     }
 
-    /// Takes the needed tokens from the copy of a bucket.
-    pub(crate) fn grant_alone(&self, claim: &Claim) -> Grant {
+    /// Grants tokens from the local copy of a bucket, without contacting Redis.
+    pub(crate) fn grant_locally(&self, claim: &Claim) -> Grant {
         let mut shard = self.shard(claim.bucket);
-        let count = shard.open(claim.bucket);
+        let count = shard.entry(claim.bucket);
         let returned = claim.returned.unwrap_or_default() as f64 * claim.interval as f64;
         count.amount = (count.amount - returned).max(0.0);
         count.unsent = count.unsent.map(|unsent| (unsent - returned).max(0.0));
@@ -257,16 +256,16 @@ impl Counts {
     }
 }
 
-/// For calendar quotas, whose counts have a rate of 0.
+/// Operations on calendar quotas, whose counts do not decay.
 impl Counts {
     pub(crate) fn pinned(&self) -> usize {
         self.pinned.load(Relaxed)
     }
 
-    /// The amount, plus the stored usage that the server has yet to inherit.
+    /// Returns a quota's usage, including locally stored usage that has not been added to Redis yet.
     pub(crate) fn quota_used(&self, key: u128) -> f64 {
         let mut shard = self.shard(key);
-        let count = shard.open(key);
+        let count = shard.entry(key);
         let Some(quota) = &count.quota else {
             return count.amount;
         };
@@ -277,13 +276,13 @@ impl Counts {
     pub(crate) fn open_quota(&self, key: u128, period: CalendarPeriod, in_storage: f64) {
         let mut shard = self.shard(key);
         shard.has_quotas = true;
-        shard.open(key).quota(period).in_storage = in_storage;
+        shard.entry(key).quota(period).in_storage = in_storage;
     }
 
     pub(crate) fn charge_quota(&self, key: u128, period: CalendarPeriod, charge: UsageCharge<'_>) {
         let mut shard = self.shard(key);
         shard.has_quotas = true;
-        let count = shard.open(key);
+        let count = shard.entry(key);
         let was_pinned = count.is_pinned();
         count.add(charge.amount);
         let quota = count.quota(period);
@@ -314,7 +313,7 @@ impl Counts {
         }
     }
 
-    /// Lets the next batches restore one partition of the usage report.
+    /// Schedules the counts in one usage report partition to be sent again.
     pub(crate) fn resend_report(&self, period: CalendarPeriod, partition: usize) {
         for shard in &self.shards {
             let Shard { counts, due, .. } = &mut *shard.lock();
@@ -368,7 +367,7 @@ impl Counts {
     }
 }
 
-/// For batches. Each update that is taken ends in [`Self::confirm`] or [`Self::give_back`], unless only its reply is lost.
+/// Batch synchronization. Every update must be passed to [`Self::confirm`] or [`Self::requeue`], unless Redis applied it and only the reply was lost.
 impl Counts {
     pub(crate) fn has_due(&self) -> bool {
         self.shards.iter().any(|shard| !shard.lock().due.is_empty())
@@ -401,10 +400,10 @@ impl Counts {
         has_more
     }
 
-    /// Takes the amount of the server, and keeps what has been added since the batch.
-    pub(crate) fn confirm(&self, key: u128, updated: Updated) {
+    /// Adopts the amount from Redis, preserving local charges made since the batch was sent.
+    pub(crate) fn confirm(&self, key: u128, updated: UpdateResult) {
         let mut shard = self.shard(key);
-        let count = shard.open(key);
+        let count = shard.entry(key);
         count.amount = updated.amount + count.unsent.unwrap_or_default();
         count.read_at = Some(count.at);
         if let Some(quota) = &mut count.quota {
@@ -415,8 +414,8 @@ impl Counts {
         }
     }
 
-    /// Keeps an update that the server has not applied for a later batch.
-    pub(crate) fn give_back(&self, update: &Update) {
+    /// Queues an update again after Redis failed to apply it.
+    pub(crate) fn requeue(&self, update: &Update) {
         if update.rate.is_none() {
             return;
         }
@@ -426,19 +425,19 @@ impl Counts {
         };
         if count.amount > 0.0 {
             *count.unsent.get_or_insert_default() += update.added;
-            count.is_lost |= update.floor > 0.0;
+            count.needs_restore |= update.floor > 0.0;
             shard.due.insert(update.key);
         }
     }
 
-    /// Lets the next batches restore all counts.
-    pub(crate) fn mark_lost(&self) {
+    /// Schedules all counts to be restored after Redis has lost data.
+    pub(crate) fn schedule_restore(&self) {
         let now = Instant::now();
         for shard in &self.shards {
             let Shard { counts, due, .. } = &mut *shard.lock();
             for (key, count) in counts {
                 if count.amount_at(now) > 0.0 {
-                    count.is_lost = true;
+                    count.needs_restore = true;
                     due.insert(*key);
                 }
             }
@@ -446,7 +445,7 @@ impl Counts {
     }
 }
 
-/// The answer to a claim that has got `tokens`, and has left its bucket with `amount`.
+/// Builds the grant for a claim that received `tokens` and left its bucket at `amount`.
 pub(crate) fn grant(claim: &Claim, tokens: u64, amount: f64) -> Grant {
     let interval = claim.interval.max(1);
     let mut grant = Grant::default();
@@ -465,7 +464,7 @@ mod tests {
     use dgate_core::quota::{AccountOwner, Period};
     use tokio::time::advance;
 
-    const ANN: u128 = 7;
+    const ACCOUNT: u128 = 7;
 
     fn spend(counts: &Counts, account: u128, amount: f64) {
         counts.charge(Charge::new(account, 1.0, amount, f64::INFINITY));
@@ -474,7 +473,7 @@ mod tests {
     fn confirm(counts: &Counts, key: u128, amount: f64) {
         counts.confirm(
             key,
-            Updated {
+            UpdateResult {
                 amount,
                 rate: 1.0,
                 tokens: 0,
@@ -487,46 +486,46 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_charge_during_a_batch_goes_into_the_next_one() {
         let counts = Counts::default();
-        spend(&counts, ANN, 10.0);
-        assert_eq!(counts.take_update(ANN).added, 10.0);
-        spend(&counts, ANN, 5.0);
-        confirm(&counts, ANN, 110.0);
-        assert_eq!(counts.amount(ANN), 115.0);
-        assert_eq!(counts.take_update(ANN).added, 5.0);
+        spend(&counts, ACCOUNT, 10.0);
+        assert_eq!(counts.take_update(ACCOUNT).added, 10.0);
+        spend(&counts, ACCOUNT, 5.0);
+        confirm(&counts, ACCOUNT, 110.0);
+        assert_eq!(counts.amount(ACCOUNT), 115.0);
+        assert_eq!(counts.take_update(ACCOUNT).added, 5.0);
         assert!(!counts.has_due());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_restored_amount_raises_a_known_count_once() {
         let counts = Counts::default();
-        confirm(&counts, ANN, 150.0);
-        counts.take_over(ANN, 1.0, 750.0);
-        assert_eq!(counts.take_update(ANN).floor, 750.0);
-        confirm(&counts, ANN, 20.0);
-        counts.take_over(ANN, 1.0, 750.0);
-        assert_eq!(counts.amount(ANN), 20.0);
+        confirm(&counts, ACCOUNT, 150.0);
+        counts.import_stored(ACCOUNT, 1.0, 750.0);
+        assert_eq!(counts.take_update(ACCOUNT).floor, 750.0);
+        confirm(&counts, ACCOUNT, 20.0);
+        counts.import_stored(ACCOUNT, 1.0, 750.0);
+        assert_eq!(counts.amount(ACCOUNT), 20.0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_refilled_during_an_outage_is_not_sent() {
+    async fn usage_that_decays_during_an_outage_is_not_sent() {
         let counts = Counts::default();
-        spend(&counts, ANN, 100.0);
-        let failed = counts.take_update(ANN);
+        spend(&counts, ACCOUNT, 100.0);
+        let failed = counts.take_update(ACCOUNT);
         advance(Duration::from_secs(60)).await;
-        counts.give_back(&failed);
-        assert_eq!(counts.take_update(ANN).added, 40.0);
+        counts.requeue(&failed);
+        assert_eq!(counts.take_update(ACCOUNT).added, 40.0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_budget_in_use_is_read_before_requests_must_wait() {
         let counts = Counts::default();
-        assert!(!counts.is_current(ANN));
-        confirm(&counts, ANN, 0.0);
-        assert!(counts.is_current(ANN) && !counts.has_due());
+        assert!(!counts.is_current(ACCOUNT));
+        confirm(&counts, ACCOUNT, 0.0);
+        assert!(counts.is_current(ACCOUNT) && !counts.has_due());
         advance(2 * REFRESH_AGE).await;
-        assert!(counts.is_current(ANN) && counts.has_due());
+        assert!(counts.is_current(ACCOUNT) && counts.has_due());
         advance(MAX_AGE).await;
-        assert!(!counts.is_current(ANN));
+        assert!(!counts.is_current(ACCOUNT));
     }
 
     #[test]
@@ -534,28 +533,28 @@ mod tests {
         let counts = Counts::default();
         let day = CalendarPeriod::containing(Period::Day, 0);
         let charge = UsageCharge {
-            key: ANN,
+            key: ACCOUNT,
             amount: 3.0,
             limit: 9.0,
             at: 0,
             owner: &|| AccountOwner::Shared,
         };
-        counts.charge_quota(ANN, day, charge);
+        counts.charge_quota(ACCOUNT, day, charge);
         for unsent in [3.0, 0.0] {
             counts.drop_closed(day.end + 60, &[]);
             assert_eq!(counts.pinned(), 0);
-            assert_eq!(counts.take_update(ANN).added, unsent);
+            assert_eq!(counts.take_update(ACCOUNT).added, unsent);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_keys_evicts_no_unsent_amount() {
         let counts = Counts::default();
-        spend(&counts, ANN, 1.0);
+        spend(&counts, ACCOUNT, 1.0);
         for other in 1..5000 {
-            confirm(&counts, ANN + other * SHARDS as u128, 1000.0);
+            confirm(&counts, ACCOUNT + other * SHARDS as u128, 1000.0);
         }
-        assert!(counts.shard(ANN).counts.len() <= KEYS_PER_SHARD);
-        assert_eq!(counts.take_update(ANN).added, 1.0);
+        assert!(counts.shard(ACCOUNT).counts.len() <= KEYS_PER_SHARD);
+        assert_eq!(counts.take_update(ACCOUNT).added, 1.0);
     }
 }

@@ -35,26 +35,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use tokio::sync::{mpsc, oneshot};
 
-/// Maximum number of questions that wait for a batch. The local copy answers further ones.
+/// The maximum number of queries waiting for a batch. Further queries use the local copy.
 const MAX_WAITING: usize = 4096;
 
-/// The counts in Redis. Its thread ends with the last clone.
+/// A counter store backed by Redis. Its background thread exits when the last clone is dropped.
 #[derive(Clone)]
 pub struct RedisStore {
     shared: Arc<Shared>,
-    questions: mpsc::Sender<Question>,
+    queries: mpsc::Sender<Query>,
     prefix: String,
 }
 
-/// What the workers share with the thread.
+/// State shared by the workers and the background thread.
 #[derive(Default)]
 struct Shared {
     counts: Counts,
-    /// Why the gateway counts alone.
+    /// The error that made the gateway fall back to local counting.
     failure: Mutex<Option<String>>,
     /// Whether there is a `failure`. Requests read this without a lock.
-    is_alone: AtomicBool,
-    /// Whether changes may have left `counts` that the server has not confirmed.
+    is_disconnected: AtomicBool,
+    /// Whether changes taken from `counts` may still be unconfirmed.
     is_sending: AtomicBool,
     /// For reading the usage report.
     connection: Mutex<Option<redis::aio::MultiplexedConnection>>,
@@ -63,44 +63,44 @@ struct Shared {
     durability: Mutex<Durability>,
 }
 
-/// Something that a request waits for. It is dropped if the server does not answer.
-enum Question {
+/// A Redis operation that a request waits for. If Redis does not respond, it is dropped and the request uses the local copy.
+enum Query {
     Claim(Claim, oneshot::Sender<Grant>),
     Load(u128, oneshot::Sender<()>),
 }
 
 impl RedisStore {
-    /// Connects in the background, so the gateway starts without the server too.
+    /// Starts the store. It connects in the background, so the gateway can start while Redis is unavailable.
     ///
     /// # Errors
     /// The thread cannot start.
     pub fn start(server: Server) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
-        let (questions, receiver) = mpsc::channel(MAX_WAITING);
+        let (queries, receiver) = mpsc::channel(MAX_WAITING);
         let prefix = server.prefix().to_owned();
         sync::start(server, shared.clone(), receiver)?;
         Ok(Self {
             shared,
-            questions,
+            queries,
             prefix,
         })
     }
 
-    fn ask(&self, question: Question) {
-        if !self.shared.is_alone.load(SeqCst) {
-            let _ = self.questions.try_send(question);
+    fn enqueue(&self, query: Query) {
+        if !self.shared.is_disconnected.load(SeqCst) {
+            let _ = self.queries.try_send(query);
         }
     }
 }
 
 impl Source for RedisStore {
     fn claim(&self, claim: Claim) -> BoxFuture<Option<Grant>> {
-        let (sender, answer) = oneshot::channel();
-        self.ask(Question::Claim(claim, sender));
+        let (sender, receiver) = oneshot::channel();
+        self.enqueue(Query::Claim(claim, sender));
         let shared = self.shared.clone();
         Box::pin(async move {
-            let grant = answer.await;
-            Some(grant.unwrap_or_else(|_| shared.counts.grant_alone(&claim)))
+            let grant = receiver.await;
+            Some(grant.unwrap_or_else(|_| shared.counts.grant_locally(&claim)))
         })
     }
 }
@@ -111,11 +111,13 @@ impl Store for RedisStore {
     }
 
     fn load(&self, account: u128, rate: f64, spent_earlier: f64) -> BoxFuture<()> {
-        self.shared.counts.take_over(account, rate, spent_earlier);
-        let (sender, answer) = oneshot::channel();
-        self.ask(Question::Load(account, sender));
+        self.shared
+            .counts
+            .import_stored(account, rate, spent_earlier);
+        let (sender, receiver) = oneshot::channel();
+        self.enqueue(Query::Load(account, sender));
         Box::pin(async move {
-            let _ = answer.await;
+            let _ = receiver.await;
         })
     }
 

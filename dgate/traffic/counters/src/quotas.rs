@@ -1,5 +1,4 @@
-//! Calendar quotas in Redis. Each account has one count per period, and the script copies the totals of consumers into
-//! hashes that outlive the period.
+//! Stores calendar quotas in Redis. Each account has one count per period. For the usage report, `batch.lua` copies each consumer's total into a hash that outlives the period.
 
 use crate::RedisStore;
 use crate::batch::{parse_inherited, parse_report_row, report_key};
@@ -13,7 +12,7 @@ use std::time::Duration;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Leaves the lowest bits alone, because they select the partition.
+/// Derives the key of an account's count for a period. The lowest bits are preserved, because they select the partition.
 fn count_key(period: CalendarPeriod, account: u128) -> u128 {
     let minutes = (period.end - period.start) / 60;
     account ^ (u128::from(period.start) << 24) ^ (u128::from(minutes) << 8)
@@ -44,7 +43,7 @@ impl RemoteAccounts for RedisStore {
     ) -> Option<BoxFuture<()>> {
         let count = count_key(period, key);
         let is_current = self.is_current(count);
-        // A restore can raise the stored usage at any time.
+        // Restoring a backup can increase the locally stored usage at any time.
         let in_storage = earlier.used(period, key);
         if !is_current || in_storage > 0.0 {
             self.shared.counts.open_quota(count, period, in_storage);

@@ -1,7 +1,7 @@
 //! Detects that Redis has evicted a hash of the usage report. An active consumer's next request restores its own row, but
 //! the rows of idle consumers have to be sent again.
 
-use crate::batch::{Update, Updated};
+use crate::batch::{Update, UpdateResult};
 use crate::counts::Counts;
 use dgate_core::internal::quota::{CalendarPeriod, key_partition};
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ struct ReportHash {
 }
 
 impl ReportWatch {
-    /// Restores the hash of an updated count if its creation time has changed.
-    pub(crate) fn observe(&mut self, update: &Update, updated: Updated, counts: &Counts) {
+    /// Resends the rows in an updated count's hash if the hash's creation time has changed, which indicates an eviction.
+    pub(crate) fn observe(&mut self, update: &Update, updated: UpdateResult, counts: &Counts) {
         let Some(quota) = update.quota.as_ref().filter(|quota| quota.has_report_row()) else {
             return;
         };

@@ -1,5 +1,4 @@
-//! The settings of the Redis server, and connections to it. The dialer of upstreams opens them, so names and certificates
-//! follow the same rules as there.
+//! Connects to the Redis server. Connections use the upstream dialer, so DNS resolution and certificate verification work as they do for upstreams.
 
 use crate::batch::{Batch, Reply};
 use dgate_core::internal::upstream::{Dialer, Duplex, SocketTls, TlsFields};
@@ -13,7 +12,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// The name, TCP, TLS and the login together may take this many times `counters.timeout`.
+/// The total timeout for DNS, TCP, TLS and authentication, as a multiple of `counters.timeout`.
 const CONNECT_ROUND_TRIPS: u32 = 6;
 
 /// The Redis or Valkey server configured in `counters`.
@@ -48,7 +47,7 @@ impl Drop for Connection {
 }
 
 impl Server {
-    /// Checks the settings of the configuration file `source`, without a connection.
+    /// Validates the settings without connecting. `source` is the configuration file to name in errors.
     ///
     /// # Errors
     /// The URL or a file for TLS is invalid.
@@ -83,7 +82,7 @@ impl Server {
 
     pub(crate) async fn connect(&self) -> Result<Connection, BoxError> {
         let limit = self.timeout.saturating_mul(CONNECT_ROUND_TRIPS);
-        let connected = timeout(limit, async { self.log_in(self.dial().await?).await }).await;
+        let connected = timeout(limit, async { self.authenticate(self.dial().await?).await }).await;
         connected.map_err(|_| format!("no connection within {limit:?}"))?
     }
 
@@ -94,7 +93,7 @@ impl Server {
         if !self.url.is_tls {
             return Ok(Box::new(tcp));
         }
-        // Each connection reads the files, because certificates are renewed.
+        // Reread the files for each connection to pick up renewed certificates.
         let mut config = read_tls(&self.config, &self.base_dir)?;
         config.server_name = Some(target.host().to_owned());
         let tls = SocketTls {
@@ -105,21 +104,21 @@ impl Server {
         Ok(self.dialer.secure(tcp, tls).await?.stream)
     }
 
-    async fn log_in(&self, stream: Box<dyn Duplex>) -> Result<Connection, BoxError> {
-        let mut login = RedisConnectionInfo::default()
+    async fn authenticate(&self, stream: Box<dyn Duplex>) -> Result<Connection, BoxError> {
+        let mut connection_info = RedisConnectionInfo::default()
             .set_db(self.url.database.into())
             .set_skip_set_lib_name();
         let password = self.url.password.reveal();
         if !self.url.username.is_empty() {
-            login = login
+            connection_info = connection_info
                 .set_username(&self.url.username)
                 .set_password(password);
         } else if !password.is_empty() {
-            login = login.set_password(password);
+            connection_info = connection_info.set_password(password);
         }
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
         let (commands, driver) =
-            MultiplexedConnection::new_with_config(&login, stream, config).await?;
+            MultiplexedConnection::new_with_config(&connection_info, stream, config).await?;
         Ok(Connection {
             commands,
             driver: tokio::spawn(driver),
@@ -169,7 +168,7 @@ impl Server {
         Ok(server)
     }
 
-    /// The outer error is a timeout.
+    /// Runs a command. The outer error indicates a timeout.
     async fn query(
         &self,
         connection: &mut Connection,
@@ -184,12 +183,12 @@ impl Server {
         })
     }
 
-    /// The text of an error, with its remedy if that is known.
+    /// Formats an error, adding a hint if the fix is known.
     pub(crate) fn explain(&self, error: &BoxError) -> String {
         let Some(error) = error.downcast_ref::<RedisError>() else {
             return error.to_string();
         };
-        // The text of the server may quote the command with the password.
+        // The server's message may quote the command, including the password.
         if error.kind() == ErrorKind::AuthenticationFailed || error.code() == Some("NOAUTH") {
             return "the server refuses the login: check the user and the password in `counters.redis`".to_owned();
         }

@@ -1,11 +1,10 @@
-//! The thread that talks to the Redis server. It sends one batch at a time, with all questions and changes since the last
-//! one. After a failure, no request waits until a new connection has answered in time.
+//! The background thread that synchronizes counts with Redis. It sends one batch at a time, containing the queries and changes collected since the previous batch. After a failure, requests use local counts until a new connection responds within the timeout.
 
-use crate::batch::{Batch, Reply, Update, Updated};
+use crate::batch::{Batch, Reply, Update, UpdateResult};
 use crate::counts::grant;
 use crate::report_watch::ReportWatch;
 use crate::server::{Connection, Server};
-use crate::{Question, Shared};
+use crate::{Query, Shared};
 use dgate_core::BoxError;
 use dgate_core::internal::quota::Calendar;
 use std::io;
@@ -17,23 +16,23 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const LOG_TARGET: &str = "dgate::counters";
 
-/// Maximum number of questions in a batch, and of other updates. The server does nothing else during a batch.
+/// The maximum number of queries per batch, and separately of background updates. A batch blocks Redis while it runs.
 const MAX_BATCH: usize = 512;
 
-/// How long changes are collected if no request waits.
-const PAUSE: Duration = Duration::from_millis(50);
+/// How long changes are accumulated when no request is waiting.
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The time between the empty batches of an idle gateway, and between attempts to connect.
+/// The interval between an idle gateway's heartbeat batches, and between connection attempts.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the server's eviction policy and usage report are checked, and the counts of closed periods are dropped.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Not a task, because the runtimes of the workers end before the last charge is sent.
+/// Starts the thread. A task would not work, because the workers' runtimes stop before the last charge is sent.
 pub(crate) fn start(
     server: Server,
     shared: Arc<Shared>,
-    questions: Receiver<Question>,
+    queries: Receiver<Query>,
 ) -> io::Result<()> {
     let session = Session {
         server,
@@ -42,7 +41,7 @@ pub(crate) fn start(
         gateways: 1,
         number: 0,
         confirmed: 0,
-        answered: 0,
+        last_replied: 0,
         unconfirmed: Vec::new(),
         calendar: Calendar::default(),
         report_watch: ReportWatch::default(),
@@ -54,11 +53,11 @@ pub(crate) fn start(
         .build()?;
     std::thread::Builder::new()
         .name("dgate-counters".to_owned())
-        .spawn(move || runtime.block_on(session.run(questions)))?;
+        .spawn(move || runtime.block_on(session.run(queries)))?;
     Ok(())
 }
 
-/// What outlasts a connection. [`Batch`] and [`Reply`] describe the numbers.
+/// State that persists across reconnects. See [`Batch`] and [`Reply`] for the IDs and sequence numbers.
 struct Session {
     server: Server,
     shared: Arc<Shared>,
@@ -67,30 +66,30 @@ struct Session {
     number: u64,
     confirmed: u64,
     /// The last batch with a reply. Empty batches count, so an idle gateway also notices data loss.
-    answered: u64,
-    /// The updates of a batch that has got no reply.
+    last_replied: u64,
+    /// The updates from a batch that received no reply.
     unconfirmed: Vec<Update>,
     calendar: Calendar,
     report_watch: ReportWatch,
-    /// A proxy may close the connection at a command that it does not support, so the next connection omits `INFO`.
+    /// Makes the next connection skip `INFO`, because some proxies disconnect on unsupported commands.
     was_closed_at_info: bool,
     skips_info: bool,
 }
 
 impl Session {
-    async fn run(mut self, mut questions: Receiver<Question>) {
+    async fn run(mut self, mut queries: Receiver<Query>) {
         let mut next_attempt = Instant::now();
-        // The first requests of a gateway wait for its connection, because it knows no counts yet.
-        let mut patience = self.server.timeout;
+        // At startup, requests wait for the connection, because no counts are cached yet.
+        let mut connect_wait = self.server.timeout;
         loop {
             let connected = tokio::select! {
                 connected = self.connect_at(next_attempt) => connected,
-                () = dismiss_after(patience, &mut questions) => return,
+                () = drop_queries_after(connect_wait, &mut queries) => return,
             };
-            patience = Duration::ZERO;
+            connect_wait = Duration::ZERO;
             next_attempt = Instant::now() + PROBE_INTERVAL;
             let served = match connected {
-                Ok(connection) => self.serve(connection, &mut questions).await,
+                Ok(connection) => self.serve(connection, &mut queries).await,
                 Err(error) => Err(error),
             };
             match served {
@@ -100,7 +99,7 @@ impl Session {
         }
     }
 
-    /// Connects, and finds out what has become of the last batch.
+    /// Connects at `time`, and determines whether the last batch was applied.
     async fn connect_at(&mut self, time: Instant) -> Result<Connection, BoxError> {
         sleep_until(time).await;
         self.drop_closed_periods();
@@ -133,11 +132,11 @@ impl Session {
             .drop_closed(self.calendar.now(), &self.unconfirmed);
     }
 
-    /// Returns when the store has been dropped and all is sent.
+    /// Sends batches until the store is dropped and all changes are flushed.
     async fn serve(
         &mut self,
         mut connection: Connection,
-        questions: &mut Receiver<Question>,
+        queries: &mut Receiver<Query>,
     ) -> Result<(), BoxError> {
         let mut is_first = true;
         let mut waiting = Vec::new();
@@ -145,25 +144,29 @@ impl Session {
         let mut has_more = true;
         let mut inspected_at = Instant::now();
         loop {
-            let pause = if has_more { Duration::ZERO } else { PAUSE };
+            let delay = if has_more {
+                Duration::ZERO
+            } else {
+                BATCH_INTERVAL
+            };
             if waiting.is_empty() {
-                let _ = timeout(pause, questions.recv_many(&mut waiting, MAX_BATCH)).await;
+                let _ = timeout(delay, queries.recv_many(&mut waiting, MAX_BATCH)).await;
             }
-            let is_last = questions.is_closed();
+            let is_last = queries.is_closed();
             self.shared.is_sending.store(true, SeqCst);
-            let mut updates: Vec<_> = waiting.iter().map(|one| self.update_for(one)).collect();
+            let mut updates: Vec<_> = waiting.iter().map(|query| self.update_for(query)).collect();
             has_more = self.shared.counts.take_due(MAX_BATCH, &mut updates);
             if !updates.is_empty() || sent_at.elapsed() >= PROBE_INTERVAL {
                 sent_at = Instant::now();
                 let Some(counts) = self.apply(&mut connection, updates).await? else {
                     continue;
                 };
-                for (question, updated) in waiting.drain(..).zip(counts) {
-                    answer(question, updated);
+                for (query, updated) in waiting.drain(..).zip(counts) {
+                    complete_query(query, updated);
                 }
             }
             self.shared.is_sending.store(false, SeqCst);
-            // Not earlier, because a server may answer an empty batch in time, but not the backlog.
+            // Report recovery only now, because Redis may handle an empty batch in time but time out on the backlog.
             if is_first {
                 is_first = false;
                 self.report_success();
@@ -171,7 +174,7 @@ impl Session {
             if is_last && !has_more {
                 return Ok(());
             }
-            if inspected_at.elapsed() >= UPKEEP_INTERVAL {
+            if inspected_at.elapsed() >= MAINTENANCE_INTERVAL {
                 inspected_at = Instant::now();
                 self.drop_closed_periods();
                 self.report_watch
@@ -181,22 +184,22 @@ impl Session {
         }
     }
 
-    fn update_for(&self, question: &Question) -> Update {
-        match *question {
-            Question::Load(account, _) => self.shared.counts.take_update(account),
-            Question::Claim(mut claim, _) => {
+    fn update_for(&self, query: &Query) -> Update {
+        match *query {
+            Query::Load(account, _) => self.shared.counts.take_update(account),
+            Query::Claim(mut claim, _) => {
                 claim.spare /= self.gateways;
                 self.shared.counts.take_update_for(claim)
             }
         }
     }
 
-    /// Returns `None` if the server has lost data. The updates must then be taken again, with what restores it.
+    /// Sends updates and caches the results. Returns `None` if Redis has lost data, in which case the caller must rebuild the batch so that it restores the counts.
     async fn apply(
         &mut self,
         connection: &mut Connection,
         updates: Vec<Update>,
-    ) -> Result<Option<Vec<Updated>>, BoxError> {
+    ) -> Result<Option<Vec<UpdateResult>>, BoxError> {
         let reply = self.send(connection, &updates).await;
         self.unconfirmed = updates;
         let reply = reply?;
@@ -234,31 +237,31 @@ impl Session {
             now: self.calendar.now(),
         };
         let reply = self.server.send(connection, &batch).await?;
-        if reply.received < self.answered {
+        if reply.received < self.last_replied {
             self.shared.durability.lock().lost_at = Some(self.calendar.now());
         }
-        self.answered = self.number;
+        self.last_replied = self.number;
         self.gateways = reply.gateways.max(1);
         Ok(reply)
     }
 
-    /// Lets the next batches have what the server lacks, and nothing twice.
+    /// Requeues the changes that Redis is missing, without applying any change twice.
     fn reconcile(&mut self, reply: &Reply) {
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
         if reply.applied <= self.confirmed {
             for update in &unconfirmed {
-                self.shared.counts.give_back(update);
+                self.shared.counts.requeue(update);
             }
         }
         if reply.applied < self.confirmed {
-            tracing::warn!(target: LOG_TARGET, server = self.server.name(), "Redis has lost counts: this gateway restores those that it knows");
-            self.shared.counts.mark_lost();
+            tracing::warn!(target: LOG_TARGET, server = self.server.name(), "Redis has lost counts: restoring them from the local copy");
+            self.shared.counts.schedule_restore();
         }
         self.confirmed = reply.applied;
     }
 
     fn report_success(&self) {
-        self.shared.is_alone.store(false, SeqCst);
+        self.shared.is_disconnected.store(false, SeqCst);
         *self.shared.failure.lock() = None;
         tracing::info!(target: LOG_TARGET, server = self.server.name(), "limits are counted in Redis");
     }
@@ -270,25 +273,25 @@ impl Session {
         let server = self.server.name();
         let error = self.server.explain(error);
         *self.shared.failure.lock() = Some(format!("{server}: {error}"));
-        if !self.shared.is_alone.swap(true, SeqCst) {
-            tracing::warn!(target: LOG_TARGET, server, error, "Redis is unavailable: this gateway counts alone, and tries again");
+        if !self.shared.is_disconnected.swap(true, SeqCst) {
+            tracing::warn!(target: LOG_TARGET, server, error, "Redis is unavailable: counting locally until the connection is restored");
         }
     }
 }
 
-fn answer(question: Question, updated: Updated) {
-    match question {
-        Question::Claim(claim, sender) => {
+fn complete_query(query: Query, updated: UpdateResult) {
+    match query {
+        Query::Claim(claim, sender) => {
             let _ = sender.send(grant(&claim, updated.tokens, updated.amount));
         }
-        Question::Load(_, sender) => {
+        Query::Load(_, sender) => {
             let _ = sender.send(());
         }
     }
 }
 
-/// Leaves all questions to the local copy. Returns when the store has been dropped.
-async fn dismiss_after(patience: Duration, questions: &mut Receiver<Question>) {
-    sleep(patience).await;
-    while questions.recv().await.is_some() {}
+/// Drops all queries after a delay, so that requests fall back to local counts. Returns when the store is dropped.
+async fn drop_queries_after(connect_wait: Duration, queries: &mut Receiver<Query>) {
+    sleep(connect_wait).await;
+    while queries.recv().await.is_some() {}
 }
