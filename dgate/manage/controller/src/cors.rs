@@ -1,4 +1,4 @@
-//! The plugin `cors`, for all sources. The fields are those of the filter of Gateway API.
+//! Builds the `cors` plugin configuration for both Kubernetes and Docker. The fields follow the Gateway API CORS filter.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ pub(crate) struct Cors {
 }
 
 impl Cors {
-    /// Browsers take `*` literally if credentials are allowed, so it is then replaced by what it stands for.
+    /// Returns the plugin configuration. Browsers treat `*` literally when credentials are allowed, so wildcards are converted to equivalent settings.
     pub(crate) fn to_config(&self) -> Value {
         let has_star = |list: &[String]| list.iter().any(|item| item == "*");
         let mut config = json!({

@@ -1,61 +1,63 @@
-//! How a running controller is doing. Its loop writes this; the probes, the metrics and the reports to the gateway read it.
+//! The controller's health state. The main loop updates it, and the probes, metrics and gateway status reports read it.
 
-use crate::apply::{Admin, ApplyFigures};
+use crate::apply::{Admin, ApplyStats};
 use crate::process::FailureLog;
+use dgate_core::internal::backoff::ExponentialBackoff;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch::Sender;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// `dgate status` calls the controller lost after this time without a report.
+/// `dgate status` marks the controller as lost after this time without a report.
 const LOST_AFTER_SECONDS: u32 = 20;
 
-/// A team's key cannot report, and each attempt is in the gateway's audit log. So the pause grows up to this.
-const LONGEST_REPORT_PAUSE: Duration = Duration::from_secs(60);
+/// Failed reports back off, because a team's API key is not allowed to report and each attempt appears in the gateway's audit log.
+const REPORT_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(REPORT_INTERVAL, Duration::from_secs(60));
 
 /// The result of one pass of a controller's loop.
 #[derive(Default)]
-pub(crate) struct Progress {
+pub(crate) struct SyncReport {
     /// Why Kubernetes or the container engine cannot be read.
     pub(crate) source_failure: Option<String>,
     /// Why the gateway could not be brought up to date.
     pub(crate) sync_failure: Option<String>,
-    /// Further lines for `dgate status`.
+    /// Additional messages for `dgate status`.
     pub(crate) problems: Vec<String>,
     /// The number of warnings about objects or containers.
     pub(crate) warnings: usize,
-    pub(crate) applied: ApplyFigures,
-    /// `None` for containers.
-    pub(crate) kubernetes: Option<KubernetesFigures>,
+    pub(crate) applied: ApplyStats,
+    /// `None` in Docker mode.
+    pub(crate) kubernetes: Option<KubernetesStats>,
 }
 
-pub(crate) struct KubernetesFigures {
+pub(crate) struct KubernetesStats {
     pub(crate) holds_lease: bool,
-    /// The objects with a route that answers 500, because it cannot be translated.
+    /// The number of objects with an untranslatable route that responds with 500.
     pub(crate) closed_objects: usize,
 }
 
-impl Progress {
-    fn lines(&self) -> impl Iterator<Item = &String> {
+impl SyncReport {
+    fn messages(&self) -> impl Iterator<Item = &String> {
         let failures = self.source_failure.iter().chain(&self.sync_failure);
         failures.chain(&self.problems)
     }
 }
 
 #[derive(Default)]
-struct Observations {
+struct HealthState {
     is_ready: bool,
-    /// In seconds since 1970.
+    /// The time of the last successful sync, in seconds since the Unix epoch.
     synced_at: u64,
-    progress: Progress,
+    sync_report: SyncReport,
 }
 
-/// Its clones share their values. Only a change of the lines for `dgate status` wakes the reports.
+/// A shared handle to the health state. The reporting task is woken only when the `dgate status` messages change.
 #[derive(Clone, Default)]
-pub(crate) struct Health(Sender<Observations>);
+pub(crate) struct Health(Sender<HealthState>);
 
 impl Health {
-    /// Whether the gateway has what the source declares.
+    /// Whether the gateway has received the desired resources.
     pub(crate) fn is_ready(&self) -> bool {
         self.0.borrow().is_ready
     }
@@ -64,102 +66,104 @@ impl Health {
         if is_ready && !self.is_ready() {
             tracing::info!("the gateway is up to date");
         }
-        self.0.send_if_modified(|seen| {
-            seen.is_ready = is_ready;
+        self.0.send_if_modified(|state| {
+            state.is_ready = is_ready;
             false
         });
     }
 
-    pub(crate) fn note(&self, progress: Progress) {
-        self.0.send_if_modified(|seen| {
-            if seen.is_ready && progress.source_failure.is_none() && progress.sync_failure.is_none()
+    pub(crate) fn record(&self, sync_report: SyncReport) {
+        self.0.send_if_modified(|state| {
+            if state.is_ready
+                && sync_report.source_failure.is_none()
+                && sync_report.sync_failure.is_none()
             {
-                seen.synced_at = SystemTime::UNIX_EPOCH
+                state.synced_at = SystemTime::UNIX_EPOCH
                     .elapsed()
                     .unwrap_or_default()
                     .as_secs();
             }
-            let has_news = progress.lines().ne(seen.progress.lines());
-            seen.progress = progress;
-            has_news
+            let has_changed = sync_report.messages().ne(state.sync_report.messages());
+            state.sync_report = sync_report;
+            has_changed
         });
     }
 
-    /// Tells the gateway the problems when they change, and every few seconds that this controller is alive. It never returns.
-    pub(crate) async fn keep_reporting(&self, admin: &Admin) {
+    /// Reports problems to the gateway whenever they change, and periodically as a heartbeat. Never returns.
+    pub(crate) async fn run_reporter(&self, admin: &Admin) {
         let mut changes = self.0.subscribe();
         let mut failure = FailureLog::default();
-        let mut pause = REPORT_INTERVAL;
+        let mut delay = REPORT_INTERVAL;
         loop {
-            let lines = changes
+            let messages = changes
                 .borrow_and_update()
-                .progress
-                .lines()
+                .sync_report
+                .messages()
                 .cloned()
                 .collect();
-            let result = admin.report(lines, Some(LOST_AFTER_SECONDS)).await;
-            // The loop already logs a gateway that is unreachable.
-            failure.note(if self.is_ready() { result } else { Ok(()) });
-            pause = if failure.is_failing() {
-                LONGEST_REPORT_PAUSE.min(pause * 2)
+            let result = admin.report(messages, Some(LOST_AFTER_SECONDS)).await;
+            // The main loop already logs when the gateway is unreachable.
+            failure.record(if self.is_ready() { result } else { Ok(()) });
+            delay = if failure.is_failing() {
+                REPORT_BACKOFF.after(delay)
             } else {
                 REPORT_INTERVAL
             };
-            let _ = tokio::time::timeout(pause, changes.changed()).await;
+            let _ = tokio::time::timeout(delay, changes.changed()).await;
         }
     }
 
-    /// The metrics in the text format of Prometheus.
+    /// Renders the metrics in the Prometheus text format.
     pub(crate) fn to_metrics(&self) -> String {
-        let seen = self.0.borrow();
-        let progress = &seen.progress;
+        let state = self.0.borrow();
+        let sync_report = &state.sync_report;
         let mut metrics = vec![
             metric(
                 "ready",
                 "Whether the gateway has received all routes.",
-                u8::from(seen.is_ready),
+                u8::from(state.is_ready),
             ),
             metric(
                 "source_up",
                 "Whether Kubernetes or the container engine can be read.",
-                u8::from(progress.source_failure.is_none()),
+                u8::from(sync_report.source_failure.is_none()),
             ),
             metric(
                 "last_sync_timestamp_seconds",
                 "When the gateway was last known to be up to date.",
-                seen.synced_at,
+                state.synced_at,
             ),
             metric(
                 "resources",
                 "Resources that the source declares.",
-                progress.applied.resources,
+                sync_report.applied.resources,
             ),
             metric(
                 "warnings",
                 "Current warnings about objects or containers.",
-                progress.warnings,
+                sync_report.warnings,
             ),
             metric(
                 "changes_total",
                 "Changes that the gateway has accepted.",
-                progress.applied.changes,
+                sync_report.applied.changes,
             ),
             metric(
                 "refused_changes_total",
-                "Changes that the gateway has refused.",
-                progress.applied.refused_changes,
+                "Changes that the gateway has rejected.",
+                sync_report.applied.rejected_changes,
             ),
         ];
-        if let Some(figures) = &progress.kubernetes {
+        if let Some(stats) = &sync_report.kubernetes {
             metrics.push(metric(
                 "leader",
                 "Whether this controller holds the Lease.",
-                u8::from(figures.holds_lease),
+                u8::from(stats.holds_lease),
             ));
             metrics.push(metric(
                 "closed_objects",
                 "Objects with a route that returns 500, because it cannot be translated.",
-                figures.closed_objects,
+                stats.closed_objects,
             ));
         }
         metrics.concat()

@@ -25,7 +25,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
 
-/// The library logs each failed request. The controller logs a failure once.
+/// Silences `kube`, which logs every failed request. The controller logs each failure only once.
 const DEFAULT_LOG_FILTER: &str = "info,kube_client=off,kube_runtime=off";
 
 /// Keeps a DGate gateway's routes in sync with Kubernetes or container labels
@@ -74,7 +74,7 @@ async fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Like the gateway, a service writes JSON unless it has a terminal.
+/// Initializes logging. Like the gateway, a long-running controller logs JSON unless stderr is a terminal.
 fn start_log(is_command: bool) {
     let filter = EnvFilter::try_from_default_env();
     let is_terminal = std::io::stderr().is_terminal();

@@ -1,4 +1,4 @@
-//! The HTTP server of `--health`, with `/healthz`, `/readyz` and `/metrics`.
+//! The HTTP server enabled by `--health`, which serves `/healthz`, `/readyz` and `/metrics`.
 
 use crate::health::Health;
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -33,7 +33,7 @@ fn respond(health: &Health, path: &str) -> Response<String> {
     response
 }
 
-/// The server of the probes. It ends when this is dropped.
+/// A handle to the probe server. Dropping it stops the server.
 pub(crate) struct Probes {
     pub(crate) health: Health,
     _server: JoinSet<()>,
@@ -69,11 +69,11 @@ async fn serve(listener: TcpListener, health: Health) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        connections.spawn(answer(stream, health.clone()));
+        connections.spawn(handle_connection(stream, health.clone()));
     }
 }
 
-async fn answer(stream: TcpStream, health: Health) {
+async fn handle_connection(stream: TcpStream, health: Health) {
     let service = service_fn(|request: Request<_>| {
         let response = respond(&health, request.uri().path());
         std::future::ready(Ok::<_, Infallible>(response))
@@ -81,6 +81,6 @@ async fn answer(stream: TcpStream, health: Health) {
     let connection = http1::Builder::new()
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
-    // A client that fails or is slow concerns only itself.
+    // Errors and timeouts affect only this client, so they are ignored.
     let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
 }

@@ -1,4 +1,4 @@
-//! The output and the signals of the process.
+//! Process-level support: standard output, shutdown signals, deduplicated error logging and the hostname.
 
 use std::io::{ErrorKind, Write};
 use tokio::signal::unix::{SignalKind, signal};
@@ -28,7 +28,7 @@ pub(crate) async fn stop_signal() -> Result<(), String> {
 pub(crate) struct FailureLog(Option<String>);
 
 impl FailureLog {
-    pub(crate) fn note(&mut self, result: Result<(), String>) {
+    pub(crate) fn record(&mut self, result: Result<(), String>) {
         let failure = result.err();
         if let Some(cause) = failure.as_ref().filter(|_| failure != self.0) {
             tracing::warn!("{cause}");

@@ -1,5 +1,4 @@
-//! The resources of a gateway, as a translation produces them. All are in the namespace `default`, because the objects
-//! of several tenants can share a host.
+//! The gateway resources that a translation produces. They all use the `default` namespace, because objects from several tenants can share a host.
 
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
@@ -9,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 pub(crate) const NAMESPACE: &str = "default";
 
-/// The gateway replaces a reference that starts like this in the settings of each plugin.
+/// The prefix of the secret references that the gateway expands in plugin settings.
 pub(crate) const SECRET_START: &str = "${secret:";
 
 /// The prefix of the tag that names the object that a resource comes from.
@@ -28,7 +27,7 @@ pub(crate) const KINDS: [Kind; 6] = [
     Kind::Stream,
 ];
 
-/// A name has at most 64 characters: these, a dot, and the digest.
+/// The length of a name's readable prefix, leaving room for a dot and the digest within the 64-character limit.
 const READABLE_LENGTH: usize = 51;
 const DIGEST_BYTES: usize = 6;
 
@@ -58,7 +57,7 @@ impl ResourceKey {
         Self { kind, name }
     }
 
-    /// Reads a kind and a key as the Admin API writes them. `None` in other namespaces.
+    /// Parses a kind and key from the Admin API. Returns `None` for other namespaces.
     pub(crate) fn parse(kind: &str, key: &str) -> Option<Self> {
         let kind = Kind::parse(kind)?;
         let name = key.strip_prefix(NAMESPACE)?.strip_prefix('/')?.into();
@@ -66,8 +65,7 @@ impl ResourceKey {
     }
 }
 
-/// A name that starts with `readable`, and ends with a digest of that and of `identity`. It is the same in each process
-/// and release, so a restart changes nothing.
+/// Returns a name consisting of `readable` and a digest of both arguments. The name is stable across processes and releases, so a restart changes nothing.
 pub(crate) fn unique_name(readable: [&str; 2], identity: &Value) -> String {
     let digest = Sha256::digest(json!([readable, identity]).to_string());
     let digest = data_encoding::HEXLOWER.encode(&digest[..DIGEST_BYTES]);
@@ -103,27 +101,27 @@ pub(crate) fn is_input_tag(tag: &str) -> bool {
     tag.starts_with(INPUT_TAG)
 }
 
-/// A resource as JSON text, which needs a tenth of the memory of a tree.
+/// A resource stored as serialized JSON, which uses a tenth of the memory of a parsed `Value`.
 #[derive(Debug)]
 pub(crate) struct Resource {
     pub(crate) key: ResourceKey,
-    /// The resources that it refers to. A route can also name others whose requests it might get without them.
-    pub(crate) needs: Vec<ResourceKey>,
+    /// The resources that this one references. A route can also depend on overlapping routes, because it would receive their requests if they were missing.
+    pub(crate) dependencies: Vec<ResourceKey>,
     pub(crate) fingerprint: u64,
     pub(crate) source: SourceId,
     pub(crate) input_tags: Box<[String]>,
-    /// Whether it is a domain that validates client certificates.
+    /// Whether this is a domain that validates client certificates.
     pub(crate) has_mtls: bool,
     json: Box<str>,
 }
 
 impl Resource {
-    /// `source` is the object that it comes from, such as `Ingress/shop/web`. `dgate explain` shows it.
+    /// Creates a resource. `source` identifies the originating object, such as `Ingress/shop/web`, and appears in `dgate explain`.
     pub(crate) fn new(
         key: ResourceKey,
         source: &str,
         mut fields: Value,
-        needs: Vec<ResourceKey>,
+        dependencies: Vec<ResourceKey>,
     ) -> Arc<Self> {
         fields["name"] = json!(*key.name);
         let mut tags = fields["tags"].as_array().cloned().unwrap_or_default();
@@ -132,7 +130,7 @@ impl Resource {
         let json = fields.to_string();
         Arc::new(Self {
             key,
-            needs,
+            dependencies,
             fingerprint: fingerprint(&json),
             source: SourceId::new(source),
             input_tags: Box::default(),
@@ -150,7 +148,7 @@ impl Resource {
         let json = Value::Object(fields).to_string();
         Arc::new(Self {
             key: self.key.clone(),
-            needs: self.needs.clone(),
+            dependencies: self.dependencies.clone(),
             fingerprint: fingerprint(&json),
             source: self.source,
             input_tags: input_tags.into(),
@@ -159,7 +157,7 @@ impl Resource {
         })
     }
 
-    /// In bytes.
+    /// The serialized size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.json.len()
     }
@@ -168,18 +166,18 @@ impl Resource {
         serde_json::from_str(&self.json).expect("`new` has written an object")
     }
 
-    /// The fields of a route that say which requests it gets.
+    /// Returns the route fields that determine which requests match.
     pub(crate) fn match_fields(&self) -> Map<String, Value> {
         let mut fields = self.fields();
         fields.retain(|name, _| MATCH_FIELDS.contains(&name.as_str()));
         fields
     }
 
-    /// The fields of a route that answers the same requests with 500.
+    /// Returns the fields of a route that matches the same requests but responds with 500.
     pub(crate) fn closed_fields(&self) -> Map<String, Value> {
         let mut fields = self.fields();
         fields.retain(|name, _| name == "name" || name == "tags");
-        // Only the source is known to be valid.
+        // Keep only the source tag, because the other tags may be invalid.
         fields["tags"] = json!([fields["tags"][0]]);
         fields.extend(self.match_fields());
         fields.insert("plugins".to_owned(), json!([fixed_status(500)]));
@@ -187,24 +185,24 @@ impl Resource {
     }
 }
 
-/// A resource with its place among the others.
+/// A resource that the gateway should contain, with its priority.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct DesiredResource {
     pub(crate) resource: Arc<Resource>,
-    /// For routes and domains.
+    /// Applies only to routes and domains.
     pub(crate) priority: i32,
 }
 
-impl Wanted {
+impl DesiredResource {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let [own, theirs] = [&self.resource, &other.resource];
         let is_equal = Arc::ptr_eq(own, theirs)
-            || (own.fingerprint == theirs.fingerprint && own.needs == theirs.needs);
+            || (own.fingerprint == theirs.fingerprint && own.dependencies == theirs.dependencies);
         is_equal && self.priority == other.priority
     }
 }
 
-impl From<Arc<Resource>> for Wanted {
+impl From<Arc<Resource>> for DesiredResource {
     fn from(resource: Arc<Resource>) -> Self {
         Self {
             resource,
@@ -213,7 +211,7 @@ impl From<Arc<Resource>> for Wanted {
     }
 }
 
-/// A plugin that answers with a status. The cause is not for clients.
+/// Builds a plugin that responds with a fixed status, without revealing the cause to clients.
 pub(crate) fn fixed_status(status: u16) -> Value {
     let code = http::StatusCode::from_u16(status).ok();
     let reason = code.and_then(|code| code.canonical_reason());
@@ -225,7 +223,7 @@ pub(crate) fn plugin(name: &str, config: Value) -> Value {
     json!({"name": name, "config": config})
 }
 
-/// The pattern for a host whose wildcard covers one label. That of the gateway covers several.
+/// Converts a host to a pattern in which the wildcard matches one label. DGate's own wildcard matches multiple labels.
 pub(crate) fn single_label_pattern(host: &str) -> String {
     match host.strip_prefix('*') {
         Some(suffix) => format!("/^[^.]+{}$/", regex::escape(suffix)),
@@ -233,16 +231,15 @@ pub(crate) fn single_label_pattern(host: &str) -> String {
     }
 }
 
-/// Escapes a text for the settings of a plugin, and adds the resource that this needs. The gateway has no escape for a
-/// reference to a secret, but does not look for any in the value of a secret.
-pub(crate) fn literal(text: &str, needs: &mut Vec<Arc<Resource>>) -> String {
+/// Escapes secret references in a plugin setting. The gateway has no escape syntax, but it does not expand secret values recursively. The prefix is therefore replaced with a reference to a secret containing that prefix, which is added to `dependencies`.
+pub(crate) fn literal(text: &str, dependencies: &mut Vec<Arc<Resource>>) -> String {
     if !text.contains(SECRET_START) {
         return text.to_owned();
     }
     let key = ResourceKey::new(Kind::Secret, ["dgate", "literal"], &Value::Null);
     let escaped = text.replace(SECRET_START, &secret_reference(&key));
     let fields = json!({"data": SECRET_START});
-    needs.push(Resource::new(key, "dgate-controller", fields, Vec::new()));
+    dependencies.push(Resource::new(key, "dgate-controller", fields, Vec::new()));
     escaped
 }
 
@@ -250,17 +247,17 @@ pub(crate) fn secret_reference(secret: &ResourceKey) -> String {
     format!("{SECRET_START}{}}}", secret.name)
 }
 
-/// All strings in a value, except for the names of fields.
-pub(crate) fn texts_in(value: &mut Value) -> Vec<&mut String> {
+/// Returns all strings in a JSON value, excluding object keys.
+pub(crate) fn strings_mut(value: &mut Value) -> Vec<&mut String> {
     match value {
         Value::String(text) => vec![text],
-        Value::Array(items) => items.iter_mut().flat_map(texts_in).collect(),
-        Value::Object(fields) => fields.values_mut().flat_map(texts_in).collect(),
+        Value::Array(items) => items.iter_mut().flat_map(strings_mut).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(strings_mut).collect(),
         _ => Vec::new(),
     }
 }
 
-/// Stands for a value in comparisons within this process. Its key is random, so nobody can prepare a collision.
+/// Hashes a value for comparisons within this process. The hash key is random, so collisions cannot be crafted.
 pub(crate) fn fingerprint(value: impl Hash) -> u64 {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     KEY.hash_one(value)

@@ -1,4 +1,4 @@
-//! A real gateway for the tests of both sources. Only it can say what a pattern matches, and what a plugin accepts.
+//! Runs a real gateway for the Kubernetes and Docker tests, because only the gateway can confirm what a pattern matches and what a plugin accepts.
 
 use crate::apply::Admin;
 use clap::Parser;
@@ -33,8 +33,8 @@ impl Gateway {
         Admin::new(&flags.connection, owner).unwrap()
     }
 
-    /// Applies a bundle as a person would.
-    pub(crate) async fn apply_by_hand(&self, bundle: &str) {
+    /// Applies a bundle without an owner, as an operator would.
+    pub(crate) async fn apply_manually(&self, bundle: &str) {
         let body = yaml(bundle).to_string();
         let head = format!(
             "POST /api/v1/apply HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}",
@@ -45,7 +45,7 @@ impl Gateway {
     }
 
     /// Sends `[METHOD ][HOST]/PATH[ | HEADER: VALUE]…`. The default host is `app.test`.
-    pub(crate) async fn ask(&self, request: &str) -> Reply {
+    pub(crate) async fn send(&self, request: &str) -> Reply {
         let mut pieces = request.split(" | ");
         let line = pieces.next().unwrap();
         let (method, target) = line.split_once(' ').unwrap_or(("GET", line));
@@ -56,9 +56,9 @@ impl Gateway {
         ask(self.process.addr(), head).await
     }
 
-    /// The answer as `SERVICE PATH`, `STATUS LOCATION` or `STATUS`.
-    pub(crate) async fn answer(&self, request: &str) -> String {
-        let reply = self.ask(request).await;
+    /// Sends a request and summarizes the response as `SERVICE PATH`, `STATUS LOCATION` or `STATUS`.
+    pub(crate) async fn response_summary(&self, request: &str) -> String {
+        let reply = self.send(request).await;
         if let Some(location) = reply.header("location") {
             return format!("{} {location}", reply.status);
         }
@@ -72,9 +72,9 @@ impl Gateway {
         }
     }
 
-    /// The values of a header, as the upstream gets them.
+    /// Sends a request and returns the values of a header as received by the upstream.
     pub(crate) async fn forwarded(&self, request: &str, header: &str) -> Vec<String> {
-        let echo = self.ask(request).await.json();
+        let echo = self.send(request).await.json();
         let headers = echo["headers"].as_array().expect("an echo").iter();
         let values = headers.filter(|pair| pair[0] == header);
         values
@@ -82,15 +82,15 @@ impl Gateway {
             .collect()
     }
 
-    /// Compares the answers with a table. An expected one can leave out its second word.
-    pub(crate) async fn wrong_answers(&self, table: &[(&str, &str)]) -> Vec<String> {
-        let mut wrong = Vec::new();
+    /// Checks (request, response summary) pairs and describes each mismatch. An expected summary may omit its second word.
+    pub(crate) async fn mismatches(&self, table: &[(&str, &str)]) -> Vec<String> {
+        let mut mismatches = Vec::new();
         for (request, expected) in table {
-            let answer = self.answer(request).await;
-            if answer != *expected && answer.split(' ').next() != Some(expected) {
-                wrong.push(format!("{request} gets `{answer}`, not `{expected}`"));
+            let actual = self.response_summary(request).await;
+            if actual != *expected && actual.split(' ').next() != Some(expected) {
+                mismatches.push(format!("{request} gets `{actual}`, not `{expected}`"));
             }
         }
-        wrong
+        mismatches
     }
 }

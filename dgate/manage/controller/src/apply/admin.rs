@@ -1,4 +1,4 @@
-//! The requests to the Admin API.
+//! The controller's client for the gateway's Admin API.
 
 use super::hold::StoredResource;
 use crate::resource::{KINDS, NAMESPACE, ResourceKey};
@@ -20,16 +20,16 @@ use std::sync::Arc;
 
 const PAGE_SIZE: usize = 500;
 
-/// What a controller needs from the status of its gateway.
+/// The fields of the gateway's status response that a controller uses.
 #[derive(Deserialize)]
-pub(crate) struct GatewayFacts {
+pub(crate) struct GatewayStatus {
     pub(crate) listeners: Vec<OpenListener>,
     #[serde(default)]
     pub(crate) automatic_certificates: bool,
     cluster: Option<ClusterSummary>,
 }
 
-impl GatewayFacts {
+impl GatewayStatus {
     pub(crate) fn is_cluster(&self) -> bool {
         self.cluster.is_some()
     }
@@ -41,28 +41,28 @@ impl GatewayFacts {
     }
 }
 
-pub(super) enum Answer {
+pub(super) enum ApplyOutcome {
     Applied(Applied),
-    /// Nothing has changed, because of what the bundle has.
-    Refused(Refused),
+    /// The gateway rejected the bundle's contents and changed nothing.
+    Rejected(ChangeRejection),
 }
 
-pub(super) struct Refused {
-    /// The whole answer, in one line.
+pub(super) struct ChangeRejection {
+    /// All error details, joined into one line.
     pub(super) reason: String,
-    /// The fields of the bundle that are the cause, as far as the gateway tells.
+    /// The bundle fields that caused the rejection, if the gateway identified any.
     pub(super) errors: Vec<InputError>,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ListedResource {
     name: String,
     #[serde(default)]
     tags: Vec<String>,
     mtls: Option<IgnoredAny>,
 }
 
-/// The Admin API, for one owner.
+/// An Admin API client that manages the resources of one owner, such as `kubernetes`.
 #[derive(Clone)]
 pub(crate) struct Admin {
     api: Arc<Api>,
@@ -76,12 +76,12 @@ impl Admin {
         Ok(Self { api, owner })
     }
 
-    pub(crate) async fn facts(&self) -> Result<GatewayFacts, String> {
+    pub(crate) async fn gateway_status(&self) -> Result<GatewayStatus, String> {
         let response = self.call(STATUS.line_with_path(&[]), None).await?;
         read(response, "read the status of the gateway")
     }
 
-    /// Shows problems in the status of the gateway, in place of the earlier ones.
+    /// Replaces the problems that the gateway's status shows for this owner.
     pub(crate) async fn report(
         &self,
         problems: Vec<String>,
@@ -102,7 +102,7 @@ impl Admin {
     }
 
     pub(super) async fn revision(&self) -> Result<u64, String> {
-        // The page before the first revision is empty. The newest one can have thousands of changes.
+        // Request the empty page before the first revision, because the latest revision can contain thousands of changes.
         let query = RevisionsQuery {
             cursor: Some(1),
             ..RevisionsQuery::default()
@@ -114,13 +114,13 @@ impl Admin {
         Ok(page.revision)
     }
 
-    /// The resources that the gateway has of this owner.
-    pub(super) async fn own_keys(&self) -> Result<Vec<(ResourceKey, StoredResource)>, String> {
+    /// Lists the gateway resources that belong to this owner.
+    pub(super) async fn list_owned(&self) -> Result<Vec<(ResourceKey, StoredResource)>, String> {
         let mut keys = Vec::new();
         for kind in KINDS {
             let mut cursor = None;
             loop {
-                let page = self.own_page(kind, PAGE_SIZE, cursor).await?;
+                let page = self.list_page(kind, PAGE_SIZE, cursor).await?;
                 for item in page.items {
                     let name = item.name.into();
                     keys.push((
@@ -137,17 +137,17 @@ impl Admin {
         Ok(keys)
     }
 
-    pub(super) async fn has_own_route(&self) -> Result<bool, String> {
-        let page = self.own_page(Kind::Route, 1, None).await?;
+    pub(super) async fn has_owned_route(&self) -> Result<bool, String> {
+        let page = self.list_page(Kind::Route, 1, None).await?;
         Ok(!page.items.is_empty())
     }
 
-    async fn own_page(
+    async fn list_page(
         &self,
         kind: Kind,
         size: usize,
         cursor: Option<String>,
-    ) -> Result<Page<Listed>, String> {
+    ) -> Result<Page<ListedResource>, String> {
         let query = ListQuery {
             namespace: Some(NAMESPACE.to_owned()),
             owner: Some(self.owner.to_owned()),
@@ -162,7 +162,7 @@ impl Admin {
         )
     }
 
-    pub(super) async fn apply(&self, bundle: String) -> Result<Answer, String> {
+    pub(super) async fn apply(&self, bundle: String) -> Result<ApplyOutcome, String> {
         self.send(bundle, false).await
     }
 
@@ -174,12 +174,12 @@ impl Admin {
         read::<IgnoredAny>(response, "remove the endpoints of a service").map(drop)
     }
 
-    /// Asks whether the gateway would accept a bundle.
-    pub(super) async fn try_apply(&self, bundle: String) -> Result<Answer, String> {
+    /// Checks whether the gateway would accept a bundle, without applying it.
+    pub(super) async fn dry_run(&self, bundle: String) -> Result<ApplyOutcome, String> {
         self.send(bundle, true).await
     }
 
-    async fn send(&self, bundle: String, dry_run: bool) -> Result<Answer, String> {
+    async fn send(&self, bundle: String, dry_run: bool) -> Result<ApplyOutcome, String> {
         let query = ApplyQuery {
             owner: Some(self.owner.to_owned()),
             part: Some(Part::Changes),
@@ -190,7 +190,7 @@ impl Admin {
             .call(APPLY.line_with_query(&query), Some(bundle))
             .await?;
         if !matches!(response.status.as_u16(), 400 | 403 | 409 | 422) {
-            return read(response, "apply").map(Answer::Applied);
+            return read(response, "apply").map(ApplyOutcome::Applied);
         }
         let Problem { detail, errors, .. } =
             serde_json::from_str(&response.text()).unwrap_or_default();
@@ -200,11 +200,11 @@ impl Admin {
         } else {
             details.join("; ")
         };
-        // The resources are valid, so their routes must not be closed. The caller tries again.
+        // An outdated cluster node does not make the resources invalid, so their routes must not fail closed. The caller retries.
         if DiagnosticKind::OlderNode.matches(&reason) {
             return Err(reason);
         }
-        Ok(Answer::Refused(Refused { reason, errors }))
+        Ok(ApplyOutcome::Rejected(ChangeRejection { reason, errors }))
     }
 
     async fn call(&self, line: RequestLine, body: Option<String>) -> Result<ApiResponse, String> {
@@ -219,7 +219,7 @@ impl Admin {
 }
 
 fn read<T: DeserializeOwned>(response: ApiResponse, what: &str) -> Result<T, String> {
-    let hint = "the gateway needs the release of this controller";
+    let hint = "run the same version of the gateway and the controller";
     if !response.is_success() {
         let failure = response.or_fail(what, hint).err();
         return Err(failure

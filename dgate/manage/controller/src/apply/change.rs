@@ -1,52 +1,53 @@
-//! One change for the gateway, and its bundle.
+//! A set of resource writes and deletions, and its serialization as an Admin API bundle.
 
-use crate::resource::{NAMESPACE, ResourceKey, Wanted};
+use crate::resource::{DesiredResource, NAMESPACE, ResourceKey};
 use dgate_api::messages::{ChangeWarning, Deletion};
 use dgate_model::config::{export_mark, to_yaml};
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 
-const BARE_FIELDS: [&str; 5] = ["name", "hosts", "paths", "tags", "plugins"];
+const MINIMAL_FIELDS: [&str; 5] = ["name", "hosts", "paths", "tags", "plugins"];
 
-/// How a resource is sent. If the gateway refuses a route in one form, it gets the next.
+/// The form in which a resource is sent. When the gateway rejects a route, the controller falls back to the next form.
 #[derive(Clone, Copy, PartialEq, Hash)]
 pub(super) enum Form {
-    Whole,
-    /// It answers 500.
-    Closed,
-    /// It answers 500 for its hosts and paths, because a further condition may be the cause.
-    Bare,
+    /// The resource as it was translated.
+    Full,
+    /// A route that matches the same requests and responds with 500.
+    FailClosed,
+    /// Like `FailClosed`, but matches only on hosts and paths, in case another match condition caused the rejection.
+    Minimal,
 }
 
 #[derive(Clone)]
 pub(super) struct Put {
-    pub(super) wanted: Wanted,
+    pub(super) desired: DesiredResource,
     pub(super) form: Form,
 }
 
 impl Put {
     pub(super) fn key(&self) -> &ResourceKey {
-        &self.wanted.resource.key
+        &self.desired.resource.key
     }
 
     pub(super) fn fingerprint(&self) -> u64 {
-        let content = self.wanted.resource.fingerprint;
-        crate::resource::fingerprint((content, self.wanted.priority, self.form))
+        let content = self.desired.resource.fingerprint;
+        crate::resource::fingerprint((content, self.desired.priority, self.form))
     }
 
     fn to_json(&self) -> Value {
-        let resource = &self.wanted.resource;
+        let resource = &self.desired.resource;
         let mut fields = match self.form {
-            Form::Whole => resource.fields(),
-            Form::Closed => resource.closed_fields(),
-            Form::Bare => {
+            Form::Full => resource.fields(),
+            Form::FailClosed => resource.closed_fields(),
+            Form::Minimal => {
                 let mut fields = resource.closed_fields();
-                fields.retain(|name, _| BARE_FIELDS.contains(&name.as_str()));
+                fields.retain(|name, _| MINIMAL_FIELDS.contains(&name.as_str()));
                 fields
             }
         };
-        if self.wanted.priority != 0 {
-            fields.insert("priority".to_owned(), self.wanted.priority.into());
+        if self.desired.priority != 0 {
+            fields.insert("priority".to_owned(), self.desired.priority.into());
         }
         fields.into()
     }
@@ -59,7 +60,7 @@ pub(super) enum Item<'c> {
 
 #[derive(Default)]
 pub(super) struct Change {
-    /// In the order of their keys. A resource thereby comes after those that it needs.
+    /// Sorted by key, which places each resource after its dependencies.
     pub(super) puts: Vec<Put>,
     pub(super) deletions: Vec<ResourceKey>,
 }
@@ -73,8 +74,8 @@ impl Change {
         self.puts.len() + self.deletions.len()
     }
 
-    /// The change with only its first items. The deletions come last.
-    pub(super) fn start(&self, count: usize) -> Self {
+    /// Returns a change with only the first `count` items. Deletions are ordered last.
+    pub(super) fn prefix(&self, count: usize) -> Self {
         let puts: Vec<_> = self.puts.iter().take(count).cloned().collect();
         let deletions = self
             .deletions
@@ -97,7 +98,7 @@ impl Change {
         lists.map(|puts| (puts[0].key().kind, puts))
     }
 
-    /// The bundle in JSON. Only one resource at a time is a tree, so a large bundle needs little memory.
+    /// Serializes the bundle as JSON. Resources are converted one at a time to limit memory usage.
     pub(super) fn to_json_text(&self) -> String {
         let deletions = self.deletions.iter().map(|key| Deletion {
             kind: key.kind.singular().to_owned(),
@@ -112,7 +113,7 @@ impl Change {
         format!("{{{}}}", fields.join(","))
     }
 
-    /// The bundle for people: YAML without secret values, like an export.
+    /// Serializes the bundle for display: YAML without secret values, like an export.
     pub(super) fn to_yaml(&self) -> String {
         let mut bundle = json!({});
         for (kind, puts) in self.lists() {
@@ -123,8 +124,8 @@ impl Change {
         to_yaml(&bundle)
     }
 
-    /// The services that the gateway has not deleted, because a resource of somebody else uses them.
-    pub(super) fn kept_services(&self, warnings: &[ChangeWarning]) -> Vec<ResourceKey> {
+    /// Returns the services that the gateway did not delete because another owner's resource still uses them.
+    pub(super) fn retained_services(&self, warnings: &[ChangeWarning]) -> Vec<ResourceKey> {
         let keys = warnings
             .iter()
             .filter_map(|warning| ResourceKey::parse(&warning.kind, &warning.key));
@@ -132,7 +133,7 @@ impl Change {
             .collect()
     }
 
-    /// The item at a pointer into the bundle, such as `/routes/3/paths/0`.
+    /// Resolves a JSON pointer into the bundle, such as `/routes/3/paths/0`, to an item.
     pub(super) fn item_at(&self, pointer: &str) -> Option<Item<'_>> {
         let mut segments = pointer.split('/').skip(1);
         let plural = segments.next()?;

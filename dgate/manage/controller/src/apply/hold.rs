@@ -61,7 +61,7 @@ impl Hold {
         }
         change
             .puts
-            .retain(|put| !frozen.contains(&put.wanted.resource.source));
+            .retain(|put| !frozen.contains(&put.desired.resource.source));
         change.deletions.retain(|key| {
             // The references of a frozen route are unknown.
             let may_be_referenced = !frozen.is_empty()

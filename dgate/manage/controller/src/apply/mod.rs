@@ -1,59 +1,57 @@
-//! Brings a gateway to the wanted resources.
+//! Reconciles a gateway with the desired resources.
 //!
-//! The applier remembers what it has sent, and sends only differences. The gateway's revision tells it whether that
-//! memory still holds. If not, it lists its resources there and sends all of them, which makes no revision if they are equal.
+//! The applier caches what it has sent and sends only differences. It uses the gateway's revision number to detect a stale cache. It then performs a full resync: it lists the resources it owns and resends all of them, which creates no revision if nothing differs.
 
 mod admin;
+mod bisect;
 mod change;
-mod culprit;
 mod hold;
 mod plan;
 
 pub(crate) use admin::Admin;
 pub(crate) use hold::Hold;
 
-use crate::resource::{ResourceKey, Wanted};
-use admin::Answer;
-use culprit::find_culprit;
+use crate::resource::{DesiredResource, ResourceKey};
+use admin::ApplyOutcome;
+use bisect::find_rejected_item;
 use plan::Plan;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// Changes of others may have touched our resources, but seldom do. The pause between the complete applies that they
-/// cause grows with the cost of one.
-const REPAIR_PAUSE_PER_RESOURCE: Duration = Duration::from_millis(1);
-const LONGEST_REPAIR_PAUSE: Duration = Duration::from_secs(10);
+/// Changes by other clients trigger a full resync, although they rarely touch the controller's resources. The minimum interval between resyncs therefore scales with the cost of a resync.
+const RESYNC_INTERVAL_PER_RESOURCE: Duration = Duration::from_millis(1);
+const MAX_RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How often the gateway gets the refused resources again.
+/// How often rejected resources are retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of the gateway after our last request.
 #[derive(Clone, Copy)]
-struct Known {
+struct GatewayState {
     revision: u64,
-    has_foreign_changes: bool,
+    has_external_changes: bool,
     listed_at: Instant,
 }
 
 pub(crate) struct Applier {
     pub(crate) admin: Admin,
     plan: Plan,
-    /// `None` if the gateway may have anything.
-    known: Option<Known>,
+    /// `None` if the gateway's contents are unknown.
+    observed: Option<GatewayState>,
     retried_at: Instant,
     changes: u64,
-    refused_changes: u64,
+    rejected_changes: u64,
 }
 
-/// The numbers for the metrics.
+/// The applier statistics that are exported as metrics.
 #[derive(Default)]
-pub(crate) struct ApplyFigures {
+pub(crate) struct ApplyStats {
     pub(crate) resources: usize,
     pub(crate) changes: u64,
-    pub(crate) refused_changes: u64,
+    pub(crate) rejected_changes: u64,
 }
 
-/// The gateway has not been brought up to date.
+/// An error that prevented reconciliation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
     #[error("the gateway has restarted without its resources")]
@@ -73,27 +71,27 @@ impl Applier {
         Self {
             admin,
             plan: Plan::default(),
-            known: None,
+            observed: None,
             retried_at: Instant::now(),
             changes: 0,
-            refused_changes: 0,
+            rejected_changes: 0,
         }
     }
 
-    pub(crate) fn figures(&self) -> ApplyFigures {
-        ApplyFigures {
+    pub(crate) fn stats(&self) -> ApplyStats {
+        ApplyStats {
             resources: self.plan.len(),
             changes: self.changes,
-            refused_changes: self.refused_changes,
+            rejected_changes: self.rejected_changes,
         }
     }
 
-    pub(crate) fn want_all(&mut self, all: Vec<Wanted>) {
-        self.plan.want_all(all);
+    pub(crate) fn set_desired(&mut self, all: Vec<DesiredResource>) {
+        self.plan.set_desired(all);
     }
 
-    pub(crate) fn want(&mut self, wanted: Wanted) {
-        self.plan.want(wanted);
+    pub(crate) fn update_desired(&mut self, desired: DesiredResource) {
+        self.plan.update_desired(desired);
     }
 
     /// Sets the sources whose resources stay as they are in the gateway.
@@ -101,70 +99,71 @@ impl Applier {
         self.plan.hold(hold);
     }
 
-    /// Makes the next apply a complete one.
-    pub(crate) fn forget_gateway(&mut self) {
-        self.known = None;
+    /// Forces the next apply to perform a full resync.
+    pub(crate) fn request_resync(&mut self) {
+        self.observed = None;
         self.plan.compare_all_next();
     }
 
-    /// Whether another controller of a cluster has applied something, or there is nothing to apply.
-    pub(crate) async fn is_filled(&self) -> Result<bool, ApplyError> {
-        let has_route = self.admin.has_own_route().await?;
-        Ok(has_route || !self.plan.wants_route())
+    /// Whether the gateway already has routes from another controller in the cluster, or no routes are desired.
+    pub(crate) async fn is_populated(&self) -> Result<bool, ApplyError> {
+        let has_route = self.admin.has_owned_route().await?;
+        Ok(has_route || !self.plan.has_desired_route())
     }
 
-    /// Looks whether the gateway has changed without us.
+    /// Detects external changes to the gateway, and schedules resyncs and retries that are due.
     pub(crate) async fn check(&mut self) -> Result<(), ApplyError> {
-        let Some(mut known) = self.known.take() else {
+        let Some(mut observed) = self.observed.take() else {
             return Ok(());
         };
-        known.observe(self.admin.revision().await?, known.revision)?;
+        observed.observe(self.admin.revision().await?, observed.revision)?;
         let count = u32::try_from(self.plan.len()).unwrap_or(u32::MAX);
-        let pause = LONGEST_REPAIR_PAUSE.min(REPAIR_PAUSE_PER_RESOURCE * count);
-        let needs_repair = known.has_foreign_changes && known.listed_at.elapsed() >= pause;
-        let retries = self.plan.has_refusals() && self.retried_at.elapsed() >= RETRY_INTERVAL;
+        let interval = MAX_RESYNC_INTERVAL.min(RESYNC_INTERVAL_PER_RESOURCE * count);
+        let needs_resync =
+            observed.has_external_changes && observed.listed_at.elapsed() >= interval;
+        let retries = self.plan.has_rejections() && self.retried_at.elapsed() >= RETRY_INTERVAL;
         if retries {
-            self.plan.forget_refusals();
+            self.plan.clear_rejections();
             self.retried_at = Instant::now();
         }
-        if !needs_repair {
-            self.known = Some(known);
+        if !needs_resync {
+            self.observed = Some(observed);
         }
         Ok(())
     }
 
-    /// Sends the differences. A refused resource does not fail the call; [`Self::problem`] has the reason.
+    /// Sends the differences. A rejected resource does not fail the call; [`Self::problem`] returns the reason.
     pub(crate) async fn apply(&mut self) -> Result<(), ApplyError> {
-        // After an error, nothing is known.
-        let mut known = match self.known.take() {
-            Some(known) => known,
+        // Taking the state ensures that any error leads to a full resync.
+        let mut observed = match self.observed.take() {
+            Some(observed) => observed,
             None => self.list().await?,
         };
-        while !self.try_change(&mut known).await? {}
-        self.known = Some(known);
+        while !self.try_change(&mut observed).await? {}
+        self.observed = Some(observed);
         Ok(())
     }
 
-    async fn list(&mut self) -> Result<Known, String> {
+    async fn list(&mut self) -> Result<GatewayState, String> {
         let revision = self.admin.revision().await?;
-        self.plan.start_from(self.admin.own_keys().await?);
-        Ok(Known {
+        self.plan.reset_stored(self.admin.list_owned().await?);
+        Ok(GatewayState {
             revision,
-            has_foreign_changes: false,
+            has_external_changes: false,
             listed_at: Instant::now(),
         })
     }
 
-    /// Returns whether the gateway is up to date.
-    async fn try_change(&mut self, known: &mut Known) -> Result<bool, ApplyError> {
+    /// Sends the next change, and returns whether the gateway is now up to date.
+    async fn try_change(&mut self, observed: &mut GatewayState) -> Result<bool, ApplyError> {
         let change = self.plan.next_change();
         if change.is_empty() {
             self.plan.accept(change, Vec::new());
             return Ok(true);
         }
-        let refused = match self.admin.apply(change.to_json_text()).await? {
-            Answer::Refused(refused) => refused,
-            Answer::Applied(applied) => {
+        let rejection = match self.admin.apply(change.to_json_text()).await? {
+            ApplyOutcome::Rejected(rejection) => rejection,
+            ApplyOutcome::Applied(applied) => {
                 tracing::debug!(
                     revision = applied.revision,
                     changes = applied.changes.len(),
@@ -172,38 +171,38 @@ impl Applier {
                 );
                 let new_revisions = u64::from(!applied.changes.is_empty());
                 self.changes += new_revisions;
-                known.observe(applied.revision, known.revision + new_revisions)?;
-                let kept = change.kept_services(&applied.warnings);
+                observed.observe(applied.revision, observed.revision + new_revisions)?;
+                let retained = change.retained_services(&applied.warnings);
                 self.plan.accept(change, applied.warnings);
-                for service in kept {
+                for service in retained {
                     self.admin.remove_endpoints(&service).await?;
                 }
                 return Ok(true);
             }
         };
-        self.refused_changes += 1;
-        // An empty gateway refuses a route because it lacks the service.
-        known.observe(self.admin.revision().await?, known.revision)?;
-        if self.plan.refuse(&change, &refused.errors) {
+        self.rejected_changes += 1;
+        // Check for a restart first, because an empty gateway rejects valid routes for their missing services.
+        observed.observe(self.admin.revision().await?, observed.revision)?;
+        if self.plan.reject(&change, &rejection.errors) {
             return Ok(false);
         }
-        let Some((item, reason)) = find_culprit(&self.admin, &change).await? else {
-            return Err(format!("the gateway refuses the change: {}", refused.reason).into());
+        let Some((item, reason)) = find_rejected_item(&self.admin, &change).await? else {
+            return Err(format!("the gateway rejected the change: {}", rejection.reason).into());
         };
-        self.plan.refuse_item(item, &reason);
+        self.plan.reject_item(item, &reason);
         Ok(false)
     }
 
-    /// Why the gateway has refused a resource, or one that it needs. Such a route answers 500.
+    /// Returns why the gateway rejected a resource or one of its dependencies. An affected route responds with 500.
     pub(crate) fn problem(&self, key: &ResourceKey) -> Option<&str> {
         self.plan.problem(key)
     }
 
-    /// The problem and the warnings of a resource, for the author of its source.
+    /// Returns the resource's rejection reason and warnings as user-facing messages.
     pub(crate) fn messages(&self, key: &ResourceKey) -> impl Iterator<Item = String> {
         let problem = self
             .problem(key)
-            .map(|cause| format!("the gateway refuses a part of it: {cause}"));
+            .map(|cause| format!("the gateway rejected one of its resources: {cause}"));
         let warnings = self
             .plan
             .warnings(key)
@@ -212,23 +211,23 @@ impl Applier {
         problem.into_iter().chain(warnings)
     }
 
-    /// The resources whose problem or warnings have changed since the last call.
-    pub(crate) fn take_news(&mut self) -> HashSet<ResourceKey> {
-        self.plan.take_news()
+    /// Returns the resources whose rejection reason or warnings changed since the last call.
+    pub(crate) fn take_status_changes(&mut self) -> HashSet<ResourceKey> {
+        self.plan.take_status_changes()
     }
 
-    /// The wanted resources as a bundle in YAML.
+    /// Serializes the desired resources as a YAML bundle.
     pub(crate) fn to_yaml(&self) -> String {
-        self.plan.everything().to_yaml()
+        self.plan.full_change().to_yaml()
     }
 }
 
-impl Known {
+impl GatewayState {
     fn observe(&mut self, revision: u64, expected: u64) -> Result<(), ApplyError> {
         if revision < expected {
             return Err(ApplyError::Restarted);
         }
-        self.has_foreign_changes |= revision > expected;
+        self.has_external_changes |= revision > expected;
         self.revision = revision;
         Ok(())
     }

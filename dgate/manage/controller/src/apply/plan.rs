@@ -1,62 +1,60 @@
-//! What the gateway should have, what it has, and the change between them. This file does no I/O.
+//! Computes the difference between the desired resources and the gateway's current resources. This module performs no I/O.
 //!
-//! The gateway refuses a change as a whole, and only it can judge modules and the settings of plugins. So the plan
-//! remembers the refused resources, and leaves them out until they change. A route is never left out, because its
-//! requests would reach a wider route that may have no login. It answers 500 instead.
+//! The gateway rejects a change as a whole, and only the gateway can validate modules and plugin settings. The plan therefore records rejected resources and omits them until they change. A rejected route fails closed with status 500 instead, because omitting it would send its requests to a broader route that may lack authentication.
 
 use super::change::{Change, Form, Item, Put};
 use super::hold::{Hold, StoredResource};
-use crate::resource::{ResourceKey, Wanted, fingerprint};
+use crate::resource::{DesiredResource, ResourceKey, fingerprint};
 use ahash::HashMap;
 use dgate_api::messages::{ChangeWarning, InputError};
 use dgate_model::problem::Opening;
 use dgate_model::resource::Kind;
 use std::collections::HashSet;
 
-struct Refusal {
-    /// The result of [`Plan::version`] at that time.
+struct Rejection {
+    /// The result of [`Plan::version`] when the resource was rejected.
     version: u64,
     reason: String,
-    /// The last form that the gateway has refused.
+    /// The last form that the gateway rejected.
     form: Form,
 }
 
 #[derive(Default)]
 pub(super) struct Plan {
-    wanted: HashMap<ResourceKey, Wanted>,
+    desired: HashMap<ResourceKey, DesiredResource>,
     stored: HashMap<ResourceKey, StoredResource>,
     hold: Hold,
-    refusals: HashMap<ResourceKey, Refusal>,
+    rejections: HashMap<ResourceKey, Rejection>,
     warnings: HashMap<ResourceKey, Vec<String>>,
     /// The only resources that can differ, unless `compares_all` is set.
-    edited: HashSet<ResourceKey>,
+    dirty: HashSet<ResourceKey>,
     compares_all: bool,
-    /// The resources whose refusal or warnings have changed.
-    news: HashSet<ResourceKey>,
+    /// The resources whose rejection reason or warnings have changed.
+    status_changes: HashSet<ResourceKey>,
 }
 
 impl Plan {
-    pub(super) fn want_all(&mut self, all: Vec<Wanted>) {
-        let mut earlier = std::mem::take(&mut self.wanted);
-        self.wanted.reserve(all.len());
-        for wanted in all {
-            let key = wanted.resource.key.clone();
+    pub(super) fn set_desired(&mut self, all: Vec<DesiredResource>) {
+        let mut earlier = std::mem::take(&mut self.desired);
+        self.desired.reserve(all.len());
+        for desired in all {
+            let key = desired.resource.key.clone();
             let before = earlier.remove(&key);
-            if !before.is_some_and(|before| before.is_same(&wanted)) {
-                self.edited.insert(key.clone());
+            if !before.is_some_and(|before| before.is_same(&desired)) {
+                self.dirty.insert(key.clone());
             }
-            self.wanted.insert(key, wanted);
+            self.desired.insert(key, desired);
         }
-        self.edited.extend(earlier.into_keys());
-        self.forget_outdated_refusals();
+        self.dirty.extend(earlier.into_keys());
+        self.clear_stale_rejections();
     }
 
-    /// Replaces one resource. Unlike [`Self::want_all`], this takes no longer with many others.
-    pub(super) fn want(&mut self, wanted: Wanted) {
-        let key = wanted.resource.key.clone();
-        self.wanted.insert(key.clone(), wanted);
-        self.edited.insert(key);
-        self.forget_outdated_refusals();
+    /// Replaces one desired resource. Unlike [`Self::set_desired`], the cost does not depend on the total number of resources.
+    pub(super) fn update_desired(&mut self, desired: DesiredResource) {
+        let key = desired.resource.key.clone();
+        self.desired.insert(key.clone(), desired);
+        self.dirty.insert(key);
+        self.clear_stale_rejections();
     }
 
     pub(super) fn hold(&mut self, hold: Hold) {
@@ -65,43 +63,45 @@ impl Plan {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.wanted.len()
+        self.desired.len()
     }
 
-    pub(super) fn wants_route(&self) -> bool {
-        self.wanted.keys().any(|key| key.kind == Kind::Route)
+    pub(super) fn has_desired_route(&self) -> bool {
+        self.desired.keys().any(|key| key.kind == Kind::Route)
     }
 
-    /// Stops noting single changes, which would pile up while nothing is applied.
+    /// Schedules a full comparison and discards the tracked edits, which would otherwise accumulate while nothing is applied.
     pub(super) fn compare_all_next(&mut self) {
-        self.edited.clear();
+        self.dirty.clear();
         self.compares_all = true;
     }
 
-    /// Starts again from a gateway that has these resources, with unknown content.
-    pub(super) fn start_from(&mut self, resources: Vec<(ResourceKey, StoredResource)>) {
+    /// Resets the cached gateway state to the listed resources, with unknown contents.
+    pub(super) fn reset_stored(&mut self, resources: Vec<(ResourceKey, StoredResource)>) {
         self.stored = resources.into_iter().collect();
-        // A conflict may have ended. A module would only fail again, and that can take seconds.
-        let forgotten = self.refusals.extract_if(|key, _| key.kind != Kind::Module);
-        self.news.extend(forgotten.map(|(key, _)| key));
+        // Retry rejected resources, because a conflict may have been resolved. Modules are excluded because they would fail again, which can take seconds.
+        let cleared = self
+            .rejections
+            .extract_if(|key, _| key.kind != Kind::Module);
+        self.status_changes.extend(cleared.map(|(key, _)| key));
         self.compares_all = true;
     }
 
     pub(super) fn next_change(&self) -> Change {
         let mut change = Change::default();
         if self.compares_all {
-            let unwanted = self
+            let obsolete = self
                 .stored
                 .keys()
-                .filter(|key| !self.wanted.contains_key(key));
-            change.deletions.extend(unwanted.cloned());
-            for wanted in self.wanted.values() {
-                self.add_difference(wanted, &mut change);
+                .filter(|key| !self.desired.contains_key(key));
+            change.deletions.extend(obsolete.cloned());
+            for desired in self.desired.values() {
+                self.add_difference(desired, &mut change);
             }
         } else {
-            for key in &self.edited {
-                match self.wanted.get(key) {
-                    Some(wanted) => self.add_difference(wanted, &mut change),
+            for key in &self.dirty {
+                match self.desired.get(key) {
+                    Some(desired) => self.add_difference(desired, &mut change),
                     None => change
                         .deletions
                         .extend(self.stored.get(key).map(|_| key.clone())),
@@ -114,12 +114,12 @@ impl Plan {
         change
     }
 
-    /// The change that would fill an empty gateway.
-    pub(super) fn everything(&self) -> Change {
+    /// Returns the change that would populate an empty gateway.
+    pub(super) fn full_change(&self) -> Change {
         let mut puts: Vec<_> = self
-            .wanted
+            .desired
             .values()
-            .filter_map(|wanted| self.put_for(wanted))
+            .filter_map(|desired| self.put_for(desired))
             .collect();
         puts.sort_unstable_by(|a, b| a.key().cmp(b.key()));
         Change {
@@ -128,10 +128,10 @@ impl Plan {
         }
     }
 
-    fn add_difference(&self, wanted: &Wanted, change: &mut Change) {
-        let key = &wanted.resource.key;
+    fn add_difference(&self, desired: &DesiredResource, change: &mut Change) {
+        let key = &desired.resource.key;
         let stored = self.stored.get(key);
-        let Some(put) = self.put_for(wanted) else {
+        let Some(put) = self.put_for(desired) else {
             change.deletions.extend(stored.map(|_| key.clone()));
             return;
         };
@@ -140,20 +140,20 @@ impl Plan {
         }
     }
 
-    fn put_for(&self, wanted: &Wanted) -> Option<Put> {
-        let key = &wanted.resource.key;
-        let form = match self.refusals.get(key).map(|refusal| refusal.form) {
-            _ if self.problem(key).is_none() => Form::Whole,
+    fn put_for(&self, desired: &DesiredResource) -> Option<Put> {
+        let key = &desired.resource.key;
+        let form = match self.rejections.get(key).map(|rejection| rejection.form) {
+            _ if self.problem(key).is_none() => Form::Full,
             _ if key.kind != Kind::Route => return None,
-            None | Some(Form::Whole) => Form::Closed,
-            Some(Form::Closed) => Form::Bare,
-            Some(Form::Bare) => return None,
+            None | Some(Form::Full) => Form::FailClosed,
+            Some(Form::FailClosed) => Form::Minimal,
+            Some(Form::Minimal) => return None,
         };
-        let wanted = wanted.clone();
-        Some(Put { wanted, form })
+        let desired = desired.clone();
+        Some(Put { desired, form })
     }
 
-    /// Notes that the gateway has made a change.
+    /// Records that the gateway applied a change.
     pub(super) fn accept(&mut self, change: Change, warnings: Vec<ChangeWarning>) {
         for key in &change.deletions {
             self.stored.remove(key);
@@ -162,28 +162,28 @@ impl Plan {
         for put in change.puts {
             let stored = StoredResource {
                 fingerprint: Some(put.fingerprint()),
-                source: put.wanted.resource.source,
-                input_tags: put.wanted.resource.input_tags.clone(),
-                has_mtls: put.wanted.resource.has_mtls,
+                source: put.desired.resource.source,
+                input_tags: put.desired.resource.input_tags.clone(),
+                has_mtls: put.desired.resource.has_mtls,
             };
             self.stored.insert(put.key().clone(), stored);
-            self.news
+            self.status_changes
                 .extend(self.warnings.remove_entry(put.key()).map(|(key, _)| key));
         }
         for warning in warnings {
-            self.note_warning(warning);
+            self.record_warning(warning);
         }
-        self.edited.clear();
+        self.dirty.clear();
         self.compares_all = false;
     }
 
-    fn note_warning(&mut self, warning: ChangeWarning) {
+    fn record_warning(&mut self, warning: ChangeWarning) {
         let Some(key) = ResourceKey::parse(&warning.kind, &warning.key) else {
             return;
         };
-        // An opening is announced once, so it must not stay with the resource.
-        let is_opening = warning.code.as_deref() == Some(Opening::OPENED);
-        if is_opening || !self.stored.contains_key(&key) {
+        // The warning that a route became public describes a one-time event, so it is logged instead of stored with the resource.
+        let became_public = warning.code.as_deref() == Some(Opening::OPENED);
+        if became_public || !self.stored.contains_key(&key) {
             return tracing::warn!(
                 "the gateway warns about the {} `{}`: {}",
                 warning.kind,
@@ -191,27 +191,27 @@ impl Plan {
                 warning.detail
             );
         }
-        let known = self.warnings.entry(key.clone()).or_default();
-        if !known.contains(&warning.detail) {
-            known.push(warning.detail);
-            self.news.insert(key);
+        let existing = self.warnings.entry(key.clone()).or_default();
+        if !existing.contains(&warning.detail) {
+            existing.push(warning.detail);
+            self.status_changes.insert(key);
         }
     }
 
-    /// Notes the errors of a refused change. Returns whether they name any of its items.
-    pub(super) fn refuse(&mut self, change: &Change, errors: &[InputError]) -> bool {
+    /// Records the errors of a rejected change. Returns whether any error identifies an item.
+    pub(super) fn reject(&mut self, change: &Change, errors: &[InputError]) -> bool {
         let mut has_item = false;
-        // Of several errors for one item, the first one stays.
+        // Iterate in reverse so that each item keeps its first error.
         for error in errors.iter().rev() {
             if let Some(item) = change.item_at(&error.pointer) {
-                self.refuse_item(item, &error.detail);
+                self.reject_item(item, &error.detail);
                 has_item = true;
             }
         }
         has_item
     }
 
-    pub(super) fn refuse_item(&mut self, item: Item<'_>, reason: &str) {
+    pub(super) fn reject_item(&mut self, item: Item<'_>, reason: &str) {
         let put = match item {
             Item::Put(put) => put,
             Item::Deletion(key) => {
@@ -220,90 +220,93 @@ impl Plan {
                     key.kind.singular(),
                     key.name
                 );
-                // The next complete apply finds it again.
+                // The next full resync rediscovers the resource and retries the deletion.
                 self.stored.remove(key);
                 return;
             }
         };
-        let first_reason = self.problem(put.key()).filter(|_| put.form != Form::Whole);
-        let refusal = Refusal {
-            version: self.version(&put.wanted),
+        let first_reason = self.problem(put.key()).filter(|_| put.form != Form::Full);
+        let rejection = Rejection {
+            version: self.version(&put.desired),
             reason: first_reason.unwrap_or(reason).to_owned(),
             form: put.form,
         };
-        self.refusals.insert(put.key().clone(), refusal);
-        self.news.insert(put.key().clone());
+        self.rejections.insert(put.key().clone(), rejection);
+        self.status_changes.insert(put.key().clone());
         self.compares_all = true;
     }
 
-    pub(super) fn has_refusals(&self) -> bool {
-        !self.refusals.is_empty()
+    pub(super) fn has_rejections(&self) -> bool {
+        !self.rejections.is_empty()
     }
 
-    /// Lets the gateway judge the refused modules again. Their top level may have failed by chance.
-    pub(super) fn forget_refusals(&mut self) {
-        self.news.extend(self.refusals.drain().map(|(key, _)| key));
+    /// Makes the next change retry all rejected resources. This includes modules, because their top-level code may have failed transiently.
+    pub(super) fn clear_rejections(&mut self) {
+        self.status_changes
+            .extend(self.rejections.drain().map(|(key, _)| key));
         self.compares_all = true;
     }
 
-    /// Why the gateway cannot have a resource as it is wanted. The cause may be in one that it needs.
+    /// Returns why the gateway rejected a resource or one of its dependencies.
     pub(super) fn problem(&self, key: &ResourceKey) -> Option<&str> {
-        if self.refusals.is_empty() {
+        if self.rejections.is_empty() {
             return None;
         }
-        let needs = &self.wanted.get(key)?.resource.needs;
-        let of_need = needs.iter().find_map(|need| self.problem_of_need(need));
-        of_need.or_else(|| Some(&self.refusals.get(key)?.reason))
+        let dependencies = &self.desired.get(key)?.resource.dependencies;
+        let inherited = dependencies
+            .iter()
+            .find_map(|dependency| self.dependency_problem(dependency));
+        inherited.or_else(|| Some(&self.rejections.get(key)?.reason))
     }
 
-    /// A closed route still keeps its requests from the others, so it counts only if the gateway has no form of it.
-    fn problem_of_need(&self, need: &ResourceKey) -> Option<&str> {
-        if need.kind != Kind::Route {
-            return self.problem(need);
+    /// Returns the rejection reason for a dependency. A route that fails closed still intercepts its requests, so it counts only if all its forms were rejected.
+    fn dependency_problem(&self, dependency: &ResourceKey) -> Option<&str> {
+        if dependency.kind != Kind::Route {
+            return self.problem(dependency);
         }
-        let refusal = self.refusals.get(need)?;
-        (refusal.form == Form::Bare).then_some(&refusal.reason)
+        let rejection = self.rejections.get(dependency)?;
+        (rejection.form == Form::Minimal).then_some(&rejection.reason)
     }
 
     pub(super) fn warnings(&self, key: &ResourceKey) -> &[String] {
         self.warnings.get(key).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn take_news(&mut self) -> HashSet<ResourceKey> {
-        std::mem::take(&mut self.news)
+    pub(super) fn take_status_changes(&mut self) -> HashSet<ResourceKey> {
+        std::mem::take(&mut self.status_changes)
     }
 
-    /// A fingerprint of everything that can cause a refusal. It leaves out the service of a route.
-    fn version(&self, wanted: &Wanted) -> u64 {
-        let needs = wanted
+    /// Fingerprints everything that can cause a rejection, except for a route's service.
+    fn version(&self, desired: &DesiredResource) -> u64 {
+        let dependencies = desired
             .resource
-            .needs
+            .dependencies
             .iter()
-            .filter_map(|need| self.wanted.get(need));
-        let versions = needs.filter_map(|need| match need.resource.key.kind {
+            .filter_map(|dependency| self.desired.get(dependency));
+        let versions = dependencies.filter_map(|dependency| match dependency.resource.key.kind {
             Kind::Service => None,
-            // Routes can need each other.
-            Kind::Route => Some(need.resource.fingerprint),
-            _ => Some(self.version(need)),
+            // Do not recurse, because routes can depend on each other.
+            Kind::Route => Some(dependency.resource.fingerprint),
+            _ => Some(self.version(dependency)),
         });
         fingerprint((
-            wanted.resource.fingerprint,
-            wanted.priority,
+            desired.resource.fingerprint,
+            desired.priority,
             versions.collect::<Vec<_>>(),
         ))
     }
 
-    fn forget_outdated_refusals(&mut self) {
+    fn clear_stale_rejections(&mut self) {
         let mut outdated = Vec::new();
-        for (key, refusal) in &self.refusals {
-            let version = self.wanted.get(key).map(|wanted| self.version(wanted));
-            if version != Some(refusal.version) {
+        for (key, rejection) in &self.rejections {
+            let version = self.desired.get(key).map(|desired| self.version(desired));
+            if version != Some(rejection.version) {
                 outdated.push(key.clone());
             }
         }
         for key in outdated {
-            self.refusals.remove(&key);
-            self.news.insert(key);
+            self.rejections.remove(&key);
+            self.status_changes.insert(key);
             self.compares_all = true;
         }
     }
@@ -322,7 +325,7 @@ mod tests {
         }
     }
 
-    fn module(source: &str) -> Wanted {
+    fn module(source: &str) -> DesiredResource {
         Resource::new(
             key(Kind::Module, "m"),
             "Filter/a/m",
@@ -332,10 +335,13 @@ mod tests {
         .into()
     }
 
-    fn route(name: &str, needs: &[&Wanted]) -> Wanted {
-        let needs = needs.iter().map(|need| need.resource.key.clone()).collect();
+    fn route(name: &str, dependencies: &[&DesiredResource]) -> DesiredResource {
+        let dependencies = dependencies
+            .iter()
+            .map(|dependency| dependency.resource.key.clone())
+            .collect();
         let fields = json!({"paths": [format!("/{name}")], "service": "s"});
-        Resource::new(key(Kind::Route, name), "Ingress/a/b", fields, needs).into()
+        Resource::new(key(Kind::Route, name), "Ingress/a/b", fields, dependencies).into()
     }
 
     fn apply(plan: &mut Plan) -> Value {
@@ -345,28 +351,28 @@ mod tests {
         bundle
     }
 
-    fn refuse(plan: &mut Plan, pointer: &str) -> bool {
+    fn reject(plan: &mut Plan, pointer: &str) -> bool {
         let error = InputError {
             pointer: pointer.to_owned(),
             detail: format!("wrong at {pointer}"),
         };
-        plan.refuse(&plan.next_change(), &[error])
+        plan.reject(&plan.next_change(), &[error])
     }
 
     #[test]
     fn sends_only_what_differs() {
         let mut plan = Plan::default();
-        plan.start_from(vec![(
+        plan.reset_stored(vec![(
             key(Kind::Secret, "old"),
             StoredResource::new(Vec::new(), false),
         )]);
-        plan.want_all(vec![route("a", &[]), route("b", &[])]);
+        plan.set_desired(vec![route("a", &[]), route("b", &[])]);
         assert_eq!(
             apply(&mut plan)["x-delete"],
             json!([{"kind": "secret", "key": "default/old"}])
         );
 
-        plan.want_all(vec![route("a", &[]), route("c", &[])]);
+        plan.set_desired(vec![route("a", &[]), route("c", &[])]);
         let bundle = apply(&mut plan);
         assert_eq!(bundle["routes"].as_array().unwrap().len(), 1);
         assert_eq!(
@@ -374,16 +380,16 @@ mod tests {
             json!([{"kind": "route", "key": "default/b"}])
         );
 
-        plan.want(route("a", &[]));
+        plan.update_desired(route("a", &[]));
         assert!(plan.next_change().is_empty());
     }
 
     #[test]
-    fn a_refused_module_closes_its_route_until_it_changes() {
+    fn a_route_fails_closed_until_its_rejected_module_changes() {
         let mut plan = Plan::default();
         let broken = module("{");
-        plan.want_all(vec![route("a", &[&broken]), route("b", &[]), broken]);
-        assert!(refuse(&mut plan, "/modules/0/source"));
+        plan.set_desired(vec![route("a", &[&broken]), route("b", &[]), broken]);
+        assert!(reject(&mut plan, "/modules/0/source"));
         let bundle = apply(&mut plan);
         assert_eq!(bundle.get("modules"), None);
         assert_eq!(bundle["routes"][0]["plugins"][0]["config"]["status"], 500);
@@ -394,38 +400,38 @@ mod tests {
             Some("wrong at /modules/0/source")
         );
 
-        plan.want(module("export {}"));
+        plan.update_desired(module("export {}"));
         assert_eq!(apply(&mut plan)["routes"][0]["service"], "s");
         assert_eq!(plan.problem(&key(Kind::Route, "a")), None);
     }
 
     #[test]
-    fn a_refused_route_is_tried_again_when_its_module_changes() {
+    fn a_rejected_route_is_retried_when_its_module_changes() {
         let mut plan = Plan::default();
         let without_handler = module("export {}");
-        plan.want_all(vec![route("a", &[&without_handler]), without_handler]);
-        assert!(refuse(&mut plan, "/routes/0"));
+        plan.set_desired(vec![route("a", &[&without_handler]), without_handler]);
+        assert!(reject(&mut plan, "/routes/0"));
         assert_eq!(apply(&mut plan)["routes"][0].get("service"), None);
-        plan.want(module("export const requestHandler = () => 'hello';"));
+        plan.update_desired(module("export const requestHandler = () => 'hello';"));
         assert_eq!(apply(&mut plan)["routes"][0]["service"], "s");
     }
 
     #[test]
-    fn a_route_that_cannot_even_be_closed_is_left_out() {
+    fn a_route_rejected_in_every_form_is_omitted() {
         let mut plan = Plan::default();
-        plan.want_all(vec![route("a", &[])]);
+        plan.set_desired(vec![route("a", &[])]);
         for _form in 0..3 {
-            assert!(refuse(&mut plan, "/routes/0/paths/0"));
+            assert!(reject(&mut plan, "/routes/0/paths/0"));
         }
         assert!(plan.next_change().is_empty());
     }
 
     #[test]
-    fn an_error_without_a_resource_is_no_progress() {
+    fn an_error_that_identifies_no_resource_rejects_nothing() {
         let mut plan = Plan::default();
-        plan.want_all(vec![route("a", &[])]);
+        plan.set_desired(vec![route("a", &[])]);
         for pointer in ["", "/routes", "/routes/1", "/services/0"] {
-            assert!(!refuse(&mut plan, pointer), "{pointer}");
+            assert!(!reject(&mut plan, pointer), "{pointer}");
         }
     }
 }

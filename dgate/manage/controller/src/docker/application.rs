@@ -2,7 +2,7 @@
 //! gateway reaches them.
 
 use super::container::Container;
-use crate::resource::{Resource, ResourceKey, Wanted};
+use crate::resource::{DesiredResource, Resource, ResourceKey};
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -18,27 +18,27 @@ pub(super) struct Settings {
     pub(super) network: Option<String>,
     pub(super) reads_traefik: bool,
     pub(super) has_automatic_certificates: bool,
-    /// In a container, that is the start of its id, unless it was set.
+    /// The controller's hostname. In a container, it defaults to a prefix of the container ID.
     pub(super) hostname: String,
 }
 
-/// The resources of all applications, and what is wrong with them.
+/// The resources and warnings produced for all applications.
 #[derive(Default)]
 pub(super) struct Translation {
-    /// Each with the name of its container.
-    pub(super) wanted: Vec<(String, Wanted)>,
+    /// Pairs of container name and resource.
+    pub(super) desired: Vec<(String, DesiredResource)>,
     pub(super) problems: BTreeSet<String>,
 }
 
 pub(super) struct Application<'a> {
-    /// The replica whose labels count: the newest one that runs. So a login that an update adds applies at once.
-    pub(super) main: &'a Container,
+    /// The replica that supplies the labels. This is the newest running replica, so authentication added by a rolling update applies immediately.
+    pub(super) primary: &'a Container,
     pub(super) settings: &'a Settings,
     replicas: Vec<&'a Container>,
     all: &'a [Container],
 }
 
-/// The applications of the selected containers. Those that run come first, and then the older ones.
+/// Groups the selected containers into applications, sorted with ready applications first and then from oldest to newest.
 pub(super) fn applications<'a>(
     all: &'a [Container],
     settings: &'a Settings,
@@ -53,7 +53,7 @@ pub(super) fn applications<'a>(
         .filter(|container| selects(container) && !is_job(container))
     {
         groups
-            .entry(group_of(container))
+            .entry(replica_group_key(container))
             .or_default()
             .push(container);
     }
@@ -62,20 +62,20 @@ pub(super) fn applications<'a>(
         let newest = replicas
             .iter()
             .max_by_key(|replica| (replica.is_running, replica.created, &replica.name));
-        applications.extend(newest.copied().map(|main| Application {
-            main,
+        applications.extend(newest.copied().map(|primary| Application {
+            primary,
             settings,
             replicas,
             all,
         }));
     }
     applications
-        .sort_by_key(|application| (Reverse(application.is_ready()), application.main.created));
+        .sort_by_key(|application| (Reverse(application.is_ready()), application.primary.created));
     applications
 }
 
-/// Equal for replicas: those of a compose service, or containers that declare the same routes.
-fn group_of(container: &Container) -> Vec<&str> {
+/// Returns a key shared by replicas: containers that belong to the same Compose service or declare the same routes.
+fn replica_group_key(container: &Container) -> Vec<&str> {
     if let (Some(project), Some(service)) = (container.label(PROJECT), container.label(SERVICE)) {
         return vec![project, service];
     }
@@ -102,20 +102,20 @@ impl Application<'_> {
             .any(|replica| replica.is_running && replica.is_healthy)
     }
 
-    /// Its project of compose.
+    /// The application's Compose project.
     pub(super) fn project(&self) -> Option<&str> {
-        self.main.label(PROJECT)
+        self.primary.label(PROJECT)
     }
 
-    /// The service and the project of compose, or the name of the container.
+    /// The Compose service and project names, or else the container name.
     pub(super) fn names(&self) -> Vec<&str> {
-        match (self.main.label(SERVICE), self.main.label(PROJECT)) {
+        match (self.primary.label(SERVICE), self.primary.label(PROJECT)) {
             (Some(service), Some(project)) => vec![service, project],
-            _ => vec![&self.main.name],
+            _ => vec![&self.primary.name],
         }
     }
 
-    /// `part` tells the resources of an application apart, and is in the name.
+    /// Builds a resource key. `part` appears in the name and distinguishes the application's resources.
     pub(super) fn key(&self, kind: Kind, part: &str, identity: &Value) -> ResourceKey {
         let names = self.names();
         ResourceKey::new(kind, [&names.join("-"), part], &json!([names, identity]))
@@ -125,29 +125,29 @@ impl Application<'_> {
         &self,
         key: ResourceKey,
         fields: Value,
-        needs: Vec<ResourceKey>,
+        dependencies: Vec<ResourceKey>,
     ) -> Arc<Resource> {
         Resource::new(
             key,
             &format!("container/{}", self.names().join("-")),
             fields,
-            needs,
+            dependencies,
         )
     }
 
-    pub(super) fn add(&self, translation: &mut Translation, wanted: impl Into<Wanted>) {
+    pub(super) fn add(&self, translation: &mut Translation, desired: impl Into<DesiredResource>) {
         translation
-            .wanted
-            .push((self.main.name.clone(), wanted.into()));
+            .desired
+            .push((self.primary.name.clone(), desired.into()));
     }
 
     pub(super) fn warn(&self, translation: &mut Translation, message: &str) {
         translation
             .problems
-            .insert(format!("container {}: {message}", self.main.name));
+            .insert(format!("container {}: {message}", self.primary.name));
     }
 
-    /// The URLs of the replicas that are ready. `network` is from a label.
+    /// Returns the URLs of the ready replicas. `network` is the network selected by a label.
     pub(super) fn urls(
         &self,
         translation: &mut Translation,
@@ -192,10 +192,10 @@ impl Application<'_> {
         // Compose names a network `PROJECT_NETWORK`.
         let with_project =
             |name: &str| format!("{}_{name}", replica.label(PROJECT).unwrap_or_default());
-        let named = |wanted: &str| {
+        let named = |requested: &str| {
             addresses
                 .iter()
-                .find(|(name, _)| *name == wanted || *name == with_project(wanted))
+                .find(|(name, _)| *name == requested || *name == with_project(requested))
         };
         let shared = || {
             addresses
@@ -214,14 +214,14 @@ impl Application<'_> {
             (None, _) => {
                 let names: Vec<_> = addresses.iter().map(|(name, _)| *name).collect();
                 Err(format!(
-                    "it has the networks {}: name the gateway's in `--network`, or in the label `dgate.network`",
+                    "it has the networks {}: select the gateway's network with `--network` or the `dgate.network` label",
                     names.join(", ")
                 ))
             }
         }
     }
 
-    /// The container whose network another one uses.
+    /// Resolves the `container:NAME` network mode to the container that owns the network namespace.
     fn network_owner<'c>(&'c self, container: &'c Container) -> &'c Container {
         let Some(owner) = container.network_mode.strip_prefix("container:") else {
             return container;
@@ -233,7 +233,7 @@ impl Application<'_> {
         found.unwrap_or(container)
     }
 
-    /// That of the controller, which usually shares its networks with the gateway.
+    /// Returns the controller's own container, which usually shares its networks with the gateway.
     fn own_container(&self) -> Option<&Container> {
         const SHORT_ID: usize = 12;
         let hostname = &self.settings.hostname;

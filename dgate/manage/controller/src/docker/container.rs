@@ -1,11 +1,13 @@
-//! A container, as the Engine API describes it. Docker and Podman send null for an empty map.
+//! The container model, and the Docker Engine API responses it is built from.
+//!
+//! Map fields are optional because Docker and Podman send null for an empty map.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The most bytes in the labels of one container for DGate and Traefik.
+/// The maximum total size of one container's DGate and Traefik labels.
 const MAX_LABEL_BYTES: usize = 256 << 10;
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -14,26 +16,26 @@ pub(super) type Labels = BTreeMap<String, String>;
 pub(super) struct Container {
     pub(super) id: String,
     pub(super) name: String,
-    /// In seconds since 1970.
+    /// The creation time, in seconds since the Unix epoch.
     pub(super) created: i64,
     pub(super) labels: Labels,
-    /// Whether it runs, and is not paused.
+    /// Whether the container is running and not paused.
     pub(super) is_running: bool,
-    /// Also true without a health check.
+    /// Whether the container passes its health check or has none.
     pub(super) is_healthy: bool,
     /// The exposed TCP ports.
     pub(super) ports: BTreeSet<u16>,
-    /// Such as `host` or `container:ID`.
+    /// The network mode, such as `host` or `container:ID`.
     pub(super) network_mode: String,
     pub(super) networks: BTreeMap<String, Network>,
-    /// Why its details are missing or outdated.
+    /// The error from inspecting the container. If set, the details are missing or stale.
     pub(super) failure: Option<String>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Network {
     pub(super) address: Option<IpAddr>,
-    /// The address of the host in it.
+    /// The host's IP address on this network.
     pub(super) gateway: Option<IpAddr>,
 }
 
@@ -42,7 +44,7 @@ impl Container {
         self.labels.get(name).map(|value| value.trim())
     }
 
-    pub(super) fn has_label_below(&self, prefix: &str) -> bool {
+    pub(super) fn has_label_prefix(&self, prefix: &str) -> bool {
         self.labels.keys().any(|name| name.starts_with(prefix))
     }
 
@@ -60,15 +62,15 @@ impl Container {
             .sum();
         if size > MAX_LABEL_BYTES {
             return Err(format!(
-                "its labels have more than {} KiB: move large values to the configuration of the gateway",
+                "its labels exceed {} KiB: move large values to the gateway configuration",
                 MAX_LABEL_BYTES >> 10
             ));
         }
         Ok(())
     }
 
-    /// Adds what the list of containers lacks.
-    pub(super) fn complete(&mut self, details: Details) {
+    /// Adds the fields that are available only by inspecting the container.
+    pub(super) fn add_details(&mut self, details: Details) {
         let health = details
             .state
             .health
@@ -91,7 +93,7 @@ impl Container {
     }
 }
 
-/// An item of the list of containers.
+/// An entry in the container list response.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Summary {
@@ -105,7 +107,7 @@ pub(super) struct Summary {
 
 impl From<Summary> for Container {
     fn from(summary: Summary) -> Self {
-        // The other names are those of links, such as `/web/db`.
+        // Skip link aliases such as `/web/db`.
         let names = summary
             .names
             .iter()

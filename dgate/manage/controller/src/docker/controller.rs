@@ -1,6 +1,6 @@
 //! The loop of `dgate-controller docker`: read all containers after each event, translate them, apply the result, and report the problems.
 //!
-//! An event only says that it is time to look. Those of Podman's health checks carry the earlier state.
+//! Events only trigger a refresh. Their payload is not used, because Podman's health check events carry the previous state.
 
 use super::application::{Settings, Translation};
 use super::container::Container;
@@ -8,20 +8,20 @@ use super::engine::Engine;
 use super::traefik::TraefikSetup;
 use super::translate::{needs_details, translate};
 use crate::apply::{Applier, ApplyError};
-use crate::health::{Health, Progress};
+use crate::health::{Health, SyncReport};
 use crate::process::FailureLog;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// How often the controller looks whether the gateway has restarted or a file has changed, and repeats what has failed.
+/// How often the controller checks for gateway restarts and file changes, and retries failed operations.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The least time between two looks at the containers, so a burst of events becomes few revisions.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The minimum interval between container listings, which coalesces a burst of events into few revisions.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 
 /// How often the controller reads the containers and the gateway's settings without an event.
-const REFRESH: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Controller<'e> {
     engine: &'e Engine,
@@ -31,8 +31,8 @@ pub(super) struct Controller<'e> {
     /// `None` before the first list. An empty translation would delete all routes.
     containers: Option<Vec<Container>>,
     translation: Translation,
-    /// When the gateway has last told its settings. `None` after an error, because it may have restarted.
-    met_at: Option<Instant>,
+    /// When the gateway's settings were last fetched. Reset after an error, because the gateway may have restarted.
+    settings_fetched_at: Option<Instant>,
     logged: BTreeSet<String>,
 }
 
@@ -50,30 +50,32 @@ impl<'e> Controller<'e> {
             traefik,
             containers: None,
             translation: Translation::default(),
-            met_at: None,
+            settings_fetched_at: None,
             logged: BTreeSet::new(),
         }
     }
 
-    /// It never returns.
+    /// Runs the reconciliation loop forever.
     pub(super) async fn run(&mut self, changed: &Notify, health: &Health) {
         let mut engine_log = FailureLog::default();
         let mut gateway_log = FailureLog::default();
         let mut needs_list = true;
         let mut had_event = false;
         loop {
-            let is_due = self.met_at.is_some_and(|at| at.elapsed() >= REFRESH);
+            let is_due = self
+                .settings_fetched_at
+                .is_some_and(|at| at.elapsed() >= REFRESH_INTERVAL);
             if is_due {
-                self.met_at = None;
+                self.settings_fetched_at = None;
             }
             if needs_list || is_due {
                 let result = self.read_containers().await;
-                // The state can change just after its event, so a second look follows.
+                // A container's state can change just after its event, so list the containers once more.
                 let mut containers = self.containers.iter().flatten();
                 needs_list = result.is_err()
                     || had_event
                     || containers.any(|container| container.failure.is_some());
-                engine_log.note(result);
+                engine_log.record(result);
             }
             if let Some(containers) = &self.containers {
                 if self.traefik.files.refresh(containers) {
@@ -81,17 +83,17 @@ impl<'e> Controller<'e> {
                 }
                 let result = self.apply().await;
                 health.set_ready(result.is_ok());
-                gateway_log.note(result.map_err(|error| error.to_string()));
+                gateway_log.record(result.map_err(|error| error.to_string()));
             }
-            health.note(Progress {
+            health.record(SyncReport {
                 source_failure: engine_log.cause(),
                 sync_failure: gateway_log.cause(),
                 problems: self.logged.iter().cloned().collect(),
                 warnings: self.logged.len(),
-                applied: self.applier.figures(),
+                applied: self.applier.stats(),
                 kubernetes: None,
             });
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(DEBOUNCE_DELAY).await;
             had_event = tokio::time::timeout(TICK, changed.notified()).await.is_ok();
             needs_list |= had_event;
         }
@@ -117,27 +119,32 @@ impl<'e> Controller<'e> {
             &self.settings,
             &self.traefik,
         );
-        self.applier.want_all(self.translation.resources());
+        self.applier.set_desired(self.translation.resources());
     }
 
-    /// Asks the gateway for its listeners, and whether it has automatic certificates.
-    pub(super) async fn meet_gateway(&mut self) -> Result<(), String> {
-        let facts = self.applier.admin.facts().await?;
-        self.settings.has_automatic_certificates = facts.automatic_certificates;
-        self.traefik.entry_points.set_listeners(&facts.listeners);
+    /// Fetches the gateway's listeners and whether automatic certificates are enabled.
+    pub(super) async fn fetch_gateway_settings(&mut self) -> Result<(), String> {
+        let gateway_status = self.applier.admin.gateway_status().await?;
+        self.settings.has_automatic_certificates = gateway_status.automatic_certificates;
+        self.traefik
+            .entry_points
+            .set_listeners(&gateway_status.listeners);
         self.translate();
         Ok(())
     }
 
     pub(super) async fn apply(&mut self) -> Result<(), ApplyError> {
-        let met_at = match self.met_at.take() {
+        let settings_fetched_at = match self.settings_fetched_at.take() {
             Some(at) => at,
-            None => self.meet_gateway().await.map(|()| Instant::now())?,
+            None => self
+                .fetch_gateway_settings()
+                .await
+                .map(|()| Instant::now())?,
         };
         self.applier.check().await?;
         self.applier.apply().await?;
-        self.met_at = Some(met_at);
-        self.applier.take_news();
+        self.settings_fetched_at = Some(settings_fetched_at);
+        self.applier.take_status_changes();
         self.log_problems();
         Ok(())
     }
@@ -150,21 +157,21 @@ impl<'e> Controller<'e> {
         self.logged = problems;
     }
 
-    /// Shows the problems in `dgate status`, without the promise of a further report.
+    /// Publishes the problems in `dgate status` without setting a heartbeat deadline.
     pub(super) async fn report_once(&self) {
         let problems = self.logged.iter().cloned().collect();
-        // A team's key cannot report problems, so a failure is only logged.
+        // A team's API key cannot report problems, so a failure is only logged.
         if let Err(cause) = self.applier.admin.report(problems, None).await {
             tracing::warn!("{cause}");
         }
     }
 }
 
-/// Follows the events of the engine. It never returns.
+/// Streams the engine's events forever, reconnecting when the stream ends.
 pub(super) async fn follow_events(engine: &Engine, changed: &Notify) {
     let mut log = FailureLog::default();
     loop {
-        log.note(engine.follow_events(changed).await);
+        log.record(engine.follow_events(changed).await);
         tokio::time::sleep(TICK).await;
     }
 }

@@ -1,4 +1,6 @@
-//! Reads the labels `dgate.…` of one container. Like the key of a team, they cannot name files of the gateway.
+//! Parses one container's `dgate.*` labels into route and service fields.
+//!
+//! Like a team's API key, labels are not allowed to reference files on the gateway.
 
 use super::container::Container;
 use dgate_cli::commands::fields::{set_value, typed_value};
@@ -12,22 +14,22 @@ const RESTRICTING_WORDS: [&str; 8] = [
     "plugin", "module", "auth", "client", "route", "method", "host", "path",
 ];
 
-/// The most parts of the name of a field.
+/// The maximum number of dot-separated segments in a field name.
 const MAX_NAME_PARTS: usize = 16;
 
-/// How many times larger than its text the aliases of YAML may make a value.
+/// The maximum factor by which YAML aliases may expand a value.
 const MAX_GROWTH: usize = 8;
 
-/// What the labels of one container declare.
+/// The routes and service declared by one container's labels.
 pub(super) struct Declaration {
-    /// By their names. That of the main route is empty.
+    /// Route fields by route name. The main route has an empty name.
     pub(super) routes: BTreeMap<String, Value>,
     pub(super) service: Value,
     port: Option<u16>,
     pub(super) wants_https: bool,
-    /// Whether a label seems to name hosts. A route without any is then a mistake, and must not get all hosts.
-    pub(super) means_hosts: bool,
-    /// Why all its routes answer 500.
+    /// Whether a label appears to specify hosts. If so, a route without hosts is a mistake and must not match all hosts.
+    pub(super) expects_hosts: bool,
+    /// Errors that make all of the container's routes respond with 500.
     pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
@@ -39,9 +41,9 @@ impl Declaration {
             service: json!({"preserve_host": true}),
             port: None,
             wants_https: true,
-            means_hosts: ["dgate.host", "dgate.route.host"]
+            expects_hosts: ["dgate.host", "dgate.route.host"]
                 .iter()
-                .any(|start| container.has_label_below(start)),
+                .any(|start| container.has_label_prefix(start)),
             errors: Vec::new(),
             warnings: Vec::new(),
         };
@@ -52,7 +54,7 @@ impl Declaration {
             let Some(name) = label.strip_prefix("dgate.") else {
                 continue;
             };
-            // Closed routes need only their conditions, and each value with aliases can take long to refuse.
+            // Routes that fail closed need only their match conditions, and rejecting a value with YAML aliases can be slow.
             let may_have_aliases = value.contains('&') && value.contains('*');
             let is_costly = is_too_large || (may_have_aliases && !declaration.errors.is_empty());
             if is_costly && !matches!(name, "hosts" | "paths") {
@@ -64,7 +66,9 @@ impl Declaration {
                     .push(format!("the label `{label}` is invalid: {cause}"));
             }
         }
-        declaration.errors.extend(declaration.check_rights().err());
+        declaration
+            .errors
+            .extend(declaration.check_file_references().err());
         declaration
     }
 
@@ -75,7 +79,7 @@ impl Declaration {
             ("port", "") => {
                 self.port = Some(
                     text.parse()
-                        .map_err(|_| "write the number of a port in the container")?,
+                        .map_err(|_| "expected a container port number")?,
                 )
             }
             ("https", "") => {
@@ -112,7 +116,7 @@ impl Declaration {
         set_field(fields, field, text, &Kind::Route.schema())
     }
 
-    fn check_rights(&self) -> Result<(), String> {
+    fn check_file_references(&self) -> Result<(), String> {
         let resources = self.routes.values().chain([&self.service]);
         for entry in resources
             .flat_map(|resource| resource["plugins"].as_array())
@@ -169,7 +173,7 @@ fn set_field(fields: &mut Value, name: &str, text: &str, schema: &Value) -> Resu
         typed_value(name, text, schema)
     };
     if !set_value(fields, name, value) {
-        return Err("another label has given its parent a value that is not a map".to_owned());
+        return Err("another label sets its parent field to a value that is not a map".to_owned());
     }
     Ok(())
 }

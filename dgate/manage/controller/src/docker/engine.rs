@@ -1,4 +1,4 @@
-//! The Engine API of Docker or Podman. The controller sends only GET, so a proxy of the socket can refuse all else.
+//! A client for the Docker or Podman Engine API. It sends only GET requests, so a socket proxy can block all other methods.
 
 use super::container::{Container, Details, Summary};
 use http::{Request, Response, StatusCode, header};
@@ -15,10 +15,10 @@ use tokio::task::JoinSet;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE: usize = 64 << 20;
 
-/// The events of containers and networks. Podman has other names for some actions, so these are not listed.
+/// The path that streams container and network events. It does not filter by action, because Podman names some actions differently.
 const EVENTS: &str = "/events?filters=%7B%22type%22%3A%5B%22container%22%2C%22network%22%5D%7D";
 
-/// A response, with the task of its connection.
+/// A response and the task that drives its connection.
 struct Exchange {
     response: Response<Incoming>,
     _connection: JoinSet<()>,
@@ -38,8 +38,7 @@ impl Engine {
         Ok(Self { socket })
     }
 
-    /// All containers. Only those that `needs_details` selects have their state and their ports. If the engine
-    /// fails for one of them, it stays as it is in `earlier`.
+    /// Lists all containers, and fetches the state and ports of the ones selected by `needs_details`. A container that cannot be inspected keeps its data from `earlier`.
     pub(super) async fn containers(
         &self,
         earlier: &[Container],
@@ -49,14 +48,15 @@ impl Engine {
         let summaries: Option<Vec<Summary>> = self
             .read(&format!("{prefix}/containers/json?all=1"))
             .await?;
-        let summaries = summaries.ok_or_else(|| self.failure("it has no list of containers"))?;
+        let summaries =
+            summaries.ok_or_else(|| self.failure("the container list endpoint was not found"))?;
         let mut containers = Vec::new();
         for mut container in summaries.into_iter().map(Container::from) {
             if needs_details(&container) {
                 let path = format!("{prefix}/containers/{}/json", container.id);
                 match self.read::<Details>(&path).await {
-                    Ok(Some(details)) => container.complete(details),
-                    // It has been removed in the meantime.
+                    Ok(Some(details)) => container.add_details(details),
+                    // The container was removed after it was listed.
                     Ok(None) => continue,
                     Err(cause) => {
                         let known = earlier.iter().find(|known| known.id == container.id);
@@ -70,7 +70,7 @@ impl Engine {
         Ok(containers)
     }
 
-    /// Notifies at the start, and after each event that may matter, until the engine ends the stream.
+    /// Notifies `changed` once connected and after each relevant event, until the engine closes the stream.
     pub(super) async fn follow_events(&self, changed: &Notify) -> Result<(), String> {
         let path = self.version_prefix().await? + EVENTS;
         let mut exchange = self.get(&path).await?;
@@ -84,14 +84,14 @@ impl Engine {
                 .data_ref()
                 .into_iter()
                 .flat_map(|data| data.split(|byte| *byte == b'\n'));
-            if lines.any(may_matter) {
+            if lines.any(is_relevant_event) {
                 changed.notify_one();
             }
         }
         Ok(())
     }
 
-    /// Each release of Docker accepts only some versions of the API, so the controller uses the engine's own.
+    /// Returns the path prefix for the engine's own API version, because each Docker release accepts only some versions.
     async fn version_prefix(&self) -> Result<String, String> {
         let exchange = self.get("/_ping").await?;
         let version = exchange
@@ -104,7 +104,7 @@ impl Engine {
             .unwrap_or_default())
     }
 
-    /// `None` for the status 404.
+    /// Fetches a JSON response. Returns `None` on status 404.
     async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
         let mut exchange = self.get(path).await?;
         match exchange.response.status() {
@@ -159,7 +159,7 @@ async fn send(
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut task = JoinSet::new();
-    // Its error also reaches the response.
+    // Connection errors also surface through the response.
     task.spawn(async move { drop(connection.await) });
     let response = sender.send_request(request).await?;
     Ok(Exchange {
@@ -168,8 +168,8 @@ async fn send(
     })
 }
 
-/// Each health check of Docker causes three events `exec_…`. A part of a line counts as an event.
-fn may_matter(line: &[u8]) -> bool {
+/// Filters out `exec_*` events, three of which Docker emits per health check. An incomplete line is treated as relevant.
+fn is_relevant_event(line: &[u8]) -> bool {
     let event: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
     !line.is_empty()
         && !event["Action"]

@@ -1,25 +1,26 @@
-//! Turns the labels `dgate.…` into resources. Each host and path gets a route of its own, so a conflict or a mistake
-//! concerns no other.
+//! Translates `dgate.*` container labels into gateway resources.
+//!
+//! Each combination of host and path becomes a separate route, which isolates conflicts and errors.
 
 use super::application::{Application, Translation};
 use super::container::Container;
 use super::declaration::Declaration;
-use crate::resource::{Resource, ResourceKey, Wanted, fixed_status};
+use crate::resource::{DesiredResource, Resource, ResourceKey, fixed_status};
 use dgate_model::resource::Kind;
 use dgate_pattern::host::normalize_host;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Below that of a domain that a person has made.
+/// Negative, so that manually created domains take precedence.
 const DOMAIN_PRIORITY: i32 = -1;
 
 const MAX_PATTERN_LENGTH: usize = 4096;
 
-/// The most combinations of a host and a path for one application.
+/// The maximum number of host and path combinations per application.
 const MAX_ROUTES: usize = 1000;
 
-/// The most bytes in all routes of one application. Each combination has a copy of the fields.
+/// The maximum total size of one application's routes. Each host and path combination duplicates the route fields.
 const MAX_ROUTE_BYTES: usize = 4 << 20;
 
 pub(super) fn is_published(container: &Container) -> bool {
@@ -33,10 +34,10 @@ struct SingleRoute {
     fields: Value,
 }
 
-/// What the applications compete for.
+/// Records which application first claimed each route and host.
 #[derive(Default)]
 struct Claims {
-    /// The first container with each set of conditions.
+    /// Maps serialized match conditions to the first container that declared them.
     routes: HashMap<String, String>,
     hosts: BTreeMap<String, HostClaim>,
 }
@@ -50,8 +51,10 @@ struct HostClaim {
 pub(super) fn translate(applications: &[Application<'_>], translation: &mut Translation) {
     let mut claims = Claims::default();
     for (position, application) in applications.iter().enumerate() {
-        let mut declaration = Declaration::new(application.main);
-        declaration.errors.extend(unread_middlewares(application));
+        let mut declaration = Declaration::new(application.primary);
+        declaration
+            .errors
+            .extend(ignored_middlewares_error(application));
         let routes = single_routes(application, &mut declaration);
         for host in routes.iter().filter_map(|route| route.host.clone()) {
             let claim = claims.hosts.entry(host).or_insert(HostClaim {
@@ -85,10 +88,10 @@ pub(super) fn translate(applications: &[Application<'_>], translation: &mut Tran
     }
 }
 
-/// With labels of DGate, those of Traefik are not read.
-fn unread_middlewares(application: &Application<'_>) -> Option<String> {
+/// Returns an error if the container sets Traefik middlewares, because DGate labels cause Traefik labels to be ignored.
+fn ignored_middlewares_error(application: &Application<'_>) -> Option<String> {
     let mut labels = application
-        .main
+        .primary
         .labels
         .keys()
         .filter(|_| application.settings.reads_traefik);
@@ -109,7 +112,7 @@ fn single_routes(application: &Application<'_>, declaration: &mut Declaration) -
                 .get("hosts")
                 .unwrap_or(&declaration.routes[""]["hosts"]),
         );
-        if hosts == [None] && declaration.means_hosts {
+        if hosts == [None] && declaration.expects_hosts {
             declaration
                 .errors
                 .push("a route has no valid host: check `dgate.hosts`".to_owned());
@@ -138,14 +141,14 @@ fn single_routes(application: &Application<'_>, declaration: &mut Declaration) -
         shared["paths"] = Value::Null;
         bytes += hosts.len() * paths.len() * shared.to_string().len();
         if bytes > MAX_ROUTE_BYTES {
-            declaration.errors.push(format!("its routes have more than {} MiB together: use fewer hosts and paths, or move plugins to `dgate.service.plugins`", MAX_ROUTE_BYTES >> 20));
+            declaration.errors.push(format!("its routes exceed {} MiB in total: use fewer hosts and paths, or move plugins to `dgate.service.plugins`", MAX_ROUTE_BYTES >> 20));
             shared = json!({});
         }
         for (host, path) in hosts
             .iter()
             .flat_map(|host| paths.iter().map(move |path| (host, path)))
         {
-            let host = host.as_deref().map(normal_host);
+            let host = host.as_deref().map(normalize_host_pattern);
             let mut fields = shared.clone();
             fields["hosts"] = json!(Vec::from_iter(&host));
             fields["paths"] = json!([path.as_deref().unwrap_or("/**")]);
@@ -172,7 +175,7 @@ fn items(list: &Value) -> Vec<Option<String>> {
     }
 }
 
-fn normal_host(pattern: &str) -> String {
+fn normalize_host_pattern(pattern: &str) -> String {
     let is_regex = pattern.starts_with('/');
     if is_regex {
         pattern.to_owned()
@@ -181,7 +184,7 @@ fn normal_host(pattern: &str) -> String {
     }
 }
 
-/// `None` if the routes have to be closed.
+/// Adds the application's service. Returns `None` if the labels are invalid and the routes must fail closed.
 fn add_service(
     application: &Application<'_>,
     declaration: &mut Declaration,
@@ -190,12 +193,12 @@ fn add_service(
     if !declaration.errors.is_empty() {
         return None;
     }
-    let port = declaration.port(application.main);
+    let port = declaration.port(application.primary);
     let port = port.map_err(|cause| declaration.errors.push(cause)).ok()?;
     let mut fields = declaration.service.take();
     let has_tls = fields.get("tls").is_some() || fields["protocol"] == "http2";
     let scheme = if has_tls { "https" } else { "http" };
-    let network = application.main.label("dgate.network");
+    let network = application.primary.label("dgate.network");
     fields["urls"] = json!(application.urls(translation, scheme, port, network));
     let key = application.key(Kind::Service, "", &Value::Null);
     application.add(
@@ -218,8 +221,8 @@ fn add_routes(
         let winner = claims
             .routes
             .entry(conditions)
-            .or_insert(application.main.name.clone());
-        if *winner == application.main.name {
+            .or_insert(application.primary.name.clone());
+        if *winner == application.primary.name {
             application.add(translation, resource);
         } else if application.is_ready() {
             let message =
@@ -246,7 +249,7 @@ fn to_resource(
     if fields.get("service").is_none() {
         fields["service"] = json!(*service.name);
     }
-    // It must not get the requests of a route that the gateway cannot use. With an invalid host, that can be any.
+    // Depend on every sibling route that may overlap, so that this route never serves the requests of a rejected one. A route with an invalid host may overlap any other.
     let is_plain = |host: &String| {
         host.chars()
             .all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-')
@@ -260,15 +263,15 @@ fn to_resource(
     let others = all
         .iter()
         .filter(|other| other.key != route.key && !differs(other));
-    let needs = others
+    let dependencies = others
         .map(|other| &other.key)
         .chain([service])
         .cloned()
         .collect();
-    application.resource(route.key.clone(), fields, needs)
+    application.resource(route.key.clone(), fields, dependencies)
 }
 
-/// The gateway orders a certificate for each host of a route, unless its domain says no.
+/// Adds a domain that enables or disables HTTPS. By default, the gateway orders a certificate for every route host.
 fn add_domain(
     application: &Application<'_>,
     host: &str,
@@ -280,7 +283,7 @@ fn add_domain(
     }
     let key = ResourceKey::new(Kind::Domain, [host, ""], &Value::Null);
     let fields = json!({"patterns": [host], "redirect_https": wants_https, "acme": wants_https, "certificate_only": true});
-    let domain = Wanted {
+    let domain = DesiredResource {
         resource: application.resource(key, fields, Vec::new()),
         priority: DOMAIN_PRIORITY,
     };

@@ -1,4 +1,4 @@
-//! `dgate-controller docker`: serves containers by their labels. This file has its flags, and starts it.
+//! The flags and entry point of `dgate-controller docker`, which routes to containers based on their labels.
 
 mod application;
 mod container;
@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use tokio::sync::Notify;
 use traefik::{EntryPoints, Files, TraefikSetup};
 
-/// The owner of its resources in the gateway.
+/// The owner name recorded on this controller's gateway resources.
 const OWNER: &str = "docker";
 
 #[derive(clap::Args)]
@@ -87,7 +87,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
     let mut controller = Controller::new(&engine, applier, settings, traefik);
     if options.print {
         controller.read_containers().await?;
-        if controller.meet_gateway().await.is_err() {
+        if controller.fetch_gateway_settings().await.is_err() {
             tracing::info!(
                 "without the gateway, the ports of listeners and the domains for automatic certificates are left out"
             );
@@ -110,7 +110,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
     let changed = Notify::new();
     tokio::select! {
         () = controller.run(&changed, &probes.health) => Ok(()),
-        () = probes.health.keep_reporting(&admin) => Ok(()),
+        () = probes.health.run_reporter(&admin) => Ok(()),
         () = follow_events(&engine, &changed) => Ok(()),
         result = stop_signal() => result,
     }

@@ -1,10 +1,10 @@
-//! Turns containers into resources. It does no I/O.
+//! Translates containers into gateway resources, using their DGate or Traefik labels. This module performs no I/O.
 
 use super::application::{Settings, Translation, applications};
 use super::container::Container;
 use super::{labels, traefik};
 use crate::apply::Applier;
-use crate::resource::Wanted;
+use crate::resource::DesiredResource;
 use std::collections::BTreeSet;
 
 /// Whether the translation needs the state and the ports of a container.
@@ -12,7 +12,7 @@ pub(super) fn needs_details(container: &Container, settings: &Settings) -> bool 
     labels::is_published(container) || is_for_traefik(container, settings)
 }
 
-/// Of a container with both kinds of labels, only those of DGate are read.
+/// Whether the container's Traefik labels apply. They are ignored if DGate labels publish the container.
 fn is_for_traefik(container: &Container, settings: &Settings) -> bool {
     settings.reads_traefik && traefik::is_enabled(container) && !labels::is_published(container)
 }
@@ -31,8 +31,8 @@ pub(super) fn translate(
         is_for_traefik(container, settings)
     });
     traefik::translate(&for_traefik, traefik_setup, &mut translation);
-    let forgotten = |container: &&Container| {
-        container.has_label_below("dgate.") && !needs_details(container, settings)
+    let is_unpublished = |container: &&Container| {
+        container.has_label_prefix("dgate.") && !needs_details(container, settings)
     };
     for container in containers {
         let failure = container
@@ -41,7 +41,7 @@ pub(super) fn translate(
             .map(|cause| format!("container {}: {cause}", container.name));
         translation.problems.extend(failure);
     }
-    for container in containers.iter().filter(forgotten) {
+    for container in containers.iter().filter(is_unpublished) {
         let problem = format!(
             "container {}: it is not published: add the label `dgate.hosts` or `dgate.paths`",
             container.name
@@ -52,8 +52,7 @@ pub(super) fn translate(
     translation
 }
 
-/// Swarm keeps `deploy.labels` on its services, so their containers look as if nobody wanted to publish them. One that has
-/// labels shows that the operator knows this.
+/// Warns if no Swarm container has routing labels. Swarm stores `deploy.labels` on services, where the controller cannot see them. One labeled container shows that the operator is aware of this.
 fn swarm_problem(containers: &[Container]) -> Option<String> {
     let tasks: Vec<_> = containers
         .iter()
@@ -63,23 +62,23 @@ fn swarm_problem(containers: &[Container]) -> Option<String> {
         .iter()
         .any(|task| task.routing_labels().next().is_some());
     (!tasks.is_empty() && !has_labels).then(|| {
-        "no container of Swarm is published, and `deploy.labels` are not read: move them to `labels` of the service".to_owned()
+        "no Swarm container is published, and `deploy.labels` are not read: move them to the service's `labels`".to_owned()
     })
 }
 
 impl Translation {
-    pub(super) fn resources(&self) -> Vec<Wanted> {
-        self.wanted
+    pub(super) fn resources(&self) -> Vec<DesiredResource> {
+        self.desired
             .iter()
-            .map(|(_, wanted)| wanted.clone())
+            .map(|(_, desired)| desired.clone())
             .collect()
     }
 
-    /// Its own problems, and those that the gateway has found. Each has one line.
+    /// Returns the problems found by the translation and by the gateway, each as a single line.
     pub(super) fn all_problems(&self, applier: &Applier) -> BTreeSet<String> {
         let mut problems = self.problems.clone();
-        for (container, wanted) in &self.wanted {
-            let messages = applier.messages(&wanted.resource.key);
+        for (container, desired) in &self.desired {
+            let messages = applier.messages(&desired.resource.key);
             problems.extend(messages.map(|message| format!("container {container}: {message}")));
         }
         problems

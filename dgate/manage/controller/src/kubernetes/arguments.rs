@@ -75,11 +75,11 @@ impl Arguments {
                 ));
             }
         }
-        let of_ingresses = [80, 443].iter().filter(|port| !ports.contains_key(*port));
+        let ingress_ports = [80, 443].iter().filter(|port| !ports.contains_key(*port));
         if let Some(range) = &self.gateway_ports
             && let Some(listener) = ports
                 .values()
-                .chain(of_ingresses)
+                .chain(ingress_ports)
                 .find(|port| range.contains(*port))
         {
             return Err(format!(
@@ -166,7 +166,7 @@ fn parse_key(kind: ObjectKind, text: &str) -> Result<ObjectKey, &'static str> {
 fn parse_name(text: &str) -> Result<String, &'static str> {
     let name = text.trim();
     if !is_name(name) {
-        return Err("a name of Kubernetes has lower-case letters, digits, `-` and `.`");
+        return Err("a Kubernetes name may contain only lowercase letters, digits, `-` and `.`");
     }
     Ok(name.to_owned())
 }

@@ -1,4 +1,4 @@
-//! The connection to the API server.
+//! Creates the Kubernetes API client, and adds timeouts, retries and readable errors to its requests.
 
 use super::objects::ObjectKind;
 use super::throttle::with_retry_after;
@@ -27,11 +27,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 const NO_RESPONSE: &str = "the API server does not respond";
 
-/// The name under which the controller writes.
+/// The field manager name used for server-side apply.
 pub(super) const FIELD_MANAGER: &str = "dgate-controller";
 
 pub(super) async fn connect(kubeconfig: Option<&Path>) -> Result<Client, String> {
-    // An error means that there is a provider already.
+    // An error means that a provider is already installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let mut config = match kubeconfig {
         Some(path) => read_config(path).await.map_err(|error| format!("--kubeconfig {}: {error}", path.display()))?,
@@ -44,7 +44,7 @@ pub(super) async fn connect(kubeconfig: Option<&Path>) -> Result<Client, String>
     // The time that a connection has spent in the pool must not count towards the next request.
     config.reset_reader_on_write = true;
     config.proxy_url = config.proxy_url.take().map(checked_proxy).transpose()?;
-    // The library would wait for minutes. The main loop repeats its requests itself, with newer data.
+    // The retries built into `kube` can take minutes. The main loop retries with fresh data instead.
     config.default_retry = false;
     Client::try_from(config)
         .map(with_retry_after)
@@ -62,8 +62,7 @@ fn checked_proxy(url: Uri) -> Result<Uri, &'static str> {
     }
 }
 
-/// Returns a client that repeats a request up to three times after a 429, 503 or 504. A healthy API server sends them too,
-/// such as while it fills its cache of a new CRD.
+/// Returns a client that retries up to three times after a 429, 503 or 504. Even a healthy API server returns these statuses, for example while it fills its cache for a new CRD.
 pub(super) fn with_retries(client: Client) -> Client {
     let namespace = client.default_namespace().to_owned();
     let send = service_fn(move |request| {
@@ -110,7 +109,7 @@ impl From<kube::Error> for RequestError {
     }
 }
 
-/// Waits for a request, within its time limit.
+/// Awaits an API request with a timeout.
 pub(super) async fn request<T>(
     call: impl Future<Output = kube::Result<T>>,
 ) -> Result<T, RequestError> {
@@ -123,7 +122,7 @@ pub(super) async fn request<T>(
     Ok(result?)
 }
 
-/// The message of the server, or else the deepest cause.
+/// Returns the API server's error message, or else the root cause.
 fn describe(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         return format!("{} (status {})", status.message, status.code);
@@ -138,7 +137,7 @@ fn describe(error: &kube::Error) -> String {
     }
 }
 
-/// The present time, as Kubernetes writes it in conditions and events.
+/// Returns the current time in the format of Kubernetes conditions and events.
 pub(super) fn now() -> String {
     k8s_openapi::jiff::Timestamp::now()
         .strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -8,22 +8,23 @@ use super::settings::{Settings, listeners_by_port};
 use super::state::State;
 use super::watch::Update;
 use crate::apply::ApplyError;
-use crate::health::{Health, KubernetesFigures, Progress};
+use crate::health::{Health, KubernetesStats, SyncReport};
 use crate::process::FailureLog;
+use dgate_core::internal::backoff::ExponentialBackoff;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// How often the controller looks whether the gateway has restarted, and repeats what has failed.
+/// How often the controller checks for gateway restarts and retries failed operations.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The tick while the gateway is unreachable. It may come back empty, and answers 404 until it is filled.
-const QUICK_TICK: Duration = Duration::from_millis(200);
+/// The tick interval while the gateway is unreachable. It is short because a restarted gateway may be empty and respond with 404 until it is synced.
+const RECONNECT_TICK: Duration = Duration::from_millis(200);
 
-/// A change after a quiet time is applied at once. The pause after it grows while more keep coming, so a burst becomes
-/// few revisions.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+/// The first change after an idle period is applied immediately. The delay before the next one grows while changes keep arriving, which coalesces a burst into few revisions.
+const DEBOUNCE_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(20), MAX_DEBOUNCE_DELAY);
+const MAX_DEBOUNCE_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a slow read of a Secret, ConfigMap or Filter can delay other changes.
 const READ_WAIT: Duration = Duration::from_secs(2);
@@ -32,13 +33,12 @@ const READ_WAIT: Duration = Duration::from_secs(2);
 /// must not prevent new pods from serving all other sites.
 const READINESS_WAIT: Duration = Duration::from_secs(20);
 
-/// What the controller has learned since it last lost contact with the gateway.
+/// Whether the gateway is a single node or a cluster. Reset whenever the controller loses contact.
 #[derive(Clone, Copy, PartialEq)]
-enum Gateway {
+enum GatewayMode {
     Unknown,
     Single,
-    /// Its nodes share their resources, so only the holder of the Lease applies. Several would undo each other's changes.
-    /// `--no-status` has no Lease, so the controller of the cluster's leader applies then.
+    /// Cluster nodes share their resources, so only the Lease holder applies changes; several controllers would undo each other's changes. With `--no-status` there is no Lease, and the cluster leader's controller applies them.
     Cluster,
 }
 
@@ -49,16 +49,16 @@ pub(super) struct Controller {
     services: ServiceWriter,
     health: Health,
     candidate: Candidate,
-    gateway: Gateway,
+    gateway: GatewayMode,
     /// Whether the gateway is the leader of its cluster. It is kept current only with `--no-status`.
     leads_cluster: bool,
-    /// Whether the gateway has the current translation, so that statuses can say so.
+    /// Whether the current translation has been applied, which must precede status updates.
     is_applied: bool,
     /// The error of the last step. After an error, the next step waits for a tick.
     failure: FailureLog,
     next_tick: Instant,
-    pause: Duration,
-    paused_until: Instant,
+    debounce_delay: Duration,
+    debounce_until: Instant,
     /// Since when some referenced objects have been unavailable.
     incomplete_since: Option<Instant>,
 }
@@ -79,37 +79,37 @@ impl Controller {
             services,
             health,
             candidate,
-            gateway: Gateway::Unknown,
+            gateway: GatewayMode::Unknown,
             leads_cluster: false,
             is_applied: false,
             failure: FailureLog::default(),
             next_tick: Instant::now(),
-            pause: SHORTEST_PAUSE,
-            paused_until: Instant::now(),
+            debounce_delay: DEBOUNCE_BACKOFF.initial(),
+            debounce_until: Instant::now(),
             incomplete_since: None,
         }
     }
 
-    /// It never returns.
+    /// Runs the reconciliation loop forever.
     pub(super) async fn run(&mut self, mut updates: mpsc::Receiver<Update>) {
         loop {
             tokio::select! {
                 Some(update) = updates.recv() => self.receive(update),
                 Ok(()) = self.candidate.role.changed() => {}
                 () = self.reporter.finish_write() => {}
-                _ = self.state.demand.finish_read(&mut self.state.store) => {}
+                _ = self.state.fetcher.finish_read(&mut self.state.store) => {}
                 () = sleep_until(self.next_tick) => {}
             }
-            self.receive_during_pause(&mut updates).await;
+            self.receive_during_debounce(&mut updates).await;
             let is_tick = Instant::now() >= self.next_tick;
             if is_tick {
                 self.next_tick = Instant::now() + TICK;
                 self.reporter.tick();
-                self.state.demand.retry_failed();
+                self.state.fetcher.retry_failed();
             }
             if self.state.is_listed() && (is_tick || !self.failure.is_failing()) {
                 let result = self.step(is_tick).await;
-                self.failure.note(result);
+                self.failure.record(result);
             }
             if is_tick {
                 // An incomplete layout could remove ports from the Service of a Gateway.
@@ -122,27 +122,29 @@ impl Controller {
                 self.report();
             }
             if is_tick {
-                self.health.note(self.progress());
+                self.health.record(self.sync_report());
             }
         }
     }
 
     fn holds_lease(&self) -> bool {
-        *self.candidate.role.borrow() == Role::Holder
+        *self.candidate.role.borrow() == Role::Leader
     }
 
-    fn progress(&self) -> Progress {
-        let parts = self.state.translator.parts();
-        Progress {
+    fn sync_report(&self) -> SyncReport {
+        let translations = self.state.translator.translations();
+        SyncReport {
             source_failure: self.state.source_failure(),
             sync_failure: self.failure.cause(),
-            // The objects have their own, in statuses and events.
+            // Problems with individual objects are reported in their statuses and events.
             problems: Vec::new(),
             warnings: self.reporter.warning_count(),
-            applied: self.state.applier.figures(),
-            kubernetes: Some(KubernetesFigures {
+            applied: self.state.applier.stats(),
+            kubernetes: Some(KubernetesStats {
                 holds_lease: self.holds_lease(),
-                closed_objects: parts.filter(|(_, part)| part.has_closed_route).count(),
+                closed_objects: translations
+                    .filter(|(_, translation)| translation.has_closed_route)
+                    .count(),
             }),
         }
     }
@@ -153,10 +155,10 @@ impl Controller {
         }
     }
 
-    async fn receive_during_pause(&mut self, updates: &mut mpsc::Receiver<Update>) {
-        while Instant::now() < self.paused_until {
+    async fn receive_during_debounce(&mut self, updates: &mut mpsc::Receiver<Update>) {
+        while Instant::now() < self.debounce_until {
             if let Ok(Some(update)) =
-                tokio::time::timeout_at(self.paused_until, updates.recv()).await
+                tokio::time::timeout_at(self.debounce_until, updates.recv()).await
             {
                 self.receive(update);
             }
@@ -170,12 +172,12 @@ impl Controller {
 
     async fn step(&mut self, is_tick: bool) -> Result<(), String> {
         self.is_applied = false;
-        let follows_leader = self.settings.is_read_only && self.gateway == Gateway::Cluster;
-        if self.gateway == Gateway::Unknown || (follows_leader && is_tick) {
-            self.meet_gateway().await?;
+        let follows_leader = self.settings.is_read_only && self.gateway == GatewayMode::Cluster;
+        if self.gateway == GatewayMode::Unknown || (follows_leader && is_tick) {
+            self.fetch_gateway_settings().await?;
         }
         let translated = self.state.translate(READ_WAIT).await;
-        let applies = self.gateway == Gateway::Single
+        let applies = self.gateway == GatewayMode::Single
             || self.holds_lease()
             || (self.settings.is_read_only && self.leads_cluster);
         let result = if applies {
@@ -183,26 +185,32 @@ impl Controller {
         } else {
             self.stand_by(is_tick).await
         };
-        self.candidate.is_fit.send_replace(result.is_ok());
-        result.map_err(|error| self.lose_gateway(&error))?;
-        self.start_pause(translated);
+        self.candidate.is_eligible.send_replace(result.is_ok());
+        result.map_err(|error| self.reset_gateway_state(&error))?;
+        self.start_debounce(translated);
         self.is_applied = applies;
         Ok(())
     }
 
-    async fn meet_gateway(&mut self) -> Result<(), String> {
-        let facts = self.state.applier.admin.facts().await.inspect_err(|_| {
-            self.health.set_ready(false);
-            self.next_tick = Instant::now() + QUICK_TICK;
-        })?;
-        self.leads_cluster = facts.leads_cluster();
-        self.gateway = if facts.is_cluster() {
-            Gateway::Cluster
+    async fn fetch_gateway_settings(&mut self) -> Result<(), String> {
+        let gateway_status = self
+            .state
+            .applier
+            .admin
+            .gateway_status()
+            .await
+            .inspect_err(|_| {
+                self.health.set_ready(false);
+                self.next_tick = Instant::now() + RECONNECT_TICK;
+            })?;
+        self.leads_cluster = gateway_status.leads_cluster();
+        self.gateway = if gateway_status.is_cluster() {
+            GatewayMode::Cluster
         } else {
-            Gateway::Single
+            GatewayMode::Single
         };
         self.state.use_settings(Settings {
-            listeners: Some(listeners_by_port(&facts.listeners)),
+            listeners: Some(listeners_by_port(&gateway_status.listeners)),
             ..self.settings.clone()
         });
         Ok(())
@@ -213,7 +221,7 @@ impl Controller {
             self.state.applier.check().await?;
         }
         self.state.applier.apply().await?;
-        if self.state.demand.is_complete() {
+        if self.state.fetcher.is_complete() {
             self.incomplete_since = None;
         } else {
             self.incomplete_since.get_or_insert_with(Instant::now);
@@ -227,20 +235,20 @@ impl Controller {
         Ok(())
     }
 
-    /// Leaves the changes of a cluster to the holder of the Lease.
+    /// Runs one step as a follower, leaving it to the Lease holder to update the cluster.
     async fn stand_by(&mut self, is_tick: bool) -> Result<(), ApplyError> {
-        self.state.applier.forget_gateway();
-        // Otherwise the news would pile up.
-        self.note_news();
-        if is_tick && self.state.applier.is_filled().await? {
+        self.state.applier.request_resync();
+        // Drain the pending status changes so that they do not accumulate.
+        self.queue_status_changes();
+        if is_tick && self.state.applier.is_populated().await? {
             self.health.set_ready(true);
         }
         Ok(())
     }
 
-    /// Makes the next step begin anew, because the gateway may have restarted with other listeners.
-    fn lose_gateway(&mut self, error: &ApplyError) -> String {
-        self.gateway = Gateway::Unknown;
+    /// Makes the next step fetch the gateway's status again, because it may have restarted with different listeners. Returns the error message.
+    fn reset_gateway_state(&mut self, error: &ApplyError) -> String {
+        self.gateway = GatewayMode::Unknown;
         if matches!(error, ApplyError::Restarted) {
             self.health.set_ready(false);
         }
@@ -250,21 +258,21 @@ impl Controller {
         error.to_string()
     }
 
-    /// `count` is the number of objects in the last change.
-    fn start_pause(&mut self, count: usize) {
+    /// Starts the debounce delay after a change that affected `count` objects.
+    fn start_debounce(&mut self, count: usize) {
         if count == 0 {
             return;
         }
-        let is_burst = count > 1 && self.paused_until.elapsed() < LONGEST_PAUSE;
-        self.pause = if is_burst {
-            LONGEST_PAUSE.min(self.pause * 2)
+        let is_burst = count > 1 && self.debounce_until.elapsed() < MAX_DEBOUNCE_DELAY;
+        self.debounce_delay = if is_burst {
+            DEBOUNCE_BACKOFF.after(self.debounce_delay)
         } else {
-            SHORTEST_PAUSE
+            DEBOUNCE_BACKOFF.initial()
         };
-        self.paused_until = Instant::now() + self.pause;
+        self.debounce_until = Instant::now() + self.debounce_delay;
     }
 
-    fn note_news(&mut self) {
+    fn queue_status_changes(&mut self) {
         let addresses = match &self.settings.release_service {
             None => self.settings.addresses.clone(),
             Some(key) => match self.state.store.get(key).map(|object| &object.spec) {
@@ -272,11 +280,12 @@ impl Controller {
                 _ => Vec::new(),
             },
         };
-        self.reporter.note_news(&mut self.state, &addresses);
+        self.reporter
+            .queue_status_changes(&mut self.state, &addresses);
     }
 
     fn report(&mut self) {
-        self.note_news();
+        self.queue_status_changes();
         if self.holds_lease() {
             self.reporter.start_writes(&self.state);
         }

@@ -3,7 +3,7 @@
 use super::settings::Settings;
 use serde_json::{Value, json};
 
-const ALWAYS: &[&str] = &[
+const BASE_FEATURES: &[&str] = &[
     "BackendTLSPolicy",
     "BackendTLSPolicySANValidation",
     "GRPCRoute",
@@ -47,17 +47,17 @@ const ALWAYS: &[&str] = &[
     "TLSRouteModeTerminate",
 ];
 
-/// Their tests need `--gateway-ports`.
-const WITH_OWN_ADDRESSES: &[&str] = &[
+/// Features that pass their conformance tests only with `--gateway-ports`.
+const WITH_DEDICATED_ADDRESSES: &[&str] = &[
     "GatewayFrontendClientCertificateValidation",
     "GatewayFrontendClientCertificateValidationInsecureFallback",
     "GatewayStaticAddresses",
 ];
 
 pub(super) fn supported_features(settings: &Settings) -> Value {
-    let mut names = ALWAYS.to_vec();
+    let mut names = BASE_FEATURES.to_vec();
     if settings.spare_ports.is_some() {
-        names.extend(WITH_OWN_ADDRESSES);
+        names.extend(WITH_DEDICATED_ADDRESSES);
     }
     names.sort_unstable();
     names.iter().map(|name| json!({"name": name})).collect()

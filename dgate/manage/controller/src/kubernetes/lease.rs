@@ -1,6 +1,6 @@
-//! Elects the one controller that writes statuses, with a Lease of Kubernetes.
+//! Leader election through a Kubernetes Lease. Only the leader writes statuses.
 //!
-//! A Lease has expired if it has not changed for its duration, by this process's own clock. So the clocks of the nodes may differ.
+//! A Lease expires when it has not changed for its duration, measured by the local clock. Clock skew between nodes is therefore harmless.
 
 use super::client::{RequestError, named_resource, request};
 use k8s_openapi::jiff::Timestamp;
@@ -12,35 +12,35 @@ use tokio::sync::watch::{Receiver, Sender, channel};
 
 const DURATION: Duration = Duration::from_secs(15);
 
-/// A holder that cannot renew stops after this time, well before another one takes over.
+/// A leader that cannot renew the Lease steps down after this time, well before another controller takes over.
 const RENEWAL_DEADLINE: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// After giving up the Lease, a controller leaves this time to the others.
-const ABSTENTION: Duration = Duration::from_secs(5);
+/// How long a controller waits after releasing the Lease, so that another one can acquire it.
+const REACQUIRE_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Role {
     Unknown,
-    Holder,
+    Leader,
     Follower,
 }
 
 /// The controller's side of the election.
 pub(super) struct Candidate {
     pub(super) role: Receiver<Role>,
-    /// Whether its gateway works. A holder without one would keep all others from writing.
-    pub(super) is_fit: Sender<bool>,
+    /// Whether the controller's gateway is working. A leader with a failed gateway would block all other controllers from writing.
+    pub(super) is_eligible: Sender<bool>,
 }
 
 pub(super) struct Lease {
     role: Sender<Role>,
-    is_fit: Receiver<bool>,
+    is_eligible: Receiver<bool>,
     api: Api<DynamicObject>,
     name: String,
     identity: String,
-    /// The `spec` of the last look, and since when it is the same.
-    seen: Option<(Value, Instant)>,
+    /// The last observed `spec`, and when it was first seen.
+    observed: Option<(Value, Instant)>,
 }
 
 fn resource() -> ApiResource {
@@ -48,33 +48,33 @@ fn resource() -> ApiResource {
 }
 
 impl Lease {
-    /// The Lease is in the namespace of the client. A container that restarts has the same identity, and holds it at once.
+    /// Uses a Lease in the client's default namespace. A restarted container keeps its identity, so it regains the Lease immediately.
     pub(super) fn new(client: Client, name: String, identity: String) -> (Self, Candidate) {
         let (role_sender, role) = channel(Role::Unknown);
-        let (is_fit, fitness) = channel(false);
+        let (is_eligible, eligibility) = channel(false);
         let lease = Self {
             role: role_sender,
-            is_fit: fitness,
+            is_eligible: eligibility,
             api: Api::default_namespaced_with(client, &resource()),
             name,
             identity,
-            seen: None,
+            observed: None,
         };
-        (lease, Candidate { role, is_fit })
+        (lease, Candidate { role, is_eligible })
     }
 
-    /// Takes and renews the Lease. It never returns.
+    /// Acquires and renews the Lease. Never returns.
     pub(super) async fn run(&mut self) {
         let mut renewed_at = Instant::now();
         let mut is_failing = false;
         loop {
-            self.wait_until_fit().await;
+            self.wait_until_eligible().await;
             let started = Instant::now();
-            match tokio::time::timeout(RENEWAL_DEADLINE / 2, self.try_to_hold()).await {
-                Ok(Ok(found)) => {
+            match tokio::time::timeout(RENEWAL_DEADLINE / 2, self.acquire_or_renew()).await {
+                Ok(Ok(role)) => {
                     renewed_at = started;
                     is_failing = false;
-                    self.publish(found);
+                    self.publish(role);
                 }
                 // Another controller was faster.
                 Ok(Err(error)) if error.status == Some(409) => {}
@@ -87,32 +87,32 @@ impl Lease {
                 }
                 _ => {}
             }
-            if self.is_holder() && renewed_at.elapsed() + INTERVAL >= RENEWAL_DEADLINE {
+            if self.is_leader() && renewed_at.elapsed() + INTERVAL >= RENEWAL_DEADLINE {
                 self.publish(Role::Unknown);
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    fn is_holder(&self) -> bool {
-        *self.role.borrow() == Role::Holder
+    fn is_leader(&self) -> bool {
+        *self.role.borrow() == Role::Leader
     }
 
-    async fn wait_until_fit(&mut self) {
-        if self.is_holder() && !*self.is_fit.borrow() {
+    async fn wait_until_eligible(&mut self) {
+        if self.is_leader() && !*self.is_eligible.borrow() {
             self.release().await;
-            tokio::time::sleep(ABSTENTION).await;
+            tokio::time::sleep(REACQUIRE_DELAY).await;
         }
-        // The sender is only gone when the controller ends.
-        let _ = self.is_fit.wait_for(|is_fit| *is_fit).await;
+        // The sender is dropped only at shutdown.
+        let _ = self.is_eligible.wait_for(|is_eligible| *is_eligible).await;
     }
 
-    fn publish(&self, found: Role) {
-        if self.role.send_replace(found) == found {
+    fn publish(&self, role: Role) {
+        if self.role.send_replace(role) == role {
             return;
         }
-        match found {
-            Role::Holder => tracing::info!(
+        match role {
+            Role::Leader => tracing::info!(
                 "this controller holds the Lease `{}`, and writes the statuses",
                 self.name
             ),
@@ -123,19 +123,19 @@ impl Lease {
         }
     }
 
-    async fn try_to_hold(&mut self) -> Result<Role, RequestError> {
+    async fn acquire_or_renew(&mut self) -> Result<Role, RequestError> {
         let Some(mut lease) = request(self.api.get_opt(&self.name)).await? else {
             let mut lease = DynamicObject::new(&self.name, &resource());
             lease.data = json!({"spec": self.renewed(&Value::Null)});
             request(self.api.create(&PostParams::default(), &lease)).await?;
-            return Ok(Role::Holder);
+            return Ok(Role::Leader);
         };
         if self.is_held_by_another(&lease.data["spec"]) {
             return Ok(Role::Follower);
         }
         lease.data["spec"] = self.renewed(&lease.data["spec"]);
         request(self.api.replace(&self.name, &PostParams::default(), &lease)).await?;
-        Ok(Role::Holder)
+        Ok(Role::Leader)
     }
 
     fn is_held_by_another(&mut self, spec: &Value) -> bool {
@@ -143,9 +143,9 @@ impl Lease {
         if holder.is_empty() || holder == self.identity {
             return false;
         }
-        self.seen.take_if(|(seen, _)| seen != spec);
+        self.observed.take_if(|(observed, _)| observed != spec);
         let (_, since) = self
-            .seen
+            .observed
             .get_or_insert_with(|| (spec.clone(), Instant::now()));
         since.elapsed() < DURATION
     }
@@ -161,9 +161,9 @@ impl Lease {
         })
     }
 
-    /// Lets another controller take over at once.
+    /// Releases the Lease so that another controller can take over immediately.
     pub(super) async fn release(&self) {
-        if self.is_holder() {
+        if self.is_leader() {
             self.publish(Role::Unknown);
             // If this fails, the Lease expires by itself.
             let _ = tokio::time::timeout(INTERVAL, self.clear_holder()).await;

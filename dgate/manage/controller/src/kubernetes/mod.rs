@@ -1,16 +1,16 @@
-//! `dgate-controller kubernetes`: serves Ingresses and the objects of Gateway API.
+//! The entry point of `dgate-controller kubernetes`, which serves Ingress and Gateway API objects.
 //!
 //! ```text
 //! watch ─▶ store ─▶ translate ─▶ apply ─▶ status ─▶ report
 //! ```
 //!
-//! `translate` and `status` are pure functions. `controller` has the loop around them.
+//! `translate` and `status` are pure functions, driven by the loop in `controller`.
 
 mod arguments;
 mod client;
 mod controller;
-mod demand;
 mod features;
+mod fetcher;
 mod fill_secret;
 mod gateway_services;
 mod lease;
@@ -35,7 +35,7 @@ use crate::apply::{Admin, Applier};
 use crate::probes::Probes;
 use crate::process::{hostname, print, stop_signal};
 use controller::Controller;
-use demand::Demand;
+use fetcher::ObjectFetcher;
 use gateway_services::ServiceWriter;
 use kube::Client;
 use lease::Lease;
@@ -50,7 +50,7 @@ use tokio::task::JoinSet;
 use translate::verdict::Verdict;
 use watch::{Update, Watch};
 
-/// The owner of its resources in the gateway.
+/// The owner name recorded on this controller's gateway resources.
 const OWNER: &str = "kubernetes";
 
 const QUEUED_UPDATES: usize = 1024;
@@ -60,14 +60,14 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
     let applier = Applier::new(Admin::new(&arguments.options.connection, OWNER)?);
     let client = client::connect(arguments.kubeconfig.as_deref()).await?;
     let retrying_client = client::with_retries(client.clone());
-    // A single run has no main loop that would repeat a request.
+    // A single run has no main loop to retry failed requests.
     let client = if arguments.options.runs_once() {
         retrying_client.clone()
     } else {
         client
     };
     let scopes = arguments.scopes();
-    let state = State::new(&scopes, applier, Demand::new(client.clone()));
+    let state = State::new(&scopes, applier, ObjectFetcher::new(client.clone()));
     let (sender, updates) = mpsc::channel(QUEUED_UPDATES);
     let mut watches = JoinSet::new();
     for scope in scopes {
@@ -78,7 +78,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
     }
     tokio::select! {
         result = run_until_stopped(&arguments, client, state, updates, settings) => result,
-        // Going on without a watch would serve outdated routes for ever.
+        // Continuing without a watch would serve stale routes indefinitely.
         _ = watches.join_next() => Err("a watch has ended unexpectedly".to_owned()),
     }
 }
@@ -92,8 +92,8 @@ async fn run_once(
 ) -> Result<(), String> {
     let prints = arguments.options.print;
     if !prints {
-        let facts = state.applier.admin.facts().await?;
-        settings.listeners = Some(listeners_by_port(&facts.listeners));
+        let gateway_status = state.applier.admin.gateway_status().await?;
+        settings.listeners = Some(listeners_by_port(&gateway_status.listeners));
     }
     while !state.is_listed() {
         match updates.recv().await.ok_or("the watches have ended")? {
@@ -104,7 +104,7 @@ async fn run_once(
     }
     state.use_settings(settings);
     state.translate(Duration::MAX).await;
-    let read_failure = state.demand.failure();
+    let read_failure = state.fetcher.failure();
     if prints {
         print(&state.applier.to_yaml())?;
     } else {
@@ -130,32 +130,34 @@ async fn run_once(
     Ok(())
 }
 
-/// Logs all warnings, and how many objects have some. Returns the objects with a closed route or a dropped rule.
+/// Logs all warnings and a summary. Returns the objects with a fail-closed route or a dropped rule.
 fn summarize(state: &State) -> Vec<String> {
     let mut served = 0;
     let mut warned = 0;
     let mut closed = 0;
     let mut failing = Vec::new();
-    for (key, part) in state.translator.parts() {
-        let messages = warnings::of_object(&state.translator, &state.applier, key);
+    for (key, translation) in state.translator.translations() {
+        let messages = warnings::for_object(&state.translator, &state.applier, key);
         messages
             .iter()
             .for_each(|message| warnings::log(key, message));
-        served += usize::from(part.keys().next().is_some());
+        served += usize::from(translation.keys().next().is_some());
         warned += usize::from(!messages.is_empty());
-        closed += usize::from(part.has_closed_route);
-        if part.has_closed_route || part.has_dropped_rule {
+        closed += usize::from(translation.has_closed_route);
+        if translation.has_closed_route || translation.has_dropped_rule {
             failing.push(key.to_string());
         }
-        if key.kind == ObjectKind::Ingress && matches!(part.verdict, Verdict::Foreign) {
-            tracing::info!("{key} is not served, because it has no class of this controller");
+        if key.kind == ObjectKind::Ingress && matches!(translation.verdict, Verdict::Unmanaged) {
+            tracing::info!(
+                "{key} is not served, because its class does not belong to this controller"
+            );
         }
     }
     tracing::info!(
         "objects that are served: {served}; with warnings: {warned}; with a route that answers 500: {closed}"
     );
     if served == 0 {
-        tracing::warn!("check the classes, and add --ingress-nginx for those of ingress-nginx");
+        tracing::warn!("check the classes, and add --ingress-nginx to serve ingress-nginx classes");
     }
     failing
 }
@@ -179,7 +181,7 @@ async fn run_until_stopped(
         () = controller.run(updates) => {}
         // Only the holder of the Lease writes to Kubernetes.
         () = lease.run(), if !arguments.no_status => {}
-        () = probes.health.keep_reporting(&admin) => {}
+        () = probes.health.run_reporter(&admin) => {}
         result = stop_signal() => result?,
     }
     drop(controller);

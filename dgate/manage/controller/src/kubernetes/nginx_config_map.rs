@@ -7,7 +7,7 @@ use super::warnings;
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client};
 
-/// The second name is that of the chart in RKE2.
+/// The label selector for the ingress-nginx chart and its RKE2 variant.
 const CHART_LABELS: &str = "app.kubernetes.io/name in (ingress-nginx,rke2-ingress-nginx)";
 
 const UNCHECKED: &str =
@@ -16,10 +16,10 @@ const UNCHECKED: &str =
 pub(super) async fn report(client: Client, named: Option<&ObjectKey>) {
     match find(client, named).await {
         Ok(found) if found.is_empty() => {
-            let place = named
+            let location = named
                 .map(|key| format!(" at {}/{}", key.namespace, key.name))
                 .unwrap_or_default();
-            tracing::warn!("found no ConfigMap of ingress-nginx{place}, {UNCHECKED}");
+            tracing::warn!("found no ConfigMap of ingress-nginx{location}, {UNCHECKED}");
         }
         Ok(found) => found.iter().for_each(report_settings),
         Err(error) => {
@@ -45,7 +45,7 @@ async fn find(
     )
 }
 
-/// It logs no values, because a snippet or a URL can have a password.
+/// Logs the settings to migrate. Values are omitted because a snippet or URL can contain a password.
 fn report_settings(config_map: &DynamicObject) {
     let key = key_from_metadata(ObjectKind::ConfigMap, &config_map.metadata);
     let mut count = 0;
@@ -58,12 +58,12 @@ fn report_settings(config_map: &DynamicObject) {
     tracing::info!("{key}: settings to move before DGate gets traffic: {count}");
 }
 
-/// What a setting does, and what replaces it. `None` if it can be dropped.
+/// Describes a setting's effect and its DGate replacement. Returns `None` if the setting can be dropped.
 fn advice(name: &str, value: &str) -> Option<&'static str> {
     let is_off = matches!(value, "false" | "False" | "FALSE" | "f" | "F" | "0");
     Some(match name {
         _ if value.is_empty() => return None,
-        "hsts" if is_off => "which turns HSTS off: add --no-hsts",
+        "hsts" if is_off => "which disables HSTS: add --no-hsts",
         _ if name.starts_with("hsts") => {
             "and sends `max-age=31536000; includeSubDomains`: for another value, set Strict-Transport-Security in `proxy.response_headers`"
         }
@@ -92,7 +92,7 @@ fn advice(name: &str, value: &str) -> Option<&'static str> {
         | "proxy-read-timeout"
         | "add-headers"
         | "proxy-set-headers" => {
-            "which concerns all Ingresses: use annotations, or the section `proxy` of the gateway"
+            "which applies to all Ingresses: use annotations or the gateway's `proxy` section"
         }
         _ if name.parse::<u16>().is_ok() => {
             "which forwards a port: use a TCPRoute. UDP is not supported"

@@ -1,6 +1,6 @@
-//! Tells the authors of objects what has become of them: in the log, in their status and in events.
+//! Reports translation results through the log, object statuses and Kubernetes events.
 //!
-//! The writes run beside the controller's loop, so a slow API server delays no change of the gateway.
+//! Writes run in background tasks, so a slow API server does not delay gateway updates.
 
 use super::client::{FIELD_MANAGER, RequestError, api_resource, named_resource, now, request};
 use super::objects::ObjectKey;
@@ -19,10 +19,10 @@ use tokio::task::JoinSet;
 
 const PARALLEL_WRITES: usize = 4;
 
-/// The API server forgets an event after an hour.
+/// How often events are renewed, because the API server deletes them after an hour.
 const EVENT_RENEWAL: Duration = Duration::from_secs(30 * 60);
 
-/// The most events for one object.
+/// The maximum number of events per object.
 const MAX_EVENTS: usize = 20;
 
 const NO_LONGER_SERVED: &str = "this controller no longer serves the Ingress, because its class has changed or is gone: \
@@ -30,14 +30,14 @@ const NO_LONGER_SERVED: &str = "this controller no longer serves the Ingress, be
 
 struct Warnings {
     messages: BTreeSet<String>,
-    /// Of the object. Another one with the same name needs its own events.
+    /// The object's UID. A recreated object with the same name needs its own events.
     uid: String,
-    /// When they were last written as events.
+    /// When the messages were last written as events.
     sent_at: Option<Instant>,
 }
 
-/// The requests for one object.
-struct Write {
+/// The pending status patch and events for one object.
+struct PendingWrite {
     key: ObjectKey,
     resource: ApiResource,
     status: Option<Value>,
@@ -48,13 +48,13 @@ pub(super) struct Reporter {
     client: Client,
     addresses: Arc<[String]>,
     warnings: HashMap<ObjectKey, Warnings>,
-    /// The addresses that each Ingress has got from this controller.
-    given: HashMap<ObjectKey, Arc<[String]>>,
+    /// The addresses that this controller has published in each Ingress's status.
+    published: HashMap<ObjectKey, Arc<[String]>>,
     /// The objects that may need a write.
     pending: BTreeSet<ObjectKey>,
-    /// Those that are looked at after the next tick.
+    /// The objects to reconsider after the next tick.
     deferred: BTreeSet<ObjectKey>,
-    /// Those with a write since the last tick. This slows down a fight with another controller.
+    /// The objects written since the last tick. One write per tick limits update loops with a competing controller.
     written: HashSet<ObjectKey>,
     writes: JoinSet<(ObjectKey, Result<(), RequestError>)>,
     is_failing: bool,
@@ -66,7 +66,7 @@ impl Reporter {
             client,
             addresses: Arc::default(),
             warnings: HashMap::new(),
-            given: HashMap::new(),
+            published: HashMap::new(),
             pending: BTreeSet::new(),
             deferred: BTreeSet::new(),
             written: HashSet::new(),
@@ -75,30 +75,33 @@ impl Reporter {
         }
     }
 
-    /// Takes over what has changed, and logs new warnings.
-    pub(super) fn note_news(&mut self, state: &mut State, addresses: &[String]) {
+    /// Queues the objects whose status may have changed, and logs new warnings.
+    pub(super) fn queue_status_changes(&mut self, state: &mut State, addresses: &[String]) {
         if *self.addresses != *addresses {
             self.addresses = addresses.into();
             self.pending.extend(state.store.translated_keys().cloned());
         }
-        for key in state.take_news() {
+        for key in state.take_status_changes() {
             let Some(object) = state.store.get(&key) else {
                 self.warnings.remove(&key);
-                self.given.remove(&key);
+                self.published.remove(&key);
                 self.pending.remove(&key);
                 continue;
             };
-            let mut messages = warnings::of_object(&state.translator, &state.applier, &key);
-            let verdict = state.translator.part(&key).map(|part| &part.verdict);
-            if self.given.contains_key(&key) && matches!(verdict, Some(Verdict::Foreign)) {
+            let mut messages = warnings::for_object(&state.translator, &state.applier, &key);
+            let verdict = state
+                .translator
+                .translation(&key)
+                .map(|translation| &translation.verdict);
+            if self.published.contains_key(&key) && matches!(verdict, Some(Verdict::Unmanaged)) {
                 messages.insert(NO_LONGER_SERVED.to_owned());
             }
-            self.note_warnings(&key, &object.uid, messages);
+            self.update_warnings(&key, &object.uid, messages);
             self.pending.insert(key);
         }
     }
 
-    fn note_warnings(&mut self, key: &ObjectKey, uid: &str, messages: BTreeSet<String>) {
+    fn update_warnings(&mut self, key: &ObjectKey, uid: &str, messages: BTreeSet<String>) {
         let earlier = self
             .warnings
             .remove(key)
@@ -135,7 +138,7 @@ impl Reporter {
 
     pub(super) fn tick(&mut self) {
         self.written.clear();
-        // After a failure, the other objects get their turn first.
+        // After a failure, process the other pending objects before retrying.
         if !self.is_failing || self.pending.is_empty() {
             self.pending.append(&mut self.deferred);
         }
@@ -150,10 +153,10 @@ impl Reporter {
         }
     }
 
-    /// Starts as many writes as there is room for. Only the holder of the Lease calls this.
+    /// Starts pending writes up to the concurrency limit. Only the Lease holder calls this.
     pub(super) fn start_writes(&mut self, state: &State) {
         while self.writes.len() < PARALLEL_WRITES {
-            // After a failure, one write in each tick finds out whether they work again.
+            // After a failure, probe with one write per tick.
             if self.is_failing && !self.written.is_empty() {
                 return;
             }
@@ -169,7 +172,7 @@ impl Reporter {
         }
     }
 
-    fn prepare(&mut self, state: &State, key: ObjectKey) -> Option<Write> {
+    fn prepare(&mut self, state: &State, key: ObjectKey) -> Option<PendingWrite> {
         let received = state.store.received(&key)?;
         let resource = api_resource(key.kind, state.versions.get(&key.kind)?);
         let now = now();
@@ -178,26 +181,28 @@ impl Reporter {
             key: &key,
             generation: received.object.generation,
             addresses: &self.addresses,
-            refusal: warnings::refusal(&state.translator, &state.applier, &key),
-            given: self.given.get(&key).map_or(&[], Arc::as_ref),
+            rejection: warnings::rejection(&state.translator, &state.applier, &key),
+            published: self.published.get(&key).map_or(&[], Arc::as_ref),
             now: &now,
         };
         let changes = writer.changes(&serde_json::from_str(&received.status).unwrap_or_default());
-        if matches!(state.translator.part(&key)?.verdict, Verdict::Ingress)
-            && !self.addresses.is_empty()
+        if matches!(
+            state.translator.translation(&key)?.verdict,
+            Verdict::Ingress
+        ) && !self.addresses.is_empty()
         {
-            self.given.insert(key.clone(), self.addresses.clone());
+            self.published.insert(key.clone(), self.addresses.clone());
         } else if changes.is_empty() {
-            self.given.remove(&key);
+            self.published.remove(&key);
         }
         // With the version, a write fails instead of replacing what another controller has just added.
         let metadata = json!({"resourceVersion": received.resource_version});
         // The gateway still serves the last good state, so the last status still applies.
-        let is_held = state.translator.part(&key)?.is_held(&state.store);
+        let is_held = state.translator.translation(&key)?.is_held(&state.store);
         let status = (!changes.is_empty() && !is_held)
             .then(|| json!({"metadata": metadata, "status": changes}));
         let events = self.take_events(&key, &resource, &now);
-        (status.is_some() || !events.is_empty()).then_some(Write {
+        (status.is_some() || !events.is_empty()).then_some(PendingWrite {
             key,
             resource,
             status,
@@ -225,7 +230,7 @@ impl Reporter {
             json!({
                 "apiVersion": "v1",
                 "kind": "Event",
-                // The same warning renews its event, also from another controller.
+                // A deterministic name makes a repeated warning update its event, even from another controller.
                 "metadata": {"name": unique_name([&key.name, "dgate"], &json!([warnings.uid, message]))},
                 "involvedObject": object,
                 "type": "Warning",
@@ -245,7 +250,7 @@ impl Reporter {
             .collect()
     }
 
-    /// Waits for the end of a write, which is forever if there is none.
+    /// Waits for a write to finish and handles its result. Never returns if no write is in flight.
     pub(super) async fn finish_write(&mut self) {
         let Some(joined) = self.writes.join_next().await else {
             return std::future::pending().await;
@@ -258,7 +263,7 @@ impl Reporter {
             warnings.sent_at = None;
         }
         match error.status {
-            // The object has changed or is gone, and the watch brings that.
+            // The object was changed or deleted, and the watch will deliver that update.
             Some(404 | 409) => return,
             // The same request would fail again.
             Some(400 | 422) => return tracing::warn!("cannot report on {key}: {error}"),
@@ -270,7 +275,7 @@ impl Reporter {
     }
 }
 
-impl Write {
+impl PendingWrite {
     async fn run(self, client: Client) -> (ObjectKey, Result<(), RequestError>) {
         let status = self.write_status(client.clone()).await;
         let events = self.write_events(client).await;

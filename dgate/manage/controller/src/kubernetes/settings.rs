@@ -1,4 +1,4 @@
-//! What the flags and the gateway say about the translation.
+//! Translation settings, derived from command-line flags and the gateway's open listeners.
 
 use super::objects::ObjectKey;
 use dgate_api::messages::OpenListener;
@@ -28,13 +28,13 @@ impl ListenerKind {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Settings {
-    /// The port of the gateway's listener for a port of Kubernetes, if they differ.
+    /// Maps Kubernetes ports to gateway listener ports where they differ.
     pub(super) ports: BTreeMap<u16, u16>,
-    /// The listeners of the gateway by their port. With `--print` it is `None`, and all ports count as available.
+    /// The gateway's listeners by port. `None` with `--print`, which treats all ports as available.
     pub(super) listeners: Option<BTreeMap<u16, ListenerKind>>,
-    /// Empty for all.
+    /// The namespaces to watch. An empty list selects all namespaces.
     pub(super) namespaces: Vec<String>,
-    /// Empty for all that name this controller.
+    /// The classes to serve. An empty list selects all classes that name this controller.
     pub(super) classes: Vec<String>,
     /// The namespaces that may use `Filter`.
     pub(super) extensions: Vec<String>,
@@ -43,16 +43,16 @@ pub(super) struct Settings {
     pub(super) omits_hsts: bool,
     /// `--no-status`: the controller writes nothing to Kubernetes.
     pub(super) is_read_only: bool,
-    /// The Service of the release, which has the address for the statuses.
+    /// `--publish-service`: the Helm release's Service, which provides the address published in statuses.
     pub(super) release_service: Option<ObjectKey>,
-    /// The addresses for the statuses without such a Service.
+    /// `--publish-address`: the addresses to publish if there is no such Service.
     pub(super) addresses: Vec<String>,
-    /// `--gateway-ports`: the listeners for Gateways with an address of their own.
+    /// `--gateway-ports`: the listener ports reserved for Gateways with a dedicated address.
     pub(super) spare_ports: Option<RangeInclusive<u16>>,
 }
 
 impl Settings {
-    /// The port of the gateway's listener that serves a port of Kubernetes, if it has one of these kinds.
+    /// Returns the gateway listener port for a Kubernetes port, if that listener is of one of the given kinds.
     pub(super) fn listener_for(&self, port: u16, kinds: &[ListenerKind]) -> Option<u16> {
         let listener = match self.ports.get(&port) {
             Some(listener) => *listener,
@@ -83,7 +83,7 @@ impl Settings {
         ports.filter(move |port| self.has_listener(*port, &[kind]))
     }
 
-    /// Whether a stream with hosts reaches only this listener, even if it names no port.
+    /// Whether this HTTPS listener is the only one that can receive TLS, so a stream with hosts need not specify a port.
     pub(super) fn is_only_listener_for_tls(&self, port: u16) -> bool {
         let listeners = self.listeners.iter().flatten();
         let for_tls = listeners.filter(|(_, kind)| **kind != ListenerKind::Http);
@@ -103,7 +103,7 @@ fn is_listed_or_all(list: &[String], name: &str) -> bool {
     list.is_empty() || list.iter().any(|listed| listed == name)
 }
 
-/// The listeners for clients, by their port.
+/// Returns the proxy and stream listeners, keyed by port.
 pub(super) fn listeners_by_port(open: &[OpenListener]) -> BTreeMap<u16, ListenerKind> {
     open.iter().filter_map(port_and_kind).collect()
 }

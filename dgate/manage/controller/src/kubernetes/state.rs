@@ -1,6 +1,6 @@
-//! The objects of the cluster with their translation, and the gateway's answer to it.
+//! The Kubernetes controller's in-memory state: cached objects, their translation, and the result of applying it to the gateway.
 
-use super::demand::Demand;
+use super::fetcher::ObjectFetcher;
 use super::objects::{ObjectKey, ObjectKind};
 use super::settings::Settings;
 use super::store::Store;
@@ -14,24 +14,24 @@ pub(super) struct State {
     pub(super) store: Store,
     pub(super) translator: Translator,
     pub(super) applier: Applier,
-    pub(super) demand: Demand,
+    pub(super) fetcher: ObjectFetcher,
     /// The version of each kind that the cluster serves.
     pub(super) versions: HashMap<ObjectKind, &'static str>,
-    /// The watches without a first list. Until they have one, a translation would delete routes.
+    /// The watches that have not completed their initial listing. Translating before they do would delete routes.
     unlisted: HashSet<Scope>,
-    /// The watches that fail at present, with their errors.
+    /// The currently failing watches and their errors.
     failures: HashMap<Scope, String>,
-    /// Whether the applier has got a complete translation.
+    /// Whether the applier has received a complete translation.
     pub(super) is_translated: bool,
 }
 
 impl State {
-    pub(super) fn new(scopes: &[Scope], applier: Applier, demand: Demand) -> Self {
+    pub(super) fn new(scopes: &[Scope], applier: Applier, fetcher: ObjectFetcher) -> Self {
         Self {
             store: Store::default(),
             translator: Translator::default(),
             applier,
-            demand,
+            fetcher,
             versions: HashMap::new(),
             unlisted: scopes.iter().cloned().collect(),
             failures: HashMap::new(),
@@ -50,21 +50,22 @@ impl State {
         !self.unlisted.contains(scope)
     }
 
-    /// One of the reasons why the objects may be outdated.
+    /// Returns one of the API errors that may have left the cache stale.
     pub(super) fn source_failure(&self) -> Option<String> {
         let watch_failure = self.failures.values().min().cloned();
-        watch_failure.or_else(|| self.demand.failure())
+        watch_failure.or_else(|| self.fetcher.failure())
     }
 
-    /// Returns the error of a watch that has failed.
+    /// Applies a watch update to the cache. Returns an error if the update reports a watch failure.
     pub(super) fn receive(&mut self, update: Update) -> Result<(), String> {
         match update {
             Update::Put(key, received) => self.store.put(key, received),
             Update::Touched(key, version) => {
-                self.demand.note_version(key, Some(&version), &self.store)
+                self.fetcher
+                    .record_version(key, Some(&version), &self.store)
             }
             Update::Deleted(key) if key.kind.is_read_on_demand() => {
-                self.demand.note_version(key, None, &self.store)
+                self.fetcher.record_version(key, None, &self.store)
             }
             Update::Deleted(key) => self.store.remove(&key),
             Update::Listed {
@@ -91,12 +92,12 @@ impl State {
         self.versions
             .extend(version.map(|version| (scope.kind, version)));
         if scope.kind.is_read_on_demand() {
-            return self.demand.note_list(scope, keys, &self.store);
+            return self.fetcher.record_listing(scope, keys, &self.store);
         }
         let known = self.store.all(scope.kind, scope.namespace.as_deref());
-        let gone = known.into_iter().filter(|(key, _)| !keys.contains(key));
-        let gone: Vec<_> = gone.map(|(key, _)| key.clone()).collect();
-        for key in &gone {
+        let deleted = known.into_iter().filter(|(key, _)| !keys.contains(key));
+        let deleted: Vec<_> = deleted.map(|(key, _)| key.clone()).collect();
+        for key in &deleted {
             self.store.remove(key);
         }
     }
@@ -110,29 +111,29 @@ impl State {
         self.translator = Translator::new(&self.store, settings);
     }
 
-    /// Gives the applier what has changed, and returns the number of objects and services that this concerns.
+    /// Translates pending changes and passes them to the applier. Returns the number of affected objects and services.
     /// `max_wait` is the longest time to wait for a referenced object.
     pub(super) async fn translate(&mut self, max_wait: Duration) -> usize {
         let mut count = 0;
         loop {
-            self.demand.read(&mut self.store, max_wait).await;
+            self.fetcher.read(&mut self.store, max_wait).await;
             let changes = self.store.take_changes();
             count += self.translator.update(&self.store, changes);
-            let demands = self.translator.demands();
-            if !demands.is_some_and(|keys| self.demand.want(&keys, &mut self.store)) {
+            let references = self.translator.references();
+            if !references.is_some_and(|keys| self.fetcher.set_referenced(&keys, &mut self.store)) {
                 break;
             }
         }
         match self.translator.take_output(&self.store) {
-            Output::All(wanted) => {
-                self.applier.want_all(wanted);
+            Output::All(desired) => {
+                self.applier.set_desired(desired);
                 self.applier.hold(self.translator.hold(&self.store));
             }
             Output::Services(services) => {
                 count += services.len();
                 services
                     .into_iter()
-                    .for_each(|service| self.applier.want(service));
+                    .for_each(|service| self.applier.update_desired(service));
             }
         }
         self.is_translated = true;
@@ -140,15 +141,15 @@ impl State {
     }
 
     /// The objects whose status or warnings may have changed since the last call.
-    pub(super) fn take_news(&mut self) -> BTreeSet<ObjectKey> {
-        let mut news = self.translator.take_news();
-        let resources = self.applier.take_news();
+    pub(super) fn take_status_changes(&mut self) -> BTreeSet<ObjectKey> {
+        let mut status_changes = self.translator.take_status_changes();
+        let resources = self.applier.take_status_changes();
         if !resources.is_empty() {
-            let parts = self.translator.parts();
-            let concerned =
-                parts.filter(|(_, part)| part.keys().any(|key| resources.contains(key)));
-            news.extend(concerned.map(|(key, _)| key.clone()));
+            let translations = self.translator.translations();
+            let affected = translations
+                .filter(|(_, translation)| translation.keys().any(|key| resources.contains(key)));
+            status_changes.extend(affected.map(|(key, _)| key.clone()));
         }
-        news
+        status_changes
     }
 }

@@ -1,7 +1,6 @@
-//! The status that an object should have. This file does no I/O.
+//! Computes the desired status of a Kubernetes object. This module performs no I/O.
 //!
-//! What other controllers have written stays, in its order. The time of a condition changes only with its value, so an
-//! unchanged object needs no write.
+//! Entries written by other controllers are preserved in order. A condition's timestamp changes only with its value, so an unchanged object needs no write.
 
 use super::features::supported_features;
 use super::objects::gateway::Reference;
@@ -15,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::net::IpAddr;
 
-/// The API server refuses more.
+/// The API server rejects longer ancestor lists.
 const MAX_ANCESTORS: usize = 16;
 const MAX_MESSAGE: usize = 1000;
 
@@ -25,29 +24,29 @@ pub(super) struct StatusWriter<'w> {
     pub(super) generation: i64,
     /// The published addresses of the gateway.
     pub(super) addresses: &'w [String],
-    /// Why the gateway has refused one of the object's resources.
-    pub(super) refusal: Option<&'w str>,
-    /// The addresses that this controller has last given to the Ingress. Only those are removed from it.
-    pub(super) given: &'w [String],
+    /// Why the gateway rejected one of the object's resources.
+    pub(super) rejection: Option<&'w str>,
+    /// The addresses that this controller last published on the Ingress. No other addresses are ever removed.
+    pub(super) published: &'w [String],
     pub(super) now: &'w str,
 }
 
 impl StatusWriter<'_> {
     /// The fields of the status that have to change.
     pub(super) fn changes(&self, current: &Value) -> Map<String, Value> {
-        let Some(part) = self.translator.part(self.key) else {
+        let Some(translation) = self.translator.translation(self.key) else {
             return Map::new();
         };
-        let wanted = match &part.verdict {
+        let desired = match &translation.verdict {
             Verdict::Ingress if !self.addresses.is_empty() => {
                 json!({"loadBalancer": load_balancer(self.addresses)})
             }
-            Verdict::Foreign | Verdict::Ingress
-                if current["loadBalancer"] == load_balancer(self.given) =>
+            Verdict::Unmanaged | Verdict::Ingress
+                if current["loadBalancer"] == load_balancer(self.published) =>
             {
                 json!({"loadBalancer": {"ingress": null}})
             }
-            Verdict::Foreign | Verdict::Ingress => Value::Null,
+            Verdict::Unmanaged | Verdict::Ingress => Value::Null,
             Verdict::Class(accepted) => {
                 json!({
                     "conditions": [self.condition("Accepted", accepted, current)],
@@ -61,25 +60,31 @@ impl StatusWriter<'_> {
             Verdict::Route(verdict) => json!({"parents": self.parents(verdict, current)}),
             Verdict::Policy(verdict) => json!({"ancestors": self.ancestors(verdict, current)}),
         };
-        let Value::Object(mut fields) = wanted else {
+        let Value::Object(mut fields) = desired else {
             return Map::new();
         };
-        let is_same = |wanted: &Value, current: &Value| {
-            wanted == current || (*wanted == json!([]) && current.is_null())
+        let is_same = |desired: &Value, current: &Value| {
+            desired == current || (*desired == json!([]) && current.is_null())
         };
-        fields.retain(|name, wanted| !is_same(wanted, &current[name]));
+        fields.retain(|name, desired| !is_same(desired, &current[name]));
         fields
     }
 
-    /// A condition that is true unless it has a fault. `parent` has its earlier version in `conditions`.
+    /// Builds a condition that is true unless there is a fault. `parent` is the status entry containing the previous `conditions`.
     fn condition(&self, kind: &str, condition: &Condition, parent: &Value) -> Value {
         match condition {
-            Some(fault) => self.stated(kind, false, fault, parent),
-            None => self.stated(kind, true, &Fault::new("", ""), parent),
+            Some(fault) => self.explicit_condition(kind, false, fault, parent),
+            None => self.explicit_condition(kind, true, &Fault::new("", ""), parent),
         }
     }
 
-    fn stated(&self, kind: &str, is_true: bool, cause: &Fault, parent: &Value) -> Value {
+    fn explicit_condition(
+        &self,
+        kind: &str,
+        is_true: bool,
+        cause: &Fault,
+        parent: &Value,
+    ) -> Value {
         let status = if is_true { "True" } else { "False" };
         let earlier = items(&parent["conditions"])
             .find(|earlier| earlier["type"] == kind && earlier["status"] == status);
@@ -95,13 +100,16 @@ impl StatusWriter<'_> {
     }
 
     fn addresses_of<'v>(&'v self, verdict: &'v GatewayVerdict) -> &'v [String] {
-        verdict.own_addresses.as_deref().unwrap_or(self.addresses)
+        verdict
+            .dedicated_addresses
+            .as_deref()
+            .unwrap_or(self.addresses)
     }
 
     /// `Accepted` and `Programmed` of a Gateway or a ListenerSet.
     fn main_conditions(&self, verdict: &GatewayVerdict, current: &Value) -> Vec<Value> {
         let accepted = match (&verdict.accepted, &verdict.invalid_listeners) {
-            (None, Some(fault)) => self.stated("Accepted", true, fault, current),
+            (None, Some(fault)) => self.explicit_condition("Accepted", true, fault, current),
             (accepted, _) => self.condition("Accepted", accepted, current),
         };
         let mut programmed = verdict.programmed.clone();
@@ -118,12 +126,17 @@ impl StatusWriter<'_> {
     fn gateway(&self, verdict: &GatewayVerdict, current: &Value) -> Value {
         let mut conditions = self.main_conditions(verdict, current);
         conditions.push(self.condition("ResolvedRefs", &verdict.resolved, current));
-        if verdict.admits_invalid_clients {
+        if verdict.allows_invalid_clients {
             let cause = Fault::new(
                 "ConfigurationChanged",
                 "`AllowInsecureFallback` admits clients without a valid certificate",
             );
-            conditions.push(self.stated("InsecureFrontendValidationMode", true, &cause, current));
+            conditions.push(self.explicit_condition(
+                "InsecureFrontendValidationMode",
+                true,
+                &cause,
+                current,
+            ));
         }
         let addresses = self.addresses_of(verdict).iter().map(|value| json!({"type": if is_ip(value) { "IPAddress" } else { "Hostname" }, "value": value}));
         let extended = Relation::Extends {
@@ -167,14 +180,14 @@ impl StatusWriter<'_> {
             .as_ref()
             .filter(|fault| fault.is_conflict())
         {
-            conditions.push(self.stated("Conflicted", true, conflict, earlier));
+            conditions.push(self.explicit_condition("Conflicted", true, conflict, earlier));
         }
         if listener.overlaps {
             let cause = Fault::new(
                 "OverlappingHostnames",
-                "another listener of the port has some of its hosts: a client that uses one connection for both gets 421",
+                "another listener on this port has overlapping hosts: a client that uses one connection for both gets 421",
             );
-            conditions.push(self.stated("OverlappingTLSConfig", true, &cause, earlier));
+            conditions.push(self.explicit_condition("OverlappingTLSConfig", true, &cause, earlier));
         }
         let kinds = listener
             .kinds
@@ -191,14 +204,14 @@ impl StatusWriter<'_> {
     fn parents(&self, verdict: &RouteVerdict, current: &Value) -> Vec<Value> {
         let mut resolved = verdict.resolved.clone();
         let mut supported = verdict.supported.clone();
-        match self.refusal {
+        match self.rejection {
             Some(cause) if verdict.has_filter => {
                 resolved = resolved.or(Some(Fault::new(Fault::INVALID_FILTER, cause)))
             }
             Some(cause) => supported = supported.or(Some(Fault::unsupported(cause))),
             None => {}
         }
-        let mut entries = Entries::new(&current["parents"], "parentRef");
+        let mut entries = ParentStatuses::new(&current["parents"], "parentRef");
         for parent in &verdict.parents {
             let earlier = entries.earlier(&parent.reference);
             let unusable = supported.clone().filter(|_| !verdict.has_supported_rule);
@@ -208,7 +221,7 @@ impl StatusWriter<'_> {
                 self.condition("ResolvedRefs", &resolved, earlier),
             ];
             if let (None, Some(fault)) = (&accepted, &supported) {
-                conditions.push(self.stated("PartiallyInvalid", true, fault, earlier));
+                conditions.push(self.explicit_condition("PartiallyInvalid", true, fault, earlier));
             }
             entries.add(&parent.reference, conditions);
         }
@@ -217,7 +230,7 @@ impl StatusWriter<'_> {
     }
 
     fn ancestors(&self, verdict: &PolicyVerdict, current: &Value) -> Vec<Value> {
-        let mut entries = Entries::new(&current["ancestors"], "ancestorRef");
+        let mut entries = ParentStatuses::new(&current["ancestors"], "ancestorRef");
         for relation in self.translator.relations().keys() {
             let Relation::Uses { policy, gateway } = relation else {
                 continue;
@@ -248,21 +261,21 @@ impl StatusWriter<'_> {
         );
         let is_foreign = self
             .translator
-            .part(&key)
-            .is_some_and(|part| matches!(part.verdict, Verdict::Foreign));
+            .translation(&key)
+            .is_some_and(|translation| matches!(translation.verdict, Verdict::Unmanaged));
         is_foreign || !self.translator.settings().watches(&key.namespace)
     }
 }
 
-/// A list with an entry for each controller and Gateway.
-struct Entries<'e> {
+/// Updates a `parents` or `ancestors` status list, which contains one entry per controller and Gateway.
+struct ParentStatuses<'e> {
     current: &'e Value,
     /// The field of an entry that names its Gateway.
     field: &'static str,
     own: Vec<Value>,
 }
 
-impl<'e> Entries<'e> {
+impl<'e> ParentStatuses<'e> {
     fn new(current: &'e Value, field: &'static str) -> Self {
         let own = Vec::new();
         Self {
@@ -272,7 +285,7 @@ impl<'e> Entries<'e> {
         }
     }
 
-    /// The Gateway of an entry with the name of this controller.
+    /// Returns the entry's Gateway reference if this controller's name is on the entry.
     fn own_reference(&self, entry: &Value) -> Option<Reference> {
         if entry["controllerName"] != CONTROLLER_NAME {
             return None;
@@ -281,10 +294,10 @@ impl<'e> Entries<'e> {
     }
 
     fn earlier(&self, reference: &Reference) -> &'e Value {
-        let wanted = reference_json(reference);
+        let desired = reference_json(reference);
         let is_same = |entry: &&Value| {
             self.own_reference(entry)
-                .is_some_and(|own| reference_json(&own) == wanted)
+                .is_some_and(|own| reference_json(&own) == desired)
         };
         items(self.current).find(is_same).unwrap_or(&Value::Null)
     }
@@ -294,18 +307,18 @@ impl<'e> Entries<'e> {
         self.own.push(entry);
     }
 
-    /// The new list. An entry with the name of this controller that was not added stays only if `keeps` says so.
-    fn merge(mut self, keeps: impl Fn(&Reference) -> bool) -> Vec<Value> {
+    /// Returns the updated list. An entry with this controller's name that was not added again is retained only if `should_retain` returns true.
+    fn merge(mut self, should_retain: impl Fn(&Reference) -> bool) -> Vec<Value> {
         let mut merged = Vec::new();
         for entry in items(self.current) {
             let Some(reference) = self.own_reference(entry) else {
                 merged.push(entry.clone());
                 continue;
             };
-            let wanted = reference_json(&reference);
-            match self.own.iter().position(|own| own[self.field] == wanted) {
+            let desired = reference_json(&reference);
+            match self.own.iter().position(|own| own[self.field] == desired) {
                 Some(index) => merged.push(self.own.remove(index)),
-                None if keeps(&reference) => merged.push(entry.clone()),
+                None if should_retain(&reference) => merged.push(entry.clone()),
                 None => {}
             }
         }

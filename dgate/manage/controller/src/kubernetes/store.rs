@@ -1,12 +1,12 @@
-//! The objects in memory, and what has changed among them.
+//! An in-memory cache of Kubernetes objects, with indexes and change tracking.
 
 use super::objects::ingress::Ingress;
 use super::objects::services::EndpointSlice;
-use super::objects::{Object, ObjectKey, ObjectKind, Received, Spec};
+use super::objects::{ApiObject, Object, ObjectKey, ObjectKind, Spec};
 use crate::resource::fingerprint;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// Something that a translation can read. When it changes, the objects that have read it are translated again.
+/// A dependency that a translation subscribes to by reading it. When a topic changes, its subscribers are translated again.
 #[derive(Hash)]
 pub(super) enum Topic<'t> {
     Object(&'t ObjectKey),
@@ -16,7 +16,7 @@ pub(super) enum Topic<'t> {
     Kind(ObjectKind),
     /// Where the listeners of a Gateway or a ListenerSet are served.
     Listeners(&'t ObjectKey),
-    /// The hosts whose clients a Gateway validates.
+    /// The hosts on which a Gateway validates client certificates.
     ValidatedHosts,
     /// The endpoints of a Service.
     Endpoints(&'t ObjectKey),
@@ -25,45 +25,45 @@ pub(super) enum Topic<'t> {
 }
 
 impl Topic<'_> {
-    /// Its short form. A collision would only cause a needless translation.
+    /// Returns a compact hash of the topic. A collision would only cause an unnecessary translation.
     pub(super) fn id(&self) -> u64 {
         fingerprint(self)
     }
 }
 
-/// In ingress-nginx, an Ingress with one of these roles affects the others of its host.
+/// How an Ingress affects other Ingresses on the same host, following ingress-nginx.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum HostRole {
-    /// It is no canary.
+    /// The Ingress is not a canary.
     Main,
     Canary,
     Regex,
     Tls,
-    /// It has an annotation for all paths of the host, such as `auth-tls-secret`.
+    /// The Ingress has an annotation that applies to the entire host, such as `auth-tls-secret`.
     HostWide,
-    /// It has the host in `server-alias`, and not in a rule.
+    /// The Ingress lists the host in `server-alias` rather than in a rule.
     Alias,
 }
 
-/// What has happened since the last translation.
+/// The changes since the last translation.
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) topics: HashSet<u64>,
-    /// The objects of translated kinds.
+    /// The changed objects that need translating.
     pub(super) objects: BTreeSet<ObjectKey>,
     /// The Services whose endpoints have changed.
     pub(super) endpoints: HashSet<ObjectKey>,
-    /// The objects with a new version. That may be only a new status.
+    /// The objects with a new resource version, including status-only updates.
     pub(super) versions: BTreeSet<ObjectKey>,
 }
 
 #[derive(Default)]
 pub(super) struct Store {
-    objects: BTreeMap<ObjectKey, Box<Received>>,
-    /// Each Service with the name of one of its EndpointSlices.
+    objects: BTreeMap<ObjectKey, Box<ApiObject>>,
+    /// An index of (Service, EndpointSlice name) pairs.
     slices: BTreeSet<(ObjectKey, String)>,
     hosts: BTreeMap<(HostRole, String), BTreeSet<ObjectKey>>,
-    /// The Services of Gateways that have long lacked a part of their `infrastructure`.
+    /// Gateway Services that are still missing `infrastructure` metadata after the grace period.
     stalled: BTreeSet<ObjectKey>,
     /// Referenced objects that may exist, but that the API server has not returned.
     unavailable: BTreeSet<ObjectKey>,
@@ -71,28 +71,28 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn put(&mut self, key: ObjectKey, received: Box<Received>) {
+    pub(super) fn put(&mut self, key: ObjectKey, received: Box<ApiObject>) {
         if key.kind.is_translated() {
             self.changes.versions.insert(key.clone());
         }
         if self.get(&key) != Some(&received.object) {
             self.remove(&key);
-            self.note(&key, &received.object, true);
+            self.record(&key, &received.object, true);
         }
         self.objects.insert(key, received);
     }
 
     pub(super) fn remove(&mut self, key: &ObjectKey) {
         if let Some(old) = self.objects.remove(key) {
-            self.note(key, &old.object, false);
+            self.record(key, &old.object, false);
         }
     }
 
-    /// Updates the changes and the indexes for an object that comes or goes.
-    fn note(&mut self, key: &ObjectKey, object: &Object, is_present: bool) {
+    /// Updates the change set and indexes when an object is added or removed.
+    fn record(&mut self, key: &ObjectKey, object: &Object, is_present: bool) {
         match &object.spec {
-            Spec::EndpointSlice(slice) => return self.note_slice(key, slice, is_present),
-            Spec::Ingress(ingress) => self.note_hosts(key, ingress, is_present),
+            Spec::EndpointSlice(slice) => return self.index_slice(key, slice, is_present),
+            Spec::Ingress(ingress) => self.index_hosts(key, ingress, is_present),
             Spec::Service(_) => {
                 self.changes.endpoints.insert(key.clone());
             }
@@ -108,7 +108,7 @@ impl Store {
             .insert(Topic::Namespace(key.kind, &key.namespace).id());
     }
 
-    fn note_slice(&mut self, key: &ObjectKey, slice: &EndpointSlice, is_present: bool) {
+    fn index_slice(&mut self, key: &ObjectKey, slice: &EndpointSlice, is_present: bool) {
         let service = ObjectKey::new(ObjectKind::Service, &key.namespace, &slice.service);
         self.changes.topics.insert(Topic::Endpoints(&service).id());
         self.changes.endpoints.insert(service.clone());
@@ -120,22 +120,23 @@ impl Store {
         }
     }
 
-    fn note_hosts(&mut self, key: &ObjectKey, ingress: &Ingress, is_present: bool) {
-        let mut places = Vec::from_iter(ingress.aliases().map(|alias| (HostRole::Alias, alias)));
+    fn index_hosts(&mut self, key: &ObjectKey, ingress: &Ingress, is_present: bool) {
+        let mut index_keys =
+            Vec::from_iter(ingress.aliases().map(|alias| (HostRole::Alias, alias)));
         for role in roles(ingress) {
-            places.extend(ingress.rules.iter().map(|rule| (role, rule.host.clone())));
+            index_keys.extend(ingress.rules.iter().map(|rule| (role, rule.host.clone())));
         }
-        for place in places {
-            let (role, host) = &place;
+        for index_key in index_keys {
+            let (role, host) = &index_key;
             self.changes.topics.insert(Topic::Host(*role, host).id());
-            let keys = self.hosts.entry(place.clone()).or_default();
+            let keys = self.hosts.entry(index_key.clone()).or_default();
             if is_present {
                 keys.insert(key.clone());
             } else {
                 keys.remove(key);
             }
             if keys.is_empty() {
-                self.hosts.remove(&place);
+                self.hosts.remove(&index_key);
             }
         }
     }
@@ -168,7 +169,7 @@ impl Store {
         std::mem::take(&mut self.changes)
     }
 
-    pub(super) fn received(&self, key: &ObjectKey) -> Option<&Received> {
+    pub(super) fn received(&self, key: &ObjectKey) -> Option<&ApiObject> {
         self.objects.get(key).map(Box::as_ref)
     }
 

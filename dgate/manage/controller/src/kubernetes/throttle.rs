@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tower::{BoxError, service_fn};
 
-const LONGEST_DELAY: Duration = Duration::from_secs(60);
+const MAX_DELAY: Duration = Duration::from_secs(60);
 
 /// Returns a client that delays a request until the last `Retry-After` for its path has passed.
 pub(super) fn with_retry_after(client: Client) -> Client {
@@ -47,7 +47,7 @@ impl Throttle {
             let now = Instant::now();
             let mut deadlines = self.deadlines.lock().await;
             deadlines.retain(|_, deadline| *deadline > now);
-            deadlines.insert(path, now + delay.min(LONGEST_DELAY));
+            deadlines.insert(path, now + delay.min(MAX_DELAY));
         }
         Ok(response)
     }

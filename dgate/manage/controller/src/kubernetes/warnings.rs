@@ -1,41 +1,45 @@
-//! What the author of an object has to know, from the translation and from the gateway.
+//! Collects and logs an object's warnings from both the translation and the gateway.
 
 use super::objects::ObjectKey;
 use super::translate::Translator;
 use crate::apply::Applier;
 use std::collections::BTreeSet;
 
-/// Why the gateway has refused a resource of an object.
-pub(super) fn refusal<'a>(
+/// Returns why the gateway rejected one of the object's resources.
+pub(super) fn rejection<'a>(
     translator: &Translator,
     applier: &'a Applier,
     key: &ObjectKey,
 ) -> Option<&'a str> {
     translator
-        .part(key)?
+        .translation(key)?
         .keys()
         .find_map(|resource| applier.problem(resource))
 }
 
-pub(super) fn of_object(
+pub(super) fn for_object(
     translator: &Translator,
     applier: &Applier,
     key: &ObjectKey,
 ) -> BTreeSet<String> {
-    let Some(part) = translator.part(key) else {
+    let Some(translation) = translator.translation(key) else {
         return BTreeSet::new();
     };
-    let own = part
+    let own = translation
         .warnings
         .iter()
         .chain(translator.conflicts(key))
         .chain(translator.service_failure(key));
     let mut warnings: BTreeSet<_> = own.cloned().collect();
-    warnings.extend(part.keys().flat_map(|resource| applier.messages(resource)));
+    warnings.extend(
+        translation
+            .keys()
+            .flat_map(|resource| applier.messages(resource)),
+    );
     warnings
 }
 
-/// A message can quote the object, so it must not begin a line of its own.
+/// Logs a warning. Control characters are replaced to prevent log injection, because the message can quote the object.
 pub(super) fn log(key: &ObjectKey, message: &str) {
     tracing::warn!("{key}: {}", message.replace(char::is_control, " "));
 }

@@ -1,7 +1,8 @@
-//! Lists and watches one kind, for as long as the controller runs.
+//! Lists and watches one kind of Kubernetes object, reconnecting with backoff after errors.
 
 use super::client::{RequestError, WATCH_SECONDS, api_resource};
-use super::objects::{ObjectKey, ObjectKind, Received, Stub, key_from_metadata};
+use super::objects::{ApiObject, ObjectKey, ObjectKind, Stub, key_from_metadata};
+use dgate_core::internal::backoff::ExponentialBackoff;
 use futures_util::StreamExt;
 use kube::api::DynamicObject;
 use kube::core::DynamicResourceScope;
@@ -12,41 +13,41 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::Sender;
 
-/// A page is in memory as a tree, at about 20 KiB for each object.
+/// Bounds memory usage, because each object in a parsed page takes about 20 KiB.
 const PAGE_SIZE: u32 = 200;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
-/// An API server that starts can answer 404 for a kind that exists. Its objects are forgotten only after this time.
+/// How long a CRD must be missing before its objects are dropped. During startup, an API server can return 404 for an existing kind.
 const REMOVAL_DELAY: Duration = Duration::from_secs(60);
 
 /// The objects that one watch covers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Scope {
     pub(super) kind: ObjectKind,
-    /// `None` for all.
+    /// `None` selects all namespaces.
     pub(super) namespace: Option<String>,
 }
 
 pub(super) enum Update {
-    Put(ObjectKey, Box<Received>),
+    Put(ObjectKey, Box<ApiObject>),
     /// The new version of an object that is read on demand.
     Touched(ObjectKey, String),
     Deleted(ObjectKey),
-    /// The end of a complete list. Objects that it lacks are gone.
+    /// A full listing has completed. Objects absent from it have been deleted.
     Listed {
         scope: Scope,
         keys: HashSet<ObjectKey>,
-        /// The version of the API that the cluster serves. `None` if it lacks the CRD.
+        /// The API version that the cluster serves. `None` if the CRD is not installed.
         version: Option<&'static str>,
     },
-    /// The first of a row of failures. The watch goes on trying.
+    /// The first of a series of consecutive failures. The watch keeps retrying.
     Failed(Scope, String),
 }
 
 /// Why a watch has ended.
-enum End {
+enum WatchEnd {
     UnknownVersion,
     /// The server no longer has the changes since the last event.
     Expired,
@@ -57,11 +58,11 @@ pub(super) struct Watch {
     client: Client,
     scope: Scope,
     updates: Sender<Update>,
-    /// Whether the last list that was sent came from the server, and not from a missing CRD. `None` before the first one.
+    /// Whether the CRD existed when the last listing was sent. `None` before the first listing.
     has_crd: Option<bool>,
     missing_since: Option<Instant>,
     is_failing: bool,
-    pause: Duration,
+    retry_delay: Duration,
 }
 
 impl Watch {
@@ -73,39 +74,39 @@ impl Watch {
             has_crd: None,
             missing_since: None,
             is_failing: false,
-            pause: FIRST_PAUSE,
+            retry_delay: RETRY_BACKOFF.initial(),
         }
     }
 
     pub(super) async fn run(mut self) {
         loop {
             match self.follow_any_version().await {
-                End::UnknownVersion => self.note_missing_crd().await,
-                End::Expired => {}
-                End::Failed(cause) => self.note_failure(cause).await,
+                WatchEnd::UnknownVersion => self.handle_missing_crd().await,
+                WatchEnd::Expired => {}
+                WatchEnd::Failed(cause) => self.report_failure(cause).await,
             }
-            tokio::time::sleep(self.pause).await;
-            self.pause = LONGEST_PAUSE.min(self.pause * 2);
+            tokio::time::sleep(self.retry_delay).await;
+            self.retry_delay = RETRY_BACKOFF.after(self.retry_delay);
         }
     }
 
     async fn send(&self, update: Update) {
-        // The receiver is only gone when the controller ends.
+        // The receiver is dropped only at shutdown.
         let _ = self.updates.send(update).await;
     }
 
-    async fn note_missing_crd(&mut self) {
+    async fn handle_missing_crd(&mut self) {
         let since = *self.missing_since.get_or_insert_with(Instant::now);
         let is_certain = self
             .has_crd
             .is_none_or(|had_crd| had_crd && since.elapsed() >= REMOVAL_DELAY);
-        // The list also ends an earlier failure.
+        // Sending a listing also clears a previously reported failure.
         if is_certain || (self.is_failing && self.has_crd == Some(false)) {
             self.send_list(HashSet::new(), None).await;
         }
     }
 
-    async fn note_failure(&mut self, cause: String) {
+    async fn report_failure(&mut self, cause: String) {
         self.missing_since = None;
         if !std::mem::replace(&mut self.is_failing, true) {
             let plural = self.scope.kind.names().plural;
@@ -129,31 +130,31 @@ impl Watch {
         .await;
     }
 
-    async fn follow_any_version(&mut self) -> End {
+    async fn follow_any_version(&mut self) -> WatchEnd {
         let kind = self.scope.kind;
         let touched = |key, Stub(metadata)| {
             Update::Touched(key, metadata.resource_version.unwrap_or_default())
         };
         let put =
-            |key, object: DynamicObject| Update::Put(key, Box::new(Received::new(kind, object)));
+            |key, object: DynamicObject| Update::Put(key, Box::new(ApiObject::new(kind, object)));
         for version in kind.names().versions {
             let end = if kind.is_read_on_demand() {
                 self.follow(version, touched).await
             } else {
                 self.follow(version, put).await
             };
-            if !matches!(end, End::UnknownVersion) {
+            if !matches!(end, WatchEnd::UnknownVersion) {
                 return end;
             }
         }
-        End::UnknownVersion
+        WatchEnd::UnknownVersion
     }
 
     async fn follow<K>(
         &mut self,
         version: &'static str,
         to_update: impl Fn(ObjectKey, K) -> Update,
-    ) -> End
+    ) -> WatchEnd
     where
         K: Resource<DynamicType = kube::api::ApiResource, Scope = DynamicResourceScope>,
         K: Clone + serde::de::DeserializeOwned + std::fmt::Debug + Send + 'static,
@@ -173,7 +174,7 @@ impl Watch {
         let mut listed = HashSet::new();
         while let Some(event) = events.next().await {
             match event {
-                Err(error) => return end_from(kind, error),
+                Err(error) => return classify_error(kind, error),
                 Ok(Event::Init) => listed.clear(),
                 Ok(Event::InitApply(object)) => {
                     let key = key_from_metadata(kind, object.meta());
@@ -186,7 +187,7 @@ impl Watch {
                         .await;
                 }
                 Ok(Event::Apply(object)) => {
-                    self.pause = FIRST_PAUSE;
+                    self.retry_delay = RETRY_BACKOFF.initial();
                     self.send(to_update(key_from_metadata(kind, object.meta()), object))
                         .await;
                 }
@@ -196,21 +197,21 @@ impl Watch {
                 }
             }
         }
-        End::Expired
+        WatchEnd::Expired
     }
 }
 
-fn end_from(kind: ObjectKind, error: watcher::Error) -> End {
+fn classify_error(kind: ObjectKind, error: watcher::Error) -> WatchEnd {
     let error = match error {
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)
         | watcher::Error::WatchFailed(error) => RequestError::from(error),
         watcher::Error::WatchError(status) => RequestError::from(kube::Error::Api(status)),
-        watcher::Error::NoResourceVersion => return End::Failed(error.to_string()),
+        watcher::Error::NoResourceVersion => return WatchEnd::Failed(error.to_string()),
     };
     match error.status {
-        Some(404) if kind.is_custom() => End::UnknownVersion,
-        Some(410) => End::Expired,
-        _ => End::Failed(error.to_string()),
+        Some(404) if kind.is_custom() => WatchEnd::UnknownVersion,
+        Some(410) => WatchEnd::Expired,
+        _ => WatchEnd::Failed(error.to_string()),
     }
 }

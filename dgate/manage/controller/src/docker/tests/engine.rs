@@ -1,4 +1,4 @@
-//! The requests to the Engine API.
+//! Tests the Docker Engine API client against a mock server.
 
 use crate::docker::container::Container;
 use crate::docker::engine::Engine;
@@ -7,7 +7,7 @@ use http::Response;
 use serde_json::json;
 
 #[tokio::test]
-async fn uses_the_version_of_the_engine_and_survives_a_container_that_fails() {
+async fn negotiates_the_api_version_and_tolerates_inspect_errors() {
     let server = TestUpstream::with(async |request| {
         let (status, body) = match request.path() {
             "/_ping" => (200, json!("OK")),
@@ -31,9 +31,13 @@ async fn uses_the_version_of_the_engine_and_survives_a_container_that_fails() {
         ..Container::default()
     };
     let containers = engine.containers(&[earlier], |_| true).await.unwrap();
-    let states = containers
-        .iter()
-        .map(|one| (one.id.as_str(), one.is_running, one.failure.is_some()));
+    let states = containers.iter().map(|container| {
+        (
+            container.id.as_str(),
+            container.is_running,
+            container.failure.is_some(),
+        )
+    });
     assert_eq!(
         Vec::from_iter(states),
         [("good", true, false), ("broken", true, true)]

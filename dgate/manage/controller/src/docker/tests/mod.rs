@@ -1,4 +1,4 @@
-//! Tables of containers, and of the answers that clients get for them. Each container is an echo on loopback.
+//! The shared fixture for container label tests. It applies labels to a real gateway and checks the responses. Each container is simulated by an echo server on loopback.
 
 mod engine;
 mod labels;
@@ -15,7 +15,7 @@ use crate::testing::Gateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
-struct World {
+struct Fixture {
     gateway: Gateway,
     applier: Applier,
     settings: Settings,
@@ -32,7 +32,7 @@ fn network(address: &str) -> Network {
     }
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         Self::with_proxy(json!({}))
     }
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// Starts a container, in place of one with that name. Each line is `LABEL=VALUE`.
+    /// Starts a container, replacing any with the same name. Each line of `labels` is `LABEL=VALUE`.
     fn run(&mut self, name: &str, labels: &str) -> &mut Container {
         let upstream = TestUpstream::named(name);
         let pairs = labels
@@ -91,11 +91,11 @@ impl World {
     async fn expect(&mut self, table: &[(&str, &str)]) {
         self.setup.files.refresh(&self.containers);
         let translation = translate(&self.containers, &self.settings, &self.setup);
-        self.applier.want_all(translation.resources());
+        self.applier.set_desired(translation.resources());
         self.applier.apply().await.unwrap();
         self.problems = Vec::from_iter(translation.all_problems(&self.applier)).join("\n");
-        let wrong = self.gateway.wrong_answers(table).await;
-        assert!(wrong.is_empty(), "{wrong:#?}\n{}", self.problems);
+        let mismatches = self.gateway.mismatches(table).await;
+        assert!(mismatches.is_empty(), "{mismatches:#?}\n{}", self.problems);
     }
 
     #[track_caller]

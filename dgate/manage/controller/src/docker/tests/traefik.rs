@@ -1,9 +1,9 @@
-//! The labels of Traefik. The gateway trusts `X-Forwarded-Proto` here, which stands for HTTPS.
+//! Tests the translation of Traefik labels. The gateway trusts `X-Forwarded-Proto`, which the tests use to simulate HTTPS.
 
-use super::World;
+use super::Fixture;
 
-impl World {
-    /// Each line is a label without `traefik.http.`.
+impl Fixture {
+    /// Starts a Traefik-enabled container. Each line is a label without the `traefik.http.` prefix.
     pub(super) fn traefik(&mut self, name: &str, labels: &str) {
         let lines: String = labels
             .lines()
@@ -14,8 +14,8 @@ impl World {
 }
 
 #[tokio::test]
-async fn rules_have_the_syntax_of_both_releases() {
-    let mut world = World::new();
+async fn supports_traefik_2_and_3_rule_syntax() {
+    let mut fixture = Fixture::new();
     let cases = [
         ("Host(`a.test`, `App.Test.`)", "/", "other.test/"),
         (
@@ -75,39 +75,39 @@ async fn rules_have_the_syntax_of_both_releases() {
         ),
     ];
     for (rule, matching, other) in cases {
-        world.traefik("web", &format!("routers.web.rule={rule}"));
-        world.expect(&[(matching, "web"), (other, "404")]).await;
+        fixture.traefik("web", &format!("routers.web.rule={rule}"));
+        fixture.expect(&[(matching, "web"), (other, "404")]).await;
     }
-    world.traefik("My_Blog", "");
-    world.expect(&[("my-blog/", "My_Blog")]).await;
+    fixture.traefik("My_Blog", "");
+    fixture.expect(&[("my-blog/", "My_Blog")]).await;
 }
 
 #[tokio::test]
 async fn containers_can_use_the_same_names_and_the_middlewares_of_a_stopped_one() {
-    let mut world = World::new();
-    world.traefik("edge", "middlewares.Office.ipWhiteList.sourceRange=10.0.0.0/8\nmiddlewares.all.chain.middlewares=Office@docker");
-    world.container("edge").is_running = false;
-    world.traefik(
+    let mut fixture = Fixture::new();
+    fixture.traefik("edge", "middlewares.Office.ipWhiteList.sourceRange=10.0.0.0/8\nmiddlewares.all.chain.middlewares=Office@docker");
+    fixture.container("edge").is_running = false;
+    fixture.traefik(
         "one",
         "routers.web.rule=Host(`app.test`) && PathPrefix(`/one`)",
     );
-    world.traefik(
+    fixture.traefik(
         "two",
         "routers.web.rule=Host(`app.test`) && PathPrefix(`/two`)",
     );
-    world.traefik(
+    fixture.traefik(
         "shut",
         "routers.web.rule=Host(`shut.test`)\nrouters.web.middlewares=all",
     );
-    world
+    fixture
         .expect(&[("/one", "one"), ("/two", "two"), ("shut.test/", "403")])
         .await;
-    assert_eq!(world.problems, "");
+    assert_eq!(fixture.problems, "");
 }
 
 #[tokio::test]
-async fn stripprefix_removes_the_first_prefix_of_the_text() {
-    let mut world = World::new();
+async fn stripprefix_removes_the_first_matching_prefix() {
+    let mut fixture = Fixture::new();
     let cases = [
         (
             "PathPrefix(`/api`)",
@@ -142,15 +142,15 @@ async fn stripprefix_removes_the_first_prefix_of_the_text() {
         let strip = format!(
             "routers.web.middlewares=strip\nmiddlewares.strip.stripprefix.prefixes={prefixes}"
         );
-        world.traefik("web", &format!("routers.web.rule={rule}\n{strip}"));
-        world.expect(&table).await;
+        fixture.traefik("web", &format!("routers.web.rule={rule}\n{strip}"));
+        fixture.expect(&table).await;
     }
 }
 
 #[tokio::test]
 async fn one_router_redirects_plain_http_and_serves_https() {
-    let mut world = World::new();
-    world.traefik(
+    let mut fixture = Fixture::new();
+    fixture.traefik(
         "web",
         "routers.web.rule=Host(`app.test`)
          routers.web.middlewares=secure,extra
@@ -160,42 +160,51 @@ async fn one_router_redirects_plain_http_and_serves_https() {
          middlewares.extra.headers.frameDeny=true",
     );
     let secure = "/ | X-Forwarded-Proto: https | X-Gone: 1";
-    world
+    fixture
         .expect(&[("/a?b=1", "307 https://app.test/a?b=1"), (secure, "web")])
         .await;
     assert_eq!(
-        world.gateway.forwarded(secure, "x-text").await,
+        fixture.gateway.forwarded(secure, "x-text").await,
         ["${secret:key}"]
     );
-    assert_eq!(world.gateway.forwarded(secure, "x-gone").await, [""; 0]);
+    assert_eq!(fixture.gateway.forwarded(secure, "x-gone").await, [""; 0]);
     assert_eq!(
-        world.gateway.ask(secure).await.header("x-frame-options"),
+        fixture.gateway.send(secure).await.header("x-frame-options"),
         Some("DENY")
     );
 }
 
 #[tokio::test]
-async fn basicauth_passes_on_the_login_and_names_the_user() {
-    let mut world = World::new();
-    world.traefik(
+async fn basicauth_forwards_credentials_and_sets_the_user_header() {
+    let mut fixture = Fixture::new();
+    fixture.traefik(
         "web",
         "routers.web.rule=Host(`app.test`)
          routers.web.middlewares=staff
          middlewares.staff.basicauth.users=ann:{SHA}4JlqN8E9RMOwYHSTnUP6N1m9MsE=
          middlewares.staff.basicauth.headerfield=X-User",
     );
-    let login = "/ | Authorization: Basic YW5uOmZpcnN0 | X-User: forged";
-    world.expect(&[("/", "401"), (login, "web")]).await;
-    assert_eq!(world.gateway.forwarded(login, "x-user").await, ["ann"]);
+    let authenticated = "/ | Authorization: Basic YW5uOmZpcnN0 | X-User: forged";
+    fixture
+        .expect(&[("/", "401"), (authenticated, "web")])
+        .await;
     assert_eq!(
-        world.gateway.forwarded(login, "authorization").await.len(),
+        fixture.gateway.forwarded(authenticated, "x-user").await,
+        ["ann"]
+    );
+    assert_eq!(
+        fixture
+            .gateway
+            .forwarded(authenticated, "authorization")
+            .await
+            .len(),
         1
     );
 }
 
 #[tokio::test]
-async fn forwardauth_is_asked_before_the_container() {
-    let mut world = World::new();
+async fn forwardauth_runs_before_proxying() {
+    let mut fixture = Fixture::new();
     let auth = dgate_tests::upstream::RawUpstream::answering(
         "HTTP/1.1 302 Found\r\nLocation: /login\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
@@ -203,17 +212,17 @@ async fn forwardauth_is_asked_before_the_container() {
         "middlewares.sso.forwardauth.address={}\nmiddlewares.sso.forwardauth.trustForwardHeader=true",
         auth.url()
     );
-    world.traefik(
+    fixture.traefik(
         "web",
         &format!("routers.web.rule=Host(`app.test`)\nrouters.web.middlewares=sso\n{options}"),
     );
-    world.expect(&[("/", "302 /login")]).await;
+    fixture.expect(&[("/", "302 /login")]).await;
 }
 
 #[tokio::test]
-async fn what_may_restrict_access_closes_its_router() {
-    let mut world = World::new();
-    world.traefik("other", "routers.web.rule=Host(`other.test`)");
+async fn a_router_with_unsupported_restrictions_fails_closed() {
+    let mut fixture = Fixture::new();
+    fixture.traefik("other", "routers.web.rule=Host(`other.test`)");
     let rule = "routers.admin.rule=Host(`app.test`) && PathPrefix(`/admin`)";
     let with = |middleware: &str| {
         format!("{rule}\nrouters.admin.middlewares=m\nmiddlewares.m.{middleware}")
@@ -257,58 +266,58 @@ async fn what_may_restrict_access_closes_its_router() {
         ),
     ];
     for (labels, cause) in cases {
-        world.traefik(
+        fixture.traefik(
             "web",
             &format!("routers.open.rule=Host(`app.test`)\n{labels}"),
         );
-        world
+        fixture
             .expect(&[("/admin/y", "500"), ("other.test/", "other")])
             .await;
-        world.assert_problem(cause);
+        fixture.assert_problem(cause);
     }
 }
 
 #[tokio::test]
-async fn an_unsupported_rule_without_a_host_closes_no_other_container() {
-    let mut world = World::new();
-    world.traefik("web", "routers.web.rule=Host(`app.test`)");
-    world.traefik(
+async fn an_unsupported_rule_without_a_host_does_not_block_other_containers() {
+    let mut fixture = Fixture::new();
+    fixture.traefik("web", "routers.web.rule=Host(`app.test`)");
+    fixture.traefik(
         "edge",
         "routers.all.rule=HostRegexp(`{host:.+}`) && ClientIP(`::1`)",
     );
-    world.expect(&[("/", "web")]).await;
-    world.assert_problem("ClientIP");
+    fixture.expect(&[("/", "web")]).await;
+    fixture.assert_problem("ClientIP");
 }
 
 #[tokio::test]
-async fn labels_that_are_not_read_never_leave_a_container_open() {
-    let mut world = World::new();
+async fn ignored_access_control_labels_fail_closed() {
+    let mut fixture = Fixture::new();
     for label in [
         "traefik.frontend.auth.basic",
         "traefik.frontend.whiteList.sourceRange",
         "dgate.route.plugins",
     ] {
-        world.traefik("web", "routers.web.rule=Host(`app.test`)");
-        world
+        fixture.traefik("web", "routers.web.rule=Host(`app.test`)");
+        fixture
             .container("web")
             .labels
             .insert(label.to_owned(), "any".to_owned());
-        world.expect(&[("/", "500")]).await;
-        world.assert_problem(label);
+        fixture.expect(&[("/", "500")]).await;
+        fixture.assert_problem(label);
     }
 }
 
 #[tokio::test]
-async fn the_redirect_of_the_middleware_headers_works() {
-    let mut world = World::new();
-    world.traefik(
+async fn the_headers_middleware_redirects_to_https() {
+    let mut fixture = Fixture::new();
+    fixture.traefik(
         "web",
         "routers.web.rule=Host(`app.test`)
          routers.web.middlewares=secure
          middlewares.secure.headers.SSLRedirect=true
          middlewares.secure.headers.SSLHost=app.test",
     );
-    world
+    fixture
         .expect(&[
             ("/", "308 https://app.test/"),
             ("/ | X-Forwarded-Proto: https", "web"),
@@ -317,62 +326,62 @@ async fn the_redirect_of_the_middleware_headers_works() {
 }
 
 #[tokio::test]
-async fn no_method_and_no_second_router_leads_past_a_restriction() {
-    let mut world = World::new();
+async fn unknown_methods_and_other_routers_cannot_bypass_a_restriction() {
+    let mut fixture = Fixture::new();
     let routers = "routers.open.rule=Host(`app.test`)
         middlewares.office.ipallowlist.sourcerange=10.0.0.1
         routers.shut.middlewares=office
         routers.shut.rule=Host(`app.test`)";
-    world.traefik("web", &format!("{routers} && !Method(`GET`)"));
-    world
+    fixture.traefik("web", &format!("{routers} && !Method(`GET`)"));
+    fixture
         .expect(&[("/", "web"), ("DELETE /", "403"), ("ERASE /", "404")])
         .await;
-    world.traefik("web", &format!("{routers}\nrouters.shut.tls=true"));
-    world
+    fixture.traefik("web", &format!("{routers}\nrouters.shut.tls=true"));
+    fixture
         .expect(&[("/ | X-Forwarded-Proto: https", "403")])
         .await;
 }
 
 #[tokio::test]
 async fn related_containers_share_a_service_and_a_url_replaces_the_address() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     for (name, host) in [("blue", "app"), ("green", "app"), ("unrelated", "other")] {
-        world.traefik(name, &format!("routers.{host}.rule=Host(`{host}.test`)\nservices.web.loadbalancer.server.scheme=http"));
+        fixture.traefik(name, &format!("routers.{host}.rule=Host(`{host}.test`)\nservices.web.loadbalancer.server.scheme=http"));
         for label in ["com.docker.compose.project", "com.docker.compose.service"] {
-            world
+            fixture
                 .container(name)
                 .labels
                 .insert(label.to_owned(), name.to_owned());
         }
     }
-    world.expect(&[("other.test/", "unrelated"); 3]).await;
-    let mut answers = std::collections::BTreeSet::new();
+    fixture.expect(&[("other.test/", "unrelated"); 3]).await;
+    let mut outcomes = std::collections::BTreeSet::new();
     for _ in 0..6 {
-        answers.insert(world.gateway.answer("/").await);
+        outcomes.insert(fixture.gateway.response_summary("/").await);
     }
-    assert_eq!(Vec::from_iter(answers), ["blue /", "green /"]);
-    world.container("blue").is_running = false;
-    world.expect(&[("/", "green"); 2]).await;
+    assert_eq!(Vec::from_iter(outcomes), ["blue /", "green /"]);
+    fixture.container("blue").is_running = false;
+    fixture.expect(&[("/", "green"); 2]).await;
 
-    let url = format!("http://{}/base", world.upstreams[0].addr());
+    let url = format!("http://{}/base", fixture.upstreams[0].addr());
     let with_path = format!("{url}\nservices.nas.loadbalancer.server.preservePath=true");
-    for (url, answer) in [
+    for (url, outcome) in [
         (&*url, "blue /a"),
         (&*with_path, "blue /base/a"),
         ("unix:/missing.sock", "500"),
     ] {
-        world.traefik(
+        fixture.traefik(
             "nas",
             &format!("services.nas.loadbalancer.server.url={url}"),
         );
-        world.expect(&[("nas/a", answer)]).await;
+        fixture.expect(&[("nas/a", outcome)]).await;
     }
 }
 
 #[tokio::test]
-async fn labels_that_multiply_close_only_their_container() {
-    let mut world = World::new();
-    world.traefik("other", "routers.web.rule=Host(`other.test`)");
+async fn excessive_label_expansion_affects_only_its_container() {
+    let mut fixture = Fixture::new();
+    fixture.traefik("other", "routers.web.rule=Host(`other.test`)");
     let hosts: String = (0..200).map(|at| format!(",`{at}.test`")).collect();
     let prefixes: String = (0..200).map(|at| format!("/{at}/,")).collect();
     for (rule, cause) in [
@@ -385,22 +394,22 @@ async fn labels_that_multiply_close_only_their_container() {
         ("!PathRegexp(`a.{20}$`)".to_owned(), "too complex"),
         (["Path(`/a`, `/b`)"; 40].join("&&"), "256 combinations"),
     ] {
-        world.traefik(
+        fixture.traefik(
             "web",
             &format!("routers.a.rule=Host(`app.test`)\nrouters.b.rule={rule}"),
         );
-        world
+        fixture
             .expect(&[("/", "500"), ("other.test/", "other")])
             .await;
-        world.assert_problem(cause);
+        fixture.assert_problem(cause);
     }
 }
 
 #[tokio::test]
-async fn another_container_opens_no_way_around_a_restriction() {
-    let mut world = World::new();
+async fn another_container_cannot_bypass_a_restriction() {
+    let mut fixture = Fixture::new();
     let service = "services.app.loadbalancer.server.scheme=http";
-    world.traefik(
+    fixture.traefik(
         "open",
         &format!("{service}\nrouters.open.rule=Host(`app.test`)"),
     );
@@ -410,8 +419,8 @@ async fn another_container_opens_no_way_around_a_restriction() {
          routers.shut.middlewares=m
          middlewares.m.ipallowlist.sourcerange=10.0.0.1"
     );
-    world.traefik("shut", &labels);
-    world
+    fixture.traefik("shut", &labels);
+    fixture
         .expect(&[
             ("/", "open"),
             ("/", "open"),
@@ -419,6 +428,8 @@ async fn another_container_opens_no_way_around_a_restriction() {
             ("PURGE /admin", "404"),
         ])
         .await;
-    world.traefik("shut", &(labels + &",10.0.0.2".repeat(30_000)));
-    world.expect(&[("/", "open"), ("PUT /admin", "500")]).await;
+    fixture.traefik("shut", &(labels + &",10.0.0.2".repeat(30_000)));
+    fixture
+        .expect(&[("/", "open"), ("PUT /admin", "500")])
+        .await;
 }

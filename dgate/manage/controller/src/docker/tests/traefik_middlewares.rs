@@ -1,11 +1,11 @@
-//! The middlewares of Traefik that redirect, change the path, or set limits.
+//! Tests the Traefik middlewares that redirect, rewrite paths or enforce limits.
 
-use super::World;
+use super::Fixture;
 use dgate_tests::client::{Conn, poll_until};
 use dgate_tests::upstream::RawUpstream;
 use std::time::Duration;
 
-impl World {
+impl Fixture {
     /// Starts `web` with two hosts. The middlewares are separated by ` > `, and each is `KIND OPTION=VALUE…`.
     fn with_middlewares(&mut self, middlewares: &str) {
         let mut labels = "routers.web.rule=Host(`app.test`, `www.app.test`)\n".to_owned();
@@ -27,11 +27,11 @@ impl World {
 }
 
 #[tokio::test]
-async fn redirects_and_new_paths_have_the_meaning_of_go() {
-    let mut world = World::new();
+async fn redirects_and_rewrites_follow_go_regex_semantics() {
+    let mut fixture = Fixture::new();
     let dav = "redirectregex regex=http://(.*)/.well-known/(?:card|cal)dav replacement=https://${1}/dav permanent=true";
-    let login = "redirectregex regex=^http://(.*) replacement=https://$1 > basicauth users=ann:{SHA}4JlqN8E9RMOwYHSTnUP6N1m9MsE=";
-    for (middlewares, request, answer) in [
+    let auth = "redirectregex regex=^http://(.*) replacement=https://$1 > basicauth users=ann:{SHA}4JlqN8E9RMOwYHSTnUP6N1m9MsE=";
+    for (middlewares, request, outcome) in [
         (
             dav,
             "/.well-known/caldav?a=1",
@@ -59,8 +59,8 @@ async fn redirects_and_new_paths_have_the_meaning_of_go() {
             "/",
             "web",
         ),
-        (login, "/a", "302 https://app.test/a"),
-        (login, "/a | X-Forwarded-Proto: https", "401"),
+        (auth, "/a", "302 https://app.test/a"),
+        (auth, "/a | X-Forwarded-Proto: https", "401"),
         (
             r"redirectregex regex=//(www\.)?(.*) replacement=//$2",
             "/",
@@ -104,39 +104,42 @@ async fn redirects_and_new_paths_have_the_meaning_of_go() {
             "web /a-b-c?d_e",
         ),
     ] {
-        world.with_middlewares(middlewares);
-        world.expect(&[(request, answer)]).await;
-        assert_eq!(world.problems, "", "{middlewares}");
+        fixture.with_middlewares(middlewares);
+        fixture.expect(&[(request, outcome)]).await;
+        assert_eq!(fixture.problems, "", "{middlewares}");
     }
     assert_eq!(
-        world.gateway.forwarded("/a_b", "x-replaced-path").await,
+        fixture.gateway.forwarded("/a_b", "x-replaced-path").await,
         ["/a_b"]
     );
-    assert_eq!(world.gateway.forwarded("/a_b", "host").await, ["app.test"]);
+    assert_eq!(
+        fixture.gateway.forwarded("/a_b", "host").await,
+        ["app.test"]
+    );
 }
 
 #[tokio::test]
-async fn limits_count_for_the_whole_router() {
-    let mut world = World::new();
-    world.with_middlewares("ratelimit average=1 period=1h30m burst=2");
-    world
+async fn limits_are_shared_across_a_router() {
+    let mut fixture = Fixture::new();
+    fixture.with_middlewares("ratelimit average=1 period=1h30m burst=2");
+    fixture
         .expect(&[("/", "web"), ("www.app.test/", "web"), ("/", "429")])
         .await;
-    world.with_middlewares("ratelimit average=0 > buffering maxRequestBodyBytes=10 > retry attempts=4 initialInterval=100ms > errors status=500");
-    world
+    fixture.with_middlewares("ratelimit average=0 > buffering maxRequestBodyBytes=10 > retry attempts=4 initialInterval=100ms > errors status=500");
+    fixture
         .expect(&[
             ("/", "web"),
             ("/", "web"),
             ("PUT / | Content-Length: 11", "413"),
         ])
         .await;
-    world.assert_problem("`errors` is not supported");
+    fixture.assert_problem("`errors` is not supported");
 
     let silent = RawUpstream::silent();
-    world.with_middlewares("inflightreq amount=1 > stripprefix prefixes=/a");
-    world.container("web").ports = [silent.addr().port()].into();
-    world.expect(&[]).await;
-    let mut waiting = Conn::open(world.gateway.process.addr()).await;
+    fixture.with_middlewares("inflightreq amount=1 > stripprefix prefixes=/a");
+    fixture.container("web").ports = [silent.addr().port()].into();
+    fixture.expect(&[]).await;
+    let mut waiting = Conn::open(fixture.gateway.process.addr()).await;
     waiting
         .send("GET /a HTTP/1.1\r\nHost: app.test\r\n\r\n")
         .await;
@@ -144,39 +147,39 @@ async fn limits_count_for_the_whole_router() {
         silent.connections() == 1
     })
     .await;
-    world.expect(&[("/b", "503")]).await;
+    fixture.expect(&[("/b", "503")]).await;
 }
 
 #[tokio::test]
 async fn retry_counts_the_first_attempt() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let broken = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.reset().await
     });
-    world.with_middlewares("retry attempts=4");
-    world.container("web").ports = [broken.addr().port()].into();
-    world.expect(&[("/", "502")]).await;
+    fixture.with_middlewares("retry attempts=4");
+    fixture.container("web").ports = [broken.addr().port()].into();
+    fixture.expect(&[("/", "502")]).await;
     assert_eq!(broken.connections(), 4);
 }
 
 #[tokio::test]
-async fn a_star_never_allows_credentials_and_responses_have_no_time_limit() {
-    let mut world = World::new();
-    world.with_middlewares(
+async fn a_wildcard_origin_allows_no_credentials_and_responses_have_no_timeout() {
+    let mut fixture = Fixture::new();
+    fixture.with_middlewares(
         "headers accessControlAllowOriginList=* accessControlAllowCredentials=true",
     );
     let policy = "traefik.http.middlewares.m0.headers.contentSecurityPolicy";
-    world
+    fixture
         .container("web")
         .labels
         .insert(policy.to_owned(), "a;\n{client.ip}".to_owned());
-    world.expect(&[("/", "web")]).await;
-    let reply = world.gateway.ask("/ | Origin: https://other.test").await;
+    fixture.expect(&[("/", "web")]).await;
+    let reply = fixture.gateway.send("/ | Origin: https://other.test").await;
     assert_eq!(reply.header("access-control-allow-origin"), Some("*"));
     assert_eq!(
         reply.header("content-security-policy"),
         Some("a; {client.ip}")
     );
-    assert!(world.applier.to_yaml().contains("request: none"));
+    assert!(fixture.applier.to_yaml().contains("request: none"));
 }

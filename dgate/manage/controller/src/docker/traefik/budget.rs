@@ -1,15 +1,16 @@
-//! Limits the work for the Traefik labels of one container. Rules, chains and prefixes multiply, so short labels could
-//! otherwise occupy the controller and the gateway.
+//! Limits the cost of translating one container's Traefik labels.
+//!
+//! Rules, chains and prefixes expand combinatorially, so short labels could otherwise overload the controller and the gateway.
 
 use std::cell::Cell;
 
-/// In bytes that the translation reads or writes.
+/// The maximum number of bytes that a translation may read or write.
 const LIMIT: usize = 16 << 20;
 
-/// What a route costs beside its text.
+/// The fixed cost of a route, in addition to its serialized size.
 pub(super) const ROUTE_COST: usize = 4 << 10;
 
-/// What it costs to compile a regular expression.
+/// The cost of compiling a regular expression.
 pub(super) const REGEX_COST: usize = 64 << 10;
 
 #[derive(Default)]
@@ -23,7 +24,7 @@ impl Budget {
         self.check()
     }
 
-    /// Spends without a check, which has to follow.
+    /// Adds to the cost without checking the limit. The caller must call `check` later.
     pub(super) fn count(&self, bytes: usize) {
         self.spent.set(self.spent.get().saturating_add(bytes));
     }

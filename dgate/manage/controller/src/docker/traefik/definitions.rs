@@ -1,5 +1,6 @@
-//! The routers, services and middlewares that containers define in Traefik's labels. A name means the container's own
-//! definition, and otherwise that of another.
+//! Indexes the routers, services and middlewares defined by Traefik labels.
+//!
+//! A name resolves to the container's own definition first, and then to another container's.
 
 use super::budget::Budget;
 use super::entry_points::EntryPoints;
@@ -8,7 +9,7 @@ use super::options::{Options, section};
 use crate::docker::application::Application;
 use std::collections::{BTreeMap, HashMap};
 
-/// Those of one application.
+/// The routers, services and middlewares that one application defines.
 pub(super) struct Definitions<'d> {
     pub(super) application: &'d Application<'d>,
     pub(super) routers: BTreeMap<String, Options>,
@@ -18,9 +19,9 @@ pub(super) struct Definitions<'d> {
 }
 
 impl<'d> Definitions<'d> {
-    /// Like Traefik, it adds a service and a router if the labels have none.
+    /// Reads the labels. Like Traefik, adds a default service and router if none is defined.
     pub(super) fn new(application: &'d Application<'d>) -> Self {
-        let container = application.main;
+        let container = application.primary;
         let mut definitions = Self {
             application,
             routers: section(container, "routers"),
@@ -44,8 +45,8 @@ impl<'d> Definitions<'d> {
     }
 
     pub(super) fn has_streams(&self) -> bool {
-        let container = self.application.main;
-        container.has_label_below("traefik.tcp.") || container.has_label_below("traefik.udp.")
+        let container = self.application.primary;
+        container.has_label_prefix("traefik.tcp.") || container.has_label_prefix("traefik.udp.")
     }
 
     pub(super) fn default_name(&self) -> String {
@@ -56,8 +57,7 @@ impl<'d> Definitions<'d> {
         words.collect::<Vec<_>>().join("-")
     }
 
-    /// Whether a service name means the same in both. Traefik also joins unrelated projects that happen to use one name,
-    /// which would lead requests past the login of one of them.
+    /// Whether same-named services of the two applications should be merged. Traefik also merges unrelated projects that happen to share a name, which would let requests bypass one project's authentication.
     pub(super) fn shares_services_with(&self, other: &Definitions<'_>) -> bool {
         let has_common_router = self
             .routers
@@ -73,14 +73,15 @@ impl<'d> Definitions<'d> {
             || only_adds_endpoints
             || (project.is_some() && project == other.application.project());
         is_related
-            && agree(&self.routers, &other.routers)
-            && agree(&self.middlewares, &other.middlewares)
+            && are_consistent(&self.routers, &other.routers)
+            && are_consistent(&self.middlewares, &other.middlewares)
     }
 }
 
-/// Whether no name has different definitions.
-fn agree(one: &BTreeMap<String, Options>, other: &BTreeMap<String, Options>) -> bool {
-    one.iter()
+/// Whether every name that appears in both maps has the same definition.
+fn are_consistent(first: &BTreeMap<String, Options>, other: &BTreeMap<String, Options>) -> bool {
+    first
+        .iter()
         .all(|(name, own)| other.get(name).is_none_or(|theirs| theirs == own))
 }
 
@@ -128,7 +129,7 @@ impl<'c> Catalog<'c> {
         if let Some(name) = reference.strip_suffix("@file") {
             return self.files.middleware(&name.to_ascii_lowercase());
         }
-        let name = own_name(reference, "middleware")?;
+        let name = docker_provider_name(reference, "middleware")?;
         if let Some(own) = user.middlewares.get(&name) {
             return Ok(own);
         }
@@ -137,8 +138,11 @@ impl<'c> Catalog<'c> {
             .get(name.as_str())
             .cloned()
             .unwrap_or_default();
-        if owners.iter().any(|owner| owner.application.main.is_running) {
-            owners.retain(|owner| owner.application.main.is_running);
+        if owners
+            .iter()
+            .any(|owner| owner.application.primary.is_running)
+        {
+            owners.retain(|owner| owner.application.primary.is_running);
         }
         let mut found = owners.into_iter().map(|owner| &owner.middlewares[&name]);
         let first = found
@@ -153,15 +157,15 @@ impl<'c> Catalog<'c> {
     }
 }
 
-/// The name in a reference such as `login@docker`.
-pub(super) fn own_name(reference: &str, kind: &str) -> Result<String, String> {
+/// Extracts the name from a reference such as `login@docker`. Fails for other providers.
+pub(super) fn docker_provider_name(reference: &str, kind: &str) -> Result<String, String> {
     match reference.split_once('@').unwrap_or((reference, "docker")) {
         (name, "docker") => Ok(name.to_ascii_lowercase()),
         (_, "internal") => Err(format!(
             "the {kind} `{reference}` is a part of Traefik itself, such as its dashboard: remove the router"
         )),
         _ => Err(format!(
-            "the {kind} `{reference}` is not from labels: define it on a container"
+            "the {kind} `{reference}` is not defined by labels: define it on a container"
         )),
     }
 }

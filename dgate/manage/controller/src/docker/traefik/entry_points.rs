@@ -1,12 +1,11 @@
-//! Maps the entry points of Traefik to the listeners of the gateway, and says by which ways requests reach a router.
+//! Maps Traefik entry points to gateway listeners, and determines the ports and schemes that each router matches.
 //!
-//! The listener decides, as in Traefik. A trusted proxy can also report HTTPS on a plain listener. Routers with TLS get
-//! such a request if no plain router wants it, or if the gateway has no TLS of its own.
+//! As in Traefik, the listener selects the router. A trusted proxy can also report HTTPS on a plaintext listener. TLS routers receive such a request if no plaintext router matches it, or if the gateway has no TLS listener.
 
 use dgate_api::messages::OpenListener;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The gateway sets it before it chooses a route.
+/// The header that carries the client's scheme. The gateway sets it before routing.
 pub(super) const SCHEME_HEADER: &str = "x-forwarded-proto";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -24,28 +23,28 @@ impl Scheme {
     }
 }
 
-/// All routes of one tier come before those of the next, whatever the priorities of their routers are.
+/// A precedence level. All routes in one tier precede the next tier, regardless of router priorities.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tier {
-    RedirectOfEntryPoint,
-    OwnListener,
+    EntryPointRedirect,
+    Direct,
     TlsRouterBehindProxy,
     PlainRouterBehindProxy,
     RedirectToHttps,
-    LastResort,
+    Fallback,
 }
 
-/// One way to a router.
-pub(super) struct Entrance {
+/// A combination of ports and scheme on which a router receives requests.
+pub(super) struct Binding {
     /// Empty for all listeners.
     pub(super) ports: BTreeSet<u16>,
-    /// The scheme that the client has used. `None` for both, which then get the middlewares for HTTPS.
+    /// The client's scheme. `None` matches both schemes and applies the HTTPS middlewares.
     pub(super) scheme: Option<Scheme>,
     pub(super) tier: Tier,
 }
 
-impl Entrance {
-    pub(super) fn anywhere(tier: Tier) -> Self {
+impl Binding {
+    pub(super) fn all_listeners(tier: Tier) -> Self {
         Self::new(&BTreeSet::new(), None, tier)
     }
 
@@ -58,34 +57,34 @@ impl Entrance {
     }
 }
 
-/// How the middlewares of a router treat the two schemes.
+/// Whether a router's middlewares treat HTTP and HTTPS differently.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Treatment {
+pub(super) enum SchemeHandling {
     Same,
     Different,
-    /// They redirect to HTTPS, and leave any login to the router with TLS.
+    /// The middlewares only redirect to HTTPS, and leave any authentication to the TLS router.
     OnlyRedirects,
 }
 
-/// The listeners of one router.
+/// The entry points that one router uses.
 #[derive(Default)]
 pub(super) struct Selection {
-    /// Whether it has the usual entry point for plain HTTP.
+    /// Whether the router uses the conventional HTTP entry point.
     has_web: bool,
-    /// Whether it has the usual entry point for HTTPS.
+    /// Whether the router uses the conventional HTTPS entry point.
     pub(super) has_websecure: bool,
-    /// The ports of its other entry points.
+    /// The ports of the router's other entry points.
     others: BTreeSet<u16>,
 }
 
 #[derive(Default)]
 pub(in crate::docker) struct EntryPoints {
-    /// The ports from `--traefik-entrypoint`, by their names in lower case.
+    /// The ports from `--traefik-entrypoint`, keyed by lowercase name.
     named: BTreeMap<String, u16>,
-    /// Empty until the gateway has told them.
+    /// The gateway's listeners by port. Empty until the gateway's status has been fetched.
     listeners: BTreeMap<u16, Scheme>,
     has_unix_socket: bool,
-    /// Whether `web` redirects plain requests, whatever its routers would do with them.
+    /// Whether `web` redirects all HTTP requests to HTTPS, overriding its routers.
     redirects_to_https: bool,
 }
 
@@ -116,12 +115,12 @@ impl EntryPoints {
         }
     }
 
-    /// The ports of `web` or `websecure`: those with such a name, or else those without any name, or else all.
-    fn usual_ports(&self, scheme: Scheme) -> BTreeSet<u16> {
+    /// Returns the ports for `web` or `websecure`. Prefers explicitly mapped ports, then the scheme's unmapped listeners, then all of the scheme's listeners.
+    fn default_ports(&self, scheme: Scheme) -> BTreeSet<u16> {
         let named = self
             .named
             .iter()
-            .filter(|(name, _)| usual_scheme(name) == Some(scheme));
+            .filter(|(name, _)| conventional_scheme(name) == Some(scheme));
         let named: BTreeSet<_> = named.map(|(_, port)| *port).collect();
         let all: BTreeSet<_> = self
             .listeners
@@ -136,7 +135,7 @@ impl EntryPoints {
             .unwrap_or_default()
     }
 
-    /// Reads the `entrypoints` of a router. Without any, it has all.
+    /// Resolves a router's `entrypoints` option. An empty list selects all entry points.
     pub(super) fn select(&self, names: &[String], has_tls: bool) -> Result<Selection, String> {
         let mut selection = Selection::default();
         if names.is_empty() {
@@ -146,7 +145,7 @@ impl EntryPoints {
         }
         for name in names {
             let name = name.to_ascii_lowercase();
-            match (usual_scheme(&name), self.named.get(&name)) {
+            match (conventional_scheme(&name), self.named.get(&name)) {
                 (_, Some(port))
                     if !self.listeners.is_empty() && !self.listeners.contains_key(port) =>
                 {
@@ -171,7 +170,7 @@ impl EntryPoints {
                 .retain(|port| self.listeners.get(port) != Some(&Scheme::Http));
             if !selection.has_websecure && selection.others.is_empty() {
                 return Err(
-                    "it has `tls`, and its listeners have none: correct `--traefik-entrypoint`"
+                    "it sets `tls`, but none of its listeners uses TLS: correct `--traefik-entrypoint`"
                         .to_owned(),
                 );
             }
@@ -179,39 +178,43 @@ impl EntryPoints {
         Ok(selection)
     }
 
-    pub(super) fn entrances(&self, selection: &Selection, treatment: Treatment) -> Vec<Entrance> {
-        let web = self.usual_ports(Scheme::Http);
-        let websecure = self.usual_ports(Scheme::Https);
+    pub(super) fn bindings(
+        &self,
+        selection: &Selection,
+        scheme_handling: SchemeHandling,
+    ) -> Vec<Binding> {
+        let web = self.default_ports(Scheme::Http);
+        let websecure = self.default_ports(Scheme::Https);
         let http = Some(Scheme::Http);
         let https = Some(Scheme::Https);
-        // A unix socket has no port, so the scheme stands in for the listener.
-        let goes_by_scheme = self.has_unix_socket && self.named.is_empty();
-        let plain = if goes_by_scheme {
+        // A Unix socket has no port, so match on the scheme instead.
+        let matches_by_scheme = self.has_unix_socket && self.named.is_empty();
+        let plain = if matches_by_scheme {
             BTreeSet::new()
         } else {
             web.clone()
         };
-        let has_plain = goes_by_scheme || !web.is_empty() || self.listeners.is_empty();
-        let has_own_tls = !websecure.is_empty() && !goes_by_scheme;
+        let has_plain = matches_by_scheme || !web.is_empty() || self.listeners.is_empty();
+        let has_own_tls = !websecure.is_empty() && !matches_by_scheme;
 
-        let mut entrances = Vec::new();
+        let mut bindings = Vec::new();
         let is_on_web = selection.has_web || !selection.others.is_disjoint(&web);
         if self.redirects_to_https && has_plain && is_on_web {
-            entrances.push(Entrance::new(&plain, http, Tier::RedirectOfEntryPoint));
+            bindings.push(Binding::new(&plain, http, Tier::EntryPointRedirect));
         }
         let mut own_ports = selection.others.clone();
         match (selection.has_web, selection.has_websecure) {
             (true, true) if self.named.is_empty() => {
-                entrances.extend(for_both_schemes(&BTreeSet::new(), treatment));
+                bindings.extend(for_both_schemes(&BTreeSet::new(), scheme_handling));
             }
             (true, true) => own_ports.extend(web.union(&websecure)),
-            (true, false) if has_own_tls && treatment != Treatment::OnlyRedirects => {
+            (true, false) if has_own_tls && scheme_handling != SchemeHandling::OnlyRedirects => {
                 own_ports.extend(&web)
             }
             (true, false) if has_plain => {
-                entrances.push(Entrance::new(&plain, http, Tier::OwnListener));
+                bindings.push(Binding::new(&plain, http, Tier::Direct));
                 if !web.is_empty() || websecure.is_empty() {
-                    entrances.push(Entrance::new(&web, https, Tier::PlainRouterBehindProxy));
+                    bindings.push(Binding::new(&web, https, Tier::PlainRouterBehindProxy));
                 }
             }
             (false, true) => {
@@ -220,35 +223,35 @@ impl EntryPoints {
                     let tier = if has_own_tls {
                         Tier::TlsRouterBehindProxy
                     } else {
-                        Tier::OwnListener
+                        Tier::Direct
                     };
-                    entrances.push(Entrance::new(&plain, https, tier));
-                    entrances.push(Entrance::new(&plain, http, Tier::RedirectToHttps));
+                    bindings.push(Binding::new(&plain, https, tier));
+                    bindings.push(Binding::new(&plain, http, Tier::RedirectToHttps));
                 }
             }
-            // Its entry point is another name for a listener of `websecure`.
+            // The router's entry point is an alias for a `websecure` listener.
             (false, false) if has_plain && !own_ports.is_disjoint(&websecure) => {
-                entrances.push(Entrance::new(&plain, http, Tier::RedirectToHttps));
+                bindings.push(Binding::new(&plain, http, Tier::RedirectToHttps));
             }
             (_, false) => {}
         }
         if !own_ports.is_empty() {
-            entrances.extend(for_both_schemes(&own_ports, treatment));
+            bindings.extend(for_both_schemes(&own_ports, scheme_handling));
         }
-        entrances
+        bindings
     }
 }
 
-fn for_both_schemes(ports: &BTreeSet<u16>, treatment: Treatment) -> Vec<Entrance> {
-    if treatment == Treatment::Same {
-        return vec![Entrance::new(ports, None, Tier::OwnListener)];
+fn for_both_schemes(ports: &BTreeSet<u16>, scheme_handling: SchemeHandling) -> Vec<Binding> {
+    if scheme_handling == SchemeHandling::Same {
+        return vec![Binding::new(ports, None, Tier::Direct)];
     }
     [Scheme::Http, Scheme::Https]
-        .map(|scheme| Entrance::new(ports, Some(scheme), Tier::OwnListener))
+        .map(|scheme| Binding::new(ports, Some(scheme), Tier::Direct))
         .into()
 }
 
-fn usual_scheme(entry_point: &str) -> Option<Scheme> {
+fn conventional_scheme(entry_point: &str) -> Option<Scheme> {
     match entry_point {
         "web" | "http" => Some(Scheme::Http),
         "websecure" | "web-secure" | "https" => Some(Scheme::Https),

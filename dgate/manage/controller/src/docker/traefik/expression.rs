@@ -1,12 +1,11 @@
-//! The regular expressions in Traefik's labels. They have the syntax of Go, which differs a little from
-//! that of Rust, and more from that of JavaScript.
+//! Converts the regular expressions in Traefik labels from Go syntax to Rust and JavaScript syntax.
 
 use super::budget::{Budget, REGEX_COST};
 use regex::bytes::{Regex, RegexBuilder};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 use std::sync::LazyLock;
 
-/// In bytes. It is below the limit of the gateway.
+/// The maximum size of a compiled expression in bytes, which is below the gateway's own limit.
 const MAX_COMPILED_SIZE: usize = 256 << 10;
 
 pub(super) fn compile(text: &str, budget: &Budget) -> Result<Regex, String> {
@@ -24,14 +23,14 @@ pub(super) fn compile(text: &str, budget: &Budget) -> Result<Regex, String> {
     })
 }
 
-/// Escapes what is text in Go and syntax in Rust, as in `[\w-.]`, `[a&&b]` and `/{id}`.
+/// Escapes characters that are literal in Go but special in Rust, as in `[\w-.]`, `[a&&b]` and `/{id}`.
 fn to_rust(expression: &str) -> String {
     /// Quoted text, an escape, a named class, the start of a class, a count, or one character.
     static TOKEN: LazyLock<regex::Regex> = LazyLock::new(|| {
         regex::Regex::new(r"(?s)\\Q.*?(?:\\E|$)|\\[pPx]\{[0-9A-Za-z]+\}|\\.|\[:\^?[a-z]+:\]|\[\^?|\{[0-9]+(?:,[0-9]*)?\}|.").expect("a valid expression")
     });
     let mut result = String::new();
-    // The tokens of the open class.
+    // The tokens of the current character class, if inside one.
     let mut class: Option<Vec<&str>> = None;
     for token in TOKEN.find_iter(expression).map(|found| found.as_str()) {
         let previous = class.as_ref().and_then(|members| members.last().copied());
@@ -60,8 +59,7 @@ fn to_rust(expression: &str) -> String {
     result
 }
 
-/// The expression for a template of Traefik 2, such as `/users/{id:[0-9]+}`, or `None` for a text without variables. A
-/// variable without an expression matches `default`.
+/// Converts a Traefik 2 template such as `/users/{id:[0-9]+}` to a regular expression. Returns `None` if there are no variables. A variable without a pattern matches `default`.
 pub(super) fn from_template(template: &str, default: &str) -> Option<String> {
     let mut expression = String::new();
     let mut rest = template;
@@ -95,7 +93,7 @@ fn closing_brace(text: &str) -> Option<usize> {
     None
 }
 
-/// A byte as it can stand anywhere in an expression, also in a class.
+/// Escapes a byte for use anywhere in an expression, including in a character class.
 pub(super) fn escape_byte(byte: u8) -> String {
     if byte.is_ascii_alphanumeric() || byte == b'/' {
         return char::from(byte).to_string();
@@ -103,7 +101,7 @@ pub(super) fn escape_byte(byte: u8) -> String {
     format!("\\x{byte:02X}")
 }
 
-/// The same expression for JavaScript, for URLs in ASCII. Its groups keep their numbers, and lose their names.
+/// Converts an expression to JavaScript syntax, assuming ASCII input. Capture groups keep their numbers but lose their names.
 pub(super) fn to_javascript(regex: &Regex) -> Result<String, String> {
     let mut parser = regex_syntax::ParserBuilder::new()
         .unicode(false)
@@ -114,7 +112,7 @@ pub(super) fn to_javascript(regex: &Regex) -> Result<String, String> {
         .ok()
         .and_then(|tree| write_javascript(&tree));
     source.ok_or_else(|| {
-        format!("the regular expression `{regex}` has syntax that Traefik does not know")
+        format!("the regular expression `{regex}` uses syntax that Traefik does not support")
     })
 }
 

@@ -1,5 +1,5 @@
 //! Reads the files that Traefik's labels refer to: its dynamic configuration for `NAME@file`, and the `usersfile` of
-//! `basicauth`. Only the operator says where they are, so a label cannot read any other file.
+//! `basicauth`. The operator specifies the allowed locations, so a label cannot read arbitrary files.
 
 use super::options::Options;
 use crate::docker::container::Container;
@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 const MAX_FILE_SIZE: u64 = 1 << 20;
 const MAX_FILES: usize = 1000;
 
-/// The text of a file, or why it cannot be read.
+/// A file's contents, or the read error.
 type Content = Result<String, String>;
 
-/// The parts of a dynamic configuration that labels can use, by their names in lower case.
+/// The parts of a dynamic configuration that labels can reference, keyed by lowercase name.
 #[derive(Default)]
-struct Dynamic {
+struct DynamicConfig {
     middlewares: BTreeMap<String, Options>,
     tls_options: BTreeMap<String, Options>,
     has_routers: bool,
@@ -26,8 +26,8 @@ struct Dynamic {
 #[derive(Default)]
 struct DynamicFile {
     content: Option<Content>,
-    /// From its last valid version, as in Traefik.
-    dynamic: Dynamic,
+    /// The file's last valid configuration, which stays in effect after an error, as in Traefik.
+    dynamic: DynamicConfig,
     error: Option<String>,
     was_valid: bool,
     may_have_client_auth: bool,
@@ -38,7 +38,7 @@ pub(in crate::docker) struct Files {
     dynamic_paths: Vec<PathBuf>,
     users_folders: Vec<PathBuf>,
     dynamic_files: BTreeMap<PathBuf, DynamicFile>,
-    /// By the path in `usersfile`.
+    /// The contents of htpasswd files, keyed by their `usersfile` path.
     users: BTreeMap<String, Content>,
 }
 
@@ -65,7 +65,7 @@ impl Files {
             if file.content.as_ref() != Some(&content) {
                 let parsed = content
                     .clone()
-                    .and_then(|text| Dynamic::parse(&text, &path));
+                    .and_then(|text| DynamicConfig::parse(&text, &path));
                 file.error = parsed.map(|dynamic| file.dynamic = dynamic).err();
                 file.may_have_client_auth = content.as_ref().map_or(true, |text| {
                     text.to_ascii_lowercase().contains("clientauth")
@@ -87,15 +87,15 @@ impl Files {
     fn users_paths<'f>(&'f self, containers: &'f [Container]) -> BTreeSet<&'f str> {
         const OPTION: &str = "basicauth.usersfile";
         let labels = containers.iter().flat_map(|container| &container.labels);
-        let of_labels = labels.filter(|(name, _)| name.to_ascii_lowercase().ends_with(OPTION));
+        let from_labels = labels.filter(|(name, _)| name.to_ascii_lowercase().ends_with(OPTION));
         let middlewares = self
             .dynamic_files
             .values()
             .flat_map(|file| file.dynamic.middlewares.values());
-        let of_files = middlewares.filter_map(|options| options.get(OPTION));
-        of_labels
+        let from_files = middlewares.filter_map(|options| options.get(OPTION));
+        from_labels
             .map(|(_, path)| path.trim())
-            .chain(of_files)
+            .chain(from_files)
             .collect()
     }
 
@@ -108,10 +108,10 @@ impl Files {
                 return read(&file);
             }
         }
-        Err("no folder of `--traefik-users` has it: mount it in the controller at this path, and name its folder".to_owned())
+        Err("the file is not in any `--traefik-users` folder: mount it in the controller at this path, and add its folder".to_owned())
     }
 
-    /// The lines `USER:HASH` of a file.
+    /// Returns the `USER:HASH` lines of an htpasswd file.
     pub(super) fn users(&self, path: &str) -> Result<Vec<&str>, String> {
         let invalid = |cause: &str| format!("the `usersfile` {path}: {cause}");
         let content = self
@@ -142,7 +142,7 @@ impl Files {
             .values()
             .filter_map(|file| file.dynamic.middlewares.get(name));
         let first = found.next().ok_or_else(|| {
-            format!("no valid file of `--traefik-file` has the middleware `{name}@file`")
+            format!("no valid `--traefik-file` defines the middleware `{name}@file`")
         })?;
         if found.any(|other| other != first) {
             return Err(format!(
@@ -151,14 +151,14 @@ impl Files {
         }
         if first.has_template() {
             return Err(format!(
-                "the middleware `{name}@file` has a template of Go: write its value in place of `{{{{ … }}}}`"
+                "the middleware `{name}@file` uses a Go template: write a literal value instead of `{{{{ … }}}}`"
             ));
         }
         Ok(first)
     }
 
-    /// Whether the TLS options of this name ask for client certificates. `None` if no file has them.
-    pub(super) fn asks_for_certificates(&self, name: &str) -> Option<bool> {
+    /// Whether the named TLS options request client certificates. Returns `None` if no file defines the options.
+    pub(super) fn requests_client_certificates(&self, name: &str) -> Option<bool> {
         let found = self
             .dynamic_files
             .values()
@@ -172,8 +172,8 @@ impl Files {
             .max()
     }
 
-    /// A file that has never been valid, and may ask all clients for certificates.
-    pub(super) fn unread_tls_options(&self) -> Option<&Path> {
+    /// Returns a file that has never been parsed successfully and may require client certificates.
+    pub(super) fn unreadable_tls_file(&self) -> Option<&Path> {
         let (path, _) = self
             .dynamic_files
             .iter()
@@ -193,7 +193,7 @@ impl Files {
     }
 }
 
-impl Dynamic {
+impl DynamicConfig {
     fn parse(text: &str, path: &Path) -> Result<Self, String> {
         let format = Format::from_path(path).unwrap_or(Format::Yaml);
         let root = parse(text, format).map_err(|errors| {
@@ -202,7 +202,7 @@ impl Dynamic {
                 None => error.detail.clone(),
             });
             let hint = if text.contains("{{") {
-                "; templates of Go are not supported"
+                "; Go templates are not supported"
             } else {
                 ""
             };
@@ -220,7 +220,7 @@ impl Dynamic {
     }
 }
 
-/// Traefik ignores the case of names.
+/// Looks up a field case-insensitively, as Traefik does.
 fn field<'v>(map: &'v Value, name: &str) -> &'v Value {
     let mut fields = map.as_object().into_iter().flatten();
     fields
@@ -243,7 +243,7 @@ fn by_name(section: &Value) -> Result<BTreeMap<String, Options>, String> {
     Ok(all)
 }
 
-/// Reads a file, or the configuration files in and below a folder. It follows no link to a further folder.
+/// Reads a file, or recursively reads a directory's configuration files. Symbolic links to subdirectories are not followed.
 fn read_tree(path: &Path, contents: &mut BTreeMap<PathBuf, Content>) {
     let entries = match path.read_dir() {
         Ok(entries) => entries,

@@ -1,4 +1,4 @@
-//! Turns Traefik's middleware `headers` into the plugins `cors`, `request-transform` and `response-transform`.
+//! Translates Traefik's `headers` middleware into the `cors`, `request-transform` and `response-transform` plugins.
 
 use super::options::Options;
 use crate::cors::Cors;
@@ -7,15 +7,15 @@ use dgate_core::transform::is_framing;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The options that turn on a header, with its value.
-const SWITCHES: [(&str, &str, &str); 3] = [
+/// Boolean options that enable a fixed header, as (option, header, value).
+const FLAG_OPTIONS: [(&str, &str, &str); 3] = [
     ("framedeny", "x-frame-options", "DENY"),
     ("contenttypenosniff", "x-content-type-options", "nosniff"),
     ("browserxssfilter", "x-xss-protection", "1; mode=block"),
 ];
 
-/// The options whose value is that of a header.
-const VALUES: [(&str, &str); 8] = [
+/// Options that specify a header's value, as (option, header).
+const VALUE_OPTIONS: [(&str, &str); 8] = [
     ("customframeoptionsvalue", "x-frame-options"),
     ("custombrowserxssvalue", "x-xss-protection"),
     ("contentsecuritypolicy", "content-security-policy"),
@@ -29,40 +29,40 @@ const VALUES: [(&str, &str); 8] = [
     ("permissionspolicy", "permissions-policy"),
 ];
 
-/// These change nothing here: `Vary` is always set, and browsers ignore HSTS over plain HTTP.
-const NEEDLESS: [&str; 3] = ["addvaryheader", "forcestsheader", "hostsproxyheaders"];
+/// Options that need no translation: `Vary` is always set, and browsers ignore HSTS over plain HTTP.
+const REDUNDANT_OPTIONS: [&str; 3] = ["addvaryheader", "forcestsheader", "hostsproxyheaders"];
 
-/// The plugins for the options that it reads.
+/// Consumes the supported options and returns the equivalent plugins.
 pub(super) fn translate(options: &mut Options) -> Result<Vec<Value>, String> {
     let mut plugins = Vec::from_iter(cors(options)?);
-    let request = options.take_below("customrequestheaders").into_map();
-    let mut response = options.take_below("customresponseheaders").into_map();
-    for (option, header, value) in SWITCHES {
+    let request = options.take_nested("customrequestheaders").into_map();
+    let mut response = options.take_nested("customresponseheaders").into_map();
+    for (option, header, value) in FLAG_OPTIONS {
         if options.take_flag(option)? == Some(true) {
             response.insert(header.to_owned(), value.to_owned());
         }
     }
-    for (option, header) in VALUES {
+    for (option, header) in VALUE_OPTIONS {
         response.extend(options.take(option).map(|value| (header.to_owned(), value)));
     }
     response.extend(
         strict_transport(options)?.map(|value| ("strict-transport-security".to_owned(), value)),
     );
-    for option in NEEDLESS {
+    for option in REDUNDANT_OPTIONS {
         options.take(option);
     }
-    options.take_below("sslproxyheaders");
+    options.take_nested("sslproxyheaders");
     plugins.extend(replacement(request).map(|config| plugin("request-transform", config)));
     plugins.extend(replacement(response).map(|config| plugin("response-transform", config)));
     Ok(plugins)
 }
 
-/// An empty value removes a header.
+/// Builds a transform configuration that replaces headers. An empty value removes the header.
 fn replacement(mut headers: BTreeMap<String, String>) -> Option<Value> {
-    // Labels often set `Connection` and `Upgrade` for WebSockets, which need neither here.
+    // Labels often set `Connection` and `Upgrade` for WebSockets, which the gateway handles itself.
     headers.retain(|name, _| !name.parse().is_ok_and(|name| is_framing(&name)));
     for value in headers.values_mut() {
-        // Go does the same with a policy that is written on several lines.
+        // Like Go, fold a multi-line value such as a security policy into one line.
         *value = value.replace(['\r', '\n'], " ");
     }
     if headers.is_empty() {
@@ -91,12 +91,12 @@ fn strict_transport(options: &mut Options) -> Result<Option<String>, String> {
 fn cors(options: &mut Options) -> Result<Option<Value>, String> {
     let mut origins = options.take_list("accesscontrolalloworiginlist");
     origins.extend(options.take("accesscontrolalloworigin"));
-    // Traefik compares these as text, so a pattern or a bare host matches nothing.
+    // Traefik compares origins literally, so a pattern or a bare host matches nothing.
     origins.retain(|origin| origin == "*" || is_origin(origin));
     let expressions = options.take_list("accesscontrolalloworiginlistregex");
-    // Traefik searches for an expression, and the plugin compares it with the whole origin.
+    // Traefik's match is unanchored, whereas the plugin matches the whole origin.
     origins.extend(expressions.iter().map(|regex| format!("/.*(?:{regex}).*/")));
-    // Traefik sends `*` as it is, and browsers then refuse credentials.
+    // Traefik sends a literal `*`, which makes browsers reject credentialed requests.
     let allow_credentials = options.take_flag("accesscontrolallowcredentials")? == Some(true)
         && !origins.iter().any(|origin| origin == "*");
     let max_age: Option<i64> = options.take_number("accesscontrolmaxage")?;

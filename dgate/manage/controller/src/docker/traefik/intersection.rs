@@ -1,8 +1,6 @@
-//! Joins regular expressions into one, which matches the texts that have some of them and lack the others.
+//! Combines required and negated regular expressions into a single expression.
 //!
-//! A rule of Traefik such as ``PathPrefix(`/api`) && !PathRegexp(`\.php$`)`` needs that, because a route has one pattern,
-//! without negation or look-around. The automata of all expressions run side by side, which gives one automaton. Its
-//! states are then removed one by one, until a single edge with the whole expression is left.
+//! A Traefik rule such as ``PathPrefix(`/api`) && !PathRegexp(`\.php$`)`` needs this because a route has one pattern, without negation or look-around. The module builds the product automaton of all expressions and converts it back to a regular expression by state elimination.
 
 use super::budget::{Budget, ROUTE_COST};
 use super::expression::escape_byte;
@@ -15,14 +13,14 @@ use std::collections::{BTreeMap, HashMap};
 const MAX_STATES: usize = 512;
 const MAX_LENGTH: usize = 64 << 10;
 
-/// The nodes before the first state, and after the accepting ones.
+/// Synthetic nodes before the initial state and after the accepting states.
 const START: usize = MAX_STATES;
 const END: usize = MAX_STATES + 1;
 
-/// The expressions that lead from one node to another.
+/// Maps each `[from, to]` edge to the expression that labels it.
 type Edges = BTreeMap<[usize; 2], String>;
 
-/// The search for one expression in a text.
+/// An automaton that searches for one expression, which is either required or forbidden.
 pub(super) struct Search {
     automaton: DFA,
     cache: Cache,
@@ -30,7 +28,7 @@ pub(super) struct Search {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Progress {
+enum SearchState {
     At(LazyStateID),
     Passed,
     Failed,
@@ -56,16 +54,16 @@ impl Search {
         })
     }
 
-    fn start(&mut self) -> Option<Progress> {
+    fn start(&mut self) -> Option<SearchState> {
         let state = self
             .automaton
             .start_state_forward(&mut self.cache, &Input::new(""));
-        state.ok().map(Progress::At)
+        state.ok().map(SearchState::At)
     }
 
-    /// Without a byte, the text ends.
-    fn step(&mut self, progress: Progress, byte: Option<u8>) -> Option<Progress> {
-        let Progress::At(state) = progress else {
+    /// Advances the automaton by one byte. `None` marks the end of input.
+    fn step(&mut self, progress: SearchState, byte: Option<u8>) -> Option<SearchState> {
+        let SearchState::At(state) = progress else {
             return Some(progress);
         };
         let next = match byte {
@@ -76,23 +74,23 @@ impl Search {
             None => self.automaton.next_eoi_state(&mut self.cache, state).ok()?,
         };
         Some(if byte.is_some() && !next.is_match() && !next.is_dead() {
-            Progress::At(next)
+            SearchState::At(next)
         } else if next.is_match() == self.must_find {
-            Progress::Passed
+            SearchState::Passed
         } else {
-            Progress::Failed
+            SearchState::Failed
         })
     }
 }
 
-/// The expression for the texts of a sorted alphabet that pass all searches. `None` if it would be too large.
+/// Returns an expression for the strings over `alphabet` that satisfy all searches, or `None` if it would be too large. `alphabet` must be sorted.
 pub(super) fn intersect(
     searches: &mut [Search],
     alphabet: &[u8],
     budget: &Budget,
 ) -> Option<String> {
     budget.spend(searches.len() * ROUTE_COST).ok()?;
-    let mut edges = joint_automaton(searches, alphabet, budget)?;
+    let mut edges = product_automaton(searches, alphabet, budget)?;
     while let Some(state) = cheapest_state(&edges) {
         budget.spend(edges.len()).ok()?;
         remove_state(&mut edges, state, budget)?;
@@ -102,7 +100,7 @@ pub(super) fn intersect(
     Some(format!("^{whole}$"))
 }
 
-fn joint_automaton(searches: &mut [Search], alphabet: &[u8], budget: &Budget) -> Option<Edges> {
+fn product_automaton(searches: &mut [Search], alphabet: &[u8], budget: &Budget) -> Option<Edges> {
     let first: Vec<_> = searches
         .iter_mut()
         .map(Search::start)
@@ -115,13 +113,13 @@ fn joint_automaton(searches: &mut [Search], alphabet: &[u8], budget: &Budget) ->
             .spend(alphabet.len() * size_of_val(&state[..]))
             .ok()?;
         let from = numbers[&state];
-        if !step_all(searches, &state, None)?.contains(&Progress::Failed) {
+        if !step_all(searches, &state, None)?.contains(&SearchState::Failed) {
             edges.insert([from, END], String::new());
         }
         let mut bytes_to = BTreeMap::<usize, Vec<u8>>::new();
         for &byte in alphabet {
             let next = step_all(searches, &state, Some(byte))?;
-            if next.contains(&Progress::Failed) {
+            if next.contains(&SearchState::Failed) {
                 continue;
             }
             let count = numbers.len();
@@ -145,16 +143,16 @@ fn joint_automaton(searches: &mut [Search], alphabet: &[u8], budget: &Budget) ->
 
 fn step_all(
     searches: &mut [Search],
-    state: &[Progress],
+    state: &[SearchState],
     byte: Option<u8>,
-) -> Option<Vec<Progress>> {
+) -> Option<Vec<SearchState>> {
     let pairs = searches.iter_mut().zip(state);
     pairs
         .map(|(search, progress)| search.step(*progress, byte))
         .collect()
 }
 
-/// The shortest way to write one of these sorted bytes.
+/// Returns a compact character class that matches the given sorted bytes.
 fn class(bytes: &[u8]) -> String {
     let others: Vec<_> = (0..=u8::MAX).filter(|byte| !bytes.contains(byte)).collect();
     match bytes {
@@ -174,7 +172,7 @@ fn ranges(bytes: &[u8]) -> String {
     .collect()
 }
 
-/// The state whose removal makes the fewest edges. Of equal ones it is the latest, so that common starts stay common.
+/// Returns the state whose elimination creates the fewest edges. Ties go to the latest state, which keeps common prefixes factored out.
 fn cheapest_state(edges: &Edges) -> Option<usize> {
     let mut degrees = BTreeMap::<usize, [usize; 2]>::new();
     for [from, to] in edges.keys().filter(|[from, to]| from != to) {
@@ -186,11 +184,11 @@ fn cheapest_state(edges: &Edges) -> Option<usize> {
     Some(*state)
 }
 
-/// Replaces each way through a state with a direct edge.
+/// Eliminates a state by replacing each path through it with a direct edge.
 fn remove_state(edges: &mut Edges, state: usize, budget: &Budget) -> Option<()> {
-    let circle = edges.remove(&[state, state]);
-    let circle = circle
-        .map(|circle| format!("(?:{circle})*"))
+    let self_loop = edges.remove(&[state, state]);
+    let self_loop = self_loop
+        .map(|self_loop| format!("(?:{self_loop})*"))
         .unwrap_or_default();
     let incoming: Vec<_> = edges.extract_if(.., |[_, to], _| *to == state).collect();
     let outgoing: Vec<_> = edges
@@ -198,15 +196,15 @@ fn remove_state(edges: &mut Edges, state: usize, budget: &Budget) -> Option<()> 
         .collect();
     for ([from, _], before) in &incoming {
         for ([_, to], after) in &outgoing {
-            let way = match edges.get(&[*from, *to]) {
-                Some(other) => format!("(?:{other}|{before}{circle}{after})"),
-                None => format!("{before}{circle}{after}"),
+            let label = match edges.get(&[*from, *to]) {
+                Some(other) => format!("(?:{other}|{before}{self_loop}{after})"),
+                None => format!("{before}{self_loop}{after}"),
             };
-            budget.spend(way.len()).ok()?;
-            if way.len() > MAX_LENGTH {
+            budget.spend(label.len()).ok()?;
+            if label.len() > MAX_LENGTH {
                 return None;
             }
-            edges.insert([*from, *to], way);
+            edges.insert([*from, *to], label);
         }
     }
     Some(())
@@ -218,7 +216,7 @@ mod tests {
     use regex::Regex;
 
     #[test]
-    fn the_result_agrees_with_its_parts_on_all_short_texts() {
+    fn the_intersection_agrees_with_its_inputs_on_all_short_strings() {
         let expressions = ["^/a", "^/ab$", "b$", "a/|bb", r"a\b", "^(/a+)*$", ".*"];
         let mut texts = vec![String::new()];
         for at in 0..121 {
@@ -231,13 +229,13 @@ mod tests {
                         Search::new(first, true).unwrap(),
                         Search::new(second, must_find).unwrap(),
                     ];
-                    let joint = intersect(&mut searches, b"/ab", &Budget::default()).unwrap();
-                    let [joint, first, second] =
-                        [&*joint, first, second].map(|text| Regex::new(text).unwrap());
+                    let combined = intersect(&mut searches, b"/ab", &Budget::default()).unwrap();
+                    let [combined, first, second] =
+                        [&*combined, first, second].map(|text| Regex::new(text).unwrap());
                     for text in &texts {
                         let expected = first.is_match(text) && second.is_match(text) == must_find;
                         assert_eq!(
-                            joint.is_match(text),
+                            combined.is_match(text),
                             expected,
                             "{first} {second} {must_find} {text}"
                         );

@@ -1,15 +1,14 @@
-//! Translates Traefik's middlewares `ratelimit`, `inflightreq` and `retry`. Each function leaves the options that it
-//! does not know.
+//! Translates Traefik's `ratelimit`, `inflightreq` and `retry` middlewares. Each function consumes the options it supports and leaves the rest for the caller to report.
 
 use super::options::Options;
 use crate::resource::plugin;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The most that the gateway accepts.
+/// The maximum number of retries that the gateway accepts.
 const MAX_RETRIES: u32 = 100;
 
-/// The plugin, unless the rate has no limit. All routes with the same `zone` share their counts.
+/// Returns the `rate-limit` plugin, or `None` if the rate is unlimited. Routes with the same `zone` share counters.
 pub(super) fn rate_limit(options: &mut Options, zone: &str) -> Result<Option<Value>, String> {
     let average: u64 = options.take_number("average")?.unwrap_or(0);
     let burst: u64 = options.take_number("burst")?.unwrap_or(1);
@@ -34,7 +33,7 @@ pub(super) fn concurrency_limit(options: &mut Options) -> Result<Value, String> 
     Ok(plugin("concurrency-limit", config))
 }
 
-/// The field `retry` of a service. Traefik counts the first attempt too.
+/// Returns a service's `retry` setting. Unlike DGate, Traefik includes the first attempt in `attempts`.
 pub(super) fn retry(options: &mut Options) -> Result<Value, String> {
     let attempts: u32 = options
         .take_number("attempts")?
@@ -47,11 +46,11 @@ pub(super) fn retry(options: &mut Options) -> Result<Value, String> {
     Ok(retry)
 }
 
-/// The key of a limit. `proxy.trusted_proxies` of the gateway replaces the options of `ipstrategy`.
+/// Returns the key that a limit groups requests by. The gateway's `proxy.trusted_proxies` replaces the `ipstrategy` options.
 fn source(options: &mut Options, default: &str) -> Result<String, String> {
     if let Some(header) = options.take("sourcecriterion.requestheadername") {
         http::HeaderName::try_from(&header)
-            .map_err(|_| "`requestheadername` is not the name of a header")?;
+            .map_err(|_| "`requestheadername` is not a valid header name")?;
         return Ok(format!("header:{header}"));
     }
     if options.take_flag("sourcecriterion.requesthost")? == Some(true) {

@@ -1,4 +1,4 @@
-//! The matchers in a rule of Traefik, such as ``Host(`a.test`)``, and the conditions of a route for several of them together.
+//! Parses Traefik rule matchers such as ``Host(`a.test`)``, and combines them into route match conditions.
 
 use super::budget::{Budget, REGEX_COST};
 use super::entry_points::{SCHEME_HEADER, Scheme};
@@ -37,16 +37,16 @@ pub(super) const KNOWN_METHODS: [&str; 20] = [
 
 const HOST_ALPHABET: &[u8] = b"-.0123456789:_abcdefghijklmnopqrstuvwxyz";
 
-pub(super) enum TextTest {
+pub(super) enum StringPredicate {
     Equals(String),
     StartsWith(String),
     Contains(Regex),
 }
 
-impl TextTest {
+impl StringPredicate {
     fn matches(&self, text: &str) -> bool {
         match self {
-            Self::Equals(own) => text == own,
+            Self::Equals(expected) => text == expected,
             Self::StartsWith(start) => text.starts_with(start),
             Self::Contains(regex) => regex.is_match(text.as_bytes()),
         }
@@ -62,24 +62,27 @@ impl TextTest {
 }
 
 pub(super) enum Matcher {
-    Host(TextTest),
-    Path(TextTest),
+    Host(StringPredicate),
+    Path(StringPredicate),
     Method(String),
-    Header { name: String, value: TextTest },
+    Header {
+        name: String,
+        value: StringPredicate,
+    },
     Unsupported(String),
 }
 
 impl Matcher {
-    /// In Traefik 2, a matcher can have several values, of which one has to match.
+    /// Parses a matcher call into one matcher per value. Traefik 2 allows several values, any of which may match.
     pub(super) fn from_call(
         name: &str,
         values: &[String],
         budget: &Budget,
     ) -> Result<Vec<Self>, String> {
         let value = match (name.to_ascii_lowercase().as_str(), values) {
-            ("header" | "headers", [_, value]) => TextTest::Equals(value.clone()),
+            ("header" | "headers", [_, value]) => StringPredicate::Equals(value.clone()),
             ("headerregexp" | "headersregexp", [_, value]) => {
-                TextTest::Contains(compile(value, budget)?)
+                StringPredicate::Contains(compile(value, budget)?)
             }
             _ => {
                 return values
@@ -93,14 +96,15 @@ impl Matcher {
     }
 
     fn new(name: &str, value: &str, budget: &Budget) -> Result<Self, String> {
-        let contains = |expression: &str| compile(expression, budget).map(TextTest::Contains);
+        let contains =
+            |expression: &str| compile(expression, budget).map(StringPredicate::Contains);
         Ok(match name.to_ascii_lowercase().as_str() {
             "host" | "hostheader" => {
                 let host = value.trim_end_matches('.').to_ascii_lowercase();
                 Self::Host(match host.strip_prefix("*.") {
                     Some(parent) => contains(&format!(r"^[^.]+\.{}$", regex::escape(parent)))?,
-                    None if host == "*" => TextTest::StartsWith(String::new()),
-                    None => TextTest::Equals(host),
+                    None if host == "*" => StringPredicate::StartsWith(String::new()),
+                    None => StringPredicate::Equals(host),
                 })
             }
             "hostregexp" => Self::Host(match from_template(value, "[^.]+") {
@@ -109,12 +113,12 @@ impl Matcher {
             }),
             "path" if value.starts_with('/') => Self::Path(match from_template(value, "[^/]+") {
                 Some(expression) => contains(&format!("^{expression}$"))?,
-                None => TextTest::Equals(value.to_owned()),
+                None => StringPredicate::Equals(value.to_owned()),
             }),
             "pathprefix" if value.starts_with('/') => {
                 Self::Path(match from_template(value, "[^/]+") {
                     Some(expression) => contains(&format!("^{expression}"))?,
-                    None => TextTest::StartsWith(value.to_owned()),
+                    None => StringPredicate::StartsWith(value.to_owned()),
                 })
             }
             "pathregexp" => Self::Path(contains(value)?),
@@ -131,36 +135,36 @@ pub(super) struct Term {
     pub(super) must_match: bool,
 }
 
-/// The conditions of one route.
+/// One alternative of a rule, expressed as the match conditions of a single route.
 #[derive(Clone, Default)]
 pub(super) struct Alternative {
-    /// A name, or an expression between slashes.
+    /// A hostname, or a regular expression between slashes.
     pub(super) host: Option<String>,
     pub(super) paths: Paths,
-    /// Empty for all.
+    /// The accepted methods. An empty list accepts all methods.
     pub(super) methods: Vec<String>,
     pub(super) excludes_methods: bool,
     pub(super) headers: BTreeMap<String, String>,
-    /// Those that one of `headers` rules out.
+    /// The schemes ruled out by an `X-Forwarded-Proto` condition.
     pub(super) excluded_schemes: Vec<Scheme>,
-    /// A further condition that cannot be translated.
+    /// The name of a matcher that cannot be translated, if any.
     pub(super) unsupported: Option<String>,
 }
 
 impl Alternative {
-    /// `None` if the terms contradict each other.
+    /// Combines terms with AND. Returns `None` if the terms contradict each other.
     pub(super) fn from_terms(terms: &[Term], budget: &Budget) -> Result<Option<Self>, String> {
         let mut alternative = Self::default();
-        let mut hosts = TextTests::default();
-        let mut paths = TextTests::default();
+        let mut hosts = Predicates::default();
+        let mut paths = Predicates::default();
         for Term {
             matcher,
             must_match,
         } in terms
         {
             match &**matcher {
-                Matcher::Host(test) => hosts.add(test, *must_match, budget)?,
-                Matcher::Path(test) => paths.add(test, *must_match, budget)?,
+                Matcher::Host(predicate) => hosts.add(predicate, *must_match, budget)?,
+                Matcher::Path(predicate) => paths.add(predicate, *must_match, budget)?,
                 Matcher::Method(method) => {
                     alternative.restrict_methods(method, *must_match);
                     if alternative.methods.is_empty() {
@@ -206,38 +210,49 @@ impl Alternative {
                 KNOWN_METHODS.map(str::to_owned).into()
             };
         }
-        self.methods.retain(|own| (own == method) == must_match);
+        self.methods
+            .retain(|expected| (expected == method) == must_match);
     }
 }
 
-/// All tests of the host, or of the path.
+/// The required and negated predicates on either the host or the path.
 #[derive(Default)]
-struct TextTests<'t> {
-    required: Vec<&'t TextTest>,
-    excluded: Vec<&'t TextTest>,
+struct Predicates<'t> {
+    required: Vec<&'t StringPredicate>,
+    excluded: Vec<&'t StringPredicate>,
 }
 
-impl<'t> TextTests<'t> {
-    fn add(&mut self, test: &'t TextTest, must_match: bool, budget: &Budget) -> Result<(), String> {
+impl<'t> Predicates<'t> {
+    fn add(
+        &mut self,
+        predicate: &'t StringPredicate,
+        must_match: bool,
+        budget: &Budget,
+    ) -> Result<(), String> {
         if must_match {
-            self.required.push(test);
+            self.required.push(predicate);
         } else {
-            self.excluded.push(test);
+            self.excluded.push(predicate);
         }
-        budget.spend(test.to_expression().len())
+        budget.spend(predicate.to_expression().len())
     }
 
     fn exact_text(&self) -> Option<&str> {
-        self.required.iter().find_map(|test| match test {
-            TextTest::Equals(text) => Some(text.as_str()),
+        self.required.iter().find_map(|predicate| match predicate {
+            StringPredicate::Equals(text) => Some(text.as_str()),
             _ => None,
         })
     }
 
     fn is_contradictory(&self) -> bool {
         self.exact_text().is_some_and(|text| {
-            self.required.iter().any(|test| !test.matches(text))
-                || self.excluded.iter().any(|test| test.matches(text))
+            self.required
+                .iter()
+                .any(|predicate| !predicate.matches(text))
+                || self
+                    .excluded
+                    .iter()
+                    .any(|predicate| predicate.matches(text))
         })
     }
 
@@ -248,7 +263,7 @@ impl<'t> TextTests<'t> {
                 Ok(Some(format!("/^{}$/", regex::escape(host))))
             }
             (Some(host), ..) => Ok(Some(host.to_owned())),
-            (None, [] | [TextTest::StartsWith(_)], []) => Ok(None),
+            (None, [] | [StringPredicate::StartsWith(_)], []) => Ok(None),
             _ => {
                 let pattern = format!("/{}/", self.to_expression(HOST_ALPHABET, budget)?);
                 DomainPattern::parse(&pattern)
@@ -265,7 +280,9 @@ impl<'t> TextTests<'t> {
                 is_exact: true,
             })),
             (None, [], []) => Ok(Paths::default()),
-            (None, [TextTest::StartsWith(start)], []) => Ok(Paths::Text(PathRule::prefix(start))),
+            (None, [StringPredicate::StartsWith(start)], []) => {
+                Ok(Paths::Text(PathRule::prefix(start)))
+            }
             _ => {
                 let all_bytes = Vec::from_iter(0..=u8::MAX);
                 let pattern = format!("~{}", self.to_expression(&all_bytes, budget)?);
@@ -284,13 +301,13 @@ impl<'t> TextTests<'t> {
         let required = self
             .required
             .iter()
-            .map(|test| Search::new(&test.to_expression(), true));
+            .map(|predicate| Search::new(&predicate.to_expression(), true));
         let excluded = self
             .excluded
             .iter()
-            .map(|test| Search::new(&test.to_expression(), false));
+            .map(|predicate| Search::new(&predicate.to_expression(), false));
         let searches: Option<Vec<_>> = required.chain(excluded).collect();
-        let joint = searches.and_then(|mut searches| intersect(&mut searches, alphabet, budget));
-        joint.ok_or_else(|| "its matchers are too complex together: give the exceptions a router with a higher priority".to_owned())
+        let combined = searches.and_then(|mut searches| intersect(&mut searches, alphabet, budget));
+        combined.ok_or_else(|| "the combined matchers are too complex: give the exceptions a router with a higher priority".to_owned())
     }
 }

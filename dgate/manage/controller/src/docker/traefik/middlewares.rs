@@ -1,23 +1,22 @@
-//! Turns the middlewares of a Traefik router into plugins and settings. An unknown one may restrict access, and so closes
-//! the router.
+//! Translates a Traefik router's middlewares into plugins and settings. An unknown middleware may restrict access, so it makes the router fail closed.
 
 use super::definitions::{Catalog, Definitions};
 use super::entry_points::Scheme;
 use super::options::{Options, parse_flag};
 use super::rewrite::Step;
-use super::service::Additions;
+use super::service::ServiceOverrides;
 use super::{headers, limits};
-use crate::resource::{Resource, literal, plugin, secret_reference, texts_in};
+use crate::resource::{Resource, literal, plugin, secret_reference, strings_mut};
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most middlewares of a router, with those of its chains. This also ends a circle.
+/// The maximum number of middlewares per router, including chain members. The limit also stops cyclic chains.
 const MAX_MIDDLEWARES: usize = 64;
 
-/// The middlewares whose unknown options only get a warning, because they do not decide who has access.
-const TOLERANT: [&str; 5] = [
+/// Middlewares that do not control access, so their unknown options cause only a warning.
+const LENIENT_MIDDLEWARES: [&str; 5] = [
     "buffering",
     "inflightreq",
     "ratelimit",
@@ -25,49 +24,48 @@ const TOLERANT: [&str; 5] = [
     "redirectregex",
 ];
 
-/// What the middlewares of a router do with the requests of one scheme.
+/// A router's translated middlewares for one scheme.
 #[derive(Default, PartialEq)]
-pub(super) struct Stack {
+pub(super) struct MiddlewareStack {
     pub(super) plugins: Vec<Value>,
-    /// They run after all plugins.
+    /// The path rewrites and redirects, which run after all plugins.
     pub(super) steps: Vec<Step>,
-    /// In bytes.
+    /// The request body limit in bytes.
     pub(super) max_body: Option<u64>,
-    pub(super) service: Additions,
-    /// Whether the last plugin answers all requests.
+    pub(super) service: ServiceOverrides,
+    /// Whether the last plugin redirects every request.
     pub(super) redirects: bool,
-    /// Whether a plugin checks who the client is.
+    /// Whether a plugin authenticates clients or filters them by IP address.
     pub(super) restricts: bool,
-    /// Set if a `redirectregex` is listed before a login.
-    pub(super) before_login: Option<BeforeLogin>,
+    /// Set if a `redirectregex` precedes an authentication middleware.
+    pub(super) before_auth: Option<BeforeAuth>,
 }
 
-/// The numbers of plugins and of steps that are listed before a login.
+/// The numbers of plugins and steps that precede authentication.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct BeforeLogin {
+pub(super) struct BeforeAuth {
     plugins: usize,
     steps: usize,
 }
 
-impl Stack {
-    /// The plugins before the login, if a whole origin is redirected there. Nobody should be asked for a password over plain
-    /// HTTP first. A route with only these must not lead to the container.
-    pub(super) fn plugins_for_moved_origin(&self, origin: &str) -> Option<&[Value]> {
-        let before = self.before_login?;
-        let is_moved = self.steps[..before.steps]
+impl MiddlewareStack {
+    /// Returns the plugins that precede authentication, if an earlier step redirects the entire origin. This avoids prompting for a password over plain HTTP. A route with only these plugins must not forward to the container.
+    pub(super) fn plugins_for_redirected_origin(&self, origin: &str) -> Option<&[Value]> {
+        let before = self.before_auth?;
+        let is_redirected = self.steps[..before.steps]
             .iter()
             .any(|step| step.redirects_all_of(origin));
-        is_moved.then(|| &self.plugins[..before.plugins])
+        is_redirected.then(|| &self.plugins[..before.plugins])
     }
 
-    fn begin_login(&mut self) {
+    fn begin_auth(&mut self) {
         self.restricts = true;
         if self
             .steps
             .iter()
             .any(|step| matches!(step, Step::RedirectRegex { .. }))
         {
-            self.before_login.get_or_insert(BeforeLogin {
+            self.before_auth.get_or_insert(BeforeAuth {
                 plugins: self.plugins.len(),
                 steps: self.steps.len(),
             });
@@ -75,7 +73,7 @@ impl Stack {
     }
 }
 
-/// The plugin that redirects to another scheme. `port` is empty, or begins with its colon.
+/// Builds a plugin that redirects to another scheme. `port` is empty or includes the leading colon.
 pub(super) fn scheme_redirect(scheme: &str, port: &str, is_permanent: bool) -> Value {
     let status = if is_permanent { 308 } else { 307 };
     let location = format!("{scheme}://{{request.host}}{port}{{request.uri}}");
@@ -85,18 +83,18 @@ pub(super) fn scheme_redirect(scheme: &str, port: &str, is_permanent: bool) -> V
     )
 }
 
-pub(super) struct StackReader<'r> {
+pub(super) struct StackBuilder<'r> {
     definitions: &'r Definitions<'r>,
     catalog: &'r Catalog<'r>,
     router: &'r str,
     scheme: Scheme,
-    stack: Stack,
+    stack: MiddlewareStack,
     count: usize,
     pub(super) secrets: Vec<Arc<Resource>>,
     pub(super) warnings: Vec<String>,
 }
 
-impl<'r> StackReader<'r> {
+impl<'r> StackBuilder<'r> {
     pub(super) fn new(
         definitions: &'r Definitions<'r>,
         catalog: &'r Catalog<'r>,
@@ -107,14 +105,18 @@ impl<'r> StackReader<'r> {
             catalog,
             router,
             scheme: Scheme::Http,
-            stack: Stack::default(),
+            stack: MiddlewareStack::default(),
             count: 0,
             secrets: Vec::new(),
             warnings: Vec::new(),
         }
     }
 
-    pub(super) fn read(&mut self, names: &[String], scheme: Scheme) -> Result<Stack, String> {
+    pub(super) fn read(
+        &mut self,
+        names: &[String],
+        scheme: Scheme,
+    ) -> Result<MiddlewareStack, String> {
         self.scheme = scheme;
         self.count = 0;
         let result = self.add_all(names);
@@ -138,7 +140,7 @@ impl<'r> StackReader<'r> {
             let mut options = options.clone();
             let first = options.names().next().unwrap_or_default();
             let kind = first.split('.').next().unwrap_or_default().to_owned();
-            let mut own = options.take_below(&kind);
+            let mut own = options.take_nested(&kind);
             let switch = options.take(&kind);
             if kind == "chain" {
                 let mut members = own.take_list("middlewares");
@@ -212,7 +214,7 @@ impl<'r> StackReader<'r> {
                 })?);
             }
         }
-        if TOLERANT.contains(&kind) && *options != Options::default() {
+        if LENIENT_MIDDLEWARES.contains(&kind) && *options != Options::default() {
             let unknown = Vec::from_iter(std::mem::take(options).names()).join("`, `");
             self.warnings
                 .push(format!("ignores `{unknown}` of its middleware `{name}`"));
@@ -220,16 +222,16 @@ impl<'r> StackReader<'r> {
         Ok(())
     }
 
-    /// Adds a plugin whose texts are literal.
+    /// Adds a plugin, escaping anything in its settings that looks like a secret reference.
     fn push(&mut self, mut entry: Value) {
-        for text in texts_in(&mut entry) {
+        for text in strings_mut(&mut entry) {
             *text = literal(text, &mut self.secrets);
         }
         self.stack.plugins.push(entry);
     }
 
     fn headers(&mut self, options: &mut Options) -> Result<(), String> {
-        // These are from Traefik 2.
+        // The `ssl*` options exist only in Traefik 2.
         let redirects = options.take_flag("sslredirect")? == Some(true);
         let is_temporary = options.take_flag("ssltemporaryredirect")? == Some(true);
         options.take("sslhost");
@@ -243,7 +245,7 @@ impl<'r> StackReader<'r> {
         Ok(())
     }
 
-    /// `port` is empty, or begins with its colon.
+    /// Adds a redirect unless the request already uses `scheme`. `port` is empty or includes the leading colon.
     fn redirect(&mut self, scheme: &str, port: &str, is_permanent: bool) {
         if scheme == self.scheme.name() {
             return;
@@ -252,7 +254,7 @@ impl<'r> StackReader<'r> {
         self.stack.redirects = true;
     }
 
-    /// Bodies stream, so only the limit is left of it.
+    /// Applies only the size limit of `buffering`, because the gateway streams bodies.
     fn buffering(&mut self, options: &mut Options) -> Result<(), String> {
         let limit = options
             .take_number::<u64>("maxrequestbodybytes")?
@@ -268,10 +270,10 @@ impl<'r> StackReader<'r> {
             .take("scheme")
             .filter(|scheme| scheme == "http" || scheme == "https");
         let scheme = scheme.ok_or("`scheme` must be `http` or `https`")?;
-        let usual_port = if scheme == "https" { 443 } else { 80 };
+        let default_port = if scheme == "https" { 443 } else { 80 };
         let port = options
             .take_number::<u16>("port")?
-            .filter(|port| *port != usual_port);
+            .filter(|port| *port != default_port);
         let port = port.map(|port| format!(":{port}")).unwrap_or_default();
         let is_permanent = options.take_flag("permanent")? == Some(true);
         self.redirect(&scheme, &port, is_permanent);
@@ -279,14 +281,14 @@ impl<'r> StackReader<'r> {
     }
 
     fn basic_auth(&mut self, name: &str, options: &mut Options) -> Result<(), String> {
-        self.stack.begin_login();
+        self.stack.begin_auth();
         let listed = options.take_list("users");
         let mut lines = match options.take("usersfile") {
             Some(path) => self.catalog.files.users(&path)?,
             None => Vec::new(),
         };
         lines.extend(listed.iter().map(String::as_str));
-        // The last line for a user counts.
+        // If a user appears more than once, the last entry wins.
         let by_user: BTreeMap<_, _> = lines
             .into_iter()
             .map(|line| (line.split(':').next(), line))
@@ -317,7 +319,7 @@ impl<'r> StackReader<'r> {
     }
 
     fn forward_auth(&mut self, options: &mut Options) -> Result<(), String> {
-        self.stack.begin_login();
+        self.stack.begin_auth();
         let passes_cookies = !options.take_list("addauthcookiestoresponse").is_empty();
         let mut config = json!({
             "address": options.require("address")?,
@@ -328,7 +330,7 @@ impl<'r> StackReader<'r> {
         if !sent.is_empty() {
             config["request_headers"] = json!(sent);
         }
-        // `proxy.trusted_proxies` decides on the first, and the gateway has its own limits.
+        // `proxy.trusted_proxies` replaces `trustforwardheader`, and the gateway has its own size limits.
         for ignored in ["trustforwardheader", "maxresponsebodysize", "headerfield"] {
             options.take(ignored);
         }

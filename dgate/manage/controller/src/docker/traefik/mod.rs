@@ -1,4 +1,4 @@
-//! Turns the labels `traefik.…` of containers into resources of the gateway, with the meaning that they have in Traefik.
+//! Translates `traefik.*` container labels into gateway resources, preserving Traefik's semantics.
 
 mod budget;
 mod definitions;
@@ -22,17 +22,17 @@ pub(super) use files::Files;
 
 use super::application::{Application, Translation};
 use super::container::Container;
-use crate::resource::Wanted;
+use crate::resource::DesiredResource;
 use definitions::{Catalog, Definitions};
 use entry_points::Tier;
 use matcher::Alternative;
 use router::{RankedRoute, Router};
 use std::collections::HashSet;
 
-/// The most routes that answer 500 for a container whose labels are too large.
+/// The maximum number of fail-closed routes for a container with oversized labels.
 const MAX_CLOSED_ROUTES: usize = 1000;
 
-/// What Traefik has outside the labels.
+/// The Traefik configuration that does not come from labels.
 #[derive(Default)]
 pub(super) struct TraefikSetup {
     pub(super) entry_points: EntryPoints,
@@ -63,12 +63,13 @@ pub(super) fn translate(
                 .collect(),
         );
     }
-    refuse_unknown_methods(&mut routers);
+    reject_unknown_methods(&mut routers);
     let mut routes = Vec::new();
     for (definitions, routers) in all.iter().zip(&routers) {
-        let own = routes_of(definitions, routers, translation);
+        let output = container_routes(definitions, routers, translation);
         routes.extend(
-            own.into_iter()
+            output
+                .into_iter()
                 .map(|route| (definitions.application, route)),
         );
     }
@@ -76,25 +77,24 @@ pub(super) fn translate(
     let mut added = HashSet::new();
     routes.retain(|(_, route)| added.insert(route.resource.key.clone()));
     for ((application, RankedRoute { resource, .. }), position) in routes.into_iter().zip(1..) {
-        // The priorities are negative, so the routes of people come first.
+        // Negative priorities give manually created routes precedence.
         let priority = -position;
-        application.add(translation, Wanted { resource, priority });
+        application.add(translation, DesiredResource { resource, priority });
     }
 }
 
-/// A router with `!Method` misses unknown methods. They must not get past it through another router of its container, or
-/// of a container with the same host.
-fn refuse_unknown_methods(by_container: &mut [Vec<Router<'_>>]) {
+/// Prevents unknown methods from bypassing a `!Method` router, which matches only known methods. All routers of the same container, or of a container with the same host, are restricted to known methods too.
+fn reject_unknown_methods(by_container: &mut [Vec<Router<'_>>]) {
     let all = by_container.iter().flatten().flat_map(Router::alternatives);
     let hosts: HashSet<_> = all
-        .filter(|one| one.excludes_methods)
-        .map(|one| one.host.clone())
+        .filter(|alternative| alternative.excludes_methods)
+        .map(|alternative| alternative.host.clone())
         .collect();
     for routers in by_container {
         if routers
             .iter()
             .flat_map(Router::alternatives)
-            .any(|one| hosts.contains(&one.host))
+            .any(|alternative| hosts.contains(&alternative.host))
         {
             routers
                 .iter_mut()
@@ -103,7 +103,7 @@ fn refuse_unknown_methods(by_container: &mut [Vec<Router<'_>>]) {
     }
 }
 
-fn routes_of(
+fn container_routes(
     definitions: &Definitions<'_>,
     routers: &[Router<'_>],
     translation: &mut Translation,
@@ -121,35 +121,36 @@ fn routes_of(
     })
 }
 
-/// It fails if the labels, or the resources for them, are too large.
+/// Translates a container's routers. Fails if the labels or the resulting resources are too large.
 fn translate_routers(
     definitions: &Definitions<'_>,
     routers: &[Router<'_>],
     translation: &mut Translation,
 ) -> Result<Vec<RankedRoute>, String> {
     let application = definitions.application;
-    application.main.check_label_size()?;
+    application.primary.check_label_size()?;
     definitions.budget.check()?;
-    let mut own = Translation::default();
+    let mut output = Translation::default();
     let error = routers
         .iter()
-        .find_map(Router::leak)
-        .or(stray_label(application.main));
+        .find_map(Router::bypass_error)
+        .or(ignored_label_error(application.primary));
     if let Some(error) = &error {
-        application.warn(&mut own, error);
+        application.warn(&mut output, error);
     }
     let mut routes = Vec::new();
     for router in routers {
-        routes.extend(router.routes(error.as_ref(), &mut own)?);
+        routes.extend(router.routes(error.as_ref(), &mut output)?);
     }
-    translation.wanted.extend(own.wanted);
-    translation.problems.extend(own.problems);
+    translation.desired.extend(output.desired);
+    translation.problems.extend(output.problems);
     Ok(routes)
 }
 
-/// The routes for a container whose labels are too large. If even its rules are too many, their whole hosts are closed.
+/// Builds routes that respond with 500 for a container with oversized labels. If there are too many rules, the routes cover entire hosts.
 fn closed_routes(routers: &[Router<'_>]) -> Vec<RankedRoute> {
-    let has_room = routers.iter().flat_map(Router::alternatives).count() <= MAX_CLOSED_ROUTES;
+    let is_within_limit =
+        routers.iter().flat_map(Router::alternatives).count() <= MAX_CLOSED_ROUTES;
     let mut routes = Vec::new();
     for router in routers {
         let mut hosts = HashSet::new();
@@ -158,39 +159,39 @@ fn closed_routes(routers: &[Router<'_>]) -> Vec<RankedRoute> {
             if routes.len() == MAX_CLOSED_ROUTES {
                 return routes;
             }
-            if has_room && (host.is_some() || alternative.unsupported.is_none()) {
-                routes.push(router.with_status(alternative, Tier::OwnListener, 500));
+            if is_within_limit && (host.is_some() || alternative.unsupported.is_none()) {
+                routes.push(router.with_status(alternative, Tier::Direct, 500));
             } else if host.is_some() && hosts.insert(host) {
                 let whole_host = Alternative {
                     host: alternative.host.clone(),
                     ..Alternative::default()
                 };
-                routes.push(router.with_status(&whole_host, Tier::OwnListener, 500));
+                routes.push(router.with_status(&whole_host, Tier::Direct, 500));
             }
         }
     }
     routes
 }
 
-/// Describes a label that is not read and may restrict access.
-fn stray_label(container: &Container) -> Option<String> {
+/// Returns an error message for an ignored label that may be intended to restrict access.
+fn ignored_label_error(container: &Container) -> Option<String> {
     let label = container
         .labels
         .keys()
-        .find(|label| is_stray(&label.to_ascii_lowercase()))?;
+        .find(|label| is_ignored_restriction(&label.to_ascii_lowercase()))?;
     Some(format!(
         "the label `{label}` has no effect here, and may restrict access"
     ))
 }
 
-fn is_stray(label: &str) -> bool {
+fn is_ignored_restriction(label: &str) -> bool {
     let parts: Vec<_> = label.split('.').collect();
     match parts[..] {
         ["traefik", "http", section, ..] => {
             !["routers", "services", "middlewares"].contains(&section)
         }
         ["traefik", "tcp" | "udp", ..] | ["dgate", "network"] => false,
-        // Those of Traefik 1.
+        // Access control labels from Traefik 1.
         ["traefik", ..] => parts
             .iter()
             .any(|part| ["auth", "whitelist", "whitelistsourcerange"].contains(part)),

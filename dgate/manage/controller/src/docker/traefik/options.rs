@@ -1,21 +1,20 @@
-//! The options of one router, service or middleware of Traefik, by names such as `basicauth.users`. They come from labels
-//! or from a file. Traefik ignores the case of the names.
+//! The options of one Traefik router, service or middleware, read from labels or a file. Keys such as `basicauth.users` are case-insensitive, as in Traefik.
 
 use crate::docker::container::Container;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Ends each item of a list from a file, because such items can have commas.
+/// Terminates each list item read from a file, because such items can contain commas.
 const END_OF_ITEM: char = '\0';
 
-/// In a file, each option repeats the names of the maps around it.
+/// Limits flattened option names, each of which repeats the keys of all enclosing maps.
 const MAX_NAME_LENGTH: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Options(BTreeMap<String, String>);
 
-/// The routers, services or middlewares of a container, by their names.
+/// Returns a container's routers, services or middlewares, keyed by name.
 pub(super) fn section(container: &Container, section: &str) -> BTreeMap<String, Options> {
     let prefix = format!("traefik.http.{section}.");
     let mut found = BTreeMap::<_, Options>::new();
@@ -34,7 +33,7 @@ pub(super) fn section(container: &Container, section: &str) -> BTreeMap<String, 
     found
 }
 
-/// Each method removes what it reads, so the rest is what cannot be translated.
+/// The `take` methods remove the options they read, so any remaining option is unsupported.
 impl Options {
     pub(super) fn from_tree(tree: &Value) -> Result<Self, String> {
         let mut options = Self::default();
@@ -49,7 +48,7 @@ impl Options {
             ));
         }
         let text = match tree {
-            // As in `compress: {}`.
+            // An empty map enables a middleware, as in `compress: {}`.
             Value::Object(fields) if fields.is_empty() && !name.contains('.') => "true".to_owned(),
             Value::Object(fields) => {
                 for (field, value) in fields {
@@ -67,7 +66,7 @@ impl Options {
         Ok(())
     }
 
-    /// In bytes.
+    /// The total size of all names and values in bytes.
     pub(super) fn size(&self) -> usize {
         self.0
             .iter()
@@ -84,7 +83,7 @@ impl Options {
             .ok_or_else(|| format!("`{name}` is missing"))
     }
 
-    /// Zero counts as not set.
+    /// Removes and parses a duration. Zero is treated as unset.
     pub(super) fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, String> {
         let Some(text) = self.take(name) else {
             return Ok(None);
@@ -132,8 +131,8 @@ impl Options {
             .map_err(|_| format!("`{name}` is not a valid number"))
     }
 
-    /// The options below a name, without that name.
-    pub(super) fn take_below(&mut self, name: &str) -> Self {
+    /// Removes the options nested under `name`, and returns them without that prefix.
+    pub(super) fn take_nested(&mut self, name: &str) -> Self {
         let prefix = format!("{name}.");
         let below = self
             .0
@@ -180,7 +179,7 @@ fn scalar_text(value: &Value) -> String {
     }
 }
 
-/// A duration of Go, or a number of seconds.
+/// Parses a Go duration such as `1m30s`, or a number of seconds.
 fn parse_duration(text: &str) -> Option<Duration> {
     if let Ok(seconds) = text.parse() {
         return Some(Duration::from_secs(seconds));

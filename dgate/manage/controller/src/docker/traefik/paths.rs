@@ -1,4 +1,4 @@
-//! The path patterns of the routes for a rule of Traefik. Those for a single `stripprefix` also capture the rest of the path.
+//! Builds route path patterns for a Traefik rule. With a single `stripprefix` middleware, the patterns also capture the remainder of the path.
 
 use crate::resource::plugin;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 #[derive(Clone)]
 pub(super) enum Paths {
     Text(PathRule),
-    /// As the gateway writes it.
+    /// A pattern in the gateway's syntax.
     Pattern(String),
 }
 
@@ -29,7 +29,7 @@ impl Paths {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PathRule {
     pub(super) text: String,
-    /// Otherwise it is a prefix of the text, whatever the segments are.
+    /// Whether the whole path must match. Otherwise, `text` is a string prefix that ignores segment boundaries.
     pub(super) is_exact: bool,
 }
 
@@ -41,7 +41,7 @@ impl PathRule {
         }
     }
 
-    /// The paths that both match.
+    /// Returns a rule for the paths that both rules match.
     fn intersect(&self, other: &Self) -> Option<Self> {
         let covers = |wide: &Self, narrow: &Self| {
             wide == narrow || (!wide.is_exact && narrow.text.starts_with(&wide.text))
@@ -73,7 +73,7 @@ impl RoutePath {
         }
     }
 
-    /// `path` starts with `prefix`.
+    /// Builds a pattern that strips `prefix`. `path` must start with `prefix`.
     fn without_prefix(path: &PathRule, prefix: &str) -> Self {
         let remainder = &path.text[prefix.len()..];
         let (slash, remainder) = match remainder.strip_prefix('/') {
@@ -92,7 +92,7 @@ impl RoutePath {
         }
     }
 
-    /// Sets the path of a route that has `plugins`, and adds what removes the prefix.
+    /// Sets the route's path and configures prefix stripping. The route must have a `plugins` array.
     pub(super) fn write_to(&self, route: &mut Value) {
         route["paths"] = json!([self.pattern]);
         let Some(prefix) = &self.stripped else {
@@ -101,14 +101,14 @@ impl RoutePath {
         let Some(plugins) = route["plugins"].as_array_mut() else {
             return;
         };
-        // Without its brace, a reference to a secret is text.
+        // Encoding the brace prevents the prefix from being interpreted as a secret reference.
         let header = json!({"headers": {"x-forwarded-prefix": prefix.replace('{', "%7B")}});
         plugins.push(plugin("request-transform", json!({"append": header})));
         route["upstream_path"] = json!("/{rest}");
     }
 }
 
-/// A route for each prefix that the paths can have, and then one for the other paths.
+/// Returns a pattern for each prefix that overlaps `path`, followed by one for any remaining paths.
 pub(super) fn with_prefixes(path: &PathRule, prefixes: &[String]) -> Vec<RoutePath> {
     let mut routes = Vec::new();
     for prefix in prefixes {

@@ -1,6 +1,6 @@
-//! The middlewares of Traefik that redirect by a regular expression, or change the path. Each works on the result of the
-//! one before, and an expression can span scheme, host, path and query. No field of a route can say that, so they become
-//! the steps of a JavaScript module.
+//! Translates the Traefik middlewares that rewrite the path or redirect by regular expression.
+//!
+//! Each middleware operates on the previous one's output, and an expression can span scheme, host, path and query. Route fields cannot express this, so the middlewares run as steps in a JavaScript module.
 
 use super::budget::Budget;
 use super::expression::{compile, to_javascript};
@@ -20,7 +20,7 @@ pub(super) static MODULE: LazyLock<Arc<Resource>> = LazyLock::new(|| {
         "type": "javascript",
         "private": true,
         "permissions": {"state": []},
-        // Unlike those of Go, the expressions of JavaScript can backtrack for a long time.
+        // Unlike Go's, JavaScript's regular expressions can backtrack catastrophically.
         "limits": {"cpu": "100ms"},
     });
     Resource::new(key, "dgate-controller", fields, Vec::new())
@@ -50,7 +50,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// `None` for another kind of middleware.
+    /// Parses a middleware into a step. Returns `None` if `kind` is not a rewriting middleware.
     pub(super) fn from_options(
         kind: &str,
         options: &mut Options,
@@ -89,7 +89,7 @@ impl Step {
         }))
     }
 
-    /// Whether it seems to redirect every URL of an origin such as `http://a.test`, judging by a few samples.
+    /// Estimates from sample paths whether this step redirects every URL of an origin such as `http://a.test`.
     pub(super) fn redirects_all_of(&self, origin: &str) -> bool {
         let Self::RedirectRegex {
             replacement: Replacement {
@@ -111,9 +111,9 @@ impl Step {
 pub(super) struct Replacement {
     #[serde(skip)]
     regex: Regex,
-    /// The expression for JavaScript.
+    /// The expression in JavaScript syntax.
     source: String,
-    /// The name of each group, or an empty text.
+    /// The capture group names, with an empty string for each unnamed group.
     groups: Vec<String>,
     replacement: String,
 }

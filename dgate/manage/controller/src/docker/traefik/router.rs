@@ -1,10 +1,10 @@
-//! Turns a router of Traefik into routes: one for each alternative of its rule, and each way by which requests arrive.
+//! Translates a Traefik router into routes: one per rule alternative and listener binding.
 
 use super::budget::ROUTE_COST;
 use super::definitions::{Catalog, Definitions};
-use super::entry_points::{Entrance, SCHEME_HEADER, Scheme, Selection, Tier, Treatment};
+use super::entry_points::{Binding, SCHEME_HEADER, Scheme, SchemeHandling, Selection, Tier};
 use super::matcher::{Alternative, KNOWN_METHODS};
-use super::middlewares::{Stack, StackReader, scheme_redirect};
+use super::middlewares::{MiddlewareStack, StackBuilder, scheme_redirect};
 use super::options::Options;
 use super::paths::{Paths, with_prefixes};
 use super::rewrite::{MODULE, Step};
@@ -16,12 +16,12 @@ use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// The order of routes. Traefik has one for all hosts.
+/// The sort key of a route. Traefik uses a single order across all hosts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     tier: Tier,
     priority: Reverse<i64>,
-    /// Of two routers with the same rule, that with `tls` is meant for HTTPS, and often has the login.
+    /// Breaks ties in favor of the router with `tls`, which is intended for HTTPS and often carries the authentication.
     lacks_tls: bool,
 }
 
@@ -30,27 +30,27 @@ pub(super) struct RankedRoute {
     pub(super) resource: Arc<Resource>,
 }
 
-/// Where a router's requests go.
+/// The middlewares and service that handle a router's requests.
 struct Target {
-    /// A middleware after a redirect concerns only the other scheme, and so does its error.
-    http: Result<Stack, String>,
-    https: Result<Stack, String>,
-    /// A router that only redirects needs none.
+    /// Each scheme has its own result, because an invalid middleware after a redirect affects only the other scheme.
+    http: Result<MiddlewareStack, String>,
+    https: Result<MiddlewareStack, String>,
+    /// An error here is harmless if the router only redirects.
     service: Result<ResourceKey, String>,
     secrets: Vec<ResourceKey>,
 }
 
 impl Target {
-    fn treatment(&self) -> Treatment {
+    fn scheme_handling(&self) -> SchemeHandling {
         let (Ok(http), Ok(https)) = (&self.http, &self.https) else {
-            return Treatment::Different;
+            return SchemeHandling::Different;
         };
         if http.redirects && !https.restricts {
-            Treatment::OnlyRedirects
-        } else if http == https && http.before_login.is_none() {
-            Treatment::Same
+            SchemeHandling::OnlyRedirects
+        } else if http == https && http.before_auth.is_none() {
+            SchemeHandling::Same
         } else {
-            Treatment::Different
+            SchemeHandling::Different
         }
     }
 }
@@ -81,7 +81,7 @@ impl<'r> Router<'r> {
             .get("priority")
             .and_then(|priority| priority.parse().ok());
         let length = i64::try_from(rule.len()).unwrap_or_default();
-        let mut tls = options.take_below("tls");
+        let mut tls = options.take_nested("tls");
         let has_tls = options
             .take_flag("tls")
             .map(|flag| flag.unwrap_or(tls != Options::default()));
@@ -113,16 +113,16 @@ impl<'r> Router<'r> {
         }
     }
 
-    /// Why its requests may reach other routers of the container, without its middlewares.
-    pub(super) fn leak(&self) -> Option<String> {
+    /// Returns an error if requests could bypass this router's middlewares by falling through to another router of the container.
+    pub(super) fn bypass_error(&self) -> Option<String> {
         if let Err(cause) = &self.alternatives {
             return Some(cause.clone());
         }
         let mut for_many_hosts = self
             .alternatives()
             .iter()
-            .filter(|one| one.exact_host().is_none());
-        let matcher = for_many_hosts.find_map(|one| one.unsupported.as_ref())?;
+            .filter(|alternative| alternative.exact_host().is_none());
+        let matcher = for_many_hosts.find_map(|alternative| alternative.unsupported.as_ref())?;
         let middlewares = self.options.clone().take_list("middlewares");
         let only_redirects = middlewares.iter().all(|name| {
             let options = self.catalog.middleware(self.definitions, name);
@@ -140,7 +140,7 @@ impl<'r> Router<'r> {
         })
     }
 
-    /// Its routes. `error` closes them all. It fails if the budget of the container is spent.
+    /// Builds the router's routes, which all respond with 500 if `error` is set. Fails if the container's budget is exhausted.
     pub(super) fn routes(
         &self,
         error: Option<&String>,
@@ -150,13 +150,16 @@ impl<'r> Router<'r> {
             Some(error) => Err(error.clone()),
             None => self.target(translation),
         };
-        let treatment = target.as_ref().map_or(Treatment::Same, Target::treatment);
-        let entrances = match &self.listeners {
-            Ok(listeners) if self.check_tls_options(translation).is_ok() => {
-                self.catalog.entry_points.entrances(listeners, treatment)
-            }
-            // No listener is known to be safe.
-            _ => vec![Entrance::anywhere(Tier::OwnListener)],
+        let scheme_handling = target
+            .as_ref()
+            .map_or(SchemeHandling::Same, Target::scheme_handling);
+        let bindings = match &self.listeners {
+            Ok(listeners) if self.check_tls_options(translation).is_ok() => self
+                .catalog
+                .entry_points
+                .bindings(listeners, scheme_handling),
+            // No listener is known to be safe, so fail closed on all of them.
+            _ => vec![Binding::all_listeners(Tier::Direct)],
         };
         let mut routes = Vec::new();
         for alternative in self.alternatives() {
@@ -165,7 +168,7 @@ impl<'r> Router<'r> {
                 .as_ref()
                 .map(|matcher| format!("`{matcher}` in a rule is not supported"));
             let target = match &unsupported {
-                // Closing it would close the hosts of all containers.
+                // Failing closed without an exact host would block the hosts of all containers.
                 Some(cause) if alternative.exact_host().is_none() => {
                     self.warn(translation, &format!("is ignored, because {cause}"));
                     continue;
@@ -173,43 +176,47 @@ impl<'r> Router<'r> {
                 Some(cause) => Err(cause),
                 None => target.as_ref(),
             };
-            for entrance in entrances
+            for binding in bindings
                 .iter()
-                .filter(|entrance| agree_on_scheme(alternative, entrance))
+                .filter(|binding| allows_scheme(alternative, binding))
             {
                 let open = target.map_err(String::clone).and_then(|target| {
-                    self.open_routes(alternative, entrance, target, translation)
+                    self.serving_routes(alternative, binding, target, translation)
                 });
                 match open {
                     Ok(open) => routes.extend(open),
                     Err(cause) => {
                         self.definitions.budget.spend(cause.len())?;
                         self.warn(translation, &format!("answers 500, because {cause}"));
-                        routes.push(self.answering(alternative, entrance, fixed_status(500)));
+                        routes.push(self.responder_route(alternative, binding, fixed_status(500)));
                     }
                 }
                 self.definitions.budget.check()?;
             }
             if !alternative.methods.is_empty() {
-                // The gateway would answer another method with 405, and pass HEAD on as GET.
+                // Without a fallback route, the gateway would respond to other methods with 405 and treat HEAD as GET.
                 let others = Alternative {
                     methods: Vec::new(),
                     ..alternative.clone()
                 };
-                routes.push(self.with_status(&others, Tier::LastResort, 404));
+                routes.push(self.with_status(&others, Tier::Fallback, 404));
             }
         }
         Ok(routes)
     }
 
-    /// A route that answers with a status on all listeners.
+    /// Builds a route that responds with a fixed status on all listeners.
     pub(super) fn with_status(
         &self,
         alternative: &Alternative,
         tier: Tier,
         status: u16,
     ) -> RankedRoute {
-        self.answering(alternative, &Entrance::anywhere(tier), fixed_status(status))
+        self.responder_route(
+            alternative,
+            &Binding::all_listeners(tier),
+            fixed_status(status),
+        )
     }
 
     fn warn(&self, translation: &mut Translation, message: &str) {
@@ -225,10 +232,10 @@ impl<'r> Router<'r> {
         let service = options.take("service");
         options.take_number::<i64>("priority")?;
         options.take("rulesyntax");
-        options.take_below("observability");
+        options.take_nested("observability");
         options.finish()?;
 
-        let mut reader = StackReader::new(self.definitions, self.catalog, self.name);
+        let mut reader = StackBuilder::new(self.definitions, self.catalog, self.name);
         let http = reader.read(&middlewares, Scheme::Http);
         let https = reader.read(&middlewares, Scheme::Https);
         if let (Err(cause), Err(_)) = (&http, &https) {
@@ -246,14 +253,14 @@ impl<'r> Router<'r> {
             self.definitions.application.add(translation, secret);
         }
         let forwarding = https.iter().chain(&http).find(|stack| !stack.redirects);
-        let additions = forwarding
+        let overrides = forwarding
             .map(|stack| stack.service.clone())
             .unwrap_or_default();
         let service = self.definitions.add_service(
             self.catalog,
             service.as_deref(),
             self.name,
-            &additions,
+            &overrides,
             translation,
         );
         Ok(Target {
@@ -276,127 +283,127 @@ impl<'r> Router<'r> {
                 .listeners
                 .as_ref()
                 .is_ok_and(|listeners| listeners.has_websecure);
-        if serves_https && let Some(file) = self.catalog.files.unread_tls_options() {
+        if serves_https && let Some(file) = self.catalog.files.unreadable_tls_file() {
             return Err(format!(
-                "{} cannot be read, and may ask for client certificates: correct it",
+                "{} cannot be read, and may request client certificates: correct it",
                 file.display()
             ));
         }
-        match self.catalog.files.asks_for_certificates(name) {
+        match self.catalog.files.requests_client_certificates(name) {
             Some(true) if serves_https => Err(format!(
-                "the `tls.options` `{name}` ask for client certificates: move `clientAuth` to `mtls` of a domain"
+                "the `tls.options` `{name}` request client certificates: move `clientAuth` to a domain's `mtls` setting"
             )),
             _ if name == "default" => Ok(()),
             None => Err(format!(
-                "the `tls.options` `{name}` may ask for client certificates: name their file in `--traefik-file`"
+                "the `tls.options` `{name}` may request client certificates: name their file in `--traefik-file`"
             )),
             Some(_) => {
                 self.warn(
                     translation,
-                    "has the TLS settings of the gateway in place of its `tls.options`",
+                    "uses the gateway's TLS settings instead of its `tls.options`",
                 );
                 Ok(())
             }
         }
     }
 
-    fn open_routes(
+    fn serving_routes(
         &self,
         alternative: &Alternative,
-        entrance: &Entrance,
+        binding: &Binding,
         target: &Target,
         translation: &mut Translation,
     ) -> Result<Vec<RankedRoute>, String> {
         if matches!(
-            entrance.tier,
-            Tier::RedirectOfEntryPoint | Tier::RedirectToHttps
+            binding.tier,
+            Tier::EntryPointRedirect | Tier::RedirectToHttps
         ) {
-            return Ok(vec![self.answering(
+            return Ok(vec![self.responder_route(
                 alternative,
-                entrance,
+                binding,
                 scheme_redirect("https", "", true),
             )]);
         }
-        let scheme = entrance.scheme.unwrap_or(Scheme::Https);
+        let scheme = binding.scheme.unwrap_or(Scheme::Https);
         let stack = if scheme == Scheme::Http {
             &target.http
         } else {
             &target.https
         };
         let stack = stack.as_ref().map_err(String::clone)?;
-        let mut needs = target.secrets.clone();
+        let mut dependencies = target.secrets.clone();
         let mut fields = json!({"paths": [alternative.paths.pattern()], "plugins": stack.plugins});
         if let Some(bytes) = stack.max_body {
             fields["max_body"] = json!(format!("{bytes}B"));
         }
         if stack.redirects {
-            return Ok(vec![self.route(alternative, entrance, fields, needs)]);
+            return Ok(vec![self.route(alternative, binding, fields, dependencies)]);
         }
         let origin = format!(
             "{}://{}",
             scheme.name(),
             alternative.exact_host().unwrap_or("any.invalid")
         );
-        let service = if let Some(plugins) = stack.plugins_for_moved_origin(&origin) {
+        let service = if let Some(plugins) = stack.plugins_for_redirected_origin(&origin) {
             fields["plugins"] = json!(plugins);
             self.definitions.add_empty_service(translation)
         } else if target.service.is_err()
-            && target.treatment() == Treatment::OnlyRedirects
-            && entrance.tier == Tier::PlainRouterBehindProxy
+            && target.scheme_handling() == SchemeHandling::OnlyRedirects
+            && binding.tier == Tier::PlainRouterBehindProxy
         {
             return Ok(Vec::new());
         } else {
             target.service.clone()?
         };
         fields["service"] = json!(*service.name);
-        needs.push(service);
+        dependencies.push(service);
         match (&stack.steps[..], &alternative.paths) {
             ([], _) => {}
-            // The commonest case needs no JavaScript.
+            // A single `stripprefix`, the most common case, needs no JavaScript.
             ([Step::StripPrefix { prefixes }], Paths::Text(path)) => {
                 let mut routes = Vec::new();
                 for path in with_prefixes(path, prefixes) {
                     self.definitions.budget.check()?;
                     let mut fields = fields.clone();
                     path.write_to(&mut fields);
-                    routes.push(self.route(alternative, entrance, fields, needs.clone()));
+                    routes.push(self.route(alternative, binding, fields, dependencies.clone()));
                 }
                 return Ok(routes);
             }
             (steps, _) => {
                 fields["modules"] =
                     json!([{"name": *MODULE.key.name, "env": {"STEPS": {"json": steps}}}]);
-                needs.push(MODULE.key.clone());
+                dependencies.push(MODULE.key.clone());
                 self.definitions
                     .application
                     .add(translation, MODULE.clone());
             }
         }
-        Ok(vec![self.route(alternative, entrance, fields, needs)])
+        Ok(vec![self.route(alternative, binding, fields, dependencies)])
     }
 
-    /// A route on which one plugin answers.
-    fn answering(
+    /// Builds a route in which a single plugin generates the response.
+    fn responder_route(
         &self,
         alternative: &Alternative,
-        entrance: &Entrance,
+        binding: &Binding,
         plugin: Value,
     ) -> RankedRoute {
         let fields = json!({"paths": [alternative.paths.pattern()], "plugins": [plugin]});
-        self.route(alternative, entrance, fields, Vec::new())
+        self.route(alternative, binding, fields, Vec::new())
     }
 
-    /// Adds the other conditions to `fields`, which have the `paths`.
+    /// Builds a route by adding the remaining match conditions to `fields`, which must contain `paths`.
     fn route(
         &self,
         alternative: &Alternative,
-        entrance: &Entrance,
+        binding: &Binding,
         mut fields: Value,
-        needs: Vec<ResourceKey>,
+        dependencies: Vec<ResourceKey>,
     ) -> RankedRoute {
         let mut headers = alternative.headers.clone();
         headers.extend(
-            entrance
+            binding
                 .scheme
                 .map(|scheme| (SCHEME_HEADER.to_owned(), scheme.name().to_owned())),
         );
@@ -404,7 +411,7 @@ impl<'r> Router<'r> {
         for (name, condition) in [
             ("hosts", json!(alternative.host.as_slice())),
             ("methods", json!(alternative.methods)),
-            ("ports", json!(entrance.ports)),
+            ("ports", json!(binding.ports)),
             ("headers", json!(headers)),
         ] {
             if condition != json!([]) && condition != json!({}) {
@@ -414,10 +421,10 @@ impl<'r> Router<'r> {
         }
         let application = self.definitions.application;
         let key = application.key(Kind::Route, self.name, &identity);
-        let resource = application.resource(key, fields, needs);
+        let resource = application.resource(key, fields, dependencies);
         self.definitions.budget.count(ROUTE_COST + resource.size());
         let rank = Rank {
-            tier: entrance.tier,
+            tier: binding.tier,
             priority: Reverse(self.priority),
             lacks_tls: !self.has_tls,
         };
@@ -425,9 +432,9 @@ impl<'r> Router<'r> {
     }
 }
 
-/// Whether a rule that tests the header with the scheme accepts that of an entrance.
-fn agree_on_scheme(alternative: &Alternative, entrance: &Entrance) -> bool {
-    entrance
+/// Whether the rule's `X-Forwarded-Proto` conditions, if any, allow the binding's scheme.
+fn allows_scheme(alternative: &Alternative, binding: &Binding) -> bool {
+    binding
         .scheme
         .is_none_or(|scheme| !alternative.excluded_schemes.contains(&scheme))
 }

@@ -1,5 +1,4 @@
-//! Parses the rule of a Traefik router, and multiplies it out: `A && !(B && C)` becomes the alternatives `A && !B` and
-//! `A && !C`. Each of them fits into one route.
+//! Parses a Traefik router rule into disjunctive normal form. For example, `A && !(B && C)` becomes the alternatives `A && !B` and `A && !C`, each of which can be expressed as one route.
 
 use super::budget::Budget;
 use super::matcher::{Alternative, Matcher, Term};
@@ -9,8 +8,8 @@ const MAX_LENGTH: usize = 32 << 10;
 const MAX_ALTERNATIVES: usize = 256;
 const MAX_DEPTH: usize = 32;
 
-/// A request has to meet all terms of one of the lists.
-type Choices = Vec<Vec<Term>>;
+/// A disjunction of conjunctions: a request must satisfy every term in at least one list.
+type Disjunction = Vec<Vec<Term>>;
 
 pub(super) fn parse(rule: &str, budget: &Budget) -> Result<Vec<Alternative>, String> {
     if rule.len() > MAX_LENGTH {
@@ -44,7 +43,7 @@ enum Operator {
 struct Parser<'r> {
     rest: &'r str,
     depth: usize,
-    /// Whether an odd number of `!` applies here. The two operators then change places.
+    /// Whether an odd number of `!` operators applies. If so, `&&` and `||` are swapped (De Morgan's laws).
     is_negated: bool,
     budget: &'r Budget,
 }
@@ -73,10 +72,10 @@ impl Parser<'_> {
 
     fn join(
         &self,
-        mut left: Choices,
+        mut left: Disjunction,
         operator: Operator,
-        right: Choices,
-    ) -> Result<Choices, String> {
+        right: Disjunction,
+    ) -> Result<Disjunction, String> {
         if (operator == Operator::Or) != self.is_negated {
             check_count(left.len() + right.len())?;
             left.extend(right);
@@ -84,9 +83,9 @@ impl Parser<'_> {
         }
         check_count(left.len() * right.len())?;
         let mut pairs = Vec::new();
-        for one in &left {
+        for first in &left {
             for other in &right {
-                let terms = [&one[..], &other[..]].concat();
+                let terms = [&first[..], &other[..]].concat();
                 self.budget.spend(size_of_val(&terms[..]))?;
                 pairs.push(terms);
             }
@@ -94,7 +93,7 @@ impl Parser<'_> {
         Ok(pairs)
     }
 
-    fn any_of(&mut self) -> Result<Choices, String> {
+    fn any_of(&mut self) -> Result<Disjunction, String> {
         let mut choices = self.all_of()?;
         while self.take("||") {
             let next = self.all_of()?;
@@ -103,7 +102,7 @@ impl Parser<'_> {
         Ok(choices)
     }
 
-    fn all_of(&mut self) -> Result<Choices, String> {
+    fn all_of(&mut self) -> Result<Disjunction, String> {
         let mut choices = self.operand()?;
         while self.take("&&") {
             let next = self.operand()?;
@@ -112,7 +111,7 @@ impl Parser<'_> {
         Ok(choices)
     }
 
-    fn operand(&mut self) -> Result<Choices, String> {
+    fn operand(&mut self) -> Result<Disjunction, String> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(format!("it is nested more than {MAX_DEPTH} times"));
@@ -133,7 +132,7 @@ impl Parser<'_> {
         Ok(alternatives)
     }
 
-    fn matcher(&mut self) -> Result<Choices, String> {
+    fn matcher(&mut self) -> Result<Disjunction, String> {
         let text = self.rest.trim_start();
         let (name, rest) = text.split_at(
             text.find(|c: char| !c.is_ascii_alphabetic())
@@ -167,7 +166,7 @@ impl Parser<'_> {
         let split = quote
             .and_then(|quote| self.rest.split_once(quote))
             .filter(|(text, _)| !text.is_empty());
-        let (text, rest) = split.ok_or_else(|| self.expected("a text between backticks"))?;
+        let (text, rest) = split.ok_or_else(|| self.expected("a string in backticks"))?;
         self.rest = rest;
         if quote == Some("`") {
             return Ok(text.to_owned());

@@ -1,36 +1,36 @@
-//! Turns a service of Traefik into one of the gateway. The containers of several applications can share it.
+//! Translates a Traefik service into a gateway service. Several applications can contribute endpoints to one service.
 
-use super::definitions::{Catalog, Definitions, own_name};
+use super::definitions::{Catalog, Definitions, docker_provider_name};
 use super::options::Options;
 use crate::docker::application::Translation;
 use crate::resource::ResourceKey;
 use dgate_model::resource::Kind;
 use serde_json::{Value, json};
 
-/// The service of Traefik for routers that only redirect.
+/// Traefik's placeholder service for routers that only redirect.
 const NO_SERVICE: &str = "noop@internal";
 
-/// What the middlewares of a router set on its service. With any of this, the router gets a service of its own.
+/// Service settings that come from a router's middlewares. If any is set, the router gets a dedicated service.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Additions {
+pub(super) struct ServiceOverrides {
     pub(super) retry: Value,
-    /// Those whose counts all routes of the router share.
+    /// Plugins with counters that all of the router's routes must share.
     pub(super) plugins: Vec<Value>,
 }
 
 impl Definitions<'_> {
-    /// Adds the service that a router names, or else the only one of its container.
+    /// Adds the service that a router references, defaulting to the container's only service.
     pub(super) fn add_service(
         &self,
         catalog: &Catalog<'_>,
         reference: Option<&str>,
         router: &str,
-        additions: &Additions,
+        overrides: &ServiceOverrides,
         translation: &mut Translation,
     ) -> Result<ResourceKey, String> {
         let name = match (reference, self.services.keys().next()) {
             (Some(NO_SERVICE), _) => return Ok(self.add_empty_service(translation)),
-            (Some(reference), _) => own_name(reference, "service")?,
+            (Some(reference), _) => docker_provider_name(reference, "service")?,
             (None, Some(only)) if self.services.len() == 1 => only.clone(),
             (None, _) => return Err("the container has several services: set `service`".to_owned()),
         };
@@ -45,11 +45,11 @@ impl Definitions<'_> {
         let mut fields = owner
             .service_fields(&name, owners, translation)
             .map_err(|cause| format!("of its service `{name}`: {cause}"))?;
-        fields["retry"] = additions.retry.clone();
+        fields["retry"] = overrides.retry.clone();
         fields["retry"]["on"] = json!(["connect_failure", "reset"]);
         let mut identity = json!("traefik");
-        if *additions != Additions::default() {
-            fields["plugins"] = json!(additions.plugins);
+        if *overrides != ServiceOverrides::default() {
+            fields["plugins"] = json!(overrides.plugins);
             identity = json!([self.application.names(), router]);
         }
         let application = owner.application;
@@ -60,7 +60,7 @@ impl Definitions<'_> {
         Ok(key)
     }
 
-    /// Adds a service that answers 503, for the requests that a redirect leaves.
+    /// Adds a service without endpoints, which responds with 503 to requests that are not redirected.
     pub(super) fn add_empty_service(&self, translation: &mut Translation) -> ResourceKey {
         let key = self
             .application
@@ -79,16 +79,16 @@ impl Definitions<'_> {
         translation: &mut Translation,
     ) -> Result<Value, String> {
         let mut options = self.services[name].clone();
-        let mut balancer = options.take_below("loadbalancer");
+        let mut balancer = options.take_nested("loadbalancer");
         options.finish()?;
-        balancer.take_below("server");
+        balancer.take_nested("server");
         let mut urls = self.endpoints(name, translation)?;
         for other in owners
             .iter()
-            .filter(|other| other.application.main.id != self.application.main.id)
+            .filter(|other| other.application.primary.id != self.application.primary.id)
         {
             if self.shares_services_with(other) {
-                // Its own routers report what is wrong with it.
+                // The other application's own routers report its errors.
                 urls.extend(other.endpoints(name, translation).unwrap_or_default());
             }
         }
@@ -99,7 +99,7 @@ impl Definitions<'_> {
             "preserve_host": balancer.take_flag("passhostheader")? != Some(false),
             "timeouts": {"request": "none", "idle": "none"},
         });
-        let mut cookie = balancer.take_below("sticky.cookie");
+        let mut cookie = balancer.take_nested("sticky.cookie");
         if balancer
             .take_flag("sticky.cookie")?
             .unwrap_or(cookie != Options::default())
@@ -124,12 +124,14 @@ impl Definitions<'_> {
     ) -> Result<Vec<Value>, String> {
         let mut server = self.services[service]
             .clone()
-            .take_below("loadbalancer.server");
+            .take_nested("loadbalancer.server");
         let weight: Option<u32> = server.take_number("weight")?;
         let keeps_path = server.take_flag("preservepath")? == Some(true);
         let urls = match server.take("url") {
             Some(_) if server.take("port").or(server.take("scheme")).is_some() => {
-                return Err("`url` excludes `port` and `scheme`: remove them".to_owned());
+                return Err(
+                    "`url` cannot be combined with `port` or `scheme`: remove them".to_owned(),
+                );
             }
             Some(url) => Vec::from_iter(
                 self.application
@@ -151,7 +153,7 @@ impl Definitions<'_> {
         server: &mut Options,
         translation: &mut Translation,
     ) -> Result<Vec<String>, String> {
-        let container = self.application.main;
+        let container = self.application.primary;
         let port = server
             .take_number("port")?
             .or(container.ports.first().copied());
@@ -182,7 +184,7 @@ fn endpoint_url(text: &str, keeps_path: bool) -> Result<String, String> {
     Ok(url)
 }
 
-/// Labels must not reach the unix sockets of the gateway.
+/// Allows only HTTP schemes, so that labels cannot target Unix sockets on the gateway's host.
 fn check_scheme(scheme: &str) -> Result<(), String> {
     if !["http", "https", "h2c"].contains(&scheme) {
         return Err("the scheme must be `http`, `https` or `h2c`".to_owned());

@@ -1,16 +1,15 @@
-//! The Service of a Gateway: a copy of the release's Service, with the Gateway's ports, address and `infrastructure`.
+//! Builds the manifest for a Gateway's dedicated Service. It copies the Helm release's Service (`--publish-service`) and adds the Gateway's ports, address and `infrastructure` metadata.
 
 use crate::kubernetes::objects::services::RELEASE_LABEL;
-use crate::kubernetes::objects::{Received, Spec};
-use crate::kubernetes::translate::WantedService;
+use crate::kubernetes::objects::{ApiObject, Spec};
+use crate::kubernetes::translate::DesiredService;
 use crate::resource::unique_name;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const MAX_LABEL: usize = 63;
 
-/// Parts of the names of annotations that only the release's Service may have. A copy would get its address, its load balancer
-/// or its DNS records, or be deleted by the tool that has installed it.
+/// Annotations containing these substrings are not copied. They would make the copy take over the original's address, load balancer or DNS records, or cause the deployment tool to delete it.
 const NOT_INHERITED: &[&str] = &[
     "helm.sh/",
     "argocd.argoproj.io/",
@@ -39,16 +38,16 @@ const NOT_INHERITED: &[&str] = &[
     "hetzner.cloud/hostname",
 ];
 
-pub(super) fn exposure(service: &Received) -> Value {
+pub(super) fn exposure(service: &ApiObject) -> Value {
     serde_json::from_str(&service.exposure).unwrap_or_default()
 }
 
-/// `listeners` has the gateway's listener for each port of the Gateway.
+/// Builds the manifest. `listeners` maps each Gateway port to a DGate listener port.
 pub(super) fn build(
-    wanted: &WantedService,
+    desired: &DesiredService,
     listeners: &BTreeMap<u16, u16>,
     release_name: &str,
-    release: &Received,
+    release: &ApiObject,
 ) -> Value {
     let mut inherited = exposure(release);
     let mut annotations = inherited["metadata"]["annotations"]
@@ -60,18 +59,18 @@ pub(super) fn build(
             .iter()
             .any(|part| name.to_ascii_lowercase().contains(part))
     });
-    for (name, value) in &wanted.infrastructure.annotations {
+    for (name, value) in &desired.infrastructure.annotations {
         annotations.insert(name.clone(), json!(value));
     }
-    let mut labels = json!(wanted.infrastructure.labels);
+    let mut labels = json!(desired.infrastructure.labels);
     labels[RELEASE_LABEL] = json!(release_name);
-    labels["dgate.io/gateway-namespace"] = json!(wanted.gateway.namespace);
-    if wanted.gateway.name.len() <= MAX_LABEL {
-        labels["gateway.networking.k8s.io/gateway-name"] = json!(wanted.gateway.name);
+    labels["dgate.io/gateway-namespace"] = json!(desired.gateway.namespace);
+    if desired.gateway.name.len() <= MAX_LABEL {
+        labels["gateway.networking.k8s.io/gateway-name"] = json!(desired.gateway.name);
     }
     let mut spec = inherited["spec"].take();
     spec["ports"] = listeners.iter().map(|(port, listener)| json!({"name": format!("port-{port}"), "protocol": "TCP", "port": port, "targetPort": listener})).collect();
-    if let Some(address) = &wanted.address {
+    if let Some(address) = &desired.address {
         spec["loadBalancerIP"] = json!(address);
     }
     // Kubernetes deletes the Service together with the release.
@@ -79,17 +78,17 @@ pub(super) fn build(
     let mut manifest = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": {"name": wanted.key.name, "labels": labels, "annotations": annotations, "ownerReferences": [owner]},
+        "metadata": {"name": desired.key.name, "labels": labels, "annotations": annotations, "ownerReferences": [owner]},
         "spec": spec,
     });
-    // Others add annotations too, so only a digest shows that one has to be removed.
+    // Other controllers add annotations too, so a digest is needed to detect that one was removed from the manifest.
     manifest["metadata"]["annotations"]["dgate.io/digest"] =
         json!(unique_name(["", ""], &manifest));
     manifest
 }
 
-/// Whether a Service has all that a manifest says.
-pub(super) fn is_applied(manifest: &Value, current: &Received) -> bool {
+/// Whether the current Service already contains everything in the manifest.
+pub(super) fn is_applied(manifest: &Value, current: &ApiObject) -> bool {
     let Spec::Service(service) = &current.object.spec else {
         return false;
     };
@@ -102,8 +101,8 @@ pub(super) fn is_applied(manifest: &Value, current: &Received) -> bool {
             .all(|field| includes(&fields["metadata"][field], &manifest["metadata"][field]))
 }
 
-pub(super) fn has_infrastructure(wanted: &WantedService, current: &Received) -> bool {
-    let infrastructure = &wanted.infrastructure;
+pub(super) fn has_infrastructure(desired: &DesiredService, current: &ApiObject) -> bool {
+    let infrastructure = &desired.infrastructure;
     let metadata =
         json!({"labels": infrastructure.labels, "annotations": infrastructure.annotations});
     includes(&exposure(current)["metadata"], &metadata)

@@ -1,5 +1,6 @@
-//! With `--gateway-ports`, each Gateway has a Service that leads to spare listeners of the gateway. This file writes those
-//! Services, beside the controller's loop.
+//! Creates, updates and deletes per-Gateway Services in a background task.
+//!
+//! With `--gateway-ports`, each Gateway gets a dedicated Service that targets spare DGate listeners.
 
 mod manifest;
 mod plan;
@@ -14,7 +15,7 @@ use kube::{Api, Client};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
-/// The number of ticks after which a failed write is repeated.
+/// The number of ticks between retries of a failed write.
 const RETRY_TICKS: u64 = 5;
 
 pub(super) struct ServiceWriter {
@@ -37,7 +38,7 @@ impl ServiceWriter {
         }
     }
 
-    /// A controller that may not write still notes which listeners are in use, for the time when it gets the Lease.
+    /// Plans the Service changes and starts writing them. Without `may_write`, it still tracks listener usage in case this controller acquires the Lease.
     pub(super) fn tick(&mut self, state: &mut State, may_write: bool) {
         if !state.is_translated {
             return;
@@ -51,7 +52,7 @@ impl ServiceWriter {
         state.store.set_stalled(self.planner.stalled());
         self.failures
             .retain(|service, _| changes.contains_key(service));
-        state.translator.note_service_failures(&self.failures);
+        state.translator.set_service_failures(&self.failures);
         if !self.ticks.is_multiple_of(RETRY_TICKS) {
             changes.retain(|service, _| !self.failures.contains_key(service));
         }
@@ -73,7 +74,7 @@ impl ServiceWriter {
     }
 }
 
-/// Without `--gateway-ports`, the controller has no right to delete the Services that it has made with it.
+/// Warns about Services left over from an earlier run with `--gateway-ports`. Without that flag, the controller lacks permission to delete them.
 fn warn_of_leftovers(state: &State) {
     let settings = state.translator.settings();
     let (Some(release), None) = (&settings.release_service, &settings.spare_ports) else {
@@ -86,7 +87,7 @@ fn warn_of_leftovers(state: &State) {
         if matches!(&object.spec, Spec::Service(service) if service.release.as_ref() == Some(&release.name))
         {
             tracing::warn!(
-                "{key} is left from --gateway-ports: run `kubectl delete service {} --namespace {}`",
+                "{key} is left over from --gateway-ports: run `kubectl delete service {} --namespace {}`",
                 key.name,
                 key.namespace
             );
@@ -116,7 +117,7 @@ async fn write(
     let resource = api_resource(ObjectKind::Service, "v1");
     let api: Api<DynamicObject> = Api::namespaced_with(client, &service.namespace, &resource);
     match change {
-        // The server keeps the node ports and what others have added, and removes what an earlier manifest had.
+        // Server-side apply preserves node ports and other managers' fields, and removes fields dropped from the manifest.
         ServiceChange::Apply(manifest) => {
             let parameters = PatchParams::apply(FIELD_MANAGER).force();
             request(api.patch(&service.name, &parameters, &Patch::Apply(manifest)))

@@ -1,4 +1,4 @@
-//! Assigns spare listeners to the ports of Gateways, and finds the Services that have to change for that. It does no I/O.
+//! Assigns spare listeners to Gateway ports and computes the required Service changes. This module performs no I/O.
 
 use super::manifest;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
@@ -8,8 +8,8 @@ use crate::kubernetes::translate::{ListenerUse, Translator};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// How many rounds a Service may lack the `infrastructure` of its Gateway. That is enough for a new holder of the Lease.
-const PATIENCE: u64 = 30;
+/// How many planning rounds a Service may lack its Gateway's `infrastructure` metadata. This allows enough time for a leader failover.
+const GRACE_ROUNDS: u64 = 30;
 
 pub(crate) enum ServiceChange {
     Apply(Value),
@@ -21,10 +21,10 @@ pub(crate) struct Planner {
     round: u64,
     /// The last round in which each listener was in use.
     last_used: HashMap<u16, u64>,
-    /// The choices of the last round. The watch may not have brought their Services yet.
+    /// The previous round's assignments. The watch may not have delivered the resulting Services yet.
     chosen: BTreeMap<u16, ListenerUse>,
-    /// The round since which each Service lacks a part of its `infrastructure`.
-    lacking_since: HashMap<ObjectKey, u64>,
+    /// The first round in which each Service was missing `infrastructure` metadata.
+    outdated_since: HashMap<ObjectKey, u64>,
 }
 
 impl Planner {
@@ -48,7 +48,7 @@ impl Planner {
         let services = translator.gateway_services();
         self.round += 1;
         let mut owners = std::mem::take(&mut self.chosen);
-        // The record in Kubernetes replaces the memory.
+        // Assignments recorded in Kubernetes supersede the ones in memory.
         owners.retain(|_, chosen| {
             !services
                 .uses
@@ -59,12 +59,12 @@ impl Planner {
             owners.extend(uses.first().map(|first| (*listener, first.clone())));
             self.last_used.insert(*listener, self.round);
         }
-        let was_lacking = std::mem::take(&mut self.lacking_since);
-        for wanted in &services.wanted {
+        let previously_outdated = std::mem::take(&mut self.outdated_since);
+        for desired in &services.desired {
             let mut listeners = BTreeMap::new();
-            for (&port, &kind) in &wanted.ports {
+            for (&port, &kind) in &desired.ports {
                 let user = ListenerUse {
-                    service: wanted.key.clone(),
+                    service: desired.key.clone(),
                     port,
                 };
                 if let Some(listener) = self.choose(settings, &owners, &user, kind) {
@@ -73,28 +73,28 @@ impl Planner {
                     self.chosen.insert(listener, user);
                 }
             }
-            // Kubernetes refuses a Service without ports.
+            // Kubernetes rejects a Service without ports.
             if listeners.is_empty() {
                 continue;
             }
-            let manifest = manifest::build(wanted, &listeners, &release_key.name, release);
+            let manifest = manifest::build(desired, &listeners, &release_key.name, release);
             if !store
-                .received(&wanted.key)
+                .received(&desired.key)
                 .is_some_and(|current| manifest::is_applied(&manifest, current))
             {
                 if store
-                    .received(&wanted.key)
-                    .is_some_and(|current| !manifest::has_infrastructure(wanted, current))
+                    .received(&desired.key)
+                    .is_some_and(|current| !manifest::has_infrastructure(desired, current))
                 {
-                    let since = was_lacking.get(&wanted.key).unwrap_or(&self.round);
-                    self.lacking_since.insert(wanted.key.clone(), *since);
+                    let since = previously_outdated.get(&desired.key).unwrap_or(&self.round);
+                    self.outdated_since.insert(desired.key.clone(), *since);
                 }
-                changes.insert(wanted.key.clone(), ServiceChange::Apply(manifest));
+                changes.insert(desired.key.clone(), ServiceChange::Apply(manifest));
             }
         }
         for (key, object) in store.all(ObjectKind::Service, Some(&release_key.namespace)) {
             let is_own = matches!(&object.spec, Spec::Service(service) if service.release.as_ref() == Some(&release_key.name));
-            if is_own && !services.kept.contains(key) && !is_being_deleted(store, key) {
+            if is_own && !services.retained.contains(key) && !is_being_deleted(store, key) {
                 changes.insert(key.clone(), ServiceChange::Delete);
             }
         }
@@ -104,14 +104,13 @@ impl Planner {
     /// The Services that may still be public, although their Gateways have become internal.
     pub(crate) fn stalled(&self) -> BTreeSet<ObjectKey> {
         let stalled = self
-            .lacking_since
+            .outdated_since
             .iter()
-            .filter(|(_, since)| self.round - **since >= PATIENCE);
+            .filter(|(_, since)| self.round - **since >= GRACE_ROUNDS);
         stalled.map(|(service, _)| service.clone()).collect()
     }
 
-    /// A port keeps its listener. A new one gets that which has been free for longest, because a load balancer outlives its
-    /// Service for a moment.
+    /// Chooses a listener for a port, preferring its current one. A new port gets the least recently used free listener, because a load balancer briefly outlives its Service.
     fn choose(
         &self,
         settings: &Settings,
@@ -131,7 +130,7 @@ impl Planner {
         if let Some(oldest) = free.min_by_key(|listener| self.last_used.get(listener)) {
             return Some(oldest);
         }
-        // A listener of another kind may still serve a part of the port.
+        // Keep a listener of the wrong kind, because it may still serve some of the port's traffic.
         let (own, _) = owners
             .iter()
             .find(|(listener, owner)| *owner == user && settings.is_spare(**listener))?;

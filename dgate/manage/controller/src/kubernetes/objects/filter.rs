@@ -1,4 +1,4 @@
-//! DGate's own kind, `Filter`. An unknown field is an error, because a misspelt `plugins` would leave a route open.
+//! The spec of DGate's `Filter` custom resource. Unknown fields are rejected, because a misspelled `plugins` would leave a route unprotected.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! The objects of Gateway API, except for the routes.
+//! Deserialization types for Gateway API objects other than routes.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -26,7 +26,7 @@ pub(crate) struct Gateway {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Address {
     pub(crate) r#type: Option<String>,
-    /// Empty if any address will do.
+    /// The requested address. Empty if any address is acceptable.
     pub(crate) value: String,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct BackendTls {
     pub(crate) client_certificate_ref: Option<Reference>,
 }
 
-/// Further listeners of a Gateway.
+/// Additional listeners for a Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct ListenerSet {
@@ -105,7 +105,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Whether the gateway ends TLS.
+    /// Whether the gateway terminates TLS on this listener.
     pub(crate) fn terminates_tls(&self) -> bool {
         matches!(self.protocol.as_str(), "HTTPS" | "TLS") && self.tls.mode != "Passthrough"
     }
@@ -116,7 +116,7 @@ impl Listener {
 pub(crate) struct ListenerTls {
     pub(crate) mode: String,
     pub(crate) certificate_refs: Vec<Reference>,
-    /// Client certificates, in releases before 1.4.
+    /// Client certificate validation, as configured before Gateway API 1.4.
     pub(crate) frontend_validation: Option<ClientValidation>,
 }
 
@@ -177,7 +177,7 @@ impl LabelExpression {
     }
 }
 
-/// Any reference to another object. The defaults of `group` and `kind` depend on its place.
+/// A reference to another object. The defaults for `group` and `kind` depend on the field that contains the reference.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Reference {
@@ -190,8 +190,8 @@ pub(crate) struct Reference {
 }
 
 impl Reference {
-    /// Whether it names this group and kind, which are also its defaults.
-    pub(crate) fn is_to(&self, group: &str, kind: &str) -> bool {
+    /// Whether the reference has the given group and kind. An omitted group or kind matches.
+    pub(crate) fn has_kind(&self, group: &str, kind: &str) -> bool {
         self.group.as_deref().unwrap_or(group) == group
             && self.kind.as_deref().unwrap_or(kind) == kind
     }

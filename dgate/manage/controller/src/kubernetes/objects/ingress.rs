@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The start of the annotations of ingress-nginx.
+/// The prefix of ingress-nginx annotations.
 pub(crate) const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
@@ -26,7 +26,7 @@ pub(crate) struct Ingress {
 }
 
 impl Ingress {
-    /// An annotation of ingress-nginx, by its name without the prefix. An empty one counts as missing.
+    /// Looks up an ingress-nginx annotation by its unprefixed name. An empty value is treated as missing.
     pub(crate) fn nginx(&self, name: &str) -> Option<&str> {
         let value = self
             .annotations
@@ -52,7 +52,7 @@ impl Ingress {
         self.has_nginx_flag("canary")
     }
 
-    /// Whether it has an annotation that also applies to the other Ingresses of its hosts.
+    /// Whether the Ingress has an annotation that also applies to other Ingresses on the same hosts.
     pub(crate) fn has_host_wide_annotation(&self) -> bool {
         ["auth-tls-secret", "server-alias", "server-snippet"]
             .iter()
@@ -69,13 +69,13 @@ impl Ingress {
         names.map(str::to_ascii_lowercase)
     }
 
-    /// Whether its paths are regular expressions.
+    /// Whether the Ingress's paths are regular expressions.
     pub(crate) fn uses_regex(&self) -> bool {
         let rewrites = |(_, path)| self.rewrite_target(path).is_some();
         self.has_nginx_flag("use-regex") || self.paths().any(rewrites)
     }
 
-    /// A target that is equal to the path changes nothing.
+    /// Returns the `rewrite-target` annotation, unless it equals the path and therefore has no effect.
     pub(crate) fn rewrite_target(&self, path: &IngressPath) -> Option<&str> {
         self.nginx("rewrite-target")
             .filter(|target| *target != path.text())

@@ -1,4 +1,4 @@
-//! The kinds of Kubernetes that the controller reads, and the key of an object.
+//! The Kubernetes object kinds that the controller reads, and the key that identifies an object.
 
 use std::fmt;
 
@@ -26,12 +26,12 @@ pub(crate) enum ObjectKind {
     Filter,
 }
 
-/// How the API of Kubernetes names a kind.
+/// The names that identify a kind in the Kubernetes API.
 pub(crate) struct ApiNames {
     pub(crate) kind: &'static str,
     pub(crate) plural: &'static str,
     pub(crate) group: &'static str,
-    /// The newest one first. A cluster may have the CRDs of an earlier release.
+    /// The supported API versions, newest first. A cluster may have CRDs from an older release.
     pub(crate) versions: &'static [&'static str],
 }
 
@@ -107,18 +107,17 @@ impl ObjectKind {
         matches!(self, Self::Gateway | Self::ListenerSet)
     }
 
-    /// Whether a cluster has it only with its CRD.
+    /// Whether the kind is defined by a CRD, which may not be installed.
     pub(crate) fn is_custom(self) -> bool {
         matches!(self.names().group, GATEWAY_GROUP | DGATE_GROUP)
     }
 
-    /// Whether only the objects that others refer to are read. A Filter can be nested too deeply to be read, and would then
-    /// spoil a whole list.
+    /// Whether objects of this kind are fetched only when referenced. This includes Filters, because one that is nested too deeply to parse would make an entire list request fail.
     pub(crate) fn is_read_on_demand(self) -> bool {
         matches!(self, Self::Secret | Self::ConfigMap | Self::Filter)
     }
 
-    /// Whether its objects are translated, and get a status. The others only provide facts for them.
+    /// Whether objects of this kind are translated and receive a status. Other kinds are only inputs to a translation.
     pub(crate) fn is_translated(self) -> bool {
         let is_gateway_api = self.names().group == GATEWAY_GROUP;
         self == Self::Ingress || (is_gateway_api && self != Self::ReferenceGrant)
@@ -128,7 +127,7 @@ impl ObjectKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ObjectKey {
     pub(crate) kind: ObjectKind,
-    /// Empty for a kind without namespaces.
+    /// Empty for cluster-scoped kinds.
     pub(crate) namespace: String,
     pub(crate) name: String,
 }
@@ -142,18 +141,18 @@ impl ObjectKey {
         }
     }
 
-    /// The form for the tag of a resource: `Ingress/shop/web`.
+    /// Formats the key for a resource's source tag, such as `Ingress/shop/web`.
     pub(crate) fn to_source(&self) -> String {
         format!("{}/{}/{}", self.kind.name(), self.namespace, self.name)
     }
 
-    /// The start of the names of its resources.
+    /// The human-readable prefix for the names of the object's gateway resources.
     pub(crate) fn readable(&self) -> [&str; 2] {
         [&self.namespace, &self.name]
     }
 }
 
-/// The form for messages: `Ingress shop/web`.
+/// Formats the key for messages, such as `Ingress shop/web`.
 impl fmt::Display for ObjectKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.namespace.is_empty() {
@@ -163,7 +162,7 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// Whether a text can be the name of an object.
+/// Whether a string uses only the characters allowed in a Kubernetes object name.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     text.starts_with(is_alphanumeric)

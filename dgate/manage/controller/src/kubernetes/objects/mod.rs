@@ -1,5 +1,4 @@
-//! The objects of Kubernetes, with only the fields that the controller reads. The complete types would need several
-//! times the memory, and those of Gateway API would fit only one of its releases.
+//! Minimal Kubernetes object types, containing only the fields that the controller reads. The full types would use several times as much memory, and would tie the controller to one Gateway API release.
 
 pub(crate) mod filter;
 pub(crate) mod gateway;
@@ -18,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The annotations that can matter. The others include a copy of the whole object.
+/// Only annotations containing one of these substrings are retained. The others can include a copy of the entire object.
 const READ_ANNOTATIONS: [&str; 7] = [
     "ingress",
     "dgate.io/",
@@ -29,11 +28,11 @@ const READ_ANNOTATIONS: [&str; 7] = [
     "apisix",
 ];
 
-/// All that the translation may know about an object.
+/// The parts of an object that are visible to the translation.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Object {
     pub(crate) uid: String,
-    /// In seconds since 1970.
+    /// The creation time, in seconds since the Unix epoch.
     pub(crate) created: i64,
     pub(crate) generation: i64,
     pub(crate) spec: Spec,
@@ -56,22 +55,22 @@ pub(crate) enum Spec {
     ReferenceGrant(gateway::ReferenceGrant),
     BackendTlsPolicy(Box<gateway::BackendTlsPolicy>),
     Filter(filter::Filter),
-    /// Why it cannot be read.
+    /// The spec could not be parsed. Contains the error message.
     Unreadable(String),
 }
 
-/// An object as the API server has sent it.
+/// An object received from the API server, with the metadata needed to update it.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct ApiObject {
     pub(crate) object: Object,
     pub(crate) resource_version: String,
-    /// JSON text, for the kinds whose status the controller writes.
+    /// The current status as JSON. Empty unless the controller writes this kind's status.
     pub(crate) status: Box<str>,
-    /// JSON text, for a Service: the fields that say how it is exposed.
+    /// For a Service, the fields that control how it is exposed, as JSON.
     pub(crate) exposure: Box<str>,
 }
 
-impl Received {
+impl ApiObject {
     pub(crate) fn unreadable(cause: String) -> Self {
         let object = Object {
             uid: String::new(),
@@ -176,12 +175,12 @@ fn read_spec(
         | ObjectKind::TcpRoute => Spec::Route(read(data["spec"].take())?),
         ObjectKind::ReferenceGrant => Spec::ReferenceGrant(read(data["spec"].take())?),
         ObjectKind::BackendTlsPolicy => Spec::BackendTlsPolicy(read(data["spec"].take())?),
-        // A null in the settings of a plugin has a meaning.
+        // Preserve nulls, which are significant in plugin settings.
         ObjectKind::Filter => Spec::Filter(serde_json::from_value(data["spec"].take())?),
     })
 }
 
-/// Reads fields of Kubernetes, where null stands for a missing one: an empty EndpointSlice has `ports: null`.
+/// Deserializes Kubernetes fields, treating null as missing. For example, an empty EndpointSlice has `ports: null`.
 fn read<T: DeserializeOwned>(mut fields: Value) -> serde_json::Result<T> {
     if fields.is_null() {
         fields = json!({});

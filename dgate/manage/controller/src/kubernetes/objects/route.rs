@@ -1,4 +1,4 @@
-//! The four kinds of routes of Gateway API. They share one type, in which each uses some of the fields.
+//! Deserialization types for HTTPRoute, GRPCRoute, TLSRoute and TCPRoute. The four kinds share one type, and each uses a subset of its fields.
 
 use super::gateway::Reference;
 use crate::cors::Cors;

@@ -1,4 +1,4 @@
-//! Services and their endpoints.
+//! Deserialization types for Kubernetes Services and EndpointSlices.
 
 use super::ingress::PortReference;
 use kube::api::ObjectMeta;
@@ -6,10 +6,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
-/// Marks the Service of a Gateway. Its value is the name in `--publish-service`.
+/// The label that marks a Gateway's dedicated Service. Its value is the name in `--publish-service`.
 pub(crate) const RELEASE_LABEL: &str = "dgate.io/release-service";
 
-/// The fields of `spec` that the Service of a Gateway takes from that of the release.
+/// The `spec` fields that a Gateway's Service inherits from the Helm release's Service.
 const INHERITED_FIELDS: [&str; 9] = [
     "type",
     "selector",
@@ -30,7 +30,7 @@ pub(crate) struct Service {
     pub(crate) ip_families: Vec<String>,
     #[serde(rename = "clusterIP")]
     pub(crate) cluster_ip: String,
-    /// Where clients reach it, for `--publish-service`.
+    /// The addresses at which clients reach the Service, used for `--publish-service`.
     #[serde(skip)]
     pub(crate) addresses: Vec<String>,
     #[serde(rename = "loadBalancerIP")]
@@ -42,17 +42,17 @@ pub(crate) struct Service {
 
 impl Service {
     /// The TCP port with this number or name.
-    pub(crate) fn port(&self, wanted: &PortReference) -> Option<&ServicePort> {
+    pub(crate) fn port(&self, reference: &PortReference) -> Option<&ServicePort> {
         self.tcp_ports().find(|port| {
-            wanted.number == Some(port.port) || wanted.name.as_ref() == Some(&port.name)
+            reference.number == Some(port.port) || reference.name.as_ref() == Some(&port.name)
         })
     }
 
     /// The TCP port whose `targetPort` has this number or name.
-    pub(crate) fn port_with_target(&self, wanted: &PortReference) -> Option<&ServicePort> {
-        let target = match wanted.number {
+    pub(crate) fn port_with_target(&self, reference: &PortReference) -> Option<&ServicePort> {
+        let target = match reference.number {
             Some(number) => Value::from(number),
-            None => Value::from(wanted.name.as_deref()?),
+            None => Value::from(reference.name.as_deref()?),
         };
         self.tcp_ports().find(|port| port.target_port == target)
     }
@@ -90,7 +90,7 @@ impl ServicePort {
     }
 }
 
-/// The metadata of a Service, and those fields of its `spec` that another one can share.
+/// Extracts a Service's metadata and its inheritable `spec` fields.
 pub(super) fn exposure(metadata: &ObjectMeta, service: &Value) -> Value {
     let mut annotations = metadata.annotations.clone().unwrap_or_default();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
@@ -102,7 +102,7 @@ pub(super) fn exposure(metadata: &ObjectMeta, service: &Value) -> Value {
     })
 }
 
-/// The addresses of the load balancer of a Service, or else the others that it has.
+/// Returns a Service's load balancer addresses and external IPs. Types other than `LoadBalancer` fall back to their cluster IPs.
 pub(super) fn addresses(service: &Value) -> Vec<String> {
     let items = |pointer| {
         service
@@ -127,7 +127,7 @@ pub(super) fn addresses(service: &Value) -> Vec<String> {
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct EndpointSlice {
-    /// The name of its Service, from a label.
+    /// The name of the owning Service, taken from a label.
     #[serde(skip)]
     pub(crate) service: String,
     pub(crate) address_type: String,
@@ -155,7 +155,7 @@ impl EndpointConditions {
         self.ready != Some(false) && self.terminating != Some(true)
     }
 
-    /// Whether it is terminating, but still answers.
+    /// Whether the endpoint is terminating but still serving requests.
     pub(crate) fn is_draining(&self) -> bool {
         self.terminating == Some(true) && self.serving != Some(false)
     }

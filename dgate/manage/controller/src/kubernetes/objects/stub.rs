@@ -1,5 +1,6 @@
-//! The name and the version of an object that is read on demand. The rest of its metadata is skipped: `kubectl apply` puts a
-//! copy of a Secret there, and `managedFields` is nested as deeply as the object.
+//! A minimal watch entry with only the name and version of an object that is fetched on demand.
+//!
+//! Other metadata is skipped, because `kubectl apply` stores a copy of a Secret in an annotation, and `managedFields` is nested as deeply as the object itself.
 
 use kube::Resource;
 use kube::api::{ApiResource, DynamicObject, ObjectMeta};
@@ -8,24 +9,24 @@ use serde::Deserialize;
 use std::borrow::Cow;
 
 #[derive(Clone, Debug, Deserialize)]
-#[serde(from = "Sent")]
+#[serde(from = "WireObject")]
 pub(crate) struct Stub(pub(crate) ObjectMeta);
 
 #[derive(Deserialize)]
-struct Sent {
-    metadata: SentMetadata,
+struct WireObject {
+    metadata: WireMetadata,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SentMetadata {
+struct WireMetadata {
     namespace: Option<String>,
     name: Option<String>,
     resource_version: Option<String>,
 }
 
-impl From<Sent> for Stub {
-    fn from(Sent { metadata }: Sent) -> Self {
+impl From<WireObject> for Stub {
+    fn from(WireObject { metadata }: WireObject) -> Self {
         Self(ObjectMeta {
             namespace: metadata.namespace,
             name: metadata.name,

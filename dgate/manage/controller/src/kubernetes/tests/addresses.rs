@@ -1,6 +1,6 @@
-//! The addresses of Gateways, with and without `--gateway-ports`.
+//! Tests Gateway address assignment, with and without `--gateway-ports`.
 
-use super::world::{ADDRESS, World, key};
+use super::fixture::{ADDRESS, Fixture, key};
 use crate::kubernetes::gateway_services::{Planner, ServiceChange};
 use crate::kubernetes::settings::ListenerKind;
 use serde_json::{Value, json};
@@ -8,60 +8,60 @@ use serde_json::{Value, json};
 const HTTP: &str = "listeners: [{name: http, port: 80, protocol: HTTP}]";
 const INTERNAL: &str = "infrastructure: {annotations: {scheme: internal}}";
 
-/// It has three spare listeners. Only the first one is open, and gets the requests of `expect`.
-async fn with_spare_listeners() -> World {
-    let mut world = World::new().await;
-    let first = world.listener(80).port();
+/// Creates a fixture with three spare listeners. Only the first is actually bound, and it receives the test's requests.
+async fn with_spare_listeners() -> Fixture {
+    let mut fixture = Fixture::new().await;
+    let first = fixture.listener(80).port();
     let spare = first..=first + 2;
-    world.settings.listeners = Some(
+    fixture.settings.listeners = Some(
         spare
             .clone()
             .map(|port| (port, ListenerKind::Http))
             .collect(),
     );
-    world.settings.spare_ports = Some(spare);
-    world.settings.release_service = Some(key("Service system/dgate"));
+    fixture.settings.spare_ports = Some(spare);
+    fixture.settings.release_service = Some(key("Service system/dgate"));
     let release = json!({
         "metadata": {"annotations": {"scheme": "public", "idle": "60", "metallb.io/loadBalancerIPs": ADDRESS}},
         "spec": {"type": "LoadBalancer", "selector": {"app": "dgate"}, "loadBalancerIP": ADDRESS, "loadBalancerSourceRanges": ["10.0.0.0/8"]},
     });
-    world.put_object("Service system/dgate", release);
-    world.attach("a", "name: edge");
-    world
+    fixture.put_object("Service system/dgate", release);
+    fixture.attach("a", "name: edge");
+    fixture
 }
 
-fn put_service(world: &mut World, mut service: Value, address: &str) {
+fn put_service(fixture: &mut Fixture, mut service: Value, address: &str) {
     service["status"] = json!({"loadBalancer": {"ingress": [{"ip": address}]}});
     let name = format!(
         "Service system/{}",
         service["metadata"]["name"].as_str().unwrap()
     );
-    world.put_object(&name, service);
+    fixture.put_object(&name, service);
 }
 
-/// Plays the API server and the load balancer for one round. Returns the Services that were written.
-async fn write_services(world: &mut World, planner: &mut Planner) -> Vec<Value> {
-    world.settle().await;
+/// Simulates the API server and load balancer for one planning round. Returns the Services that were written.
+async fn write_services(fixture: &mut Fixture, planner: &mut Planner) -> Vec<Value> {
+    fixture.sync().await;
     let mut written = Vec::new();
-    for (key, change) in planner.changes(&world.store, &world.translator) {
+    for (key, change) in planner.changes(&fixture.store, &fixture.translator) {
         match change {
             ServiceChange::Apply(service) => {
-                put_service(world, service.clone(), "10.0.0.1");
+                put_service(fixture, service.clone(), "10.0.0.1");
                 written.push(service);
             }
-            ServiceChange::Delete => world.store.remove(&key),
+            ServiceChange::Delete => fixture.store.remove(&key),
         }
     }
-    world.settle().await;
+    fixture.sync().await;
     written
 }
 
 #[tokio::test]
 async fn a_gateway_that_may_be_internal_is_not_served_on_the_shared_address() {
-    let mut world = World::new().await;
-    world.settings.addresses = vec![ADDRESS.to_owned()];
-    world.attach("a", "name: edge");
-    for (fields, answer, conditions) in [
+    let mut fixture = Fixture::new().await;
+    fixture.settings.addresses = vec![ADDRESS.to_owned()];
+    fixture.attach("a", "name: edge");
+    for (fields, outcome, conditions) in [
         (
             "addresses: [{value: 192.0.2.1}]",
             "a",
@@ -94,26 +94,26 @@ async fn a_gateway_that_may_be_internal_is_not_served_on_the_shared_address() {
             "Accepted:InvalidParameters Programmed:Invalid",
         ),
     ] {
-        world.put_gateway("edge", &format!("{HTTP}, {fields}"));
-        world.expect(&[("/", answer)]).await;
+        fixture.put_gateway("edge", &format!("{HTTP}, {fields}"));
+        fixture.expect(&[("/", outcome)]).await;
         assert_eq!(
-            world.conditions("Gateway edge", ""),
+            fixture.conditions("Gateway edge", ""),
             format!("{conditions} ResolvedRefs")
         );
         assert_eq!(
-            world.status("Gateway edge", Value::Null)["addresses"].is_null(),
-            answer == "404"
+            fixture.status("Gateway edge", Value::Null)["addresses"].is_null(),
+            outcome == "404"
         );
     }
 }
 
 #[tokio::test]
-async fn the_service_has_the_infrastructure_from_its_creation_and_follows_it() {
-    let mut world = with_spare_listeners().await;
+async fn the_service_is_created_and_updated_with_infrastructure_metadata() {
+    let mut fixture = with_spare_listeners().await;
     let planner = &mut Planner::default();
-    world.put_gateway("edge", &format!("{HTTP}, {INTERNAL}"));
-    world.expect(&[("/", "404")]).await;
-    let service = write_services(&mut world, planner).await.remove(0);
+    fixture.put_gateway("edge", &format!("{HTTP}, {INTERNAL}"));
+    fixture.expect(&[("/", "404")]).await;
+    let service = write_services(&mut fixture, planner).await.remove(0);
     let annotations = &service["metadata"]["annotations"];
     assert_eq!(
         [&annotations["scheme"], &annotations["idle"]],
@@ -121,113 +121,117 @@ async fn the_service_has_the_infrastructure_from_its_creation_and_follows_it() {
     );
     assert_eq!(service["spec"]["loadBalancerSourceRanges"][0], "10.0.0.0/8");
     assert!(!service.to_string().contains(ADDRESS));
-    world.expect(&[("/", "a")]).await;
+    fixture.expect(&[("/", "a")]).await;
     assert_eq!(
-        world.status("Gateway edge", Value::Null)["addresses"][0]["value"],
+        fixture.status("Gateway edge", Value::Null)["addresses"][0]["value"],
         "10.0.0.1"
     );
-    // Another pod comes to the same result.
+    // A planner in another pod reaches the same result.
     assert!(
-        write_services(&mut world, &mut Planner::default())
+        write_services(&mut fixture, &mut Planner::default())
             .await
             .is_empty()
     );
 
-    // A mistake costs no address.
-    world.put_gateway(
+    // An invalid Gateway keeps its address.
+    fixture.put_gateway(
         "edge",
         &format!("{HTTP}, infrastructure: {{parametersRef: {{name: a}}}}"),
     );
-    world.expect(&[("/", "404")]).await;
-    assert!(planner.changes(&world.store, &world.translator).is_empty());
+    fixture.expect(&[("/", "404")]).await;
+    assert!(
+        planner
+            .changes(&fixture.store, &fixture.translator)
+            .is_empty()
+    );
 
-    world.put_gateway("edge", HTTP);
-    let changed = write_services(&mut world, planner).await.remove(0);
+    fixture.put_gateway("edge", HTTP);
+    let changed = write_services(&mut fixture, planner).await.remove(0);
     assert_eq!(changed["metadata"]["annotations"]["scheme"], "public");
     assert_eq!(changed["spec"], service["spec"]);
 }
 
 #[tokio::test]
-async fn a_gateway_is_served_only_on_the_address_that_it_has_asked_for() {
-    let mut world = with_spare_listeners().await;
-    world.put_gateway("edge", &format!("{HTTP}, addresses: [{{value: 10.0.0.9}}]"));
-    let mut service = write_services(&mut world, &mut Planner::default())
+async fn a_gateway_is_served_only_on_its_requested_address() {
+    let mut fixture = with_spare_listeners().await;
+    fixture.put_gateway("edge", &format!("{HTTP}, addresses: [{{value: 10.0.0.9}}]"));
+    let mut service = write_services(&mut fixture, &mut Planner::default())
         .await
         .remove(0);
     assert_eq!(service["spec"]["loadBalancerIP"], "10.0.0.9");
-    world.expect(&[("/", "404")]).await;
+    fixture.expect(&[("/", "404")]).await;
     assert_eq!(
-        world.conditions("Gateway edge", ""),
+        fixture.conditions("Gateway edge", ""),
         "Accepted Programmed:AddressNotUsable ResolvedRefs"
     );
-    put_service(&mut world, service.clone(), "10.0.0.9");
-    world.expect(&[("/", "a")]).await;
+    put_service(&mut fixture, service.clone(), "10.0.0.9");
+    fixture.expect(&[("/", "a")]).await;
 
-    // Two holders of the Lease have given one listener away twice.
+    // Simulate two leaders assigning the same listener to different Services.
     service["metadata"]["name"] = json!("other");
-    put_service(&mut world, service, "10.0.0.2");
-    world.expect(&[("/", "404")]).await;
-    write_services(&mut world, &mut Planner::default()).await;
-    world.expect(&[("/", "a")]).await;
+    put_service(&mut fixture, service, "10.0.0.2");
+    fixture.expect(&[("/", "404")]).await;
+    write_services(&mut fixture, &mut Planner::default()).await;
+    fixture.expect(&[("/", "a")]).await;
 }
 
 #[tokio::test]
-async fn the_listener_that_has_been_free_for_longest_is_taken_until_none_is_left() {
-    let mut world = with_spare_listeners().await;
+async fn assigns_the_least_recently_used_listener_until_exhausted() {
+    let mut fixture = with_spare_listeners().await;
     let planner = &mut Planner::default();
-    let first = world.listener(80).port();
-    write_services(&mut world, planner).await;
-    world.delete("Gateway edge");
-    write_services(&mut world, planner).await;
-    for (name, listener, answer) in [
+    let first = fixture.listener(80).port();
+    write_services(&mut fixture, planner).await;
+    fixture.delete("Gateway edge");
+    write_services(&mut fixture, planner).await;
+    for (name, listener, outcome) in [
         ("a", first + 1, "404"),
         ("b", first + 2, "404"),
         ("c", first, "c"),
     ] {
-        world.put_gateway(name, HTTP);
-        world.attach(name, &format!("name: {name}"));
-        let written = write_services(&mut world, planner).await;
+        fixture.put_gateway(name, HTTP);
+        fixture.attach(name, &format!("name: {name}"));
+        let written = write_services(&mut fixture, planner).await;
         assert_eq!(written[0]["spec"]["ports"][0]["targetPort"], listener);
-        world.expect(&[("/", answer)]).await;
+        fixture.expect(&[("/", outcome)]).await;
     }
-    world.put_gateway("late", HTTP);
-    assert!(write_services(&mut world, planner).await.is_empty());
+    fixture.put_gateway("late", HTTP);
+    assert!(write_services(&mut fixture, planner).await.is_empty());
     assert_eq!(
-        world.conditions("Gateway late", ""),
+        fixture.conditions("Gateway late", ""),
         "Accepted Programmed:NoResources ResolvedRefs"
     );
 }
 
 #[tokio::test]
-async fn a_gateway_that_has_become_internal_stops_if_its_service_does_not_follow() {
-    let mut world = with_spare_listeners().await;
+async fn a_newly_internal_gateway_stops_serving_if_its_service_is_not_updated() {
+    let mut fixture = with_spare_listeners().await;
     let planner = &mut Planner::default();
-    write_services(&mut world, planner).await;
-    world.put_gateway("edge", &format!("{HTTP}, {INTERNAL}"));
-    world.settle().await;
-    for (rounds, answer) in [(5, "a"), (30, "404")] {
+    write_services(&mut fixture, planner).await;
+    fixture.put_gateway("edge", &format!("{HTTP}, {INTERNAL}"));
+    fixture.sync().await;
+    for (rounds, outcome) in [(5, "a"), (30, "404")] {
         for _ in 0..rounds {
-            planner.changes(&world.store, &world.translator);
+            planner.changes(&fixture.store, &fixture.translator);
         }
-        world.store.set_stalled(planner.stalled());
-        world.expect(&[("/", answer)]).await;
+        fixture.store.set_stalled(planner.stalled());
+        fixture.expect(&[("/", outcome)]).await;
     }
-    write_services(&mut world, planner).await;
-    planner.changes(&world.store, &world.translator);
-    world.store.set_stalled(planner.stalled());
-    world.expect(&[("/", "a")]).await;
+    write_services(&mut fixture, planner).await;
+    planner.changes(&fixture.store, &fixture.translator);
+    fixture.store.set_stalled(planner.stalled());
+    fixture.expect(&[("/", "a")]).await;
 }
 
 #[tokio::test]
-async fn no_service_asks_for_an_address_that_may_be_that_of_the_release() {
-    let mut world = with_spare_listeners().await;
-    world.put("Service system/dgate", "{type: LoadBalancer}");
-    world.put_gateway(
+async fn no_service_requests_an_address_that_may_be_the_shared_one() {
+    let mut fixture = with_spare_listeners().await;
+    fixture.put("Service system/dgate", "{type: LoadBalancer}");
+    fixture.put_gateway(
         "edge",
         &format!("{HTTP}, addresses: [{{value: {ADDRESS}}}]"),
     );
     assert!(
-        write_services(&mut world, &mut Planner::default())
+        write_services(&mut fixture, &mut Planner::default())
             .await
             .is_empty()
     );

@@ -1,9 +1,9 @@
-//! The annotations of ingress-nginx.
+//! Tests the translation of ingress-nginx annotations.
 
-use super::world::World;
+use super::fixture::Fixture;
 use dgate_tests::upstream::RawUpstream;
 
-/// `ann:first` and `ann:second`, and the lines of `htpasswd` for them.
+/// Basic credentials for `ann:first` and `ann:second`, followed by their htpasswd entries.
 pub(super) const FIRST: &str = "Authorization: Basic YW5uOmZpcnN0";
 pub(super) const SECOND: &str = "Authorization: Basic YW5uOnNlY29uZA==";
 pub(super) const FIRST_LINE: &str = "ann:{SHA}4JlqN8E9RMOwYHSTnUP6N1m9MsE=";
@@ -11,7 +11,7 @@ const SECOND_HASH: &str = "{SHA}NS94KaI4SwAcwSsMJhPHVkVKH2o=";
 
 #[tokio::test]
 async fn rewrite_target_replaces_the_whole_path() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let cases = [
         ("/$2", "/shop(/|$)(.*)", "/SHOP/a%20b?x=1", "a /a%20b?x=1"),
         ("/", "/shop", "/shop/cart", "a /"),
@@ -37,29 +37,29 @@ async fn rewrite_target_replaces_the_whole_path() {
         ),
         ("/$geoip_city", "/odd", "/odd", "500"),
     ];
-    for (target, path, request, answer) in cases {
-        world.nginx(
+    for (target, path, request, outcome) in cases {
+        fixture.nginx(
             "web",
             &format!("{{rewrite-target: '{target}'}}"),
             &[&format!("Other {path} a")],
         );
-        world.expect(&[(request, answer)]).await;
+        fixture.expect(&[(request, outcome)]).await;
     }
 }
 
 #[tokio::test]
-async fn a_regex_of_a_neighbour_keeps_an_exact_path_exact_and_a_login_in_front() {
-    let mut world = World::new().await;
-    world.secret("users", &[("auth", FIRST_LINE)]);
-    world.nginx("assets", "{}", &["Exact /assets b"]);
-    world.nginx(
+async fn a_regex_on_the_same_host_preserves_exact_paths_and_authentication() {
+    let mut fixture = Fixture::new().await;
+    fixture.secret("users", &[("auth", FIRST_LINE)]);
+    fixture.nginx("assets", "{}", &["Exact /assets b"]);
+    fixture.nginx(
         "admin",
         "{auth-type: basic, auth-secret: users}",
         &["Prefix /admin c"],
     );
-    world.expect(&[("/ADMIN", "404")]).await;
-    world.nginx("all", "{rewrite-target: /$1}", &["Other /(.*) a"]);
-    world
+    fixture.expect(&[("/ADMIN", "404")]).await;
+    fixture.nginx("all", "{rewrite-target: /$1}", &["Other /(.*) a"]);
+    fixture
         .expect(&[
             ("/assets", "b /assets"),
             ("/assets/x", "a"),
@@ -70,49 +70,49 @@ async fn a_regex_of_a_neighbour_keeps_an_exact_path_exact_and_a_login_in_front()
 }
 
 #[tokio::test]
-async fn a_lookahead_never_opens_what_its_ingress_protects() {
-    let mut world = World::new().await;
-    world.nginx("site", "{}", &["Prefix / a"]);
-    world.nginx(
+async fn an_unsupported_lookahead_never_exposes_protected_paths() {
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("site", "{}", &["Prefix / a"]);
+    fixture.nginx(
         "open",
         "{use-regex: 'true'}",
         &["Other /public/(?!session).* b"],
     );
-    world.nginx(
+    fixture.nginx(
         "shut",
         "{use-regex: 'true', whitelist-source-range: 10.0.0.0/8}",
         &["Other /private/(?!health).* b"],
     );
-    world
+    fixture
         .expect(&[("/public/x", "a"), ("/private/x", "500"), ("/else", "a")])
         .await;
-    world.assert_warning("Ingress open", "look-around");
-    world.nginx(
+    fixture.assert_warning("Ingress open", "look-around");
+    fixture.nginx(
         "shut",
         "{use-regex: 'true', enable-cors: 'true'}",
         &["Other /(?!api).* b"],
     );
-    world.expect(&[("/api", "a")]).await;
-    world.nginx(
+    fixture.expect(&[("/api", "a")]).await;
+    fixture.nginx(
         "shut",
         "{use-regex: 'true', whitelist-source-range: 10.0.0.0/8}",
         &["Other /adm(?!x)|/secret b"],
     );
-    world.expect(&[("/secret", "500")]).await;
+    fixture.expect(&[("/secret", "500")]).await;
 }
 
 #[tokio::test]
-async fn a_host_with_tls_redirects_also_without_a_secret() {
-    let mut world = World::new().await;
-    world.ingress(
+async fn a_host_with_tls_redirects_even_without_a_secret() {
+    let mut fixture = Fixture::new().await;
+    fixture.ingress(
         "site",
         "{}",
         &["Prefix / a"],
         "{ingressClassName: nginx, host: app.test, tls: [{hosts: [app.test]}]}",
     );
-    world.nginx("beside", "{}", &["Prefix /beside b"]);
-    world.nginx("plain", "{ssl-redirect: 'false'}", &["Prefix /plain b"]);
-    world.nginx(
+    fixture.nginx("beside", "{}", &["Prefix /beside b"]);
+    fixture.nginx("plain", "{ssl-redirect: 'false'}", &["Prefix /plain b"]);
+    fixture.nginx(
         "solver",
         "{}",
         &["Exact /.well-known/acme-challenge/token c"],
@@ -124,21 +124,21 @@ async fn a_host_with_tls_redirects_also_without_a_secret() {
         ("/plain", "b"),
         ("/.well-known/acme-challenge/token", "c"),
     ];
-    world.expect(&table).await;
-    world.delete("Ingress site");
-    world.expect(&[("/beside", "b")]).await;
+    fixture.expect(&table).await;
+    fixture.delete("Ingress site");
+    fixture.expect(&[("/beside", "b")]).await;
 }
 
 #[tokio::test]
 async fn redirects_need_no_backend() {
-    let mut world = World::new().await;
-    world.nginx(
+    let mut fixture = Fixture::new().await;
+    fixture.nginx(
         "moved",
         "{permanent-redirect: 'https://new.test$request_uri', permanent-redirect-code: '308'}",
         &["Prefix /old none"],
     );
-    world.nginx("root", "{app-root: /start}", &["Prefix /start a"]);
-    world
+    fixture.nginx("root", "{app-root: /start}", &["Prefix /start a"]);
+    fixture
         .expect(&[
             ("/old/x?y=1", "308 https://new.test/old/x?y=1"),
             ("/", "302 /start"),
@@ -148,9 +148,9 @@ async fn redirects_need_no_backend() {
 }
 
 #[tokio::test]
-async fn what_may_restrict_access_closes_the_route_and_names_the_annotation() {
-    let mut world = World::new().await;
-    world.nginx("site", "{}", &["Prefix / a"]);
+async fn unsupported_restrictions_fail_closed_and_name_the_annotation() {
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("site", "{}", &["Prefix / a"]);
     let cases = [
         ("{stream-snippet: 'deny all;'}", "stream-snippet"),
         ("{auth-type: digest, auth-secret: users}", "auth-type"),
@@ -196,31 +196,31 @@ async fn what_may_restrict_access_closes_the_route_and_names_the_annotation() {
         ),
     ];
     for (annotations, cause) in cases {
-        world.ingress(
+        fixture.ingress(
             "admin",
             annotations,
             &["Prefix /admin b"],
             "{ingressClassName: dgate, host: app.test}",
         );
-        world.expect(&[("/admin/x", "500"), ("/", "a")]).await;
-        world.assert_warning("Ingress admin", cause);
+        fixture.expect(&[("/admin/x", "500"), ("/", "a")]).await;
+        fixture.assert_warning("Ingress admin", cause);
     }
 }
 
 #[tokio::test]
 async fn harmless_annotations_only_warn() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let annotations = "{proxy-buffer-size: 8k, proxy-read-timeout: 60s, enable-modsecurity: 'false', configuration-snippet: ''}";
-    world.nginx("web", annotations, &["Prefix / a"]);
-    world.expect(&[("/", "a")]).await;
-    world.assert_warning("Ingress web", "proxy-buffer-size");
-    world.assert_warning("Ingress web", "proxy-read-timeout");
-    assert_eq!(world.warnings("Ingress web").lines().count(), 2);
+    fixture.nginx("web", annotations, &["Prefix / a"]);
+    fixture.expect(&[("/", "a")]).await;
+    fixture.assert_warning("Ingress web", "proxy-buffer-size");
+    fixture.assert_warning("Ingress web", "proxy-read-timeout");
+    assert_eq!(fixture.warnings("Ingress web").lines().count(), 2);
 }
 
 #[tokio::test]
 async fn a_wrong_value_that_restricts_nothing_only_warns() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     for (name, value) in [
         ("proxy-body-size", "100Mi"),
         ("ssl-redirect", "no"),
@@ -243,43 +243,43 @@ async fn a_wrong_value_that_restricts_nothing_only_warns() {
         ("auth-keepalive", "10"),
     ] {
         let annotations = format!("{{enable-cors: 'true', affinity: cookie, {name}: '{value}'}}");
-        world.nginx("web", &annotations, &["Prefix / a"]);
-        world.expect(&[("/", "a")]).await;
-        world.assert_warning("Ingress web", name);
+        fixture.nginx("web", &annotations, &["Prefix / a"]);
+        fixture.expect(&[("/", "a")]).await;
+        fixture.assert_warning("Ingress web", name);
     }
 }
 
 #[tokio::test]
 async fn two_ingresses_give_one_user_different_passwords() {
-    let mut world = World::new().await;
-    world.secret("file", &[("auth", FIRST_LINE)]);
-    world.secret("map", &[("ann", SECOND_HASH)]);
-    world.nginx(
+    let mut fixture = Fixture::new().await;
+    fixture.secret("file", &[("auth", FIRST_LINE)]);
+    fixture.secret("map", &[("ann", SECOND_HASH)]);
+    fixture.nginx(
         "one",
         "{auth-type: basic, auth-secret: file}",
         &["Prefix /one a"],
     );
-    world.nginx(
+    fixture.nginx(
         "two",
         "{auth-type: basic, auth-secret: shop/map, auth-secret-type: auth-map}",
         &["Prefix /two b"],
     );
-    world.settle().await;
-    for (path, login, answer) in [
+    fixture.sync().await;
+    for (path, auth, outcome) in [
         ("/one", FIRST, "a"),
         ("/one", SECOND, "401"),
         ("/two", FIRST, "401"),
         ("/two", SECOND, "b"),
     ] {
-        world
-            .expect(&[(&format!("{path} | {login}"), answer)])
+        fixture
+            .expect(&[(&format!("{path} | {auth}"), outcome)])
             .await;
     }
 }
 
 #[tokio::test]
-async fn the_redirect_to_the_login_has_the_host_of_the_client_and_cors_headers() {
-    let mut world = World::new().await;
+async fn the_sign_in_redirect_uses_the_request_host_and_includes_cors_headers() {
+    let mut fixture = Fixture::new().await;
     let auth = RawUpstream::answering(
         "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
@@ -288,8 +288,8 @@ async fn the_redirect_to_the_login_has_the_host_of_the_client_and_cors_headers()
           enable-cors: 'true', cors-allow-origin: 'https://*.page.test'}}",
         auth.url()
     );
-    world.nginx("web", &annotations, &["Prefix / a"]);
-    world
+    fixture.nginx("web", &annotations, &["Prefix / a"]);
+    fixture
         .expect(&[(
             "/x?a=1&b=2",
             "302 https://app.test/start?rd=%2Fx%3Fa%3D1%26b%3D2",
@@ -300,7 +300,7 @@ async fn the_redirect_to_the_login_has_the_host_of_the_client_and_cors_headers()
         ("https://a.b.page.test", false),
         ("https://a.page.test.evil", false),
     ] {
-        let reply = world.gateway.ask(&format!("/ | Origin: {origin}")).await;
+        let reply = fixture.gateway.send(&format!("/ | Origin: {origin}")).await;
         assert_eq!(
             reply.header("access-control-allow-origin"),
             is_allowed.then_some(origin)
@@ -310,24 +310,24 @@ async fn the_redirect_to_the_login_has_the_host_of_the_client_and_cors_headers()
 
 #[tokio::test]
 async fn cors_for_all_origins_allows_no_credentials() {
-    let mut world = World::new().await;
-    world.nginx("web", "{enable-cors: 'true'}", &["Prefix / a"]);
-    world.expect(&[("/", "a")]).await;
-    let reply = world.gateway.ask("/ | Origin: https://any.test").await;
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("web", "{enable-cors: 'true'}", &["Prefix / a"]);
+    fixture.expect(&[("/", "a")]).await;
+    let reply = fixture.gateway.send("/ | Origin: https://any.test").await;
     assert_eq!(reply.header("access-control-allow-origin"), Some("*"));
     assert_eq!(reply.header("access-control-allow-credentials"), None);
-    assert_eq!(world.warnings("Ingress web"), "");
+    assert_eq!(fixture.warnings("Ingress web"), "");
 }
 
 #[tokio::test]
 async fn the_paths_of_an_ingress_share_their_limit() {
-    let mut world = World::new().await;
-    world.nginx(
+    let mut fixture = Fixture::new().await;
+    fixture.nginx(
         "web",
         "{limit-rpm: '1', limit-burst-multiplier: '1'}",
         &["Prefix /one a", "Prefix /two b"],
     );
-    world
+    fixture
         .expect(&[
             ("/one", "a"),
             ("/two", "b"),
@@ -339,36 +339,36 @@ async fn the_paths_of_an_ingress_share_their_limit() {
 
 #[tokio::test]
 async fn affinity_sets_the_cookie_of_ingress_nginx() {
-    let mut world = World::new().await;
-    world.nginx(
+    let mut fixture = Fixture::new().await;
+    fixture.nginx(
         "web",
         "{affinity: cookie, upstream-vhost: inner.test}",
         &["Prefix / a"],
     );
-    world.expect(&[("/", "a")]).await;
+    fixture.expect(&[("/", "a")]).await;
     assert!(
-        world
+        fixture
             .gateway
-            .ask("/")
+            .send("/")
             .await
             .header("set-cookie")
             .unwrap()
             .starts_with("INGRESSCOOKIE=")
     );
-    assert_eq!(world.gateway.forwarded("/", "host").await, ["inner.test"]);
+    assert_eq!(fixture.gateway.forwarded("/", "host").await, ["inner.test"]);
 }
 
 #[tokio::test]
-async fn a_canary_has_the_checks_of_the_main_ingress_and_needs_endpoints() {
-    let mut world = World::new().await;
-    world.nginx("main", "{}", &["Prefix / a"]);
-    world.ingress(
+async fn a_canary_inherits_access_checks_and_requires_endpoints() {
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("main", "{}", &["Prefix / a"]);
+    fixture.ingress(
         "elsewhere",
         "{}",
         &["Prefix / b"],
         "{ingressClassName: nginx, host: other.test}",
     );
-    world.nginx(
+    fixture.nginx(
         "next",
         "{canary: 'true', canary-by-header: X-Next, canary-by-cookie: next, canary-weight: '100'}",
         &["Prefix / b"],
@@ -379,37 +379,37 @@ async fn a_canary_has_the_checks_of_the_main_ingress_and_needs_endpoints() {
         ("/ | X-Next: always | Cookie: next=never", "b"),
         ("/ | X-Next: never", "a"),
     ];
-    world.expect(&table).await;
+    fixture.expect(&table).await;
 
-    world.delete("EndpointSlice b");
-    world.expect(&[("/", "a")]).await;
-    world.service("b");
-    world.nginx(
+    fixture.delete("EndpointSlice b");
+    fixture.expect(&[("/", "a")]).await;
+    fixture.service("b");
+    fixture.nginx(
         "main",
         "{whitelist-source-range: 10.0.0.0/8}",
         &["Prefix / a"],
     );
-    world.expect(&[("/", "403")]).await;
-    world.delete("Ingress main");
-    world.expect(&[("/", "404")]).await;
-    world.assert_warning("Ingress next", "no other Ingress has `app.test/`");
+    fixture.expect(&[("/", "403")]).await;
+    fixture.delete("Ingress main");
+    fixture.expect(&[("/", "404")]).await;
+    fixture.assert_warning("Ingress next", "no other Ingress has `app.test/`");
 }
 
 #[tokio::test]
 async fn an_invalid_canary_does_not_affect_the_main_ingress() {
-    let mut world = World::new().await;
-    world.nginx("main", "{}", &["Prefix / a"]);
-    world.nginx(
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("main", "{}", &["Prefix / a"]);
+    fixture.nginx(
         "next",
         "{canary: 'true', canary-by-header: X-Next, canary-by-header-pattern: '('}",
         &["Prefix / b"],
     );
-    world.expect(&[("/", "a")]).await;
-    world.assert_warning("Ingress next", "canary-by-header-pattern");
+    fixture.expect(&[("/", "a")]).await;
+    fixture.assert_warning("Ingress next", "canary-by-header-pattern");
     let long_cookie = format!(
         "{{canary: 'true', canary-by-cookie: {}}}",
         "x".repeat(50_000)
     );
-    world.nginx("next", &long_cookie, &["Prefix / b"]);
-    world.expect(&[("/", "a")]).await;
+    fixture.nginx("next", &long_cookie, &["Prefix / b"]);
+    fixture.expect(&[("/", "a")]).await;
 }

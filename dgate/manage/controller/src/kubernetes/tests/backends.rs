@@ -1,6 +1,6 @@
-//! What a rule or a Gateway says about backends: their filters, retries and the certificate for them.
+//! Tests Gateway API backend settings: per-backend filters, retries and client certificates.
 
-use super::world::{World, certificate};
+use super::fixture::{Fixture, certificate};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 #[tokio::test]
 async fn each_backend_has_its_own_headers() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let backends = ["a", "b"].map(|name| {
         let changes = json!({"set": [{"name": "X-Version", "value": name}]});
         json!({"name": name, "port": 80, "filters": [
@@ -19,11 +19,11 @@ async fn each_backend_has_its_own_headers() {
             {"type": "URLRewrite", "urlRewrite": {"hostname": name}},
         ]})
     });
-    world.route("web", &json!([{"backendRefs": backends}]).to_string());
-    world.settle().await;
+    fixture.route("web", &json!([{"backendRefs": backends}]).to_string());
+    fixture.sync().await;
     let mut servers = BTreeSet::new();
     for _ in 0..40 {
-        let reply = world.gateway.ask("/ | X-Version: old").await;
+        let reply = fixture.gateway.send("/ | X-Version: old").await;
         let echo = reply.json();
         assert_eq!(reply.header("x-version"), echo["server"].as_str());
         for name in ["x-version", "host"] {
@@ -42,7 +42,7 @@ async fn each_backend_has_its_own_headers() {
 
 #[tokio::test]
 async fn only_the_listed_statuses_are_retried_and_not_before_the_backoff() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let attempts = Arc::new(AtomicUsize::new(0));
     let counted = attempts.clone();
     let failing = TestUpstream::with(move |request| {
@@ -50,34 +50,36 @@ async fn only_the_listed_statuses_are_retried_and_not_before_the_backoff() {
         let response = http::Response::builder().status(&request.path()[1..]);
         std::future::ready(response.body(String::new()).unwrap())
     });
-    world.endpoint("a", "a", failing, "{}");
-    world.route("web", "[{retry: {codes: [500], attempts: 2, backoff: 100ms}, backendRefs: [{name: a, port: 80}]}]");
-    world.expect(&[("/503", "503"), ("POST /500", "500")]).await;
+    fixture.endpoint("a", "a", failing, "{}");
+    fixture.route("web", "[{retry: {codes: [500], attempts: 2, backoff: 100ms}, backendRefs: [{name: a, port: 80}]}]");
+    fixture
+        .expect(&[("/503", "503"), ("POST /500", "500")])
+        .await;
     assert_eq!(attempts.swap(0, Relaxed), 2);
     let start = Instant::now();
-    assert_eq!(world.gateway.answer("/500").await, "500");
+    assert_eq!(fixture.gateway.response_summary("/500").await, "500");
     assert_eq!(attempts.load(Relaxed), 3);
     // A busy machine only makes this longer.
     assert!(start.elapsed() >= Duration::from_millis(200));
 }
 
 #[tokio::test]
-async fn a_backend_gets_the_certificate_of_the_gateway_or_no_request() {
-    let mut world = World::new().await;
-    world.put_gateway("edge", "listeners: [{name: http, port: 80, protocol: HTTP}], tls: {backend: {clientCertificateRef: {name: own}}}");
-    world.secret("ca", &[("ca.crt", &certificate("a.test")[0])]);
-    world.put("BackendTLSPolicy a", "{targetRefs: [{name: a}], validation: {hostname: a.test, caCertificateRefs: [{kind: Secret, name: ca}],
+async fn requests_fail_until_the_backend_client_certificate_exists() {
+    let mut fixture = Fixture::new().await;
+    fixture.put_gateway("edge", "listeners: [{name: http, port: 80, protocol: HTTP}], tls: {backend: {clientCertificateRef: {name: own}}}");
+    fixture.secret("ca", &[("ca.crt", &certificate("a.test")[0])]);
+    fixture.put("BackendTLSPolicy a", "{targetRefs: [{name: a}], validation: {hostname: a.test, caCertificateRefs: [{kind: Secret, name: ca}],
           subjectAltNames: [{type: URI, uri: 'spiffe://test/a'}]}}");
-    world.attach("a", "name: edge");
-    world.expect(&[("/", "500")]).await;
+    fixture.attach("a", "name: edge");
+    fixture.expect(&[("/", "500")]).await;
     assert_eq!(
-        world.conditions("Gateway edge", ""),
+        fixture.conditions("Gateway edge", ""),
         "Accepted Programmed ResolvedRefs:InvalidClientCertificateRef"
     );
-    world.tls_secret("own", "gateway.test");
-    world.settle().await;
-    assert_eq!(world.warnings("HTTPRoute a"), "");
-    let printed = world.applier.to_yaml();
+    fixture.tls_secret("own", "gateway.test");
+    fixture.sync().await;
+    assert_eq!(fixture.warnings("HTTPRoute a"), "");
+    let printed = fixture.applier.to_yaml();
     assert!(printed.contains("client_cert") && printed.contains("spiffe://test/a"));
     assert!(!printed.contains("PRIVATE KEY"));
 }

@@ -1,48 +1,48 @@
-//! The kind `Filter`, and the limits of its rights.
+//! Tests the `Filter` custom resource and its permission limits.
 
+use super::fixture::Fixture;
 use super::routes::{list, prefix, rule};
-use super::world::World;
 use dgate_model::resource::Kind;
 use serde_json::json;
 
 const USE: &str = "{type: ExtensionRef, extensionRef: {group: dgate.io, kind: Filter, name: mine}}";
 
-async fn world_with_filter() -> World {
-    let mut world = World::new().await;
-    world.route(
+async fn fixture_with_filter() -> Fixture {
+    let mut fixture = Fixture::new().await;
+    fixture.route(
         "web",
         &list(&[rule("a", "", ""), rule("b", &prefix("/mine"), USE)]),
     );
-    world
+    fixture
 }
 
 #[tokio::test]
 async fn a_filter_reads_the_secrets_and_config_maps_of_its_namespace() {
-    let mut world = world_with_filter().await;
+    let mut fixture = fixture_with_filter().await;
     let source = "export function requestModifier(ctx: any) { ctx.request.headers.set('x-module', ctx.env.KEY + ctx.env.TEXT); }";
-    world.put_object("ConfigMap code", json!({"data": {"main.ts": source}}));
-    world.put(
+    fixture.put_object("ConfigMap code", json!({"data": {"main.ts": source}}));
+    fixture.put(
         "Filter mine",
         "{plugins: [{name: request-transform, config: {add: {headers: {x-plugin: 'key ${secret:keys/api}'}}}}],
           modules: [{configMap: {name: code, key: main.ts}, env: {TEXT: '!', KEY: {secret: {name: keys, key: api}}}}]}",
     );
     for key in ["first", "second"] {
-        world.secret("keys", &[("api", key)]);
-        world.expect(&[("/mine", "b")]).await;
+        fixture.secret("keys", &[("api", key)]);
+        fixture.expect(&[("/mine", "b")]).await;
         assert_eq!(
-            world.gateway.forwarded("/mine", "x-plugin").await,
+            fixture.gateway.forwarded("/mine", "x-plugin").await,
             [format!("key {key}")]
         );
         assert_eq!(
-            world.gateway.forwarded("/mine", "x-module").await,
+            fixture.gateway.forwarded("/mine", "x-module").await,
             [format!("{key}!")]
         );
     }
-    world.delete("Filter mine");
-    world.expect(&[("/mine", "500")]).await;
+    fixture.delete("Filter mine");
+    fixture.expect(&[("/mine", "500")]).await;
     assert!(
-        world
-            .wanted()
+        fixture
+            .desired()
             .keys()
             .all(|key| !matches!(key.kind, Kind::Secret | Kind::Module))
     );
@@ -50,29 +50,29 @@ async fn a_filter_reads_the_secrets_and_config_maps_of_its_namespace() {
 
 #[tokio::test]
 async fn a_named_module_runs_as_a_plugin() {
-    let mut world = world_with_filter().await;
-    world.put(
+    let mut fixture = fixture_with_filter().await;
+    fixture.put(
         "Filter mine",
         "{plugins: [{name: module/auth, config: {group: staff}}, {name: acl, config: {allow: [staff]}}],
           modules: [{name: auth, source: 'export const authenticate = (ctx) => ctx.query.has(`ok`) && {name: `ann`, groups: [ctx.config.group]};'}]}",
     );
-    world.expect(&[("/mine", "401"), ("/mine?ok", "b")]).await;
+    fixture.expect(&[("/mine", "401"), ("/mine?ok", "b")]).await;
 }
 
 #[tokio::test]
 async fn a_function_needs_no_backend() {
-    let mut world = World::new().await;
-    world.put("Filter mine", "{modules: [{source: 'export const requestHandler = () => new Response(null, {status: 418});'}]}");
-    world.route("web", &format!("[{{filters: [{USE}]}}]"));
-    world.expect(&[("/", "418")]).await;
-    world.put("Filter mine", "{plugins: [key-auth]}");
-    world.expect(&[("/", "500")]).await;
+    let mut fixture = Fixture::new().await;
+    fixture.put("Filter mine", "{modules: [{source: 'export const requestHandler = () => new Response(null, {status: 418});'}]}");
+    fixture.route("web", &format!("[{{filters: [{USE}]}}]"));
+    fixture.expect(&[("/", "418")]).await;
+    fixture.put("Filter mine", "{plugins: [key-auth]}");
+    fixture.expect(&[("/", "500")]).await;
 }
 
 #[tokio::test]
-async fn an_invalid_filter_or_one_beyond_its_rights_closes_only_its_rule() {
-    let mut world = world_with_filter().await;
-    world.secret("blog/keys", &[("api", "theirs")]);
+async fn an_invalid_or_forbidden_filter_affects_only_its_rule() {
+    let mut fixture = fixture_with_filter().await;
+    fixture.secret("blog/keys", &[("api", "theirs")]);
     let cases = [
         ("{plugin: [key-auth]}", "unknown field `plugin`"),
         ("{plugins: [key-auht]}", "key-auht"),
@@ -102,7 +102,7 @@ async fn an_invalid_filter_or_one_beyond_its_rights_closes_only_its_rule() {
         ),
         (
             "{modules: [{source: 'export {', env: {}}]}",
-            "gateway refuses",
+            "gateway rejected",
         ),
         (
             "{modules: [{source: 'throw new Error(\"at the top\");'}]}",
@@ -125,61 +125,61 @@ async fn an_invalid_filter_or_one_beyond_its_rights_closes_only_its_rule() {
         ("{modules: [{}]}", "either `source` or `configMap`"),
     ];
     for (spec, cause) in cases {
-        world.put("Filter mine", spec);
-        world.expect(&[("/mine", "500"), ("/", "a")]).await;
-        world.assert_warning("HTTPRoute web", cause);
+        fixture.put("Filter mine", spec);
+        fixture.expect(&[("/mine", "500"), ("/", "a")]).await;
+        fixture.assert_warning("HTTPRoute web", cause);
         assert_eq!(
-            world.conditions("HTTPRoute web", "/parents/0"),
+            fixture.conditions("HTTPRoute web", "/parents/0"),
             "Accepted ResolvedRefs:InvalidFilter",
             "{spec}"
         );
     }
-    world.put("Filter mine", "{plugins: [key-auth]}");
-    world.expect(&[("/mine", "401")]).await;
+    fixture.put("Filter mine", "{plugins: [key-auth]}");
+    fixture.expect(&[("/mine", "401")]).await;
     assert_eq!(
-        world.conditions("HTTPRoute web", "/parents/0"),
+        fixture.conditions("HTTPRoute web", "/parents/0"),
         "Accepted ResolvedRefs"
     );
 }
 
 #[tokio::test]
 async fn an_ingress_uses_filters_only_in_an_allowed_namespace() {
-    let mut world = World::new().await;
-    world.put("Filter login", "{plugins: [key-auth]}");
-    world.nginx("web", "{dgate.io/filters: login}", &["Prefix / a"]);
-    world.expect(&[("/", "401")]).await;
-    world.settings.extensions.clear();
-    world.expect(&[("/", "500")]).await;
-    world.assert_warning("Ingress web", "--extensions");
+    let mut fixture = Fixture::new().await;
+    fixture.put("Filter login", "{plugins: [key-auth]}");
+    fixture.nginx("web", "{dgate.io/filters: login}", &["Prefix / a"]);
+    fixture.expect(&[("/", "401")]).await;
+    fixture.settings.extensions.clear();
+    fixture.expect(&[("/", "500")]).await;
+    fixture.assert_warning("Ingress web", "--extensions");
 }
 
 #[tokio::test]
-async fn a_zone_counts_within_its_namespace() {
-    let mut world = world_with_filter().await;
-    world.service("blog/posts");
-    world.route("blog/web", &list(&[rule("posts", &prefix("/blog"), USE)]));
+async fn rate_limit_zones_are_scoped_to_a_namespace() {
+    let mut fixture = fixture_with_filter().await;
+    fixture.service("blog/posts");
+    fixture.route("blog/web", &list(&[rule("posts", &prefix("/blog"), USE)]));
     for name in ["Filter mine", "Filter blog/mine"] {
-        world.put(
+        fixture.put(
             name,
             "{plugins: [{name: rate-limit, config: {limit: 1, window: 1h, zone: all}}]}",
         );
     }
-    world
+    fixture
         .expect(&[("/mine", "b"), ("/mine", "429"), ("/blog", "blog/posts")])
         .await;
 }
 
 #[tokio::test]
-async fn a_refusal_that_names_no_resource_closes_only_its_cause() {
-    let mut world = world_with_filter().await;
+async fn an_unattributed_rejection_affects_only_the_responsible_route() {
+    let mut fixture = fixture_with_filter().await;
     let body = (0..70).fold(json!(1), |inner, _| json!([inner]));
-    world.put_object(
+    fixture.put_object(
         "Filter mine",
         json!({"spec": {"plugins": [{"name": "mock", "config": {"body": body}}]}}),
     );
-    world.route_for("other", "[other.test]", &list(&[rule("c", "", "")]));
-    world
+    fixture.route_for("other", "[other.test]", &list(&[rule("c", "", "")]));
+    fixture
         .expect(&[("/mine", "500"), ("/", "a"), ("other.test/", "c")])
         .await;
-    world.assert_warning("HTTPRoute web", "nested");
+    fixture.assert_warning("HTTPRoute web", "nested");
 }

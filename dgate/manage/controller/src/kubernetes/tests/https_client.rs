@@ -1,6 +1,6 @@
-//! Requests over HTTPS to the gateway of a test, with or without a client certificate.
+//! A test certificate authority and HTTPS client, with optional client certificates.
 
-use super::world::World;
+use super::fixture::Fixture;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -21,7 +21,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A certificate and its key. The first name is also the common name.
+    /// Issues a certificate and returns it with its key. The first name is also the common name.
     pub(super) fn issue(&self, names: &[&str]) -> [String; 2] {
         let key = KeyPair::generate().unwrap();
         let mut parameters =
@@ -35,21 +35,21 @@ impl Authority {
         ]
     }
 
-    /// Asks for `HOST/PATH`, and trusts this authority. Returns the response from its status on, or nothing if TLS fails.
-    pub(super) async fn ask(
+    /// Requests `HOST/PATH`, trusting this CA. Returns the response starting at the status code, or an empty string if TLS fails.
+    pub(super) async fn send(
         &self,
-        world: &World,
+        fixture: &Fixture,
         target: &str,
         identity: Option<&[String; 2]>,
     ) -> String {
         let (host, _) = target.split_once('/').unwrap();
-        self.ask_via(world, host, target, identity).await
+        self.send_with_sni(fixture, host, target, identity).await
     }
 
-    /// Like [`Self::ask`], on a connection for another server name.
-    pub(super) async fn ask_via(
+    /// Like [`Self::send`], but with an explicit TLS server name (SNI).
+    pub(super) async fn send_with_sni(
         &self,
-        world: &World,
+        fixture: &Fixture,
         server_name: &str,
         target: &str,
         identity: Option<&[String; 2]>,
@@ -74,7 +74,7 @@ impl Authority {
         let connection =
             ClientConnection::new(Arc::new(config), server_name.to_owned().try_into().unwrap())
                 .unwrap();
-        let socket = std::net::TcpStream::connect(world.listener(443)).unwrap();
+        let socket = std::net::TcpStream::connect(fixture.listener(443)).unwrap();
         let mut stream = StreamOwned::new(connection, socket);
         tokio::task::spawn_blocking(move || {
             let mut response = String::new();

@@ -1,6 +1,6 @@
-//! Ingresses without annotations: classes, paths, hosts and certificates.
+//! Tests core Ingress behavior: classes, paths, hosts and certificates.
 
-use super::world::World;
+use super::fixture::Fixture;
 use dgate_model::resource::Kind;
 use serde_json::json;
 
@@ -9,8 +9,8 @@ const BACKEND_C: &str = "defaultBackend: {service: {name: c, port: {name: web}}}
 
 #[tokio::test]
 async fn a_prefix_matches_whole_segments_and_the_longest_wins() {
-    let mut world = World::new().await;
-    world.ingress(
+    let mut fixture = Fixture::new().await;
+    fixture.ingress(
         "web",
         "{}",
         &[
@@ -30,14 +30,14 @@ async fn a_prefix_matches_whole_segments_and_the_longest_wins() {
         ("/static/x.css", "c"),
         ("other.test/", "404"),
     ];
-    world.expect(&table).await;
-    assert_eq!(world.warnings("Ingress web"), "");
+    fixture.expect(&table).await;
+    assert_eq!(fixture.warnings("Ingress web"), "");
 }
 
 #[tokio::test]
-async fn paths_that_look_like_patterns_match_as_text() {
-    let mut world = World::new().await;
-    world.ingress(
+async fn paths_that_look_like_patterns_match_literally() {
+    let mut fixture = Fixture::new().await;
+    fixture.ingress(
         "web",
         "{}",
         &["Prefix /{id} a", "Exact /x/* b", "Prefix /y/** c"],
@@ -51,19 +51,19 @@ async fn paths_that_look_like_patterns_match_as_text() {
         ("/y/z", "404"),
         ("/y/**/z", "c"),
     ];
-    world.expect(&table).await;
+    fixture.expect(&table).await;
 }
 
 #[tokio::test]
 async fn a_wildcard_covers_one_label_and_comes_after_an_exact_host() {
-    let mut world = World::new().await;
-    world.ingress(
+    let mut fixture = Fixture::new().await;
+    fixture.ingress(
         "wild",
         "{}",
         &["Prefix /long/path a"],
         "{ingressClassName: dgate, host: '*.app.test'}",
     );
-    world.ingress(
+    fixture.ingress(
         "exact",
         "{}",
         &["Prefix / b"],
@@ -75,103 +75,106 @@ async fn a_wildcard_covers_one_label_and_comes_after_an_exact_host() {
         ("/long/path", "404"),
         ("www.app.test/long/path", "b"),
     ];
-    world.expect(&table).await;
+    fixture.expect(&table).await;
 }
 
 #[tokio::test]
 async fn a_default_backend_beside_rules_serves_only_their_hosts() {
-    let mut world = World::new().await;
-    world.ingress(
+    let mut fixture = Fixture::new().await;
+    fixture.ingress(
         "web",
         "{}",
         &["Prefix /api a"],
         &format!("{{ingressClassName: dgate, host: app.test, {BACKEND_C}}}"),
     );
-    world
+    fixture
         .expect(&[("/api", "a"), ("/else", "c"), ("other.test/", "404")])
         .await;
-    world.ingress(
+    fixture.ingress(
         "rest",
         "{}",
         &[],
         &format!("{{ingressClassName: dgate, {BACKEND_C}}}"),
     );
-    world.expect(&[("/api", "a"), ("other.test/", "c")]).await;
+    fixture.expect(&[("/api", "a"), ("other.test/", "c")]).await;
 }
 
 #[tokio::test]
 async fn the_class_decides_whether_an_ingress_is_served() {
-    let mut world = World::new().await;
-    world.ingress(
+    let mut fixture = Fixture::new().await;
+    fixture.ingress(
         "old",
         "{kubernetes.io/ingress.class: nginx}",
         &["Prefix /old a"],
         "{host: app.test}",
     );
-    world.ingress("none", "{}", &["Prefix /none a"], "{host: app.test}");
-    world.ingress(
+    fixture.ingress("none", "{}", &["Prefix /none a"], "{host: app.test}");
+    fixture.ingress(
         "foreign",
         "{}",
         &["Prefix /foreign a"],
         "{ingressClassName: other, host: app.test}",
     );
-    world.delete("IngressClass nginx");
-    world
+    fixture.delete("IngressClass nginx");
+    fixture
         .expect(&[("/old", "a"), ("/none", "404"), ("/foreign", "404")])
         .await;
 
     let default = json!({"annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}});
-    world.put_object(
+    fixture.put_object(
         "IngressClass dgate",
         json!({"metadata": default, "spec": {"controller": "dgate.io/controller"}}),
     );
-    world.expect(&[("/none", "a"), ("/foreign", "404")]).await;
+    fixture.expect(&[("/none", "a"), ("/foreign", "404")]).await;
 
-    world.settings.classes = vec!["nginx".to_owned()];
-    world.expect(&[("/old", "a"), ("/none", "404")]).await;
+    fixture.settings.classes = vec!["nginx".to_owned()];
+    fixture.expect(&[("/old", "a"), ("/none", "404")]).await;
 }
 
 #[tokio::test]
-async fn the_older_of_two_equal_rules_wins_and_the_younger_is_told() {
-    let mut world = World::new().await;
-    world.ingress("z", "{}", &["Prefix /api a"], OWN);
-    world.ingress("young", "{}", &["Prefix /api/ b", "Prefix /own b"], OWN);
-    world.expect(&[("/api", "a"), ("/own", "b")]).await;
-    world.assert_warning("Ingress young", "the older Ingress shop/z");
-    world.delete("Ingress z");
-    world.expect(&[("/api", "b")]).await;
-    assert_eq!(world.warnings("Ingress young"), "");
+async fn the_older_duplicate_rule_wins_and_the_newer_gets_a_warning() {
+    let mut fixture = Fixture::new().await;
+    fixture.ingress("z", "{}", &["Prefix /api a"], OWN);
+    fixture.ingress("young", "{}", &["Prefix /api/ b", "Prefix /own b"], OWN);
+    fixture.expect(&[("/api", "a"), ("/own", "b")]).await;
+    fixture.assert_warning("Ingress young", "the older Ingress shop/z");
+    fixture.delete("Ingress z");
+    fixture.expect(&[("/api", "b")]).await;
+    assert_eq!(fixture.warnings("Ingress young"), "");
 }
 
 #[tokio::test]
-async fn a_certificate_with_another_key_affects_only_its_host() {
-    let mut world = World::new().await;
-    let [cert, _] = super::world::certificate("bad.test");
-    let [_, key] = super::world::certificate("bad.test");
-    world.secret("bad", &[("tls.crt", &cert), ("tls.key", &key)]);
-    world.tls_secret("good", "app.test");
+async fn a_certificate_with_a_mismatched_key_affects_only_its_host() {
+    let mut fixture = Fixture::new().await;
+    let [cert, _] = super::fixture::certificate("bad.test");
+    let [_, key] = super::fixture::certificate("bad.test");
+    fixture.secret("bad", &[("tls.crt", &cert), ("tls.key", &key)]);
+    fixture.tls_secret("good", "app.test");
     let with_tls = |host, secret| {
         format!("{{ingressClassName: dgate, host: {host}, tls: [{{secretName: {secret}}}]}}")
     };
-    world.ingress("bad", "{}", &["Prefix / a"], &with_tls("bad.test", "bad"));
-    world.ingress("good", "{}", &["Prefix / b"], &with_tls("app.test", "good"));
-    world.expect(&[("bad.test/", "a"), ("/", "b")]).await;
-    world.assert_warning("Ingress bad", "is not the key of the first certificate");
-    let domains = world.wanted().keys().filter(|key| key.kind == Kind::Domain);
+    fixture.ingress("bad", "{}", &["Prefix / a"], &with_tls("bad.test", "bad"));
+    fixture.ingress("good", "{}", &["Prefix / b"], &with_tls("app.test", "good"));
+    fixture.expect(&[("bad.test/", "a"), ("/", "b")]).await;
+    fixture.assert_warning("Ingress bad", "is not the key of the first certificate");
+    let domains = fixture
+        .desired()
+        .keys()
+        .filter(|key| key.kind == Kind::Domain);
     assert_eq!(
         domains.map(|key| &key.name[..9]).collect::<Vec<_>>(),
         ["shop.good"]
     );
 
-    world.tls_secret("late", "app.test");
-    world.ingress(
+    fixture.tls_secret("late", "app.test");
+    fixture.ingress(
         "late",
         "{}",
         &["Prefix /late c"],
         &with_tls("app.test", "late"),
     );
-    world.expect(&[("/late", "c")]).await;
-    world.assert_warning(
+    fixture.expect(&[("/late", "c")]).await;
+    fixture.assert_warning(
         "Ingress late",
         "the certificate of the older Ingress shop/good",
     );
@@ -179,18 +182,18 @@ async fn a_certificate_with_another_key_affects_only_its_host() {
 
 #[tokio::test]
 async fn printing_leaves_out_secret_values() {
-    let mut world = World::new().await;
-    world.tls_secret("site", "app.test");
-    world.secret("users", &[("auth", "ann:{SHA}hidden")]);
+    let mut fixture = Fixture::new().await;
+    fixture.tls_secret("site", "app.test");
+    fixture.secret("users", &[("auth", "ann:{SHA}hidden")]);
     let spec = "{ingressClassName: dgate, host: app.test, tls: [{secretName: site}]}";
-    world.ingress(
+    fixture.ingress(
         "web",
         "{auth-type: basic, auth-secret: users}",
         &["Prefix / a"],
         spec,
     );
-    world.settle().await;
-    let printed = world.applier.to_yaml();
+    fixture.sync().await;
+    let printed = fixture.applier.to_yaml();
     assert!(
         printed.contains("source:Ingress/shop/web") && printed.contains("BEGIN CERTIFICATE"),
         "{printed}"
@@ -203,11 +206,11 @@ async fn printing_leaves_out_secret_values() {
 
 #[tokio::test]
 async fn several_certificates_can_have_the_same_host() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     for name in ["one", "two"] {
-        world.tls_secret(name, &format!("{name}.test"));
+        fixture.tls_secret(name, &format!("{name}.test"));
     }
-    world.listeners("[{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: one}, {name: two}]}}]");
+    fixture.listeners("[{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: one}, {name: two}]}}]");
     for (name, hosts) in [
         ("short", "[one.test]"),
         ("long", "[one.test, www.one.test]"),
@@ -215,10 +218,13 @@ async fn several_certificates_can_have_the_same_host() {
         let spec = format!(
             "{{ingressClassName: dgate, host: one.test, tls: [{{secretName: one, hosts: {hosts}}}]}}"
         );
-        world.ingress(name, "{}", &[&format!("Prefix /{name} a")], &spec);
+        fixture.ingress(name, "{}", &[&format!("Prefix /{name} a")], &spec);
     }
-    world.settle().await;
-    let domains = world.wanted().keys().filter(|key| key.kind == Kind::Domain);
-    let problems: Vec<_> = domains.map(|key| world.applier.problem(key)).collect();
+    fixture.sync().await;
+    let domains = fixture
+        .desired()
+        .keys()
+        .filter(|key| key.kind == Kind::Domain);
+    let problems: Vec<_> = domains.map(|key| fixture.applier.problem(key)).collect();
     assert_eq!(problems, [None; 4]);
 }

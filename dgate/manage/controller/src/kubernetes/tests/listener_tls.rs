@@ -1,30 +1,33 @@
-//! The handshakes on the listeners of Gateways: client certificates, server names, and hosts that are hung up on.
+//! Tests TLS on Gateway listeners: client certificates, SNI matching and closed connections.
 
+use super::fixture::{Fixture, certificate};
 use super::https_client::Authority;
-use super::world::{World, certificate};
 
-/// A client of port 443 that trusts the Secret `site`, which is for `*.app.test`.
-struct Visitor(Authority);
+/// An HTTPS client that trusts the `*.app.test` certificate in the `site` Secret.
+struct HttpsClient(Authority);
 
-impl Visitor {
-    fn new(world: &mut World) -> Self {
+impl HttpsClient {
+    fn new(fixture: &mut Fixture) -> Self {
         let authority = Authority::new();
         let [cert, key] = authority.issue(&["*.app.test"]);
-        world.secret("site", &[("tls.crt", &cert), ("tls.key", &key)]);
+        fixture.secret("site", &[("tls.crt", &cert), ("tls.key", &key)]);
         Self(authority)
     }
 
-    /// The names are labels in front of `app.test`. `None` if the connection fails.
+    /// Returns the response status, or `None` if the connection fails. Both names are subdomain labels of `app.test`.
     async fn status(
         &self,
-        world: &World,
+        fixture: &Fixture,
         server_name: &str,
         host: &str,
         identity: Option<&[String; 2]>,
     ) -> Option<u16> {
         let server_name = format!("{server_name}.app.test");
         let target = format!("{host}.app.test/");
-        let response = self.0.ask_via(world, &server_name, &target, identity).await;
+        let response = self
+            .0
+            .send_with_sni(fixture, &server_name, &target, identity)
+            .await;
         response.split_once(' ')?.0.parse().ok()
     }
 }
@@ -36,57 +39,57 @@ fn https(label: &str) -> String {
 }
 
 /// Gives `edge` a listener for `*.app.test` that trusts the Secret `clients`.
-fn validate_clients(world: &mut World, mode: &str) {
+fn validate_clients(fixture: &mut Fixture, mode: &str) {
     let tls = format!(
         "{{validation: {{mode: {mode}, caCertificateRefs: [{{kind: Secret, name: clients}}]}}}}"
     );
     let listener = https("*");
-    world.put_gateway(
+    fixture.put_gateway(
         "edge",
         &format!(
             "listeners: [{listener}], tls: {{frontend: {{perPort: [{{port: 443, tls: {tls}}}]}}}}"
         ),
     );
-    world.attach("a", "name: edge");
+    fixture.attach("a", "name: edge");
 }
 
 #[tokio::test]
-async fn clients_need_a_certificate_whatever_a_younger_gateway_says() {
-    let mut world = World::new().await;
-    let visitor = Visitor::new(&mut world);
+async fn a_newer_gateway_cannot_disable_client_validation() {
+    let mut fixture = Fixture::new().await;
+    let client = HttpsClient::new(&mut fixture);
     let partner = certificate("partner");
-    let stranger = certificate("stranger");
-    let statuses = async |world: &World| {
+    let untrusted = certificate("stranger");
+    let statuses = async |fixture: &Fixture| {
         let mut all = Vec::new();
-        for identity in [Some(&partner), Some(&stranger), None] {
-            all.push(visitor.status(world, "www", "www", identity).await);
+        for identity in [Some(&partner), Some(&untrusted), None] {
+            all.push(client.status(fixture, "www", "www", identity).await);
         }
         all
     };
-    world.secret("clients", &[("ca.crt", &partner[0])]);
-    validate_clients(&mut world, "AllowValidOnly");
-    world.put_gateway("young", &format!("listeners: [{}]", https("www")));
-    world.settle().await;
-    assert_eq!(statuses(&world).await, [Some(200), None, None]);
+    fixture.secret("clients", &[("ca.crt", &partner[0])]);
+    validate_clients(&mut fixture, "AllowValidOnly");
+    fixture.put_gateway("young", &format!("listeners: [{}]", https("www")));
+    fixture.sync().await;
+    assert_eq!(statuses(&fixture).await, [Some(200), None, None]);
     assert_eq!(
-        world.warnings("Gateway edge") + &world.warnings("HTTPRoute a"),
+        fixture.warnings("Gateway edge") + &fixture.warnings("HTTPRoute a"),
         ""
     );
     assert!(
-        world
+        fixture
             .conditions("Gateway young", "/listeners/0")
             .ends_with("Conflicted")
     );
 
-    world.secret("clients", &[("ca.crt", &stranger[0])]);
-    world.settle().await;
-    assert_eq!(statuses(&world).await, [None, Some(200), None]);
+    fixture.secret("clients", &[("ca.crt", &untrusted[0])]);
+    fixture.sync().await;
+    assert_eq!(statuses(&fixture).await, [None, Some(200), None]);
 
-    validate_clients(&mut world, "AllowInsecureFallback");
-    world.settle().await;
-    assert_eq!(statuses(&world).await, [Some(200); 3]);
+    validate_clients(&mut fixture, "AllowInsecureFallback");
+    fixture.sync().await;
+    assert_eq!(statuses(&fixture).await, [Some(200); 3]);
     assert!(
-        world
+        fixture
             .conditions("Gateway edge", "")
             .ends_with("InsecureFrontendValidationMode")
     );
@@ -94,11 +97,11 @@ async fn clients_need_a_certificate_whatever_a_younger_gateway_says() {
 
 #[tokio::test]
 async fn a_connection_serves_only_the_hosts_of_its_listener() {
-    let mut world = World::new().await;
-    let visitor = Visitor::new(&mut world);
-    world.listeners(&format!("[{}, {}]", https("*"), https("admin")));
-    world.attach("a", "name: edge");
-    world.settle().await;
+    let mut fixture = Fixture::new().await;
+    let client = HttpsClient::new(&mut fixture);
+    fixture.listeners(&format!("[{}, {}]", https("*"), https("admin")));
+    fixture.attach("a", "name: edge");
+    fixture.sync().await;
     for (server_name, host, status) in [
         ("www", "api", 200),
         ("admin", "admin", 200),
@@ -106,7 +109,7 @@ async fn a_connection_serves_only_the_hosts_of_its_listener() {
         ("admin", "www", 421),
     ] {
         assert_eq!(
-            visitor.status(&world, server_name, host, None).await,
+            client.status(&fixture, server_name, host, None).await,
             Some(status),
             "{server_name} {host}"
         );
@@ -115,68 +118,68 @@ async fn a_connection_serves_only_the_hosts_of_its_listener() {
 
 #[tokio::test]
 async fn a_passthrough_host_without_a_route_or_a_backend_is_not_decrypted() {
-    let mut world = World::new().await;
-    let visitor = Visitor::new(&mut world);
-    world.attach("a", "name: edge");
+    let mut fixture = Fixture::new().await;
+    let client = HttpsClient::new(&mut fixture);
+    fixture.attach("a", "name: edge");
     let passthrough = "name: vault, port: 443, protocol: TLS, tls: {mode: Passthrough}";
-    world.listeners(&format!(
+    fixture.listeners(&format!(
         "[{}, {{{passthrough}, hostname: vault.app.test}}]",
         https("*")
     ));
-    world.settle().await;
-    assert_eq!(visitor.status(&world, "vault", "vault", None).await, None);
-    assert_eq!(world.warnings("Gateway edge"), "");
+    fixture.sync().await;
+    assert_eq!(client.status(&fixture, "vault", "vault", None).await, None);
+    assert_eq!(fixture.warnings("Gateway edge"), "");
 
-    world.listeners(&format!("[{}]", https("*")));
-    world.put_gateway("second", &format!("listeners: [{{{passthrough}}}]"));
-    world.put("TLSRoute vault", "{parentRefs: [{name: second}], hostnames: [vault.app.test], rules: [{backendRefs: [{name: none, port: 80}]}]}");
-    world.settle().await;
-    assert_eq!(visitor.status(&world, "vault", "vault", None).await, None);
+    fixture.listeners(&format!("[{}]", https("*")));
+    fixture.put_gateway("second", &format!("listeners: [{{{passthrough}}}]"));
+    fixture.put("TLSRoute vault", "{parentRefs: [{name: second}], hostnames: [vault.app.test], rules: [{backendRefs: [{name: none, port: 80}]}]}");
+    fixture.sync().await;
+    assert_eq!(client.status(&fixture, "vault", "vault", None).await, None);
     assert_eq!(
-        visitor.status(&world, "www", "vault", None).await,
+        client.status(&fixture, "www", "vault", None).await,
         Some(421)
     );
-    assert_eq!(visitor.status(&world, "www", "www", None).await, Some(200));
+    assert_eq!(client.status(&fixture, "www", "www", None).await, Some(200));
 }
 
 #[tokio::test]
-async fn the_authority_of_a_gateway_opens_no_ingress_that_has_its_own() {
-    let mut world = World::new().await;
-    let visitor = Visitor::new(&mut world);
-    world.secret("staff", &[("ca.crt", &certificate("staff")[0])]);
-    world.ingress(
+async fn a_gateway_ca_grants_no_access_to_an_ingress_with_its_own_ca() {
+    let mut fixture = Fixture::new().await;
+    let client = HttpsClient::new(&mut fixture);
+    fixture.secret("staff", &[("ca.crt", &certificate("staff")[0])]);
+    fixture.ingress(
         "web",
         "{auth-tls-secret: shop/staff}",
         &["Prefix / b"],
         "{ingressClassName: nginx, host: www.app.test}",
     );
-    world.settle().await;
+    fixture.sync().await;
     let partner = certificate("partner");
-    world.secret("clients", &[("ca.crt", &partner[0])]);
-    validate_clients(&mut world, "AllowValidOnly");
-    world.settle().await;
+    fixture.secret("clients", &[("ca.crt", &partner[0])]);
+    validate_clients(&mut fixture, "AllowValidOnly");
+    fixture.sync().await;
     assert_eq!(
-        visitor.status(&world, "www", "www", Some(&partner)).await,
+        client.status(&fixture, "www", "www", Some(&partner)).await,
         Some(500)
     );
-    world.assert_warning("Ingress web", "Gateway shop/edge validates");
+    fixture.assert_warning("Ingress web", "Gateway shop/edge validates");
 }
 
 #[tokio::test]
 async fn a_new_gateway_does_not_lock_the_clients_of_an_older_ingress_out() {
-    let mut world = World::new().await;
-    let visitor = Visitor::new(&mut world);
-    world.ingress(
+    let mut fixture = Fixture::new().await;
+    let client = HttpsClient::new(&mut fixture);
+    fixture.ingress(
         "web",
         "{}",
         &["Prefix / b"],
         "{ingressClassName: nginx, host: www.app.test, tls: [{secretName: site}]}",
     );
-    world.secret("clients", &[("ca.crt", &certificate("partner")[0])]);
+    fixture.secret("clients", &[("ca.crt", &certificate("partner")[0])]);
     let tls =
         "{frontend: {default: {validation: {caCertificateRefs: [{kind: Secret, name: clients}]}}}}";
-    world.put_gateway("young", &format!("listeners: [{}], tls: {tls}", https("*")));
-    world.settle().await;
-    assert_eq!(visitor.status(&world, "www", "www", None).await, Some(200));
-    world.assert_warning("Gateway young", "the older Ingress shop/web");
+    fixture.put_gateway("young", &format!("listeners: [{}], tls: {tls}", https("*")));
+    fixture.sync().await;
+    assert_eq!(client.status(&fixture, "www", "www", None).await, Some(200));
+    fixture.assert_warning("Gateway young", "the older Ingress shop/web");
 }

@@ -1,10 +1,11 @@
-//! Tables of objects, and of the answers that clients get for them. tests/kubernetes has the tests with an API server.
+//! Translation tests that apply Kubernetes objects to a real gateway and check its responses. The tests that use a real API server are in `tests/kubernetes`.
 
 mod addresses;
 mod annotations;
 mod backends;
 mod endpoints;
 mod filters;
+mod fixture;
 mod https_client;
 mod ingress;
 mod listener_sets;
@@ -20,4 +21,3 @@ mod routes;
 mod single_run;
 mod statuses;
 mod streams;
-mod world;

@@ -1,35 +1,35 @@
-//! The exceptions that ingress-nginx makes from its logins and limits, and what its authentication services get.
+//! Tests ingress-nginx exemptions from authentication and rate limits, and the requests sent to external authentication services.
 
 use super::annotations::{FIRST, FIRST_LINE, SECOND};
-use super::world::World;
+use super::fixture::Fixture;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 
 const PASSWORD: &str = "auth-type: basic, auth-secret: users";
 const CHALLENGE: &str = "/.well-known/acme-challenge/token";
 
 #[tokio::test]
-async fn the_path_of_a_challenge_has_no_login_but_its_source_ranges() {
-    let mut world = World::new().await;
-    world.secret("users", &[("auth", FIRST_LINE)]);
+async fn acme_challenges_skip_authentication_but_not_source_ranges() {
+    let mut fixture = Fixture::new().await;
+    fixture.secret("users", &[("auth", FIRST_LINE)]);
     let paths = ["Prefix / a", &format!("Exact {CHALLENGE} b")];
-    world.nginx("web", &format!("{{{PASSWORD}}}"), &paths);
-    world
+    fixture.nginx("web", &format!("{{{PASSWORD}}}"), &paths);
+    fixture
         .expect(&[(CHALLENGE, "b"), (&format!("{CHALLENGE}-not"), "401")])
         .await;
-    world.nginx(
+    fixture.nginx(
         "web",
         &format!("{{{PASSWORD}, satisfy: any, whitelist-source-range: 10.0.0.0/8}}"),
         &paths,
     );
-    world.expect(&[(CHALLENGE, "403")]).await;
-    world.nginx(
+    fixture.expect(&[(CHALLENGE, "403")]).await;
+    fixture.nginx(
         "web",
         "{auth-url: 'http://login.test', auth-response-headers: X-User}",
         &paths,
     );
-    world.expect(&[(CHALLENGE, "b")]).await;
+    fixture.expect(&[(CHALLENGE, "b")]).await;
     assert!(
-        world
+        fixture
             .gateway
             .forwarded(&format!("{CHALLENGE} | X-User: root"), "x-user")
             .await
@@ -38,11 +38,11 @@ async fn the_path_of_a_challenge_has_no_login_but_its_source_ranges() {
 }
 
 #[tokio::test]
-async fn satisfy_any_takes_an_address_or_either_login() {
-    let mut world = World::new().await;
-    world.secret("users", &[("auth", FIRST_LINE)]);
-    let admitting = TestUpstream::echo();
-    let refusing = RawUpstream::answering(
+async fn satisfy_any_accepts_an_allowed_ip_or_either_authentication_method() {
+    let mut fixture = Fixture::new().await;
+    fixture.secret("users", &[("auth", FIRST_LINE)]);
+    let accepting = TestUpstream::echo();
+    let rejecting = RawUpstream::answering(
         "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
     for (more, without_password) in [
@@ -57,49 +57,51 @@ async fn satisfy_any_takes_an_address_or_either_login() {
             "whitelist-source-range: 10.0.0.0/8, limit-whitelist: 127.0.0.0/8",
             "401",
         ),
-        (&format!("auth-url: '{}'", admitting.url()), "a"),
-        (&format!("auth-url: '{}'", refusing.url()), "401"),
+        (&format!("auth-url: '{}'", accepting.url()), "a"),
+        (&format!("auth-url: '{}'", rejecting.url()), "401"),
     ] {
-        world.nginx(
+        fixture.nginx(
             "web",
             &format!("{{{PASSWORD}, satisfy: any, {more}}}"),
             &["Prefix / a"],
         );
-        world
+        fixture
             .expect(&[("/", without_password), (&format!("/ | {FIRST}"), "a")])
             .await;
-        assert_eq!(world.warnings("Ingress web"), "", "{more}");
+        assert_eq!(fixture.warnings("Ingress web"), "", "{more}");
     }
-    world.expect(&[(&format!("/ | {SECOND}"), "401")]).await;
+    fixture.expect(&[(&format!("/ | {SECOND}"), "401")]).await;
     assert_eq!(
-        world.gateway.ask("/").await.header("www-authenticate"),
+        fixture.gateway.send("/").await.header("www-authenticate"),
         Some("Basic realm=\"dgate\"")
     );
-    world.nginx(
+    fixture.nginx(
         "web",
         "{satisfy: any, whitelist-source-range: 10.0.0.0/8}",
         &["Prefix / a"],
     );
-    world.nginx("younger", "{limit-whitelist: 127.0.0.0/8}", &["Prefix / b"]);
-    world.expect(&[("/", "403")]).await;
+    fixture.nginx("younger", "{limit-whitelist: 127.0.0.0/8}", &["Prefix / b"]);
+    fixture.expect(&[("/", "403")]).await;
 }
 
 #[tokio::test]
 async fn only_the_listed_networks_are_exempt_from_a_limit() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     for (network, third) in [("127.0.0.0/8", "a"), ("10.0.0.0/8", "503")] {
-        world.nginx(
+        fixture.nginx(
             "web",
             &format!("{{limit-rpm: '1', limit-burst-multiplier: '1', limit-whitelist: {network}}}"),
             &["Prefix / a"],
         );
-        world.expect(&[("/", "a"), ("/", "a"), ("/", third)]).await;
+        fixture
+            .expect(&[("/", "a"), ("/", "a"), ("/", third)])
+            .await;
     }
 }
 
 #[tokio::test]
 async fn the_authentication_service_gets_the_method_and_the_headers_of_a_snippet() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let service = RawUpstream::answering(
         "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
@@ -108,8 +110,8 @@ async fn the_authentication_service_gets_the_method_and_the_headers_of_a_snippet
           auth-snippet: 'proxy_set_header X-Verb $request_method;'}}",
         service.url()
     );
-    world.nginx("web", &annotations, &["Prefix / a"]);
-    world
+    fixture.nginx("web", &annotations, &["Prefix / a"]);
+    fixture
         .expect(&[("DELETE /", "302 https://login.test/?rd=x&rm=DELETE")])
         .await;
     let check = String::from_utf8(service.received(0))

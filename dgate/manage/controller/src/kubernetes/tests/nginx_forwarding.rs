@@ -1,22 +1,22 @@
-//! How ingress-nginx chooses paths and ports, tunes a route, and rewrites a backend's responses.
+//! Tests ingress-nginx compatibility for path and port selection, tuning directives and response rewriting.
 
-use super::world::{World, key};
+use super::fixture::{Fixture, key};
 use dgate_tests::upstream::TestUpstream;
 use http::Response;
 use serde_json::json;
 
 #[tokio::test]
 async fn restrictions_cover_what_nginx_matches_on_a_host_with_regular_expressions() {
-    let mut world = World::new().await;
-    world.nginx("site", "{use-regex: 'true'}", &["Prefix / a"]);
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("site", "{use-regex: 'true'}", &["Prefix / a"]);
     let paths = [
         "Prefix /v[0-9]+/admin b",
         "Exact /(keys|logs) b",
         "Exact /metrics b",
         "Prefix /staff b",
     ];
-    world.nginx("staff", "{allowlist-source-range: 192.0.2.0/24}", &paths);
-    world.nginx(
+    fixture.nginx("staff", "{allowlist-source-range: 192.0.2.0/24}", &paths);
+    fixture.nginx(
         "public",
         "{}",
         &[
@@ -26,7 +26,7 @@ async fn restrictions_cover_what_nginx_matches_on_a_host_with_regular_expression
             "Prefix /img[0-9] c",
         ],
     );
-    world
+    fixture
         .expect(&[
             ("/v1/admin", "403"),
             ("/logs", "403"),
@@ -44,16 +44,16 @@ async fn restrictions_cover_what_nginx_matches_on_a_host_with_regular_expression
 
 #[tokio::test]
 async fn rules_and_hosts_without_a_route_count_as_dropped() {
-    let mut world = World::new().await;
-    world.nginx(
+    let mut fixture = Fixture::new().await;
+    fixture.nginx(
         "lookahead",
         "{use-regex: 'true'}",
         &["Other /(?!metrics).* a"],
     );
-    world.nginx("alias", "{server-alias: '~^www'}", &["Prefix /alias a"]);
-    world.nginx("tuned", "{proxy-buffer-size: 8k}", &["Prefix /tuned a"]);
-    world.attach("b", "name: edge, sectionName: missing");
-    world.settle().await;
+    fixture.nginx("alias", "{server-alias: '~^www'}", &["Prefix /alias a"]);
+    fixture.nginx("tuned", "{proxy-buffer-size: 8k}", &["Prefix /tuned a"]);
+    fixture.attach("b", "name: edge, sectionName: missing");
+    fixture.sync().await;
     for (name, is_dropped) in [
         ("Ingress lookahead", true),
         ("Ingress alias", true),
@@ -61,7 +61,11 @@ async fn rules_and_hosts_without_a_route_count_as_dropped() {
         ("Ingress tuned", false),
     ] {
         assert_eq!(
-            world.translator.part(&key(name)).unwrap().has_dropped_rule,
+            fixture
+                .translator
+                .translation(&key(name))
+                .unwrap()
+                .has_dropped_rule,
             is_dropped,
             "{name}"
         );
@@ -70,7 +74,7 @@ async fn rules_and_hosts_without_a_route_count_as_dropped() {
 
 #[tokio::test]
 async fn tuning_snippets_keep_a_route_open_and_cannot_hide_a_restriction() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     for (name, snippet) in [
         (
             "tuned",
@@ -80,9 +84,9 @@ async fn tuning_snippets_keep_a_route_open_and_cannot_hide_a_restriction() {
         ("block", "types { } deny all;"),
     ] {
         let annotations = json!({"configuration-snippet": snippet}).to_string();
-        world.nginx(name, &annotations, &[&format!("Prefix /{name} a")]);
+        fixture.nginx(name, &annotations, &[&format!("Prefix /{name} a")]);
     }
-    world
+    fixture
         .expect(&[
             ("/tuned", "a"),
             ("POST /tuned | Content-Length: 2000", "413"),
@@ -90,8 +94,8 @@ async fn tuning_snippets_keep_a_route_open_and_cannot_hide_a_restriction() {
             ("/block", "500"),
         ])
         .await;
-    world.assert_warning("Ingress tuned", "`proxy_buffers` in a snippet is ignored");
-    let bundle = world.applier.to_yaml();
+    fixture.assert_warning("Ingress tuned", "`proxy_buffers` in a snippet is ignored");
+    let bundle = fixture.applier.to_yaml();
     assert!(
         bundle.contains("7200000ms") && bundle.contains("compress"),
         "{bundle}"
@@ -100,28 +104,28 @@ async fn tuning_snippets_keep_a_route_open_and_cannot_hide_a_restriction() {
 
 #[tokio::test]
 async fn a_backend_can_use_the_target_port_and_the_cluster_ip() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let mesh = TestUpstream::named("mesh");
     let port = mesh.addr().port();
-    world.put(
+    fixture.put(
         "Service a",
         &format!("{{clusterIP: 127.0.0.1, ports: [{{name: web, port: {port}, targetPort: 80}}]}}"),
     );
-    world.put(
+    fixture.put(
         "Service b",
         "{clusterIP: None, ports: [{name: web, port: 80}]}",
     );
-    world.put(
+    fixture.put(
         "Service c",
         &format!("{{externalName: 127.0.0.1, ports: [{{port: 80, targetPort: {port}}}]}}"),
     );
-    world.nginx("pods", "{}", &["Prefix /pods a", "Prefix /external c"]);
-    world.nginx(
+    fixture.nginx("pods", "{}", &["Prefix /pods a", "Prefix /external c"]);
+    fixture.nginx(
         "mesh",
         "{service-upstream: 'true'}",
         &["Prefix /mesh a", "Prefix /headless b"],
     );
-    world
+    fixture
         .expect(&[
             ("/pods", "a"),
             ("/mesh", "mesh"),
@@ -133,7 +137,7 @@ async fn a_backend_can_use_the_target_port_and_the_cluster_ip() {
 
 #[tokio::test]
 async fn redirects_cookies_and_the_forwarded_prefix_follow_the_public_path() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let wiki = TestUpstream::with(|_| {
         let response = Response::builder()
             .status(302)
@@ -141,7 +145,7 @@ async fn redirects_cookies_and_the_forwarded_prefix_follow_the_public_path() {
             .header("set-cookie", "a=1; Path=/; Domain=inner");
         std::future::ready(response.body(String::new()).unwrap())
     });
-    world.endpoint("b", "b", wiki, "{}");
+    fixture.endpoint("b", "b", wiki, "{}");
     for (from, to, expected) in [
         ("/", "/$1/", "302 /wiki/login"),
         ("~*^/LOG(.*)", "https://$host/$1", "302 https://app.test/in"),
@@ -158,21 +162,21 @@ async fn redirects_cookies_and_the_forwarded_prefix_follow_the_public_path() {
             "proxy-cookie-path": "/ /wiki",
             "proxy-cookie-domain": "inner app.test",
         });
-        world.nginx(
+        fixture.nginx(
             "web",
             &annotations.to_string(),
             &["Other /(wiki)/(.*) b", "Other /(echo/v1)/(.*) a"],
         );
-        world.expect(&[("/wiki/start", expected)]).await;
+        fixture.expect(&[("/wiki/start", expected)]).await;
     }
-    world.assert_warning("Ingress web", "proxy-redirect-from");
-    let reply = world.gateway.ask("/wiki/start").await;
+    fixture.assert_warning("Ingress web", "proxy-redirect-from");
+    let reply = fixture.gateway.send("/wiki/start").await;
     assert_eq!(
         reply.header("set-cookie"),
         Some("a=1; Path=/wiki; Domain=app.test")
     );
     assert_eq!(
-        world
+        fixture
             .gateway
             .forwarded("/echo/v1/a", "x-forwarded-prefix")
             .await,
@@ -182,18 +186,18 @@ async fn redirects_cookies_and_the_forwarded_prefix_follow_the_public_path() {
 
 #[tokio::test]
 async fn request_buffering_gives_a_chunked_body_its_length() {
-    let mut world = World::new().await;
-    world.nginx("web", "{proxy-request-buffering: 'on'}", &["Prefix / a"]);
-    world.nginx(
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("web", "{proxy-request-buffering: 'on'}", &["Prefix / a"]);
+    fixture.nginx(
         "large",
         "{proxy-request-buffering: 'on', proxy-body-size: '0'}",
         &["Prefix /large a"],
     );
-    world.settle().await;
+    fixture.sync().await;
     let request = "POST / | Transfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0";
     assert_eq!(
-        world.gateway.forwarded(request, "content-length").await,
+        fixture.gateway.forwarded(request, "content-length").await,
         ["2"]
     );
-    world.assert_warning("Ingress large", "requests are streamed");
+    fixture.assert_warning("Ingress large", "requests are streamed");
 }

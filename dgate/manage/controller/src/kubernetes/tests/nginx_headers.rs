@@ -1,6 +1,6 @@
-//! Snippets and annotations of ingress-nginx that change headers.
+//! Tests the ingress-nginx snippets and annotations that modify headers.
 
-use super::world::World;
+use super::fixture::Fixture;
 use serde_json::json;
 
 const SNIPPET: &str = r#"
@@ -21,16 +21,16 @@ const SNIPPET: &str = r#"
 
 #[tokio::test]
 async fn a_snippet_that_only_changes_headers_is_translated() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let mut annotations = json!({"configuration-snippet": SNIPPET});
-    world.nginx("web", &annotations.to_string(), &["Prefix / a"]);
-    world.nginx(
+    fixture.nginx("web", &annotations.to_string(), &["Prefix / a"]);
+    fixture.nginx(
         "beside",
         r#"{server-snippet: 'more_set_headers "X-Host-Wide: yes";'}"#,
         &["Prefix /beside b"],
     );
-    world.expect(&[("/", "a")]).await;
-    let reply = world.gateway.ask("/").await;
+    fixture.expect(&[("/", "a")]).await;
+    let reply = fixture.gateway.send("/").await;
     for (name, value) in [
         ("policy", Some("default-src 'self'; img-src *")),
         ("x-text", Some("{client.ip} 'app.test'")),
@@ -50,39 +50,42 @@ async fn a_snippet_that_only_changes_headers_is_translated() {
         ("x-secret", ""),
         ("x-city", ""),
     ] {
-        let forwarded = world
+        let forwarded = fixture
             .gateway
             .forwarded(&format!("/ | {name}: forged"), name)
             .await;
         assert_eq!(forwarded.concat(), value);
     }
-    world.assert_warning("Ingress web", "$geoip_city");
-    assert_eq!(world.warnings("Ingress web").lines().count(), 1);
+    fixture.assert_warning("Ingress web", "$geoip_city");
+    assert_eq!(fixture.warnings("Ingress web").lines().count(), 1);
 
     annotations["whitelist-source-range"] = json!("10.0.0.0/8");
-    world.nginx("web", &annotations.to_string(), &["Prefix / a"]);
-    world.settle().await;
-    let refusal = world.gateway.ask("/").await;
-    assert_eq!(refusal.header("x-refused"), Some("yes"));
-    assert_eq!(Vec::from_iter(refusal.headers_named("set-cookie")), ["b=2"]);
+    fixture.nginx("web", &annotations.to_string(), &["Prefix / a"]);
+    fixture.sync().await;
+    let rejection = fixture.gateway.send("/").await;
+    assert_eq!(rejection.header("x-refused"), Some("yes"));
+    assert_eq!(
+        Vec::from_iter(rejection.headers_named("set-cookie")),
+        ["b=2"]
+    );
 }
 
 #[tokio::test]
 async fn custom_headers_are_literal_and_the_host_for_the_backend_has_variables() {
-    let mut world = World::new().await;
-    world.put_object(
+    let mut fixture = Fixture::new().await;
+    fixture.put_object(
         "ConfigMap headers",
         json!({"data": {"X-Price": "$5 {request.id}"}}),
     );
-    world.nginx(
+    fixture.nginx(
         "web",
         "{custom-headers: shop/headers, upstream-vhost: $service_name.$namespace.svc}",
         &["Prefix / a"],
     );
-    world.settle().await;
+    fixture.sync().await;
     assert_eq!(
-        world.gateway.ask("/").await.header("x-price"),
+        fixture.gateway.send("/").await.header("x-price"),
         Some("$5 {request.id}")
     );
-    assert_eq!(world.gateway.forwarded("/", "host").await, ["a.shop.svc"]);
+    assert_eq!(fixture.gateway.forwarded("/", "host").await, ["a.shop.svc"]);
 }

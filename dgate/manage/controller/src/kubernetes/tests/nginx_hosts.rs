@@ -1,66 +1,66 @@
-//! What ingress-nginx does for a whole host or class: aliases, client certificates, HSTS, and a class without its IngressClass.
+//! Tests host-wide and class-wide ingress-nginx behavior: aliases, client certificates, HSTS and a deleted IngressClass.
 
+use super::fixture::Fixture;
 use super::https_client::Authority;
-use super::world::World;
 
 const WITH_TLS: &str =
     "{ingressClassName: nginx, host: app.test, tls: [{hosts: [app.test], secretName: site}]}";
 const HSTS: &str = "strict-transport-security: max-age=31536000; includesubdomains";
 
-/// Puts the Secret `site`, and returns its authority.
-fn certify(world: &mut World) -> Authority {
+/// Creates the `site` TLS Secret and returns the issuing CA.
+fn add_site_certificate(fixture: &mut Fixture) -> Authority {
     let authority = Authority::new();
     let [cert, key] = authority.issue(&["app.test", "www.app.test", "second.test"]);
-    world.secret("site", &[("tls.crt", &cert), ("tls.key", &key)]);
+    fixture.secret("site", &[("tls.crt", &cert), ("tls.key", &key)]);
     authority
 }
 
 #[tokio::test]
-async fn a_named_class_outlasts_its_ingress_class_unless_another_controller_has_it() {
-    let mut world = World::new().await;
-    world.put("IngressClass inner", "{controller: k8s.io/ingress-nginx}");
-    world.ingress(
+async fn a_listed_class_needs_no_ingress_class_but_yields_to_another_controller() {
+    let mut fixture = Fixture::new().await;
+    fixture.put("IngressClass inner", "{controller: k8s.io/ingress-nginx}");
+    fixture.ingress(
         "web",
         "{}",
         &["Other /app a"],
         "{ingressClassName: inner, host: app.test}",
     );
-    world.expect(&[("/apple", "a")]).await;
-    world.assert_warning("Ingress web", "add `inner` to `--classes`");
-    world.delete("IngressClass inner");
-    world.expect(&[("/app", "404")]).await;
-    world.settings.classes = vec!["inner".to_owned()];
-    world.expect(&[("/apple", "a")]).await;
-    world.settings.serves_nginx_classes = false;
-    world.expect(&[("/app", "a"), ("/apple", "404")]).await;
-    world.put("IngressClass inner", "{controller: example.com/other}");
-    world.expect(&[("/app", "404")]).await;
+    fixture.expect(&[("/apple", "a")]).await;
+    fixture.assert_warning("Ingress web", "add `inner` to `--classes`");
+    fixture.delete("IngressClass inner");
+    fixture.expect(&[("/app", "404")]).await;
+    fixture.settings.classes = vec!["inner".to_owned()];
+    fixture.expect(&[("/apple", "a")]).await;
+    fixture.settings.serves_nginx_classes = false;
+    fixture.expect(&[("/app", "a"), ("/apple", "404")]).await;
+    fixture.put("IngressClass inner", "{controller: example.com/other}");
+    fixture.expect(&[("/app", "404")]).await;
 }
 
 #[tokio::test]
-async fn an_alias_has_all_paths_and_checks_of_its_host_and_gives_way_to_a_site() {
-    let mut world = World::new().await;
-    let authority = certify(&mut world);
+async fn an_alias_inherits_paths_and_checks_and_yields_to_an_explicit_host() {
+    let mut fixture = Fixture::new().await;
+    let authority = add_site_certificate(&mut fixture);
     let annotations = "{server-alias: 'Second.test, third.test', from-to-www-redirect: 'true', ssl-redirect: 'false', affinity: cookie}";
-    world.ingress("site", annotations, &["Prefix / a"], WITH_TLS);
-    world.nginx(
+    fixture.ingress("site", annotations, &["Prefix / a"], WITH_TLS);
+    fixture.nginx(
         "admin",
         "{whitelist-source-range: 10.0.0.0/8, ssl-redirect: 'false'}",
         &["Prefix /admin b"],
     );
-    world.ingress(
+    fixture.ingress(
         "solver",
         "{}",
         &["Exact /.well-known/acme-challenge/t c"],
         "{ingressClassName: nginx, host: second.test}",
     );
-    world.ingress(
+    fixture.ingress(
         "third",
         "{server-alias: second.test}",
         &["Prefix /own c"],
         "{ingressClassName: nginx, host: third.test}",
     );
-    world
+    fixture
         .expect(&[
             ("second.test/own", "a"),
             ("second.test/admin", "403"),
@@ -69,49 +69,49 @@ async fn an_alias_has_all_paths_and_checks_of_its_host_and_gives_way_to_a_site()
             ("www.app.test/x?y=1", "308 http://app.test/x?y=1"),
         ])
         .await;
-    world.assert_warning("Ingress site", "`third.test` in `server-alias` is ignored");
-    world.assert_warning("Ingress third", "the same alias");
+    fixture.assert_warning("Ingress site", "`third.test` in `server-alias` is ignored");
+    fixture.assert_warning("Ingress third", "the same alias");
     assert!(
         authority
-            .ask(&world, "second.test/", None)
+            .send(&fixture, "second.test/", None)
             .await
             .contains("INGRESSCOOKIE=")
     );
     assert!(
         authority
-            .ask(&world, "www.app.test/x", None)
+            .send(&fixture, "www.app.test/x", None)
             .await
             .contains("https://app.test/x")
     );
-    world.delete("Ingress site");
-    world
+    fixture.delete("Ingress site");
+    fixture
         .expect(&[("second.test/own", "c"), ("second.test/admin", "404")])
         .await;
 }
 
 #[tokio::test]
-async fn hsts_is_only_for_https_and_the_class_of_nginx_and_another_value_wins() {
-    let mut world = World::new().await;
-    let authority = certify(&mut world);
-    world.ingress("site", "{}", &["Prefix / a"], WITH_TLS);
-    world.nginx("both", "{ssl-redirect: 'false'}", &["Prefix /both a"]);
-    world.nginx(
+async fn default_hsts_applies_only_to_nginx_classes_over_https_and_can_be_overridden() {
+    let mut fixture = Fixture::new().await;
+    let authority = add_site_certificate(&mut fixture);
+    fixture.ingress("site", "{}", &["Prefix / a"], WITH_TLS);
+    fixture.nginx("both", "{ssl-redirect: 'false'}", &["Prefix /both a"]);
+    fixture.nginx(
         "shut",
         "{whitelist-source-range: 10.0.0.0/8}",
         &["Prefix /shut a"],
     );
-    world.nginx(
+    fixture.nginx(
         "own",
         "{configuration-snippet: 'add_header Strict-Transport-Security max-age=5;'}",
         &["Prefix /own a"],
     );
-    world.ingress(
+    fixture.ingress(
         "native",
         "{}",
         &["Prefix /native a"],
         "{ingressClassName: dgate, host: app.test}",
     );
-    world.settle().await;
+    fixture.sync().await;
     for (path, has_default) in [
         ("/", true),
         ("/both", true),
@@ -120,7 +120,7 @@ async fn hsts_is_only_for_https_and_the_class_of_nginx_and_another_value_wins() 
         ("/native", false),
     ] {
         let response = authority
-            .ask(&world, &format!("app.test{path}"), None)
+            .send(&fixture, &format!("app.test{path}"), None)
             .await;
         assert!(!response.is_empty());
         assert_eq!(
@@ -129,20 +129,20 @@ async fn hsts_is_only_for_https_and_the_class_of_nginx_and_another_value_wins() 
             "{path}: {response}"
         );
         assert_eq!(
-            world
+            fixture
                 .gateway
-                .ask(path)
+                .send(path)
                 .await
                 .header("strict-transport-security"),
             None
         );
     }
-    assert_eq!(world.warnings("Ingress both"), "");
-    world.settings.omits_hsts = true;
-    world.settle().await;
+    assert_eq!(fixture.warnings("Ingress both"), "");
+    fixture.settings.omits_hsts = true;
+    fixture.sync().await;
     assert!(
         !authority
-            .ask(&world, "app.test/", None)
+            .send(&fixture, "app.test/", None)
             .await
             .to_lowercase()
             .contains(HSTS)
@@ -151,27 +151,27 @@ async fn hsts_is_only_for_https_and_the_class_of_nginx_and_another_value_wins() 
 
 #[tokio::test]
 async fn client_certificates_apply_to_all_ingresses_and_aliases_of_a_host() {
-    let mut world = World::new().await;
-    let authority = certify(&mut world);
+    let mut fixture = Fixture::new().await;
+    let authority = add_site_certificate(&mut fixture);
     let partners = Authority::new();
-    world.secret("partners", &[("ca.crt", &partners.pem())]);
-    world.secret("others", &[("ca.crt", &authority.pem())]);
+    fixture.secret("partners", &[("ca.crt", &partners.pem())]);
+    fixture.secret("others", &[("ca.crt", &authority.pem())]);
     let annotations =
         "{auth-tls-secret: shop/partners, auth-tls-match-cn: 'CN=ann$', server-alias: second.test}";
-    world.ingress("api", annotations, &["Prefix / a"], WITH_TLS);
-    world.nginx(
+    fixture.ingress("api", annotations, &["Prefix / a"], WITH_TLS);
+    fixture.nginx(
         "beside",
         "{ssl-redirect: 'false'}",
         &["Prefix /beside b", "Exact /.well-known/acme-challenge/t c"],
     );
-    world.nginx("rival", "{auth-tls-secret: others}", &["Prefix /rival b"]);
-    world.ingress(
+    fixture.nginx("rival", "{auth-tls-secret: others}", &["Prefix /rival b"]);
+    fixture.ingress(
         "open",
         "{}",
         &["Prefix / c"],
         "{ingressClassName: nginx, host: open.test}",
     );
-    world
+    fixture
         .expect(&[
             ("/", "308"),
             ("/beside | ssl-client-verify: SUCCESS", "400"),
@@ -179,10 +179,10 @@ async fn client_certificates_apply_to_all_ingresses_and_aliases_of_a_host() {
             ("open.test/", "c"),
         ])
         .await;
-    assert_eq!(world.warnings("Ingress api"), "");
+    assert_eq!(fixture.warnings("Ingress api"), "");
     let claim = "/.well-known/acme-challenge/t | ssl-client-verify: SUCCESS";
     assert!(
-        world
+        fixture
             .gateway
             .forwarded(claim, "ssl-client-verify")
             .await
@@ -197,7 +197,7 @@ async fn client_certificates_apply_to_all_ingresses_and_aliases_of_a_host() {
             (None, "400"),
             (Some(&forged), ""),
         ] {
-            let response = authority.ask(&world, target, identity).await;
+            let response = authority.send(&fixture, target, identity).await;
             assert_eq!(
                 response.split(' ').next(),
                 Some(status),
@@ -208,7 +208,7 @@ async fn client_certificates_apply_to_all_ingresses_and_aliases_of_a_host() {
     }
     assert!(
         authority
-            .ask(&world, "app.test/rival", Some(&ann))
+            .send(&fixture, "app.test/rival", Some(&ann))
             .await
             .starts_with("500")
     );
@@ -231,42 +231,42 @@ async fn client_certificates_apply_to_all_ingresses_and_aliases_of_a_host() {
             "BEGIN%20CERTIFICATE",
         ),
     ] {
-        world.ingress(
+        fixture.ingress(
             "api",
             &format!("{{auth-tls-secret: partners, {more}}}"),
             &["Prefix / a"],
             WITH_TLS,
         );
-        world.settle().await;
-        let response = authority.ask(&world, "app.test/", identity).await;
+        fixture.sync().await;
+        let response = authority.send(&fixture, "app.test/", identity).await;
         assert!(response.contains(expected), "{more}: {response}");
     }
-    world.nginx(
+    fixture.nginx(
         "api",
         "{auth-tls-secret: partners, auth-tls-verify-client: 'off'}",
         &["Prefix / a"],
     );
-    world.nginx("rival", "{auth-tls-secret: partners}", &["Prefix /rival b"]);
-    world.expect(&[("/beside", "b"), ("/rival", "500")]).await;
-    world.secret(
+    fixture.nginx("rival", "{auth-tls-secret: partners}", &["Prefix /rival b"]);
+    fixture.expect(&[("/beside", "b"), ("/rival", "500")]).await;
+    fixture.secret(
         "partners",
         &[("ca.crt", &partners.pem()), ("ca.crl", "a list")],
     );
-    world.expect(&[("/beside", "500")]).await;
-    world.delete("Secret partners");
-    world.expect(&[("/beside", "500")]).await;
-    world.assert_warning("Ingress beside", "Secret shop/partners does not exist");
+    fixture.expect(&[("/beside", "500")]).await;
+    fixture.delete("Secret partners");
+    fixture.expect(&[("/beside", "500")]).await;
+    fixture.assert_warning("Ingress beside", "Secret shop/partners does not exist");
 }
 
 #[tokio::test]
-async fn a_server_snippet_closes_its_host_except_for_older_ingresses_of_other_teams() {
-    let mut world = World::new().await;
-    world.service("blog/d");
-    world.nginx("blog/older", "{}", &["Prefix /older d"]);
-    world.nginx("api", "{}", &["Prefix /api a"]);
-    world.nginx("web", "{server-snippet: 'deny all;'}", &["Prefix / a"]);
-    world.nginx("blog/younger", "{}", &["Prefix /younger d"]);
-    world
+async fn an_unsupported_server_snippet_blocks_its_host_except_older_ingresses_elsewhere() {
+    let mut fixture = Fixture::new().await;
+    fixture.service("blog/d");
+    fixture.nginx("blog/older", "{}", &["Prefix /older d"]);
+    fixture.nginx("api", "{}", &["Prefix /api a"]);
+    fixture.nginx("web", "{server-snippet: 'deny all;'}", &["Prefix / a"]);
+    fixture.nginx("blog/younger", "{}", &["Prefix /younger d"]);
+    fixture
         .expect(&[
             ("/", "500"),
             ("/api", "500"),
@@ -274,14 +274,14 @@ async fn a_server_snippet_closes_its_host_except_for_older_ingresses_of_other_te
             ("/older", "blog/d"),
         ])
         .await;
-    world.assert_warning("Ingress blog/older", "server-snippet");
+    fixture.assert_warning("Ingress blog/older", "server-snippet");
 }
 
 #[tokio::test]
 async fn a_rule_without_paths_redirects_what_no_other_ingress_matches() {
-    let mut world = World::new().await;
-    world.nginx("api", "{}", &["Prefix /api a"]);
-    for (annotations, answer) in [
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("api", "{}", &["Prefix /api a"]);
+    for (annotations, outcome) in [
         (
             "{permanent-redirect: 'https://new.test$request_uri'}",
             "301 https://new.test/x",
@@ -292,12 +292,12 @@ async fn a_rule_without_paths_redirects_what_no_other_ingress_matches() {
         ),
         ("{rewrite-target: /}", "404"),
     ] {
-        world.ingress(
+        fixture.ingress(
             "moved",
             annotations,
             &[],
             "{ingressClassName: nginx, rules: [{host: app.test}]}",
         );
-        world.expect(&[("/x", answer), ("/api", "a")]).await;
+        fixture.expect(&[("/x", outcome), ("/api", "a")]).await;
     }
 }

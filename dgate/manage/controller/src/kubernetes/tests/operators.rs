@@ -1,68 +1,73 @@
-//! Objects beside what people have made in the gateway.
+//! Tests how translated objects coexist with gateway resources that an operator created manually.
 
-use super::world::World;
+use super::fixture::Fixture;
 
 const WITH_TLS: &str = "{ingressClassName: dgate, host: app.test, tls: [{secretName: site}]}";
 
 #[tokio::test]
 async fn an_ingress_overrides_neither_a_route_nor_a_domain() {
-    let mut world = World::new().await;
-    world.tls_secret("site", "app.test");
-    world
+    let mut fixture = Fixture::new().await;
+    fixture.tls_secret("site", "app.test");
+    fixture
         .gateway
-        .apply_by_hand("{routes: [{name: admin, paths: ['/admin/**'], plugins: [key-auth, mock]}]}")
+        .apply_manually(
+            "{routes: [{name: admin, paths: ['/admin/**'], plugins: [key-auth, mock]}]}",
+        )
         .await;
-    world.ingress(
+    fixture.ingress(
         "web",
         "{}",
         &["Prefix / a", "Prefix /admin/users a"],
         WITH_TLS,
     );
-    world.expect(&[("/", "a"), ("/admin/users", "401")]).await;
-    world.gateway.apply_by_hand("{namespaces: [{name: team}], domains: [{namespace: team, name: all, patterns: ['*.test']}]}").await;
-    world.expect(&[("/", "404")]).await;
+    fixture.expect(&[("/", "a"), ("/admin/users", "401")]).await;
+    fixture.gateway.apply_manually("{namespaces: [{name: team}], domains: [{namespace: team, name: all, patterns: ['*.test']}]}").await;
+    fixture.expect(&[("/", "404")]).await;
 }
 
 #[tokio::test]
-async fn a_user_of_an_ingress_is_not_the_consumer_of_that_name() {
-    let mut world = World::new().await;
-    world
+async fn an_ingress_user_cannot_impersonate_a_consumer() {
+    let mut fixture = Fixture::new().await;
+    fixture
         .gateway
-        .apply_by_hand("{consumers: [{name: ann, groups: [admins]}]}")
+        .apply_manually("{consumers: [{name: ann, groups: [admins]}]}")
         .await;
-    world.secret(
+    fixture.secret(
         "users",
         &[("auth", "ann:{SHA}4JlqN8E9RMOwYHSTnUP6N1m9MsE=\n")],
     );
-    world.nginx(
+    fixture.nginx(
         "web",
         "{auth-type: basic, auth-secret: users}",
         &["Prefix / a"],
     );
     let request = "/ | Authorization: Basic YW5uOmZpcnN0";
-    world.expect(&[(request, "a")]).await;
+    fixture.expect(&[(request, "a")]).await;
     assert_eq!(
-        world.gateway.forwarded(request, "x-consumer-groups").await,
+        fixture
+            .gateway
+            .forwarded(request, "x-consumer-groups")
+            .await,
         [""; 0]
     );
-    assert_eq!(world.warnings("Ingress web"), "");
+    assert_eq!(fixture.warnings("Ingress web"), "");
 }
 
 #[tokio::test]
-async fn a_service_that_cannot_be_deleted_stops_no_other_change() {
-    let mut world = World::new().await;
-    world.nginx("web", "{}", &["Prefix / a"]);
-    world.settle().await;
-    let service = &world.wanted().keys().next().unwrap().name;
+async fn an_undeletable_service_does_not_block_other_changes() {
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("web", "{}", &["Prefix / a"]);
+    fixture.sync().await;
+    let service = &fixture.desired().keys().next().unwrap().name;
     let split = format!(
         "{{name: traffic-split, config: {{rules: [{{backends: [{{service: {service}}}]}}]}}}}"
     );
-    world
+    fixture
         .gateway
-        .apply_by_hand(&format!(
+        .apply_manually(&format!(
             "{{routes: [{{name: own, paths: [/own], plugins: [{split}]}}]}}"
         ))
         .await;
-    world.nginx("web", "{}", &["Prefix / b"]);
-    world.expect(&[("/", "b"), ("/own", "a")]).await;
+    fixture.nginx("web", "{}", &["Prefix / b"]);
+    fixture.expect(&[("/", "b"), ("/own", "a")]).await;
 }

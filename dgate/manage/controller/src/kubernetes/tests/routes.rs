@@ -1,9 +1,9 @@
-//! HTTPRoute and GRPCRoute.
+//! Tests the translation of HTTPRoute and GRPCRoute.
 
-use super::world::World;
+use super::fixture::Fixture;
 use std::collections::BTreeSet;
 
-/// A rule. `matches` and `filters` are the items of these lists.
+/// Formats a route rule as YAML. `matches` and `filters` are comma-separated list items.
 pub(super) fn rule(service: &str, matches: &str, filters: &str) -> String {
     format!(
         "{{matches: [{matches}], filters: [{filters}], backendRefs: [{{name: {service}, port: 80}}]}}"
@@ -20,15 +20,15 @@ pub(super) fn prefix(path: &str) -> String {
 
 #[tokio::test]
 async fn the_host_comes_first_and_other_paths_reach_wider_routes() {
-    let mut world = World::new().await;
-    world.route_for("any", "[]", &list(&[rule("a", "", "")]));
-    world.route_for(
+    let mut fixture = Fixture::new().await;
+    fixture.route_for("any", "[]", &list(&[rule("a", "", "")]));
+    fixture.route_for(
         "wild",
         "['*.test']",
         &list(&[rule("b", &prefix("/long/path"), "")]),
     );
-    world.route("exact", &list(&[rule("c", &prefix("/long"), "")]));
-    world
+    fixture.route("exact", &list(&[rule("c", &prefix("/long"), "")]));
+    fixture
         .expect(&[
             ("/long/path", "c"),
             ("x.y.test/long/path", "b"),
@@ -39,14 +39,14 @@ async fn the_host_comes_first_and_other_paths_reach_wider_routes() {
 }
 
 #[tokio::test]
-async fn conditions_decide_also_between_a_rewritten_and_a_plain_prefix() {
-    let mut world = World::new().await;
+async fn conditions_select_between_rewritten_and_plain_prefixes() {
+    let mut fixture = Fixture::new().await;
     let strip =
         "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}";
     let with_header = "{path: {value: /api}, headers: [{name: X-Next, value: /1/}, {name: x-next, value: ignored}]}";
     let with_regex =
         "{path: {value: /api}, queryParams: [{type: RegularExpression, name: v, value: '[0-9]+'}]}";
-    world.route(
+    fixture.route(
         "web",
         &list(&[
             rule("a", &prefix("/api"), strip),
@@ -61,45 +61,45 @@ async fn conditions_decide_also_between_a_rewritten_and_a_plain_prefix() {
         ("/api?v=12", "c"),
         ("/api?v=1x", "a"),
     ];
-    world.expect(&table).await;
+    fixture.expect(&table).await;
 }
 
 #[tokio::test]
-async fn a_wrong_method_goes_on_to_wider_routes_and_then_gets_404() {
-    let mut world = World::new().await;
-    world.route("web", &list(&[rule("a", "{method: POST}", "")]));
-    world.expect(&[("POST /", "a"), ("/", "404")]).await;
-    world.route_for("any", "[]", &list(&[rule("b", "", "")]));
-    world.expect(&[("POST /", "a"), ("/", "b")]).await;
+async fn an_unmatched_method_falls_through_to_broader_routes_or_404() {
+    let mut fixture = Fixture::new().await;
+    fixture.route("web", &list(&[rule("a", "{method: POST}", "")]));
+    fixture.expect(&[("POST /", "a"), ("/", "404")]).await;
+    fixture.route_for("any", "[]", &list(&[rule("b", "", "")]));
+    fixture.expect(&[("POST /", "a"), ("/", "b")]).await;
 }
 
 #[tokio::test]
 async fn a_new_route_changes_no_other() {
-    let mut world = World::new().await;
-    world.route(
+    let mut fixture = Fixture::new().await;
+    fixture.route(
         "old",
         &list(&[rule("a", &prefix("/one"), ""), rule("a", "", "")]),
     );
-    world.settle().await;
-    let before = world.wanted().clone();
-    world.route(
+    fixture.sync().await;
+    let before = fixture.desired().clone();
+    fixture.route(
         "new",
         &list(&[
             rule("a", &prefix("/two"), ""),
             rule("a", &prefix("/one/longer"), ""),
         ]),
     );
-    world.settle().await;
+    fixture.sync().await;
     assert!(
         before
             .iter()
-            .all(|(key, value)| world.wanted()[key] == *value)
+            .all(|(key, value)| fixture.desired()[key] == *value)
     );
 }
 
 #[tokio::test]
 async fn replacing_a_prefix_neither_loses_nor_doubles_a_slash() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let cases = [
         (
             "/service/",
@@ -117,17 +117,19 @@ async fn replacing_a_prefix_neither_loses_nor_doubles_a_slash() {
         let filter = format!(
             "{{type: URLRewrite, urlRewrite: {{path: {{type: ReplacePrefixMatch, replacePrefixMatch: '{new}'}}}}}}"
         );
-        world.route("web", &list(&[rule("a", &prefix(old), &filter)]));
-        world.expect(&[(request, &format!("a {forwarded}"))]).await;
+        fixture.route("web", &list(&[rule("a", &prefix(old), &filter)]));
+        fixture
+            .expect(&[(request, &format!("a {forwarded}"))])
+            .await;
     }
 }
 
 #[tokio::test]
 async fn a_redirect_has_the_port_of_its_scheme_or_of_the_gateway() {
-    let mut world = World::new().await;
-    let listener = world.settings.ports.remove(&80).unwrap();
-    world.settings.ports.insert(8000, listener);
-    world.listeners("[{name: http, port: 8000, protocol: HTTP}]");
+    let mut fixture = Fixture::new().await;
+    let listener = fixture.settings.ports.remove(&80).unwrap();
+    fixture.settings.ports.insert(8000, listener);
+    fixture.listeners("[{name: http, port: 8000, protocol: HTTP}]");
     let cases = [
         ("{scheme: https}", "302 https://app.test/x?y=1"),
         (
@@ -137,30 +139,30 @@ async fn a_redirect_has_the_port_of_its_scheme_or_of_the_gateway() {
         ("{port: 80}", "302 http://app.test/x?y=1"),
         ("{scheme: https, port: 80}", "302 https://app.test:80/x?y=1"),
     ];
-    for (redirect, answer) in cases {
-        world.route(
+    for (redirect, outcome) in cases {
+        fixture.route(
             "web",
             &format!("[{{filters: [{{type: RequestRedirect, requestRedirect: {redirect}}}]}}]"),
         );
-        world.expect(&[("app.test:1234/x?y=1", answer)]).await;
+        fixture.expect(&[("app.test:1234/x?y=1", outcome)]).await;
     }
 }
 
 #[tokio::test]
 async fn a_header_value_cannot_read_a_secret_of_the_gateway() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let filter = "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Text, value: 'a ${secret:key} {client.ip}'}]}}";
-    world.route("web", &list(&[rule("a", "", filter)]));
-    world.expect(&[("/", "a")]).await;
+    fixture.route("web", &list(&[rule("a", "", filter)]));
+    fixture.expect(&[("/", "a")]).await;
     assert_eq!(
-        world.gateway.forwarded("/", "x-text").await,
+        fixture.gateway.forwarded("/", "x-text").await,
         ["a ${secret:key} {client.ip}"]
     );
 }
 
 #[tokio::test]
 async fn weights_can_be_zero_repeated_or_for_a_missing_service() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let cases: [(&str, &[&str]); 5] = [
         (
             "{name: a, port: 80, weight: 100}, {name: b, port: 80, weight: 0}",
@@ -178,21 +180,21 @@ async fn weights_can_be_zero_repeated_or_for_a_missing_service() {
         ("", &["500"]),
     ];
     for (backends, expected) in cases {
-        world.route("web", &format!("[{{backendRefs: [{backends}]}}]"));
-        world.settle().await;
-        let mut answers = BTreeSet::new();
+        fixture.route("web", &format!("[{{backendRefs: [{backends}]}}]"));
+        fixture.sync().await;
+        let mut outcomes = BTreeSet::new();
         for _ in 0..60 {
-            answers.insert(world.gateway.answer("/").await);
+            outcomes.insert(fixture.gateway.response_summary("/").await);
         }
-        assert_eq!(Vec::from_iter(answers), expected, "{backends}");
+        assert_eq!(Vec::from_iter(outcomes), expected, "{backends}");
     }
 }
 
 #[tokio::test]
 async fn a_grant_must_name_the_group_the_kind_and_the_service() {
-    let mut world = World::new().await;
-    world.service("blog/posts");
-    world.route(
+    let mut fixture = Fixture::new().await;
+    fixture.service("blog/posts");
+    fixture.route(
         "web",
         "[{backendRefs: [{name: posts, namespace: blog, port: 80}]}]",
     );
@@ -212,33 +214,33 @@ async fn a_grant_must_name_the_group_the_kind_and_the_service() {
             "blog/posts",
         ),
     ];
-    for (from, to, answer) in cases {
-        world.put(
+    for (from, to, outcome) in cases {
+        fixture.put(
             "ReferenceGrant blog/routes",
             &format!("{{from: [{from}], to: [{to}]}}"),
         );
-        world.expect(&[("/", answer)]).await;
+        fixture.expect(&[("/", outcome)]).await;
     }
-    world.delete("ReferenceGrant blog/routes");
-    world.expect(&[("/", "500")]).await;
+    fixture.delete("ReferenceGrant blog/routes");
+    fixture.expect(&[("/", "500")]).await;
     assert_eq!(
-        world.conditions("HTTPRoute web", "/parents/0"),
+        fixture.conditions("HTTPRoute web", "/parents/0"),
         "Accepted ResolvedRefs:RefNotPermitted"
     );
 }
 
 #[tokio::test]
-async fn a_wide_listener_gets_no_requests_of_a_narrow_one() {
-    let mut world = World::new().await;
-    world.service("blog/posts");
-    world.listeners(
+async fn a_catch_all_listener_does_not_serve_a_specific_listeners_hosts() {
+    let mut fixture = Fixture::new().await;
+    fixture.service("blog/posts");
+    fixture.listeners(
         "[{name: all, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}},
           {name: own, port: 80, protocol: HTTP, hostname: app.test}]",
     );
-    world.route_for("blog/any", "[]", &list(&[rule("posts", "", "")]));
-    world.route("blog/named", &list(&[rule("posts", &prefix("/login"), "")]));
-    world.route("web", &list(&[rule("a", &prefix("/own"), "")]));
-    world
+    fixture.route_for("blog/any", "[]", &list(&[rule("posts", "", "")]));
+    fixture.route("blog/named", &list(&[rule("posts", &prefix("/login"), "")]));
+    fixture.route("web", &list(&[rule("a", &prefix("/own"), "")]));
+    fixture
         .expect(&[
             ("/own", "a"),
             ("/login", "404"),
@@ -250,55 +252,55 @@ async fn a_wide_listener_gets_no_requests_of_a_narrow_one() {
 
 #[tokio::test]
 async fn a_selector_follows_the_labels_of_a_namespace() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let selector = "{matchExpressions: [{key: tier, operator: In, values: [public]}]}";
-    world.listeners(&format!("[{{name: http, port: 80, protocol: HTTP, allowedRoutes: {{namespaces: {{from: Selector, selector: {selector}}}}}}}]"));
-    world.route("web", &list(&[rule("a", "", "")]));
-    for (tier, answer) in [("inner", "404"), ("public", "a"), ("inner", "404")] {
-        world.put_object(
+    fixture.listeners(&format!("[{{name: http, port: 80, protocol: HTTP, allowedRoutes: {{namespaces: {{from: Selector, selector: {selector}}}}}}}]"));
+    fixture.route("web", &list(&[rule("a", "", "")]));
+    for (tier, outcome) in [("inner", "404"), ("public", "a"), ("inner", "404")] {
+        fixture.put_object(
             "Namespace shop",
             serde_json::json!({"metadata": {"labels": {"tier": tier}}}),
         );
-        world.expect(&[("/", answer)]).await;
+        fixture.expect(&[("/", outcome)]).await;
     }
 }
 
 #[tokio::test]
-async fn an_unknown_filter_or_an_invalid_match_never_opens_a_path() {
-    let mut world = World::new().await;
-    let login = "{type: ExternalAuth}";
+async fn an_unknown_filter_or_invalid_match_fails_closed() {
+    let mut fixture = Fixture::new().await;
+    let auth = "{type: ExternalAuth}";
     let broken = "{path: {type: RegularExpression, value: '/private/(?!x).*'}}";
-    world.route(
+    fixture.route(
         "web",
         &list(&[
             rule("a", "", ""),
-            rule("b", &prefix("/admin"), login),
-            rule("b", broken, login),
+            rule("b", &prefix("/admin"), auth),
+            rule("b", broken, auth),
         ]),
     );
-    world
+    fixture
         .expect(&[("/", "a"), ("/admin", "500"), ("/private/y", "500")])
         .await;
     assert_eq!(
-        world.conditions("HTTPRoute web", "/parents/0"),
+        fixture.conditions("HTTPRoute web", "/parents/0"),
         "Accepted ResolvedRefs PartiallyInvalid"
     );
-    world.route("web", &list(&[rule("b", "", login)]));
-    world.expect(&[("/", "500")]).await;
+    fixture.route("web", &list(&[rule("b", "", auth)]));
+    fixture.expect(&[("/", "500")]).await;
     assert_eq!(
-        world.conditions("HTTPRoute web", "/parents/0"),
+        fixture.conditions("HTTPRoute web", "/parents/0"),
         "Accepted:UnsupportedValue ResolvedRefs"
     );
 }
 
 #[tokio::test]
-async fn cors_with_credentials_repeats_what_a_star_stands_for() {
-    let mut world = World::new().await;
+async fn cors_wildcards_echo_the_request_when_credentials_are_allowed() {
+    let mut fixture = Fixture::new().await;
     let cors = "{type: CORS, cors: {allowOrigins: ['*'], allowMethods: ['*'], allowHeaders: ['*'], exposeHeaders: [etag], allowCredentials: true}}";
-    world.route("web", &list(&[rule("a", "", cors)]));
-    world.expect(&[("/", "a")]).await;
+    fixture.route("web", &list(&[rule("a", "", cors)]));
+    fixture.expect(&[("/", "a")]).await;
     let preflight = "OPTIONS / | Origin: https://x.test | Access-Control-Request-Method: PROPFIND | Access-Control-Request-Headers: x-key";
-    let reply = world.gateway.ask(preflight).await;
+    let reply = fixture.gateway.send(preflight).await;
     assert_eq!(
         reply.header("access-control-allow-origin"),
         Some("https://x.test")
@@ -312,8 +314,8 @@ async fn cors_with_credentials_repeats_what_a_star_stands_for() {
 }
 
 #[tokio::test]
-async fn mirrors_and_timeouts_are_accepted_and_a_missing_mirror_costs_no_request() {
-    let mut world = World::new().await;
+async fn mirrors_and_timeouts_are_accepted_and_a_missing_mirror_only_warns() {
+    let mut fixture = Fixture::new().await;
     let mirror = |name| {
         format!(
             "{{type: RequestMirror, requestMirror: {{percent: 50, backendRef: {{name: {name}, port: 80}}}}}}"
@@ -321,22 +323,22 @@ async fn mirrors_and_timeouts_are_accepted_and_a_missing_mirror_costs_no_request
     };
     let filters = [mirror("b"), mirror("c"), mirror("missing")].join(", ");
     let timeouts = "{request: 0s, backendRequest: 1h30m}";
-    world.route(
+    fixture.route(
         "web",
         &format!(
             "[{{filters: [{filters}], timeouts: {timeouts}, backendRefs: [{{name: a, port: 80}}]}}]"
         ),
     );
-    world.expect(&[("/", "a")]).await;
+    fixture.expect(&[("/", "a")]).await;
     assert_eq!(
-        world.warnings("HTTPRoute web"),
+        fixture.warnings("HTTPRoute web"),
         "requests are not mirrored, because Service shop/missing does not exist\n"
     );
 }
 
 #[tokio::test]
 async fn a_grpc_route_prefers_the_method_then_the_service_and_speaks_http2() {
-    let mut world = World::new().await;
+    let mut fixture = Fixture::new().await;
     let rules = [
         rule("a", "{method: {method: Get}}", ""),
         rule("b", "{method: {service: shop.Orders}}", ""),
@@ -346,7 +348,7 @@ async fn a_grpc_route_prefers_the_method_then_the_service_and_speaks_http2() {
             "",
         ),
     ];
-    world.put(
+    fixture.put(
         "GRPCRoute web",
         &format!("{{parentRefs: [{{name: edge}}], rules: {}}}", list(&rules)),
     );
@@ -356,9 +358,9 @@ async fn a_grpc_route_prefers_the_method_then_the_service_and_speaks_http2() {
         ("POST /shop.Orders/List", "c"),
         ("POST /shop.Users/List", "404"),
     ];
-    world.expect(&table).await;
+    fixture.expect(&table).await;
     assert_eq!(
-        world.gateway.ask("POST /shop.Users/Get").await.json()["version"],
+        fixture.gateway.send("POST /shop.Users/Get").await.json()["version"],
         "HTTP/2.0"
     );
 }

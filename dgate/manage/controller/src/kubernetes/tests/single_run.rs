@@ -1,4 +1,4 @@
-//! `--print` with an API server that refuses requests.
+//! Tests `--print` against a mock API server that rejects requests.
 
 use crate::{Command, CommandLine};
 use clap::Parser;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const SECRET: &str = "/api/v1/namespaces/shop/secrets/certificate";
 
-/// An API server with one Ingress, which names a Secret. `status` gets the path, and how often it was requested before.
+/// Starts a mock API server with one Ingress that references a Secret. `status` receives the path and the number of earlier requests for it.
 fn api_server(status: impl Fn(&str, usize) -> u16 + Send + Sync + 'static) -> TestUpstream {
     let counts = Mutex::new(HashMap::new());
     TestUpstream::with(move |request| {
@@ -73,14 +73,14 @@ fn count_requests(server: &TestUpstream, part: &str) -> usize {
 }
 
 #[tokio::test]
-async fn repeats_lists_and_reads_that_a_busy_server_refuses() {
-    let tries = [429, 503, 504].map(async |status| {
+async fn retries_lists_and_reads_when_the_server_is_busy() {
+    let runs = [429, 503, 504].map(async |status| {
         let server = api_server(move |_, earlier| if earlier == 0 { status } else { 200 });
         assert_eq!(print(&server).await, Ok(()));
         assert_eq!(count_requests(&server, SECRET), 2);
         assert_eq!(count_requests(&server, "labelSelector"), 2);
     });
-    futures_util::future::join_all(tries).await;
+    futures_util::future::join_all(runs).await;
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ async fn needs_no_watch_after_a_list() {
 }
 
 #[tokio::test]
-async fn fails_with_the_message_of_the_server_if_a_list_stays_refused() {
+async fn reports_the_server_message_if_listing_keeps_failing() {
     for (status, attempts) in [(403, 1), (429, 4)] {
         let server = api_server(move |path, _| {
             if path.contains("/ingresses?") {
@@ -121,7 +121,7 @@ async fn an_error_for_a_secret_does_not_mean_that_it_is_missing() {
 }
 
 #[tokio::test]
-async fn waits_as_long_as_retry_after_asks() {
+async fn honors_retry_after() {
     let is_first = AtomicBool::new(true);
     let server = TestUpstream::with(move |request| {
         let mut response = Response::builder();

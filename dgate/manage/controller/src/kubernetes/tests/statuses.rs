@@ -1,14 +1,14 @@
-//! The statuses of all kinds.
+//! Tests the statuses that the controller computes for each object kind.
 
+use super::fixture::{ADDRESS, Fixture};
 use super::routes::{list, rule};
-use super::world::{ADDRESS, World};
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn each_listener_says_what_is_wrong_with_it() {
-    let mut world = World::new().await;
-    world.tls_secret("site", "app.test");
-    world.tls_secret("blog/site", "app.test");
+async fn listener_conditions_report_each_error() {
+    let mut fixture = Fixture::new().await;
+    fixture.tls_secret("site", "app.test");
+    fixture.tls_secret("blog/site", "app.test");
     let https =
         |reference| format!("port: 443, protocol: HTTPS, tls: {{certificateRefs: [{reference}]}}");
     let cases = [
@@ -30,7 +30,7 @@ async fn each_listener_says_what_is_wrong_with_it() {
             "Accepted:PortUnavailable Programmed:Invalid ResolvedRefs",
         ),
         (
-            format!("port: {}, protocol: HTTP", world.listener(80).port()),
+            format!("port: {}, protocol: HTTP", fixture.listener(80).port()),
             "Accepted:PortUnavailable Programmed:Invalid ResolvedRefs",
         ),
         (
@@ -43,10 +43,10 @@ async fn each_listener_says_what_is_wrong_with_it() {
         ),
     ];
     for (listener, conditions) in cases {
-        world.listeners(&format!("[{{name: only, {listener}}}]"));
-        world.settle().await;
+        fixture.listeners(&format!("[{{name: only, {listener}}}]"));
+        fixture.sync().await;
         assert_eq!(
-            world.conditions("Gateway edge", "/listeners/0"),
+            fixture.conditions("Gateway edge", "/listeners/0"),
             conditions,
             "{listener}"
         );
@@ -54,37 +54,37 @@ async fn each_listener_says_what_is_wrong_with_it() {
 }
 
 #[tokio::test]
-async fn a_listener_without_an_authority_for_its_clients_serves_nothing() {
-    let mut world = World::new().await;
+async fn a_listener_with_a_missing_client_ca_serves_nothing() {
+    let mut fixture = Fixture::new().await;
     let frontend = "{frontend: {default: {validation: {caCertificateRefs: [{name: ca}]}}}}";
     let listeners = "[{name: https, port: 443, protocol: HTTPS}]";
-    world.put(
+    fixture.put(
         "Gateway edge",
         &format!("{{gatewayClassName: dgate, tls: {frontend}, listeners: {listeners}}}"),
     );
-    world.route("web", &list(&[rule("a", "", "")]));
-    world.settle().await;
-    assert!(world.wanted().is_empty());
+    fixture.route("web", &list(&[rule("a", "", "")]));
+    fixture.sync().await;
+    assert!(fixture.desired().is_empty());
     assert_eq!(
-        world.conditions("Gateway edge", ""),
+        fixture.conditions("Gateway edge", ""),
         "Accepted:ListenersNotValid Programmed:Invalid ResolvedRefs:ListenersNotResolved"
     );
 }
 
 #[tokio::test]
-async fn a_route_loses_its_entry_with_its_parent_and_keeps_those_of_others() {
-    let mut world = World::new().await;
-    world.put(
+async fn route_status_drops_removed_parents_and_keeps_other_controllers_entries() {
+    let mut fixture = Fixture::new().await;
+    fixture.put(
         "Gateway second",
         "{gatewayClassName: dgate, listeners: [{name: http, port: 80, protocol: HTTP}]}",
     );
-    world.put(
+    fixture.put(
         "HTTPRoute web",
         "{parentRefs: [{name: edge}, {name: second}, {name: theirs}]}",
     );
-    world.settle().await;
+    fixture.sync().await;
     let theirs = json!({"parentRef": {"name": "theirs"}, "controllerName": "example.com/other", "conditions": []});
-    let status = world.status("HTTPRoute web", json!({"parents": [theirs]}));
+    let status = fixture.status("HTTPRoute web", json!({"parents": [theirs]}));
     let names = |status: &Value| -> Value {
         status["parents"]
             .as_array()
@@ -95,49 +95,49 @@ async fn a_route_loses_its_entry_with_its_parent_and_keeps_those_of_others() {
     };
     assert_eq!(names(&status), json!(["theirs", "edge", "second"]));
     assert_eq!(
-        world.status("Gateway edge", Value::Null)["listeners"][0]["attachedRoutes"],
+        fixture.status("Gateway edge", Value::Null)["listeners"][0]["attachedRoutes"],
         1
     );
 
-    world.put(
+    fixture.put(
         "HTTPRoute web",
         "{parentRefs: [{name: missing}, {name: second}, {name: theirs}]}",
     );
-    world.settle().await;
+    fixture.sync().await;
     assert_eq!(
-        names(&world.status("HTTPRoute web", status.clone())),
+        names(&fixture.status("HTTPRoute web", status.clone())),
         json!(["theirs", "second"])
     );
     assert_eq!(
-        world.status("Gateway edge", Value::Null)["listeners"][0]["attachedRoutes"],
+        fixture.status("Gateway edge", Value::Null)["listeners"][0]["attachedRoutes"],
         0
     );
 
-    // Another installation has the class of `second` now.
-    world.settings.classes = vec!["other".to_owned()];
-    world.settle().await;
+    // The class of `second` now belongs to another installation.
+    fixture.settings.classes = vec!["other".to_owned()];
+    fixture.sync().await;
     assert_eq!(
-        names(&world.status("HTTPRoute web", status)),
+        names(&fixture.status("HTTPRoute web", status)),
         json!(["theirs", "second"])
     );
 }
 
 #[tokio::test]
 async fn only_objects_of_this_controller_get_a_status() {
-    let mut world = World::new().await;
-    world.nginx("own", "{}", &["Prefix / a"]);
-    world.ingress(
+    let mut fixture = Fixture::new().await;
+    fixture.nginx("own", "{}", &["Prefix / a"]);
+    fixture.ingress(
         "foreign",
         "{}",
         &["Prefix / a"],
         "{ingressClassName: other}",
     );
-    world.put("GatewayClass other", "{controllerName: example.com/other}");
-    world.put("Gateway other", "{gatewayClassName: other}");
-    world.put("HTTPRoute other", "{parentRefs: [{name: other}]}");
-    world.settle().await;
+    fixture.put("GatewayClass other", "{controllerName: example.com/other}");
+    fixture.put("Gateway other", "{gatewayClassName: other}");
+    fixture.put("HTTPRoute other", "{parentRefs: [{name: other}]}");
+    fixture.sync().await;
     assert_eq!(
-        world.status("Ingress own", Value::Null),
+        fixture.status("Ingress own", Value::Null),
         json!({"loadBalancer": {"ingress": [{"ip": ADDRESS}]}})
     );
     for name in [
@@ -146,6 +146,6 @@ async fn only_objects_of_this_controller_get_a_status() {
         "Gateway other",
         "HTTPRoute other",
     ] {
-        assert_eq!(world.status(name, Value::Null), Value::Null, "{name}");
+        assert_eq!(fixture.status(name, Value::Null), Value::Null, "{name}");
     }
 }

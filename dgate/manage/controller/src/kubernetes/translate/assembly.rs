@@ -1,14 +1,12 @@
-//! Joins the parts of all objects. What they compete for goes to the oldest one.
+//! Merges the translations of all objects. The oldest object wins any conflict.
 //!
-//! Kubernetes orders routes by other rules than the gateway, so each route gets a `priority`. It has three fields: the
-//! rank of the host, the rank of the path, and the position among the routes that have both in common. A new route
-//! therefore changes the priority of hardly any other.
+//! Kubernetes and DGate order routes differently, so each route gets an explicit `priority`. It encodes three values: the host rank, the path rank, and the position among routes with the same host and path. Adding a route therefore rarely changes another route's priority.
 //!
-//! All priorities are negative, so no object can override a route or a certificate that an operator has made.
+//! All priorities are negative, so an object cannot override a route or certificate created by an operator.
 
-use super::part::Part;
+use super::translation::ObjectTranslation;
 use crate::kubernetes::objects::ObjectKey;
-use crate::resource::Wanted;
+use crate::resource::DesiredResource;
 use ahash::{HashMap, HashMapExt, HashSet, HashSetExt};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,82 +23,86 @@ const FIRST_CERTIFICATE: i32 = -1_000_000;
 /// The resources of all objects, except for the services.
 #[derive(Default)]
 pub(super) struct Assembly {
-    pub(super) wanted: Vec<Wanted>,
-    /// For each object, what it has lost to an older one.
+    pub(super) desired: Vec<DesiredResource>,
+    /// Warnings for each object that lost a conflict to an older object.
     pub(super) conflicts: BTreeMap<ObjectKey, Vec<String>>,
 }
 
-type Parts<'p> = [(&'p ObjectKey, &'p Part)];
+type Translations<'p> = [(&'p ObjectKey, &'p ObjectTranslation)];
 
 impl Assembly {
-    pub(super) fn new(parts: &BTreeMap<ObjectKey, Box<Part>>) -> Self {
-        let mut by_age: Vec<_> = parts
+    pub(super) fn new(translations: &BTreeMap<ObjectKey, Box<ObjectTranslation>>) -> Self {
+        let mut by_age: Vec<_> = translations
             .iter()
-            .map(|(key, part)| (key, part.as_ref()))
+            .map(|(key, translation)| (key, translation.as_ref()))
             .collect();
-        // The sort is stable, so the name decides between objects of the same second.
-        by_age.sort_by_key(|(_, part)| part.created);
+        // The sort is stable, so objects created in the same second remain ordered by key.
+        by_age.sort_by_key(|(_, translation)| translation.created);
         let mut assembly = Self::default();
         assembly.add_routes(&by_age);
         assembly.add_streams(&by_age);
         assembly.add_certificates(&by_age);
         // The last copy of a resource wins, and only a Gateway's own copy of a listener domain has its input tags.
         by_age.sort_by_key(|(key, _)| key.kind.has_listeners());
-        let shared = by_age.iter().flat_map(|(_, part)| &part.resources);
-        assembly.wanted.extend(shared.cloned().map(Wanted::from));
+        let shared = by_age
+            .iter()
+            .flat_map(|(_, translation)| &translation.resources);
+        assembly
+            .desired
+            .extend(shared.cloned().map(DesiredResource::from));
         assembly
     }
 
-    fn note_conflict(&mut self, loser: &ObjectKey, message: String) {
+    fn record_conflict(&mut self, loser: &ObjectKey, message: String) {
         let messages = self.conflicts.entry(loser.clone()).or_default();
         if !messages.contains(&message) {
             messages.push(message);
         }
     }
 
-    fn add_routes(&mut self, parts: &Parts<'_>) {
+    fn add_routes(&mut self, translations: &Translations<'_>) {
         let mut routes = Vec::new();
-        let mut winners = HashMap::with_capacity(parts.len());
-        for (key, part) in parts {
-            for route in &part.routes {
-                let winner = *winners.entry(route.claim).or_insert(*key);
+        let mut winners = HashMap::with_capacity(translations.len());
+        for (key, translation) in translations {
+            for route in &translation.routes {
+                let winner = *winners.entry(route.match_hash).or_insert(*key);
                 if winner == *key {
                     routes.push(route);
                 } else if route.is_declared {
                     let message = format!(
                         "a rule gets no requests, because the older {winner} has the same host and path"
                     );
-                    self.note_conflict(key, message);
+                    self.record_conflict(key, message);
                 }
             }
         }
         routes.sort_by_key(|route| Reverse(route.specificity));
         let mut next_positions = HashMap::with_capacity(routes.len());
         for route in routes {
-            let places = std::iter::once(route.place).chain(route.regex_place);
-            let position = take_position(&mut next_positions, places);
+            let order_groups = std::iter::once(route.order_group).chain(route.regex_order_group);
+            let position = take_position(&mut next_positions, order_groups);
             let rank = (route.host_rank - HOST_RANKS) * PATH_RANKS + i32::from(route.path_rank);
-            self.wanted.push(Wanted {
+            self.desired.push(DesiredResource {
                 resource: route.resource.clone(),
                 priority: rank * POSITIONS + (POSITIONS - 1 - position).max(0),
             });
         }
     }
 
-    fn add_streams(&mut self, parts: &Parts<'_>) {
+    fn add_streams(&mut self, translations: &Translations<'_>) {
         let mut winners = HashMap::new();
-        // The stream of a listener only hangs up on the hosts that no route has.
-        let mut parts: Vec<_> = parts
+        // A listener's stream is only a fallback that closes connections for unrouted hosts, so it is sorted last.
+        let mut translations: Vec<_> = translations
             .iter()
-            .filter(|(_, part)| !part.streams.is_empty())
+            .filter(|(_, translation)| !translation.streams.is_empty())
             .collect();
-        parts.sort_by_key(|(key, _)| key.kind.has_listeners());
-        for (key, part) in parts {
-            for stream in &part.streams {
+        translations.sort_by_key(|(key, _)| key.kind.has_listeners());
+        for (key, translation) in translations {
+            for stream in &translation.streams {
                 match winners.entry((stream.port, &stream.host)) {
                     Entry::Vacant(free) => {
                         free.insert(*key);
-                        self.wanted.push(stream.resource.clone().into());
+                        self.desired.push(stream.resource.clone().into());
                     }
                     Entry::Occupied(_) if key.kind.has_listeners() => {}
                     Entry::Occupied(taken) => {
@@ -108,7 +110,7 @@ impl Assembly {
                         let message = format!(
                             "it gets no connections, because the older {winner} has the same port and host"
                         );
-                        self.note_conflict(key, message);
+                        self.record_conflict(key, message);
                     }
                 }
             }
@@ -116,25 +118,25 @@ impl Assembly {
     }
 
     /// Domains with the same pattern need different priorities. A client gets the first certificate that is valid for its name.
-    fn add_certificates(&mut self, parts: &Parts<'_>) {
+    fn add_certificates(&mut self, translations: &Translations<'_>) {
         let mut winners = HashMap::new();
         let mut added = HashSet::new();
         let mut next_positions = HashMap::new();
-        for (key, part) in parts {
-            for certificate in &part.certificates {
+        for (key, translation) in translations {
+            for certificate in &translation.certificates {
                 for host in &certificate.hosts {
                     let (winner, secret) = *winners
                         .entry((certificate.port, host))
                         .or_insert((*key, &certificate.secret));
                     if winner != *key && *secret != certificate.secret {
-                        self.note_conflict(
+                        self.record_conflict(
                             key,
                             format!("the host `{host}` gets the certificate of the older {winner}"),
                         );
                     }
                 }
                 if added.insert(&certificate.resource.key) {
-                    self.wanted.push(Wanted {
+                    self.desired.push(DesiredResource {
                         resource: certificate.resource.clone(),
                         priority: FIRST_CERTIFICATE
                             - take_position(
@@ -151,15 +153,15 @@ impl Assembly {
     }
 }
 
-/// The first position that is behind all that have been taken in any of these places.
+/// Reserves and returns the first position after all positions already used in any of the groups.
 fn take_position<P: Hash + Eq>(
     next_positions: &mut HashMap<P, i32>,
-    places: impl Iterator<Item = P> + Clone,
+    order_groups: impl Iterator<Item = P> + Clone,
 ) -> i32 {
-    let taken = places
+    let taken = order_groups
         .clone()
-        .filter_map(|place| next_positions.get(&place));
+        .filter_map(|order_group| next_positions.get(&order_group));
     let position = taken.max().copied().unwrap_or_default();
-    next_positions.extend(places.map(|place| (place, position + 1)));
+    next_positions.extend(order_groups.map(|order_group| (order_group, position + 1)));
     position
 }

@@ -1,7 +1,6 @@
-//! The services of the gateway. Endpoints change far more often than all else, so a translation only describes a
-//! [`Backend`], and its endpoints are filled in afterwards.
+//! Builds gateway services from Kubernetes Services. Endpoints change far more often than anything else, so a translation produces only a [`Backend`], and the endpoints are filled in afterwards.
 
-use super::view::View;
+use super::view::StoreView;
 use crate::kubernetes::objects::ingress::PortReference;
 use crate::kubernetes::objects::services::{EndpointConditions, EndpointSlice};
 use crate::kubernetes::objects::{ObjectKey, Spec};
@@ -26,13 +25,13 @@ pub(super) struct Target {
     /// The Service's cluster IP and port, if requests go there instead of to its pods.
     pub(super) cluster_address: Option<String>,
     pub(super) app_protocol: Option<String>,
-    /// Its share among the targets of one backend.
+    /// The relative weight among the backend's targets.
     pub(super) weight: u32,
 }
 
 impl Target {
     pub(super) fn find(
-        view: &View<'_>,
+        view: &StoreView<'_>,
         key: ObjectKey,
         port: &PortReference,
     ) -> Result<Self, String> {
@@ -41,7 +40,7 @@ impl Target {
         };
         let found = service.port(port);
         let number = found.map(|found| found.port).or(port.number);
-        // Such a Service need not list its ports.
+        // An ExternalName Service does not have to list its ports.
         let external = service.external_name.as_deref().zip(number);
         if found.is_none() && external.is_none() {
             let name = port
@@ -63,7 +62,7 @@ impl Target {
         })
     }
 
-    /// The protocol that `appProtocol` of the port asks for.
+    /// The protocol specified by the port's `appProtocol`.
     pub(super) fn protocol(&self) -> Option<Protocol> {
         match self.app_protocol.as_deref()? {
             "kubernetes.io/h2c" | "h2c" | "grpc" => Some(Protocol::H2c),
@@ -77,7 +76,7 @@ impl Target {
         self.external.as_ref().or(self.cluster_address.as_ref())
     }
 
-    /// Those of the ready endpoints. Terminating ones serve only if no other does.
+    /// Returns the addresses of the ready endpoints, falling back to terminating endpoints if none is ready.
     pub(super) fn addresses(&self, store: &Store) -> BTreeSet<String> {
         if let Some(address) = self.fixed_address() {
             return BTreeSet::from([address.clone()]);
@@ -90,7 +89,7 @@ impl Target {
         self.addresses_in(&slices, EndpointConditions::is_draining)
     }
 
-    /// With two IP families, each pod is in a slice of both. The first family of the Service counts.
+    /// Returns the Service's EndpointSlices. A dual-stack pod appears once per IP family, so the primary family is preferred.
     fn slices<'s>(&self, store: &'s Store) -> Vec<&'s EndpointSlice> {
         let mut slices = store.slices_of(&self.service);
         if let Some(Spec::Service(service)) = store.get(&self.service).map(|object| &object.spec)
@@ -107,7 +106,7 @@ impl Target {
     fn addresses_in(
         &self,
         slices: &[&EndpointSlice],
-        counts: fn(&EndpointConditions) -> bool,
+        is_eligible: fn(&EndpointConditions) -> bool,
     ) -> BTreeSet<String> {
         let mut addresses = BTreeSet::new();
         for slice in slices {
@@ -118,7 +117,7 @@ impl Target {
             let endpoints = slice
                 .endpoints
                 .iter()
-                .filter(|endpoint| counts(&endpoint.conditions));
+                .filter(|endpoint| is_eligible(&endpoint.conditions));
             let ips =
                 endpoints.filter_map(|endpoint| endpoint.addresses.first()?.parse::<IpAddr>().ok());
             addresses.extend(ips.map(|ip| SocketAddr::new(ip, port).to_string()));
@@ -131,7 +130,7 @@ impl Target {
 pub(super) enum Protocol {
     Http,
     H2c,
-    /// The certificate is not verified unless the settings have `tls`: pods have none for their address.
+    /// Verifies the certificate only if the settings include `tls`, because pod certificates do not cover pod IP addresses.
     Https,
     /// HTTP/2 with TLS.
     H2,
@@ -152,7 +151,7 @@ impl Protocol {
         if self == Self::Tcp {
             return json!({});
         }
-        // A status of the application is passed on. Only a pod that is going away causes a retry.
+        // Retry only connection errors, which indicate a terminating pod. Application error responses are passed through.
         let mut fields =
             json!({"preserve_host": true, "retry": {"on": ["connect_failure", "reset"]}});
         if matches!(self, Self::Https | Self::H2) {
@@ -165,13 +164,13 @@ impl Protocol {
     }
 }
 
-/// A service without its endpoints. Equal ones have the same key, so routes share their connections.
+/// A gateway service without its endpoints. Identical backends have the same key, so their routes share connections.
 #[derive(Debug)]
 pub(super) struct Backend {
     pub(super) key: ResourceKey,
     protocol: Protocol,
     targets: Box<[Target]>,
-    /// Further fields of the service.
+    /// Additional service fields.
     settings: Map<String, Value>,
 }
 

@@ -1,26 +1,27 @@
-//! A `Filter`: plugins and modules of DGate for a route. It has the rights of a team, and its namespace of Kubernetes is
-//! the limit: no files, and no services, secrets, modules or counts of others.
+//! Translates a `Filter` custom resource into a route's plugins and modules.
+//!
+//! A Filter has the permissions of a team, confined to its Kubernetes namespace. It cannot access files, or other namespaces' services, secrets, modules or rate limit counters.
 
-use super::handling::Handling;
-use super::view::View;
+use super::handler::RouteHandler;
+use super::view::StoreView;
 use crate::kubernetes::objects::filter::{EnvValue, Filter, FilterModule};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::resource::{
-    Resource, ResourceKey, SECRET_START, secret_reference, texts_in, unique_name,
+    Resource, ResourceKey, SECRET_START, secret_reference, strings_mut, unique_name,
 };
 use dgate_model::config::PluginUse;
 use dgate_model::resource::{Kind, plugin_files};
 use serde_json::{Map, Value, json};
 
-/// The plugins that name services of the gateway, which belong to all namespaces.
+/// Plugins that are forbidden because they can reference any namespace's gateway services.
 const PLUGINS_WITH_SERVICES: [&str; 2] = ["mirror", "traffic-split"];
 
-/// Adds the Filter with this name. The error completes "requests get 500, because".
+/// Adds the named Filter to a route. An error is phrased as a clause that follows "because".
 pub(super) fn add(
-    view: &View<'_>,
+    view: &StoreView<'_>,
     namespace: &str,
     name: &str,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<(), String> {
     let key = ObjectKey::new(ObjectKind::Filter, namespace, name);
     if !view
@@ -34,10 +35,10 @@ pub(super) fn add(
         ));
     }
     let result = match view.spec(&key) {
-        Some(Spec::Filter(filter)) => Reader {
+        Some(Spec::Filter(filter)) => FilterTranslator {
             view,
             key: &key,
-            handling,
+            handler,
         }
         .add_filter(filter),
         Some(Spec::Unreadable(cause)) => Err(cause.clone()),
@@ -46,13 +47,13 @@ pub(super) fn add(
     result.map_err(|cause| format!("{key} is invalid: {cause}"))
 }
 
-struct Reader<'r> {
-    view: &'r View<'r>,
+struct FilterTranslator<'r> {
+    view: &'r StoreView<'r>,
     key: &'r ObjectKey,
-    handling: &'r mut Handling,
+    handler: &'r mut RouteHandler,
 }
 
-impl Reader<'_> {
+impl FilterTranslator<'_> {
     fn add_filter(&mut self, filter: &Filter) -> Result<(), String> {
         for (index, entry) in filter.plugins.iter().enumerate() {
             let result = self.add_plugin(filter, entry.clone());
@@ -91,10 +92,10 @@ impl Reader<'_> {
                 None => entry = name.into(),
             }
         }
-        for text in texts_in(&mut entry) {
+        for text in strings_mut(&mut entry) {
             *text = self.replace_references(text)?;
         }
-        self.handling.add_plugin_with_secrets(entry);
+        self.handler.add_plugin_with_secrets(entry);
         Ok(())
     }
 
@@ -125,9 +126,10 @@ impl Reader<'_> {
         let mut pieces = text.split(SECRET_START);
         let mut replaced = pieces.next().unwrap_or_default().to_owned();
         for piece in pieces {
-            let wrong = "write `${secret:NAME/KEY}` for an entry of a Secret in this namespace";
-            let (reference, rest) = piece.split_once('}').ok_or(wrong)?;
-            let (name, entry) = reference.split_once('/').ok_or(wrong)?;
+            let syntax_hint =
+                "write `${secret:NAME/KEY}` for an entry of a Secret in this namespace";
+            let (reference, rest) = piece.split_once('}').ok_or(syntax_hint)?;
+            let (name, entry) = reference.split_once('/').ok_or(syntax_hint)?;
             replaced += &secret_reference(&self.add_secret(name, entry)?);
             replaced += rest;
         }
@@ -137,7 +139,7 @@ impl Reader<'_> {
     fn add_secret(&mut self, name: &str, entry: &str) -> Result<ResourceKey, String> {
         let secret = ObjectKey::new(ObjectKind::Secret, &self.key.namespace, name);
         let text = self.view.text(&secret, entry)?;
-        Ok(self.handling.add_secret(&secret, entry, text))
+        Ok(self.handler.add_secret(&secret, entry, text))
     }
 
     fn add_module(
@@ -156,13 +158,13 @@ impl Reader<'_> {
             _ => return Err("set either `source` or `configMap`".to_owned()),
         };
         let mut env = Map::new();
-        let mut needs = Vec::new();
+        let mut dependencies = Vec::new();
         for (name, value) in &module.env {
             let value = match value {
                 EnvValue::Text(text) => json!(text),
                 EnvValue::Secret { secret } => {
                     let secret = self.add_secret(&secret.name, &secret.key)?;
-                    needs.push(secret.clone());
+                    dependencies.push(secret.clone());
                     json!({"secret": secret.name})
                 }
             };
@@ -188,14 +190,18 @@ impl Reader<'_> {
                 self.named_module_key(name),
                 &self.key.to_source(),
                 fields,
-                needs,
+                dependencies,
             );
-            self.handling.resources.push(resource);
+            self.handler.resources.push(resource);
             return Ok(());
         }
         let key = ResourceKey::new(Kind::Module, self.key.readable(), &json!(index));
-        self.handling
-            .add_module(Resource::new(key, &self.key.to_source(), fields, needs));
+        self.handler.add_module(Resource::new(
+            key,
+            &self.key.to_source(),
+            fields,
+            dependencies,
+        ));
         Ok(())
     }
 }

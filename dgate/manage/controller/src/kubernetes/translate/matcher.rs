@@ -1,4 +1,4 @@
-//! Which requests a route gets, and its rank among the others. Values of Kubernetes become patterns that match them as text.
+//! Route match conditions and their precedence. Literal values from Kubernetes are escaped so that the gateway does not interpret them as patterns.
 
 use crate::resource::single_label_pattern;
 use dgate_pattern::route::Pattern;
@@ -6,12 +6,12 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The ranks of hosts. A wildcard has the number of its labels.
+/// Host ranks; higher ranks win. A wildcard's rank is the number of labels after the `*`.
 pub(super) const LAST_RESORT: i32 = -2;
 const ANY_HOST: i32 = -1;
 const EXACT_HOST: i32 = 15;
 
-/// The ranks of paths. A prefix and a regular expression add their length.
+/// Path ranks; higher ranks win. Prefixes and regular expressions add their length to the base rank.
 const UNMATCHED: u16 = 0;
 const DEFAULT_BACKEND: u16 = 1;
 const PREFIX: u16 = 2;
@@ -33,14 +33,14 @@ const NOT_IN_PATH: &AsciiSet = &CONTROLS
 
 #[derive(Clone, Debug)]
 pub(super) struct HostMatch {
-    /// As in Kubernetes. Empty for all hosts.
+    /// The host as written in Kubernetes. An empty string matches all hosts.
     pub(super) text: String,
     pub(super) rank: i32,
     pattern: String,
 }
 
 impl HostMatch {
-    /// A wildcard of Gateway API covers several labels, like that of DGate.
+    /// Converts a Gateway API hostname, in which a wildcard matches multiple labels, as in DGate.
     pub(super) fn from_hostname(text: &str) -> Self {
         let labels = i32::try_from(text.matches('.').count()).unwrap_or(EXACT_HOST);
         let rank = match text {
@@ -55,7 +55,7 @@ impl HostMatch {
         }
     }
 
-    /// A wildcard of an Ingress covers one label.
+    /// Converts an Ingress host, in which a wildcard matches exactly one label.
     pub(super) fn from_ingress(text: &str) -> Self {
         let pattern = single_label_pattern(text);
         Self {
@@ -65,7 +65,7 @@ impl HostMatch {
     }
 }
 
-/// Whether a host name, which can be empty or a wildcard, matches all that another one matches.
+/// Whether `wide` matches every host that `narrow` matches. Either can be empty or a wildcard.
 pub(super) fn covers(wide: &str, narrow: &str) -> bool {
     match wide.strip_prefix('*') {
         Some(suffix) => narrow.ends_with(suffix),
@@ -75,10 +75,10 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
 
 #[derive(Clone, Debug)]
 pub(super) struct PathMatch {
-    /// As in Kubernetes, without the final slash of a prefix.
+    /// The path as written in Kubernetes, without the trailing slash of a prefix.
     pub(super) text: String,
     pub(super) rank: u16,
-    /// Whether it comes before other regular expressions of the same rank.
+    /// Whether this path precedes other regular expressions of the same rank.
     wins_ties: bool,
     pattern: String,
 }
@@ -111,7 +111,7 @@ impl PathMatch {
         Self::new(prefix, rank, format!("{prefix}/**"))
     }
 
-    /// Matches text, so `/app` also matches `/apple`.
+    /// Matches a string prefix, so `/app` also matches `/apple`.
     pub(super) fn text_prefix(path: &str) -> Self {
         if path == "/" {
             return Self::prefix(path);
@@ -123,17 +123,17 @@ impl PathMatch {
         )
     }
 
-    /// A regular expression of Gateway API. It matches the whole path, and comes before all prefixes.
+    /// Converts a Gateway API regular expression, which matches the whole path and takes precedence over all prefixes.
     pub(super) fn whole_regex(regex: &str) -> Self {
         Self::new(regex, with_length(REGEX, regex), format!("~^(?:{regex})$"))
     }
 
-    /// All paths that no rule of the host matches.
+    /// Matches the paths that none of the host's rules match.
     pub(super) fn default_backend() -> Self {
         Self::new("", DEFAULT_BACKEND, "/**".to_owned())
     }
 
-    /// All paths that nothing else of the host matches.
+    /// Matches all paths at the lowest rank, below even the default backend.
     pub(super) fn unmatched() -> Self {
         Self::new("", UNMATCHED, "/**".to_owned())
     }
@@ -153,7 +153,7 @@ impl PathMatch {
         }
     }
 
-    /// For a regular expression that cannot be used: all paths that it might have matched.
+    /// Replaces an unusable regular expression with a prefix covering every path that it might have matched.
     pub(super) fn widened(self) -> Self {
         let text = if has_outer_alternative(&self.text) {
             "/"
@@ -180,7 +180,7 @@ impl PathMatch {
     }
 }
 
-/// Whether a regular expression may have a `|` outside of all groups. With escapes or classes, the count proves nothing.
+/// Whether a regular expression may contain a top-level `|`. Escapes and character classes make the nesting depth unreliable, so the result errs towards true.
 fn has_outer_alternative(regex: &str) -> bool {
     let mut depth = 0;
     for (index, character) in regex.char_indices() {
@@ -204,7 +204,7 @@ fn with_length(rank: u16, text: &str) -> u16 {
     rank + u16::try_from(text.len().min(MAX_LENGTH)).unwrap_or_default()
 }
 
-/// A path for a field that has placeholders.
+/// Percent-encodes a literal path for use in a field that supports placeholders.
 pub(super) fn literal_path(path: &str) -> String {
     utf8_percent_encode(path, NOT_IN_PATH).to_string()
 }
@@ -236,7 +236,7 @@ pub(super) struct Conditions {
     pub(super) query: BTreeMap<String, String>,
 }
 
-/// The order of Gateway API between routes of one host and path. The greater one wins.
+/// The Gateway API precedence among routes with the same host and path. The greater value wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Specificity {
     has_method: bool,
@@ -249,15 +249,15 @@ pub(super) struct Specificity {
 pub(super) struct Matcher {
     pub(super) host: HostMatch,
     pub(super) path: PathMatch,
-    /// Those of the gateway's listeners.
+    /// The DGate listener ports.
     pub(super) ports: Vec<u16>,
     pub(super) conditions: Conditions,
-    /// Limits it to clients of plain HTTP. A trusted proxy can have ended TLS, so the port does not tell.
+    /// Matches only clients that use plain HTTP. The port is not sufficient, because a trusted proxy may have terminated TLS.
     pub(super) is_plain_http: bool,
-    /// Limits it to these networks. Like the next field, this leaves the rank as it is, so the route that is added first wins.
+    /// Matches only clients in these networks. Like `needs_basic_credentials`, this does not affect the rank, so the route added first wins.
     pub(super) clients: Vec<String>,
-    /// Limits it to requests with `Authorization: Basic`.
-    pub(super) needs_password: bool,
+    /// Matches only requests with `Authorization: Basic`.
+    pub(super) needs_basic_credentials: bool,
 }
 
 impl Matcher {
@@ -269,7 +269,7 @@ impl Matcher {
             conditions: Conditions::default(),
             is_plain_http: false,
             clients: Vec::new(),
-            needs_password: false,
+            needs_basic_credentials: false,
         }
     }
 
@@ -282,7 +282,7 @@ impl Matcher {
         }
     }
 
-    /// The fields of a route.
+    /// Returns the route's match fields.
     pub(super) fn to_json(&self) -> Value {
         let mut fields = json!({"paths": [self.path.pattern], "ports": self.ports});
         if !self.host.text.is_empty() {
@@ -300,7 +300,7 @@ impl Matcher {
         if !self.clients.is_empty() {
             fields["clients"] = json!(self.clients);
         }
-        if self.needs_password {
+        if self.needs_basic_credentials {
             fields["headers"]["authorization"] = json!("/(?i)^basic /");
         }
         if self.is_plain_http {

@@ -1,56 +1,54 @@
-//! Turns objects into resources and verdicts. It does no I/O, and reads no clock.
+//! Translates Kubernetes objects into gateway resources and status results, without I/O or clock access.
 //!
-//! Each Ingress, Gateway and route is translated by itself into a [`Part`], so an invalid one affects no other. A part
-//! knows what it has read, and is made again only when that changes. `assembly` then joins all parts. A change of
-//! endpoints skips both steps.
+//! Each Ingress, Gateway and route is translated separately into an [`ObjectTranslation`], so an invalid object does not affect the others. Each translation tracks its dependencies and is recomputed only when they change. `assembly` then merges the translations. Endpoint changes skip both steps.
 
 mod assembly;
 mod backend;
 
 mod filter;
 mod gateway_api;
-mod handling;
+mod handler;
 mod ingress;
 mod matcher;
-mod part;
+mod translation;
 pub(super) mod verdict;
 mod view;
 
-pub(super) use gateway_api::{GatewayServices, ListenerUse, WantedService};
-pub(super) use part::{Part, Relation};
+pub(super) use gateway_api::{DesiredService, GatewayServices, ListenerUse};
+pub(super) use translation::{ObjectTranslation, Relation};
 
 use super::objects::{Object, ObjectKey, Spec};
 use super::settings::Settings;
 use super::store::{Changes, Store, Topic};
 use crate::apply::Hold;
-use crate::resource::{Resource, ResourceKey, SourceId, Wanted};
+use crate::resource::{DesiredResource, Resource, ResourceKey, SourceId};
 use ahash::HashMap;
 use assembly::Assembly;
 use backend::Backend;
 use gateway_api::Layout;
-use part::{Certificate, Draft};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use translation::{Certificate, TranslationBuilder};
 use verdict::Verdict;
-use view::View;
+use view::StoreView;
 
-const HELD: &str = "a referenced object cannot be read from the API server: \
+const UNAVAILABLE_INPUT_WARNING: &str = "a referenced object cannot be read from the API server: \
     despite other warnings, the gateway keeps its certificates, and its routes if this object and its references are unchanged";
 
 /// A backend with its current endpoints.
 struct Service {
     backend: Arc<Backend>,
     resource: Arc<Resource>,
-    /// During an assembly: whether a part still has it.
+    /// Marks services that are still referenced while unused ones are being removed.
     is_used: bool,
 }
 
-/// The next step towards the wanted resources.
+/// A full or partial update of the desired resources.
 pub(super) enum Output {
-    All(Vec<Wanted>),
+    All(Vec<DesiredResource>),
     /// Only these services have changed.
-    Services(Vec<Wanted>),
+    Services(Vec<DesiredResource>),
 }
 
 #[derive(Default)]
@@ -59,12 +57,12 @@ pub(super) struct Translator {
     layout: Layout,
     /// Why the Service of a Gateway cannot be written, by Gateway.
     service_failures: BTreeMap<ObjectKey, String>,
-    parts: BTreeMap<ObjectKey, Box<Part>>,
-    /// How many parts have read each topic. Most changes concern none, and then need no look at the parts.
-    readers: HashMap<u64, u32>,
+    translations: BTreeMap<ObjectKey, Box<ObjectTranslation>>,
+    /// The number of translations that depend on each topic. Most changes affect none, so they need no scan.
+    subscribers: HashMap<u64, u32>,
     services: HashMap<ResourceKey, Service>,
-    /// The services with endpoints of each Service, by the id of that topic.
-    users: HashMap<u64, Vec<ResourceKey>>,
+    /// The gateway services that use each Kubernetes Service's endpoints, keyed by topic ID.
+    services_by_topic: HashMap<u64, Vec<ResourceKey>>,
     conflicts: BTreeMap<ObjectKey, Vec<String>>,
     /// How many routes have each relation.
     relations: BTreeMap<Relation, usize>,
@@ -72,15 +70,15 @@ pub(super) struct Translator {
     last_certificates: BTreeMap<ObjectKey, Vec<Certificate>>,
     needs_assembly: bool,
     /// The Services whose endpoints have changed since the last output.
-    moved: HashSet<ObjectKey>,
+    changed_endpoints: HashSet<ObjectKey>,
     /// The objects whose status or warnings may have changed.
-    news: BTreeSet<ObjectKey>,
+    status_changes: BTreeSet<ObjectKey>,
 }
 
 impl Translator {
     pub(super) fn new(store: &Store, settings: Settings) -> Self {
         let mut translator = Self {
-            layout: Layout::new(View::new(store, &settings)),
+            layout: Layout::new(StoreView::new(store, &settings)),
             settings,
             needs_assembly: true,
             ..Self::default()
@@ -104,43 +102,51 @@ impl Translator {
             .iter()
             .any(|topic| changes.topics.contains(topic))
         {
-            let layout = Layout::new(View::new(store, &self.settings));
-            let moved = differing_keys(&self.layout.parents, &layout.parents);
+            let layout = Layout::new(StoreView::new(store, &self.settings));
+            let changed = differing_keys(&self.layout.parents, &layout.parents);
             changes
                 .topics
-                .extend(moved.map(|key| Topic::Listeners(key).id()));
+                .extend(changed.map(|key| Topic::Listeners(key).id()));
             if layout.validated_hosts != self.layout.validated_hosts {
                 changes.topics.insert(Topic::ValidatedHosts.id());
             }
-            self.needs_assembly |= layout.reads.demands != self.layout.reads.demands;
+            self.needs_assembly |= layout.reads.references != self.layout.reads.references;
             self.layout = layout;
         }
         let mut affected = changes.objects;
         let topics = changes
             .topics
             .into_iter()
-            .filter(|topic| self.readers.contains_key(topic));
+            .filter(|topic| self.subscribers.contains_key(topic));
         let topics: BTreeSet<_> = topics.collect();
         if !topics.is_empty() {
-            let has_read = |part: &Part| part.topics.iter().any(|topic| topics.contains(topic));
-            let readers = self.parts.iter().filter(|(_, part)| has_read(part));
-            affected.extend(readers.map(|(key, _)| key.clone()));
+            let has_read = |translation: &ObjectTranslation| {
+                translation
+                    .topics
+                    .iter()
+                    .any(|topic| topics.contains(topic))
+            };
+            let subscribers = self
+                .translations
+                .iter()
+                .filter(|(_, translation)| has_read(translation));
+            affected.extend(subscribers.map(|(key, _)| key.clone()));
         }
         let count = affected.len();
         for key in affected {
             self.translate(store, key);
         }
-        self.moved.extend(changes.endpoints);
-        self.news.extend(changes.versions);
+        self.changed_endpoints.extend(changes.endpoints);
+        self.status_changes.extend(changes.versions);
         count
     }
 
     fn translate(&mut self, store: &Store, key: ObjectKey) {
         self.needs_assembly = true;
-        self.news.insert(key.clone());
-        let earlier = self.parts.remove(&key);
+        self.status_changes.insert(key.clone());
+        let earlier = self.translations.remove(&key);
         for topic in earlier.iter().flat_map(|earlier| &earlier.topics) {
-            if let Entry::Occupied(mut count) = self.readers.entry(*topic) {
+            if let Entry::Occupied(mut count) = self.subscribers.entry(*topic) {
                 *count.get_mut() -= 1;
                 if *count.get() == 0 {
                     count.remove();
@@ -155,44 +161,51 @@ impl Translator {
         let Some(object) = store.get(&key) else {
             return;
         };
-        let mut part =
-            translate_object(View::new(store, &self.settings), &self.layout, &key, object);
-        if part.is_held(store) {
-            part.warnings.push(HELD.to_owned());
-            part.keep_certificates(
+        let mut translation = translate_object(
+            StoreView::new(store, &self.settings),
+            &self.layout,
+            &key,
+            object,
+        );
+        if translation.is_held(store) {
+            translation
+                .warnings
+                .push(UNAVAILABLE_INPUT_WARNING.to_owned());
+            translation.keep_certificates(
                 self.last_certificates
                     .get(&key)
                     .cloned()
                     .unwrap_or_default(),
             );
         }
-        for topic in &part.topics {
-            *self.readers.entry(*topic).or_default() += 1;
+        for topic in &translation.topics {
+            *self.subscribers.entry(*topic).or_default() += 1;
         }
-        self.parts.insert(key, Box::new(part));
+        self.translations.insert(key, Box::new(translation));
     }
 
     /// The objects to read on demand. `None` if they are the same as at the last output.
-    pub(super) fn demands(&self) -> Option<HashSet<&ObjectKey>> {
-        let demands = self
-            .parts
+    pub(super) fn references(&self) -> Option<HashSet<&ObjectKey>> {
+        let references = self
+            .translations
             .values()
-            .flat_map(|part| &part.demands)
-            .chain(&self.layout.reads.demands);
-        self.needs_assembly.then(|| demands.collect())
+            .flat_map(|translation| &translation.references)
+            .chain(&self.layout.reads.references);
+        self.needs_assembly.then(|| references.collect())
     }
 
     /// The sources whose resources the gateway must keep, because of unavailable objects.
     pub(super) fn hold(&self, store: &Store) -> Hold {
         let source = |key: &ObjectKey| SourceId::new(&key.to_source());
         let mut hold = Hold::default();
-        for (key, part) in &self.parts {
-            let is_incomplete = !part.awaited_tags.is_empty();
+        for (key, translation) in &self.translations {
+            let is_incomplete = !translation.awaited_tags.is_empty();
             if is_incomplete {
-                hold.objects.insert(source(key), part.awaited_tags.clone());
+                hold.objects
+                    .insert(source(key), translation.awaited_tags.clone());
             }
-            let inputs = part
-                .demands
+            let inputs = translation
+                .references
                 .iter()
                 .filter(|input| is_incomplete || store.is_unavailable(input));
             hold.inputs.extend(inputs.map(source));
@@ -205,62 +218,66 @@ impl Translator {
         !self
             .layout
             .reads
-            .demands
+            .references
             .iter()
             .any(|key| store.is_unavailable(key))
     }
 
     pub(super) fn take_output(&mut self, store: &Store) -> Output {
         self.last_certificates.clear();
-        let renewed = self.renew_endpoints(store);
+        let refreshed = self.refresh_endpoints(store);
         if !std::mem::take(&mut self.needs_assembly) {
-            return Output::Services(renewed);
+            return Output::Services(refreshed);
         }
         let Assembly {
-            mut wanted,
+            mut desired,
             conflicts,
-        } = Assembly::new(&self.parts);
-        self.renew_services(store);
-        wanted.extend(
+        } = Assembly::new(&self.translations);
+        self.refresh_services(store);
+        desired.extend(
             self.services
                 .values()
                 .map(|service| service.resource.clone().into()),
         );
-        self.news
+        self.status_changes
             .extend(differing_keys(&self.conflicts, &conflicts).cloned());
         self.conflicts = conflicts;
         self.count_relations();
-        Output::All(wanted)
+        Output::All(desired)
     }
 
-    fn renew_endpoints(&mut self, store: &Store) -> Vec<Wanted> {
-        let mut renewed = Vec::new();
-        for moved in std::mem::take(&mut self.moved) {
+    fn refresh_endpoints(&mut self, store: &Store) -> Vec<DesiredResource> {
+        let mut refreshed = Vec::new();
+        for changed in std::mem::take(&mut self.changed_endpoints) {
             for key in self
-                .users
-                .get(&Topic::Endpoints(&moved).id())
+                .services_by_topic
+                .get(&Topic::Endpoints(&changed).id())
                 .into_iter()
                 .flatten()
             {
                 if let Some(service) = self.services.get_mut(key) {
                     service.resource = service.backend.to_resource(store);
-                    renewed.push(service.resource.clone().into());
+                    refreshed.push(service.resource.clone().into());
                 }
             }
         }
-        renewed
+        refreshed
     }
 
-    /// Adds the services of new backends, and removes those that no part has.
-    fn renew_services(&mut self, store: &Store) {
-        for backend in self.parts.values().flat_map(|part| &part.backends) {
+    /// Adds services for new backends and removes unreferenced services.
+    fn refresh_services(&mut self, store: &Store) {
+        for backend in self
+            .translations
+            .values()
+            .flat_map(|translation| &translation.backends)
+        {
             if let Some(service) = self.services.get_mut(&backend.key) {
                 service.is_used = true;
                 continue;
             }
             for source in backend.services() {
-                let users = self.users.entry(Topic::Endpoints(source).id());
-                users.or_default().push(backend.key.clone());
+                let services_by_topic = self.services_by_topic.entry(Topic::Endpoints(source).id());
+                services_by_topic.or_default().push(backend.key.clone());
             }
             let service = Service {
                 backend: backend.clone(),
@@ -273,7 +290,7 @@ impl Translator {
         self.services
             .retain(|_, service| std::mem::take(&mut service.is_used));
         if self.services.len() < count {
-            self.users.retain(|_, keys| {
+            self.services_by_topic.retain(|_, keys| {
                 keys.retain(|key| self.services.contains_key(key));
                 !keys.is_empty()
             });
@@ -282,7 +299,11 @@ impl Translator {
 
     fn count_relations(&mut self) {
         let mut counts = BTreeMap::<_, usize>::new();
-        for relation in self.parts.values().flat_map(|part| &part.relations) {
+        for relation in self
+            .translations
+            .values()
+            .flat_map(|translation| &translation.relations)
+        {
             *counts.entry(relation).or_default() += 1;
         }
         let counts = counts
@@ -293,20 +314,22 @@ impl Translator {
             let (Relation::Attached { parent: key, .. }
             | Relation::Extends { gateway: key }
             | Relation::Uses { policy: key, .. }) = relation;
-            self.news.insert(key.clone());
+            self.status_changes.insert(key.clone());
         }
         self.relations = counts;
     }
 
-    pub(super) fn part(&self, key: &ObjectKey) -> Option<&Part> {
-        self.parts.get(key).map(Box::as_ref)
+    pub(super) fn translation(&self, key: &ObjectKey) -> Option<&ObjectTranslation> {
+        self.translations.get(key).map(Box::as_ref)
     }
 
-    pub(super) fn parts(&self) -> impl Iterator<Item = (&ObjectKey, &Part)> {
-        self.parts.iter().map(|(key, part)| (key, part.as_ref()))
+    pub(super) fn translations(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectTranslation)> {
+        self.translations
+            .iter()
+            .map(|(key, translation)| (key, translation.as_ref()))
     }
 
-    /// What an object has lost to older ones.
+    /// Returns the warnings for conflicts that the object lost to older objects.
     pub(super) fn conflicts(&self, key: &ObjectKey) -> &[String] {
         self.conflicts.get(key).map_or(&[], Vec::as_slice)
     }
@@ -319,10 +342,10 @@ impl Translator {
         self.service_failures.get(gateway)
     }
 
-    /// Takes the errors of writes, by Service, for the statuses of their Gateways.
-    pub(super) fn note_service_failures(&mut self, by_service: &BTreeMap<ObjectKey, String>) {
-        let wanted = self.layout.services.wanted.iter();
-        let failures = wanted
+    /// Records Service write errors so that they appear in the corresponding Gateways' statuses.
+    pub(super) fn set_service_failures(&mut self, by_service: &BTreeMap<ObjectKey, String>) {
+        let desired = self.layout.services.desired.iter();
+        let failures = desired
             .filter_map(|service| {
                 Some((
                     service.gateway.clone(),
@@ -330,7 +353,7 @@ impl Translator {
                 ))
             })
             .collect();
-        self.news
+        self.status_changes
             .extend(differing_keys(&self.service_failures, &failures).cloned());
         self.service_failures = failures;
     }
@@ -339,35 +362,35 @@ impl Translator {
         &self.relations
     }
 
-    pub(super) fn take_news(&mut self) -> BTreeSet<ObjectKey> {
-        std::mem::take(&mut self.news)
+    pub(super) fn take_status_changes(&mut self) -> BTreeSet<ObjectKey> {
+        std::mem::take(&mut self.status_changes)
     }
 }
 
 fn translate_object<'s>(
-    view: View<'s>,
+    view: StoreView<'s>,
     layout: &'s Layout,
     key: &'s ObjectKey,
     object: &'s Object,
-) -> Part {
-    let mut draft = Draft::new(view, key, object, &layout.validated_hosts);
+) -> ObjectTranslation {
+    let mut builder = TranslationBuilder::new(view, key, object, &layout.validated_hosts);
     let verdict = match &object.spec {
-        Spec::Ingress(spec) => ingress::translate(&mut draft, spec),
-        Spec::GatewayClass(spec) => gateway_api::translate_class(&draft, spec),
+        Spec::Ingress(spec) => ingress::translate(&mut builder, spec),
+        Spec::GatewayClass(spec) => gateway_api::translate_class(&builder, spec),
         Spec::Gateway(_) | Spec::ListenerSet(_) => {
-            gateway_api::translate_listeners(&mut draft, layout)
+            gateway_api::translate_listeners(&mut builder, layout)
         }
-        Spec::Route(spec) => gateway_api::translate_route(&mut draft, layout, spec),
-        Spec::BackendTlsPolicy(spec) => gateway_api::translate_policy(&draft, spec),
+        Spec::Route(spec) => gateway_api::translate_route(&mut builder, layout, spec),
+        Spec::BackendTlsPolicy(spec) => gateway_api::translate_policy(&builder, spec),
         Spec::Unreadable(cause) => {
-            draft.warn(format!(
+            builder.warn(format!(
                 "the object is ignored, because it cannot be read: {cause}"
             ));
-            Verdict::Foreign
+            Verdict::Unmanaged
         }
-        _ => Verdict::Foreign,
+        _ => Verdict::Unmanaged,
     };
-    draft.finish(verdict)
+    builder.finish(verdict)
 }
 
 fn differing_keys<'m, K: Ord, V: PartialEq>(

@@ -1,4 +1,4 @@
-//! What the translation has found out for the status of an object.
+//! Translation results from which Kubernetes object statuses are built.
 
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::gateway::Reference;
@@ -6,7 +6,7 @@ use crate::kubernetes::objects::gateway::Reference;
 /// Why a condition is false.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Fault {
-    /// A reason of Gateway API, such as `BackendNotFound`.
+    /// A Gateway API condition reason, such as `BackendNotFound`.
     pub(crate) reason: &'static str,
     pub(crate) message: String,
 }
@@ -31,7 +31,7 @@ impl Fault {
         )
     }
 
-    /// Whether it usually ends by itself, and so needs no warning.
+    /// Whether the fault usually resolves on its own, and so needs no warning.
     pub(crate) fn is_temporary(&self) -> bool {
         matches!(self.reason, Self::NO_ADDRESS | Self::PENDING)
     }
@@ -41,17 +41,17 @@ impl Fault {
     }
 }
 
-/// `None` if a condition is true.
+/// The state of a status condition: `None` if it is true, or else the reason it is false.
 pub(crate) type Condition = Option<Fault>;
 
 #[derive(Debug, Default)]
 pub(crate) enum Verdict {
     /// The object is not for this controller.
     #[default]
-    Foreign,
+    Unmanaged,
     Ingress,
     Class(Condition),
-    /// Also of a ListenerSet.
+    /// The result for a Gateway or a ListenerSet.
     Gateway(Box<GatewayVerdict>),
     Route(Box<RouteVerdict>),
     Policy(Box<PolicyVerdict>),
@@ -64,9 +64,9 @@ pub(crate) struct GatewayVerdict {
     pub(crate) resolved: Condition,
     /// Names the listeners that are not valid, if there are any.
     pub(crate) invalid_listeners: Option<Fault>,
-    /// `None` if it has those of the release.
-    pub(crate) own_addresses: Option<Vec<String>>,
-    pub(crate) admits_invalid_clients: bool,
+    /// The dedicated addresses, or `None` if the shared address is used.
+    pub(crate) dedicated_addresses: Option<Vec<String>>,
+    pub(crate) allows_invalid_clients: bool,
     pub(crate) listeners: Vec<ListenerVerdict>,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct GatewayVerdict {
 pub(crate) struct ListenerVerdict {
     pub(crate) name: String,
     pub(crate) kinds: Vec<ObjectKind>,
-    /// Whether another HTTPS listener of its port matches some of its hosts.
+    /// Whether another HTTPS listener on the same port has overlapping hosts.
     pub(crate) overlaps: bool,
     pub(crate) accepted: Condition,
     pub(crate) resolved: Condition,
@@ -84,10 +84,10 @@ pub(crate) struct ListenerVerdict {
 #[derive(Debug, Default)]
 pub(crate) struct RouteVerdict {
     pub(crate) parents: Vec<ParentVerdict>,
-    /// The parents that another installation of this controller may serve. Their entries in the status stay.
+    /// The parents that another installation of this controller may serve. Their status entries are preserved.
     pub(crate) other_parents: Vec<Reference>,
     pub(crate) resolved: Condition,
-    /// What a rule asks for that the controller cannot do.
+    /// The first unsupported feature that a rule uses, if any.
     pub(crate) supported: Condition,
     pub(crate) has_supported_rule: bool,
     pub(crate) has_filter: bool,

@@ -1,4 +1,4 @@
-//! The objects, as the translation of one of them sees them. The view notes what is read.
+//! A read-only view of the object store that records a translation's dependencies.
 
 use crate::kubernetes::objects::gateway::{AllowedNamespaces, GrantEntry, ReferenceGrant};
 use crate::kubernetes::objects::ingress::Ingress;
@@ -9,31 +9,31 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Another Ingress of the same host.
-pub(super) struct Neighbour<'s> {
+pub(super) struct HostIngress<'s> {
     pub(super) key: &'s ObjectKey,
     pub(super) created: i64,
     pub(super) ingress: &'s Ingress,
 }
 
 #[derive(Default)]
-pub(super) struct Reads {
+pub(super) struct Dependencies {
     /// The ids of the topics.
     pub(super) topics: BTreeSet<u64>,
     /// The objects that are read on demand, whether or not they are in the store.
-    pub(super) demands: BTreeSet<ObjectKey>,
+    pub(super) references: BTreeSet<ObjectKey>,
 }
 
-pub(super) struct View<'s> {
+pub(super) struct StoreView<'s> {
     pub(super) settings: &'s Settings,
     store: &'s Store,
-    reads: RefCell<Reads>,
+    reads: RefCell<Dependencies>,
     /// The objects read on demand that routes depend on.
     inputs: RefCell<BTreeSet<ObjectKey>>,
     /// The generation of each Gateway or ListenerSet that has contributed inputs, by UID.
     parent_versions: RefCell<BTreeMap<String, i64>>,
 }
 
-impl<'s> View<'s> {
+impl<'s> StoreView<'s> {
     pub(super) fn new(store: &'s Store, settings: &'s Settings) -> Self {
         Self {
             settings,
@@ -44,18 +44,18 @@ impl<'s> View<'s> {
         }
     }
 
-    pub(super) fn into_reads(self) -> Reads {
+    pub(super) fn into_dependencies(self) -> Dependencies {
         self.reads.into_inner()
     }
 
-    pub(super) fn note(&self, topic: &Topic<'_>) {
+    pub(super) fn record(&self, topic: &Topic<'_>) {
         self.reads.borrow_mut().topics.insert(topic.id());
     }
 
     pub(super) fn get(&self, key: &ObjectKey) -> Option<&'s Object> {
-        self.note(&Topic::Object(key));
+        self.record(&Topic::Object(key));
         if key.kind.is_read_on_demand() {
-            self.reads.borrow_mut().demands.insert(key.clone());
+            self.reads.borrow_mut().references.insert(key.clone());
             self.inputs.borrow_mut().insert(key.clone());
         }
         self.store.get(key)
@@ -65,7 +65,7 @@ impl<'s> View<'s> {
         self.store.is_unavailable(key)
     }
 
-    pub(super) fn note_parent_version(&self, key: &ObjectKey) {
+    pub(super) fn record_parent_version(&self, key: &ObjectKey) {
         if let Some(parent) = self.get(key) {
             self.parent_versions
                 .borrow_mut()
@@ -82,8 +82,8 @@ impl<'s> View<'s> {
         self.inputs.take()
     }
 
-    /// Reads something that routes do not depend on, such as a server certificate, so they can change while it is unavailable.
-    pub(super) fn independently<T>(&self, read: impl FnOnce() -> T) -> T {
+    /// Runs `read` without making routes depend on the objects it reads, such as a server certificate. Routes can then be updated while those objects are unavailable.
+    pub(super) fn without_route_dependency<T>(&self, read: impl FnOnce() -> T) -> T {
         let inputs = self.inputs.take();
         let result = read();
         self.inputs.replace(inputs);
@@ -102,26 +102,26 @@ impl<'s> View<'s> {
         Some(&self.get(key)?.spec)
     }
 
-    /// The objects of a kind in a namespace, which is empty for a kind without any.
+    /// Returns the objects of a kind in a namespace. Pass an empty namespace for cluster-scoped kinds.
     pub(super) fn all(
         &self,
         kind: ObjectKind,
         namespace: &str,
     ) -> Vec<(&'s ObjectKey, &'s Object)> {
-        self.note(&Topic::Namespace(kind, namespace));
+        self.record(&Topic::Namespace(kind, namespace));
         self.store.all(kind, Some(namespace))
     }
 
     /// The objects of a kind in all namespaces, the oldest one first.
     pub(super) fn by_age(&self, kind: ObjectKind) -> Vec<(&'s ObjectKey, &'s Object)> {
-        self.note(&Topic::Kind(kind));
+        self.record(&Topic::Kind(kind));
         let mut all = self.store.all(kind, None);
         all.sort_by_key(|(_, object)| object.created);
         all
     }
 
-    /// Whether `allowedRoutes` or `allowedListeners` of `owner` admits a namespace. `default` stands for a missing `from`.
-    pub(super) fn admits(
+    /// Whether the owner's `allowedRoutes` or `allowedListeners` permits a namespace. `default` applies if `from` is omitted.
+    pub(super) fn allows_namespace(
         &self,
         owner: &ObjectKey,
         allowed: &AllowedNamespaces,
@@ -142,24 +142,24 @@ impl<'s> View<'s> {
         }
     }
 
-    /// Whether the Service of a Gateway has long lacked a part of its `infrastructure`.
+    /// Whether a Gateway's Service is still missing `infrastructure` metadata after the grace period.
     pub(super) fn is_stalled(&self, service: &ObjectKey) -> bool {
-        self.note(&Topic::Object(service));
+        self.record(&Topic::Object(service));
         self.store.is_stalled(service)
     }
 
-    /// The store, for reading the endpoints of this Service.
+    /// Records a dependency on the Service's endpoints and returns the store.
     pub(super) fn store_for_endpoints(&self, service: &ObjectKey) -> &'s Store {
-        self.note(&Topic::Endpoints(service));
+        self.record(&Topic::Endpoints(service));
         self.store
     }
 
-    pub(super) fn neighbours(
+    pub(super) fn siblings(
         &self,
         role: HostRole,
         host: &str,
-    ) -> impl Iterator<Item = Neighbour<'s>> + use<'s> {
-        self.note(&Topic::Host(role, host));
+    ) -> impl Iterator<Item = HostIngress<'s>> + use<'s> {
+        self.record(&Topic::Host(role, host));
         let store = self.store;
         let keys = store.ingresses_with(role, host).into_iter().flatten();
         keys.filter_map(move |key| {
@@ -168,7 +168,7 @@ impl<'s> View<'s> {
                 return None;
             };
             let created = object.created;
-            Some(Neighbour {
+            Some(HostIngress {
                 key,
                 created,
                 ingress,
@@ -190,7 +190,7 @@ impl<'s> View<'s> {
             return Err(format!("{key} has no entry `{entry}`"));
         };
         str::from_utf8(bytes)
-            .map_err(|_| format!("the entry `{entry}` of {key} is not text in UTF-8"))
+            .map_err(|_| format!("the entry `{entry}` of {key} is not valid UTF-8"))
     }
 
     /// Checks that one object may refer to another, which needs a ReferenceGrant across namespaces.

@@ -1,43 +1,43 @@
-//! Which listeners a route attaches to, and with which hosts.
+//! Determines which Gateway listeners a route attaches to, and the hostnames it serves on each.
 
 use super::certificates::BackendIdentity;
-use super::class::{Responsible, responsible_for};
+use super::class::{ClassOwner, class_owner};
 use super::layout::{Layout, Parent, PlacedListener, gateway_of, route_kinds};
 use crate::kubernetes::objects::gateway::{Listener, Reference};
 use crate::kubernetes::objects::route::Route;
 use crate::kubernetes::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::matcher::covers;
-use crate::kubernetes::translate::part::{Draft, Relation};
+use crate::kubernetes::translate::translation::{Relation, TranslationBuilder};
 use crate::kubernetes::translate::verdict::{Fault, ParentVerdict, RouteVerdict};
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 use crate::resource::Resource;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Port {
-    /// That of the gateway's listener.
+    /// The port of the DGate listener.
     pub(super) listener: u16,
-    /// That of the Gateway, which clients see.
+    /// The port declared by the Gateway, which clients connect to.
     pub(super) public: u16,
     pub(super) terminates_tls: bool,
 }
 
-/// Where a route is served, for the Gateways that show the same certificate to backends.
+/// A route's hosts and ports on a group of Gateways that present the same client certificate to backends.
 #[derive(Default)]
 pub(super) struct Attachments {
-    /// The ports of each host. The empty host stands for all.
+    /// The ports for each host. An empty host matches all hosts.
     pub(super) hosts: BTreeMap<String, BTreeSet<Port>>,
     /// The Gateways that have accepted the route.
     pub(super) gateways: BTreeSet<ObjectKey>,
     pub(super) identity: BackendIdentity,
-    /// The domains that validate its clients. If the gateway refuses one, the route is closed.
+    /// The domains that validate client certificates. If the gateway rejects one, the route fails closed.
     pub(super) client_checks: Vec<Arc<Resource>>,
 }
 
-/// The result is empty without a parent of this controller.
+/// Attaches a route to its parents. Returns an empty list if this controller serves none of them.
 pub(super) fn attach(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     layout: &Layout,
     route: &Route,
     verdict: &mut RouteVerdict,
@@ -45,16 +45,16 @@ pub(super) fn attach(
     let mut groups: Vec<Attachments> = Vec::new();
     for reference in &route.parent_refs {
         let mut kinds = [ObjectKind::Gateway, ObjectKind::ListenerSet].into_iter();
-        let Some(kind) = kinds.find(|kind| reference.is_to(GATEWAY_GROUP, kind.name())) else {
+        let Some(kind) = kinds.find(|kind| reference.has_kind(GATEWAY_GROUP, kind.name())) else {
             continue;
         };
         let key = ObjectKey::new(
             kind,
-            reference.namespace_or(&draft.key.namespace),
+            reference.namespace_or(&builder.key.namespace),
             &reference.name,
         );
-        let Some(parent) = layout.parent(&draft.view, &key) else {
-            if may_be_served_elsewhere(&draft.view, &key) {
+        let Some(parent) = layout.parent(&builder.view, &key) else {
+            if may_be_served_elsewhere(&builder.view, &key) {
                 verdict.other_parents.push(reference.clone());
             }
             continue;
@@ -69,9 +69,9 @@ pub(super) fn attach(
                 ..Attachments::default()
             });
         }
-        let listeners = listeners_for(draft, parent, reference, route);
+        let listeners = listeners_for(builder, parent, reference, route);
         for listener in listeners.iter().flatten() {
-            groups[index].add(draft, parent, listener, route);
+            groups[index].add(builder, parent, listener, route);
         }
         verdict.parents.push(ParentVerdict {
             reference: reference.clone(),
@@ -82,12 +82,10 @@ pub(super) fn attach(
     groups
 }
 
-/// Whether another installation of this controller may have a parent.
-fn may_be_served_elsewhere(view: &View<'_>, key: &ObjectKey) -> bool {
+/// Whether another installation of this controller may serve the parent.
+fn may_be_served_elsewhere(view: &StoreView<'_>, key: &ObjectKey) -> bool {
     match view.spec(key) {
-        Some(Spec::Gateway(gateway)) => {
-            responsible_for(view, gateway) == Responsible::OtherInstallation
-        }
+        Some(Spec::Gateway(gateway)) => class_owner(view, gateway) == ClassOwner::OtherInstallation,
         Some(Spec::ListenerSet(set)) => may_be_served_elsewhere(view, &gateway_of(key, set)),
         _ => !view.settings.watches(&key.namespace),
     }
@@ -96,14 +94,14 @@ fn may_be_served_elsewhere(view: &View<'_>, key: &ObjectKey) -> bool {
 impl Attachments {
     fn add(
         &mut self,
-        draft: &mut Draft<'_>,
+        builder: &mut TranslationBuilder<'_>,
         parent: &Parent,
         listener: &PlacedListener,
         route: &Route,
     ) {
         let spec = &listener.spec;
         self.gateways.insert(parent.gateway.clone());
-        draft.relate(Relation::Attached {
+        builder.add_relation(Relation::Attached {
             parent: parent.key.clone(),
             listener: spec.name.clone(),
         });
@@ -115,19 +113,19 @@ impl Attachments {
             },
             Err(fault) if fault.is_temporary() => return,
             Err(fault) => {
-                return draft.warn(format!(
+                return builder.warn(format!(
                     "listener `{}` of {}: {}",
                     spec.name, parent.key, fault.message
                 ));
             }
         };
-        if listener.clients.is_some() {
+        if listener.client_validation.is_some() {
             self.client_checks.extend(listener.domain(&parent.key));
         }
         for host in common_hosts(route, spec) {
             // A more specific listener may allow other namespaces.
             if !listener
-                .neighbours
+                .siblings
                 .narrower
                 .iter()
                 .any(|narrower| covers(narrower, host))
@@ -139,7 +137,7 @@ impl Attachments {
 }
 
 fn listeners_for<'p>(
-    draft: &Draft<'_>,
+    builder: &TranslationBuilder<'_>,
     parent: &'p Parent,
     reference: &Reference,
     route: &Route,
@@ -148,7 +146,7 @@ fn listeners_for<'p>(
     let mut listeners: Vec<_> = parent
         .listeners
         .iter()
-        .filter(|listener| names(reference, &listener.spec))
+        .filter(|listener| selects_listener(reference, &listener.spec))
         .collect();
     if listeners.is_empty() {
         let message = match &parent.accepted {
@@ -159,10 +157,10 @@ fn listeners_for<'p>(
     }
     listeners.retain(|listener| {
         let allowed = &listener.spec.allowed_routes.namespaces;
-        route_kinds(&listener.spec).contains(&draft.key.kind)
-            && draft
+        route_kinds(&listener.spec).contains(&builder.key.kind)
+            && builder
                 .view
-                .admits(key, allowed, "Same", &draft.key.namespace)
+                .allows_namespace(key, allowed, "Same", &builder.key.namespace)
     });
     if listeners.is_empty() {
         let message =
@@ -171,13 +169,13 @@ fn listeners_for<'p>(
     }
     listeners.retain(|listener| !common_hosts(route, &listener.spec).is_empty());
     if listeners.is_empty() {
-        let message = format!("no listener of {key} has one of the `hostnames`");
+        let message = format!("no listener of {key} matches any of the `hostnames`");
         return Err(Fault::new("NoMatchingListenerHostname", message));
     }
     Ok(listeners)
 }
 
-fn names(reference: &Reference, listener: &Listener) -> bool {
+fn selects_listener(reference: &Reference, listener: &Listener) -> bool {
     let has_name = reference
         .section_name
         .iter()

@@ -1,26 +1,26 @@
-//! BackendTLSPolicy: TLS to a Service, with a verified certificate.
+//! Translates BackendTLSPolicy, which enables TLS with certificate verification for connections to a Service.
 
-use super::certificates::authority;
+use super::certificates::ca_certificate;
 use crate::kubernetes::objects::gateway::{BackendTlsPolicy, BackendValidation, Reference};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::backend::Target;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::kubernetes::translate::verdict::{Fault, PolicyVerdict, Verdict};
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 use serde_json::{Value, json};
 
-/// A policy that names a Service.
-pub(super) struct Claim<'s> {
+/// A policy that targets a Service.
+pub(super) struct PolicyTarget<'s> {
     pub(super) key: &'s ObjectKey,
     pub(super) policy: &'s BackendTlsPolicy,
-    /// The name of the port, if it is only for one.
+    /// The port name, if the policy targets a single port.
     section: Option<&'s str>,
     created: i64,
 }
 
-/// The policies for a Service, the one with precedence first: that for a port, and then the older one.
-fn claims<'s>(view: &View<'s>, namespace: &str, service: &str) -> Vec<Claim<'s>> {
-    let mut claims = Vec::new();
+/// Returns a Service's policies in order of precedence: port-specific policies first, then oldest first.
+fn policies<'s>(view: &StoreView<'s>, namespace: &str, service: &str) -> Vec<PolicyTarget<'s>> {
+    let mut policies = Vec::new();
     for (key, object) in view.all(ObjectKind::BackendTlsPolicy, namespace) {
         let Spec::BackendTlsPolicy(policy) = &object.spec else {
             continue;
@@ -28,31 +28,37 @@ fn claims<'s>(view: &View<'s>, namespace: &str, service: &str) -> Vec<Claim<'s>>
         let targets = policy
             .target_refs
             .iter()
-            .filter(|target| target.is_to("", "Service") && target.name == service);
-        claims.extend(targets.map(|target| Claim {
+            .filter(|target| target.has_kind("", "Service") && target.name == service);
+        policies.extend(targets.map(|target| PolicyTarget {
             key,
             policy,
             section: target.section_name.as_deref(),
             created: object.created,
         }));
     }
-    claims.sort_by_key(|claim| (claim.section.is_none(), claim.created));
-    claims
+    policies.sort_by_key(|attached| (attached.section.is_none(), attached.created));
+    policies
 }
 
 /// The policies for a port. The first one applies.
-pub(super) fn claims_for<'s>(view: &View<'s>, target: &Target) -> Vec<Claim<'s>> {
-    let mut claims = claims(view, &target.service.namespace, &target.service.name);
-    claims.retain(|claim| {
-        claim
+pub(super) fn policies_for_port<'s>(
+    view: &StoreView<'s>,
+    target: &Target,
+) -> Vec<PolicyTarget<'s>> {
+    let mut policies = policies(view, &target.service.namespace, &target.service.name);
+    policies.retain(|attached| {
+        attached
             .section
             .is_none_or(|section| section == target.port_name)
     });
-    claims
+    policies
 }
 
-pub(crate) fn translate_policy(draft: &Draft<'_>, policy: &BackendTlsPolicy) -> Verdict {
-    let fault = tls_settings(&draft.view, draft.key, &policy.validation).err();
+pub(crate) fn translate_policy(
+    builder: &TranslationBuilder<'_>,
+    policy: &BackendTlsPolicy,
+) -> Verdict {
+    let fault = tls_settings(&builder.view, builder.key, &policy.validation).err();
     let (accepted, resolved) = match fault {
         Some(fault) if fault.reason == "Invalid" => (Some(fault), None),
         Some(fault) => (
@@ -63,20 +69,20 @@ pub(crate) fn translate_policy(draft: &Draft<'_>, policy: &BackendTlsPolicy) -> 
             policy
                 .target_refs
                 .iter()
-                .find_map(|target| conflict(draft, target)),
+                .find_map(|target| conflict(builder, target)),
             None,
         ),
     };
     Verdict::Policy(Box::new(PolicyVerdict { accepted, resolved }))
 }
 
-fn conflict(draft: &Draft<'_>, target: &Reference) -> Option<Fault> {
-    let claims = claims(&draft.view, &draft.key.namespace, &target.name);
-    let winner = claims
+fn conflict(builder: &TranslationBuilder<'_>, target: &Reference) -> Option<Fault> {
+    let policies = policies(&builder.view, &builder.key.namespace, &target.name);
+    let winner = policies
         .iter()
-        .find(|claim| claim.section == target.section_name.as_deref())?
+        .find(|attached| attached.section == target.section_name.as_deref())?
         .key;
-    (winner != draft.key).then(|| {
+    (winner != builder.key).then(|| {
         Fault::new(
             "Conflicted",
             format!("the older {winner} has the same target"),
@@ -84,9 +90,9 @@ fn conflict(draft: &Draft<'_>, target: &Reference) -> Option<Fault> {
     })
 }
 
-/// The field `tls` of a service.
+/// Builds the gateway service's `tls` setting.
 pub(super) fn tls_settings(
-    view: &View<'_>,
+    view: &StoreView<'_>,
     policy: &ObjectKey,
     validation: &BackendValidation,
 ) -> Result<Value, Fault> {
@@ -106,10 +112,10 @@ pub(super) fn tls_settings(
         }
         return Ok(settings);
     }
-    let mut authorities = Vec::new();
+    let mut ca_certificates = Vec::new();
     for reference in &validation.ca_certificate_refs {
-        authorities.push(authority(view, policy, reference, "InvalidKind")?);
+        ca_certificates.push(ca_certificate(view, policy, reference, "InvalidKind")?);
     }
-    settings["ca_cert"] = json!(authorities.join("\n"));
+    settings["ca_cert"] = json!(ca_certificates.join("\n"));
     Ok(settings)
 }

@@ -1,35 +1,38 @@
-//! The `backendRefs` of routes.
+//! Resolves the `backendRefs` of Gateway API routes to gateway services.
 
 use super::attachment::Attachments;
-use super::backend_tls::{claims_for, tls_settings};
+use super::backend_tls::{policies_for_port, tls_settings};
 use super::certificates::BackendIdentity;
 use crate::kubernetes::objects::gateway::Reference;
 use crate::kubernetes::objects::ingress::PortReference;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
 use crate::kubernetes::translate::backend::{Backend, Protocol, Target};
-use crate::kubernetes::translate::part::{Draft, Relation};
+use crate::kubernetes::translate::translation::{Relation, TranslationBuilder};
 use crate::kubernetes::translate::verdict::Fault;
 use serde_json::{Map, Value, json};
 
-pub(super) fn target(draft: &Draft<'_>, reference: &Reference) -> Result<Target, Fault> {
-    if !reference.is_to("", "Service") {
+pub(super) fn target(
+    builder: &TranslationBuilder<'_>,
+    reference: &Reference,
+) -> Result<Target, Fault> {
+    if !reference.has_kind("", "Service") {
         let message = format!("the backend `{}` is not a Service", reference.name);
         return Err(Fault::new("InvalidKind", message));
     }
     let key = ObjectKey::new(
         ObjectKind::Service,
-        reference.namespace_or(&draft.key.namespace),
+        reference.namespace_or(&builder.key.namespace),
         &reference.name,
     );
-    let granted = draft.view.check_grant(draft.key, &key);
+    let granted = builder.view.check_grant(builder.key, &key);
     granted.map_err(|cause| Fault::new("RefNotPermitted", cause))?;
     let port = PortReference {
         name: None,
         number: reference.port,
     };
-    let target = Target::find(&draft.view, key, &port)
+    let target = Target::find(&builder.view, key, &port)
         .map_err(|cause| Fault::new("BackendNotFound", cause))?;
-    // It could name a Service of another namespace, without a ReferenceGrant.
+    // An ExternalName could point to another namespace's Service and bypass the ReferenceGrant check.
     if target.external.is_some() {
         let message = format!(
             "{} has the type ExternalName, which only an Ingress can use",
@@ -40,29 +43,29 @@ pub(super) fn target(draft: &Draft<'_>, reference: &Reference) -> Result<Target,
     Ok(target)
 }
 
-/// A backend of an HTTPRoute or a GRPCRoute. `settings` has further fields of its service.
+/// Resolves an HTTPRoute or GRPCRoute backend. `settings` contains additional service fields.
 pub(super) fn http_backend(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     attachments: &Attachments,
     reference: &Reference,
     mut settings: Map<String, Value>,
 ) -> Result<Backend, Fault> {
-    let target = target(draft, reference)?;
-    let claims = claims_for(&draft.view, &target);
-    for claim in &claims {
+    let target = target(builder, reference)?;
+    let policies = policies_for_port(&builder.view, &target);
+    for attached in &policies {
         for gateway in &attachments.gateways {
-            draft.relate(Relation::Uses {
-                policy: claim.key.clone(),
+            builder.add_relation(Relation::Uses {
+                policy: attached.key.clone(),
                 gateway: gateway.clone(),
             });
         }
     }
-    if let Some(claim) = claims.first() {
-        let tls = tls_settings(&draft.view, claim.key, &claim.policy.validation);
+    if let Some(attached) = policies.first() {
+        let tls = tls_settings(&builder.view, attached.key, &attached.policy.validation);
         let invalid = |fault: Fault| {
             Fault::new(
                 "InvalidBackendTLSPolicy",
-                format!("{} is invalid: {}", claim.key, fault.message),
+                format!("{} is invalid: {}", attached.key, fault.message),
             )
         };
         let mut tls = tls.map_err(invalid)?;
@@ -79,9 +82,9 @@ pub(super) fn http_backend(
         }
         settings.insert("tls".to_owned(), tls);
     }
-    let has_tls = !claims.is_empty() || target.protocol() == Some(Protocol::Https);
+    let has_tls = !policies.is_empty() || target.protocol() == Some(Protocol::Https);
     let is_http2 =
-        draft.key.kind == ObjectKind::GrpcRoute || target.protocol() == Some(Protocol::H2c);
+        builder.key.kind == ObjectKind::GrpcRoute || target.protocol() == Some(Protocol::H2c);
     let protocol = match (has_tls, is_http2) {
         (false, false) => Protocol::Http,
         (false, true) => Protocol::H2c,

@@ -1,26 +1,26 @@
-//! Resolves the references of Gateway API to certificates: those of authorities, of listeners, and the one for backends.
+//! Resolves Gateway API references to CA certificates, listener certificates and backend client certificates.
 
 use crate::kubernetes::objects::gateway::{Gateway, Listener, Reference};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
-use crate::kubernetes::translate::part::KeyPair;
+use crate::kubernetes::translate::translation::KeyPair;
 use crate::kubernetes::translate::verdict::{Condition, Fault};
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 use serde_json::{Value, json};
 
-/// How a listener validates its clients.
+/// A listener's client certificate validation settings.
 #[derive(PartialEq)]
 pub(crate) struct ClientCheck {
-    /// The field of a domain. It is null without a valid authority.
+    /// The domain's `mtls` setting. Null if there is no valid CA certificate.
     pub(super) mtls: Value,
-    pub(super) admits_invalid: bool,
-    /// That of the first invalid reference.
+    pub(super) allows_invalid: bool,
+    /// The error for the first invalid CA reference.
     pub(super) fault: Condition,
 }
 
 impl ClientCheck {
-    /// `None` if the listener asks for no certificate.
+    /// Returns `None` if the listener does not request client certificates.
     pub(super) fn read(
-        view: &View<'_>,
+        view: &StoreView<'_>,
         key: &ObjectKey,
         gateway: &Gateway,
         listener: &Listener,
@@ -29,40 +29,40 @@ impl ClientCheck {
             return None;
         }
         let frontend = &gateway.tls.frontend;
-        let of_port = frontend
+        let port_override = frontend
             .per_port
             .iter()
             .find(|entry| entry.port == listener.port);
-        let settings = of_port.map_or(&frontend.default, |entry| &entry.tls);
+        let settings = port_override.map_or(&frontend.default, |entry| &entry.tls);
         let validation = settings
             .validation
             .as_ref()
             .or(listener.tls.frontend_validation.as_ref())?;
         let mut check = Self {
             mtls: Value::Null,
-            admits_invalid: validation.mode == "AllowInsecureFallback",
+            allows_invalid: validation.mode == "AllowInsecureFallback",
             fault: None,
         };
-        let mut authorities = Vec::new();
+        let mut ca_certificates = Vec::new();
         for reference in &validation.ca_certificate_refs {
-            match authority(view, key, reference, "InvalidCACertificateKind") {
-                Ok(text) => authorities.push(text),
+            match ca_certificate(view, key, reference, "InvalidCACertificateKind") {
+                Ok(text) => ca_certificates.push(text),
                 Err(fault) => check.fault = check.fault.or(Some(fault)),
             }
         }
-        if authorities.is_empty() {
+        if ca_certificates.is_empty() {
             return Some(check);
         }
-        check.mtls = json!({"ca_cert": authorities.join("\n")});
-        if check.admits_invalid {
+        check.mtls = json!({"ca_cert": ca_certificates.join("\n")});
+        if check.allows_invalid {
             check.mtls["required"] = json!(false);
             check.mtls["allow_invalid"] = json!(true);
         }
         Some(check)
     }
 
-    /// Why its listener is not accepted.
-    pub(super) fn refusal(&self) -> Condition {
+    /// Returns the reason to reject the listener if it has no valid CA certificate.
+    pub(super) fn rejection(&self) -> Condition {
         if !self.mtls.is_null() {
             return None;
         }
@@ -77,7 +77,7 @@ impl ClientCheck {
     }
 }
 
-/// The certificate that a Gateway shows to backends with a BackendTLSPolicy.
+/// The client certificate that a Gateway presents to backends with a BackendTLSPolicy.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) enum BackendIdentity {
     #[default]
@@ -90,7 +90,7 @@ pub(crate) enum BackendIdentity {
 }
 
 impl BackendIdentity {
-    pub(super) fn read(view: &View<'_>, key: &ObjectKey, gateway: &Gateway) -> Self {
+    pub(super) fn read(view: &StoreView<'_>, key: &ObjectKey, gateway: &Gateway) -> Self {
         let Some(reference) = &gateway.tls.backend.client_certificate_ref else {
             return Self::None;
         };
@@ -104,14 +104,14 @@ impl BackendIdentity {
     }
 }
 
-/// The certificate in a Secret. `invalid` is the reason if there is none.
+/// Reads a certificate and key from a Secret. `invalid` is the condition reason to report on failure.
 pub(super) fn key_pair<'s>(
-    view: &View<'s>,
+    view: &StoreView<'s>,
     from: &ObjectKey,
     reference: &Reference,
     invalid: &'static str,
 ) -> Result<KeyPair<'s>, Fault> {
-    if !reference.is_to("", "Secret") {
+    if !reference.has_kind("", "Secret") {
         let message = format!("the certificate `{}` is not a Secret", reference.name);
         return Err(Fault::new(invalid, message));
     }
@@ -119,17 +119,17 @@ pub(super) fn key_pair<'s>(
     KeyPair::read(view, &secret).map_err(|cause| Fault::new(invalid, cause))
 }
 
-/// The entry `ca.crt` of a ConfigMap or a Secret. `wrong_kind` is the reason for any other object.
-pub(super) fn authority<'s>(
-    view: &View<'s>,
+/// Reads `ca.crt` from a ConfigMap or Secret. `wrong_kind` is the condition reason to report for other kinds.
+pub(super) fn ca_certificate<'s>(
+    view: &StoreView<'s>,
     from: &ObjectKey,
     reference: &Reference,
     wrong_kind: &'static str,
 ) -> Result<&'s str, Fault> {
     let mut kinds = [ObjectKind::ConfigMap, ObjectKind::Secret].into_iter();
-    let Some(kind) = kinds.find(|kind| reference.is_to("", kind.name())) else {
+    let Some(kind) = kinds.find(|kind| reference.has_kind("", kind.name())) else {
         let message = format!(
-            "the authority `{}` is neither a ConfigMap nor a Secret",
+            "the CA reference `{}` is neither a ConfigMap nor a Secret",
             reference.name
         );
         return Err(Fault::new(wrong_kind, message));
@@ -149,7 +149,7 @@ pub(super) fn authority<'s>(
 }
 
 fn permitted(
-    view: &View<'_>,
+    view: &StoreView<'_>,
     from: &ObjectKey,
     kind: ObjectKind,
     reference: &Reference,

@@ -1,42 +1,42 @@
-//! GatewayClass: which Gateways this controller serves.
+//! Uses GatewayClasses to determine which Gateways this controller serves.
 
 use crate::kubernetes::objects::gateway::{Gateway, GatewayClass};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::CONTROLLER_NAME;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::kubernetes::translate::verdict::{Fault, Verdict};
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 
-/// Who serves the Gateways of a class.
+/// The controller responsible for a GatewayClass.
 #[derive(PartialEq)]
-pub(super) enum Responsible {
+pub(super) enum ClassOwner {
     ThisController,
-    /// One with other `--classes`.
+    /// Another DGate installation with different `--classes`.
     OtherInstallation,
     OtherController,
     /// The class is missing, or not accepted.
-    Nobody,
+    Unowned,
 }
 
-pub(super) fn responsible_for(view: &View<'_>, gateway: &Gateway) -> Responsible {
+pub(super) fn class_owner(view: &StoreView<'_>, gateway: &Gateway) -> ClassOwner {
     let name = &gateway.gateway_class_name;
     match view.spec(&ObjectKey::new(ObjectKind::GatewayClass, "", name)) {
         Some(Spec::GatewayClass(class)) if class.controller_name != CONTROLLER_NAME => {
-            Responsible::OtherController
+            ClassOwner::OtherController
         }
-        Some(_) if !view.settings.serves_class(name) => Responsible::OtherInstallation,
+        Some(_) if !view.settings.serves_class(name) => ClassOwner::OtherInstallation,
         Some(Spec::GatewayClass(class)) if class.parameters_ref.is_none() => {
-            Responsible::ThisController
+            ClassOwner::ThisController
         }
-        _ => Responsible::Nobody,
+        _ => ClassOwner::Unowned,
     }
 }
 
-pub(crate) fn translate_class(draft: &Draft<'_>, class: &GatewayClass) -> Verdict {
+pub(crate) fn translate_class(builder: &TranslationBuilder<'_>, class: &GatewayClass) -> Verdict {
     if class.controller_name != CONTROLLER_NAME
-        || !draft.view.settings.serves_class(&draft.key.name)
+        || !builder.view.settings.serves_class(&builder.key.name)
     {
-        return Verdict::Foreign;
+        return Verdict::Unmanaged;
     }
     let fault = Fault::new(
         "InvalidParameters",

@@ -1,7 +1,7 @@
-//! The filters that change headers, for a whole rule or for one of its backends.
+//! Translates the Gateway API filters that modify headers, for an entire rule or a single backend.
 
 use crate::kubernetes::objects::route::{HeaderModifier, RouteFilter, ValueMatch};
-use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::handler::RouteHandler;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ pub(super) fn changes_only_headers(filter: &RouteFilter) -> bool {
 }
 
 /// Adds a filter that changes only headers to a backend of `traffic-split`.
-pub(super) fn add_to_share(filter: &RouteFilter, share: &mut Value) {
+pub(super) fn add_to_split_backend(filter: &RouteFilter, split_backend: &mut Value) {
     if let Some(host) = &filter.url_rewrite.hostname {
-        share["request_headers"]["set"]["host"] = json!(host);
+        split_backend["request_headers"]["set"]["host"] = json!(host);
     }
     let modifiers = [
         ("request_headers", &filter.request_header_modifier),
@@ -24,18 +24,18 @@ pub(super) fn add_to_share(filter: &RouteFilter, share: &mut Value) {
     ];
     for (field, modifier) in modifiers {
         if !modifier.remove.is_empty() {
-            share[field]["remove"] = json!(modifier.remove);
+            split_backend[field]["remove"] = json!(modifier.remove);
         }
         for (name, value) in headers(&modifier.set) {
-            share[field]["set"][name] = value;
+            split_backend[field]["set"][name] = value;
         }
         for (name, value) in headers(&modifier.add) {
-            share[field]["append"][name] = value;
+            split_backend[field]["append"][name] = value;
         }
     }
 }
 
-pub(super) fn add_headers(plugin: &str, modifier: &HeaderModifier, handling: &mut Handling) {
+pub(super) fn add_headers(plugin: &str, modifier: &HeaderModifier, handler: &mut RouteHandler) {
     let set = headers(&modifier.set);
     let removed = modifier.remove.iter().map(|name| name.to_ascii_lowercase());
     let removed: BTreeSet<_> = removed.chain(set.keys().cloned()).collect();
@@ -44,10 +44,10 @@ pub(super) fn add_headers(plugin: &str, modifier: &HeaderModifier, handling: &mu
         return;
     }
     let config = json!({"remove": {"headers": removed}, "add": {"headers": set}, "append": {"headers": appended}});
-    handling.add_plugin(plugin, config);
+    handler.add_plugin(plugin, config);
 }
 
-/// Of several entries with the same name, the first one counts.
+/// Collects headers by lowercase name. If a name is repeated, the first entry wins.
 fn headers(list: &[ValueMatch]) -> Map<String, Value> {
     let mut headers = Map::new();
     for header in list {

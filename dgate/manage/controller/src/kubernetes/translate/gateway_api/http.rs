@@ -1,26 +1,26 @@
-//! HTTPRoute and GRPCRoute: a route for each match of each rule, on each host.
+//! Translates HTTPRoute and GRPCRoute objects into one gateway route per rule, match and host.
 
 use super::attachment::Attachments;
 use super::matches::{self, InvalidMatch};
 use super::rule::{Action, RuleReader};
 use super::urls;
 use crate::kubernetes::objects::route::{Match, Route, Rule};
-use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::matcher::{
     Conditions, HostMatch, LAST_RESORT, Matcher, PathMatch,
 };
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::kubernetes::translate::verdict::{Fault, RouteVerdict};
 use std::slice;
 
 pub(super) fn add_routes(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     route: &Route,
     attachments: &Attachments,
     verdict: &mut RouteVerdict,
 ) {
     let mut reader = RuleReader {
-        draft,
+        builder,
         attachments,
         verdict,
     };
@@ -30,11 +30,11 @@ pub(super) fn add_routes(
     for rule in or_default(&route.rules, &any_rule) {
         let mut action = reader.read(rule);
         action
-            .handling
+            .handler
             .resources
             .extend_from_slice(&attachments.client_checks);
-        for one in or_default(&rule.matches, &any_match) {
-            add_match(&mut reader, attachments, one, &action);
+        for route_match in or_default(&rule.matches, &any_match) {
+            add_match(&mut reader, attachments, route_match, &action);
         }
     }
 }
@@ -50,12 +50,13 @@ fn or_default<'l, T>(list: &'l [T], default: &'l T) -> &'l [T] {
 fn add_match(
     reader: &mut RuleReader<'_, '_>,
     attachments: &Attachments,
-    one: &Match,
+    route_match: &Match,
     action: &Action<'_>,
 ) {
-    let InvalidMatch { cause, paths } = match matches::translate(one) {
+    let InvalidMatch { cause, paths } = match matches::translate(route_match) {
         Ok((path, _))
-            if action.path.is_some_and(urls::replaces_prefix) && !matches::is_prefix(one) =>
+            if action.path.is_some_and(urls::replaces_prefix)
+                && !matches::is_prefix(route_match) =>
         {
             InvalidMatch {
                 cause: "`ReplacePrefixMatch` needs a match of the type `PathPrefix`".to_owned(),
@@ -63,23 +64,23 @@ fn add_match(
             }
         }
         Ok((path, conditions)) => {
-            return add_action(reader.draft, attachments, path, &conditions, action);
+            return add_action(reader.builder, attachments, path, &conditions, action);
         }
         Err(invalid) => invalid,
     };
-    let cause = reader.note(Fault::unsupported(cause));
-    if !action.handling.may_restrict() {
+    let cause = reader.record(Fault::unsupported(cause));
+    if !action.handler.may_restrict() {
         return reader
-            .draft
+            .builder
             .warn_dropped(format!("a match is ignored, because {cause}"));
     }
-    // Its requests would otherwise reach a wider rule, and get past the filters of this one.
+    // Fail closed, because the requests would otherwise reach a broader rule and bypass this rule's filters.
     let closed = Action {
-        handling: reader.draft.close(&cause),
+        handler: reader.builder.fail_closed(&cause),
         ..Action::default()
     };
     add_action(
-        reader.draft,
+        reader.builder,
         attachments,
         paths,
         &Conditions::default(),
@@ -88,7 +89,7 @@ fn add_match(
 }
 
 fn add_action(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     attachments: &Attachments,
     mut path: PathMatch,
     conditions: &Conditions,
@@ -99,33 +100,33 @@ fn add_action(
         let listeners = ports.iter().map(|port| port.listener).collect();
         let mut matcher = Matcher::new(HostMatch::from_hostname(host), path.clone(), listeners);
         if conditions.method.is_some() {
-            add_not_found(draft, &matcher);
+            add_not_found(builder, &matcher);
         }
         matcher.conditions = conditions.clone();
         let Some(redirect) = action.redirect else {
-            let mut handling = action.handling.clone();
+            let mut handler = action.handler.clone();
             if let Some(new_path) = &new_path {
-                handling.set("upstream_path", new_path.as_str());
+                handler.set("upstream_path", new_path.as_str());
             }
-            draft.add_route(&matcher, &handling);
+            builder.add_route(&matcher, &handler);
             continue;
         };
         for port in ports {
             matcher.ports = vec![port.listener];
             let location = urls::location(redirect, new_path.as_deref(), *port);
             let status = redirect.status_code.unwrap_or(302);
-            draft.add_route(
+            builder.add_route(
                 &matcher,
-                &action.handling.clone().with_redirect(status, &location),
+                &action.handler.clone().with_redirect(status, &location),
             );
         }
     }
 }
 
-/// Without a route that gets all other requests of the host, a wrong method would get 405 instead of 404.
-fn add_not_found(draft: &mut Draft<'_>, matcher: &Matcher) {
+/// Adds a catch-all route for the host, so that an unmatched method results in 404 instead of 405.
+fn add_not_found(builder: &mut TranslationBuilder<'_>, matcher: &Matcher) {
     let mut rest = matcher.clone();
     rest.host.rank = LAST_RESORT;
     rest.path = PathMatch::unmatched();
-    draft.add_implied_route(&rest, &Handling::with_status(404));
+    builder.add_implied_route(&rest, &RouteHandler::with_status(404));
 }

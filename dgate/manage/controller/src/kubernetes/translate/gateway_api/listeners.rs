@@ -1,13 +1,13 @@
-//! Gateway and ListenerSet: the certificates and domains of their listeners, and their verdict.
+//! Translates Gateway and ListenerSet listeners into certificates, domains and status conditions.
 
 use super::certificates::{BackendIdentity, key_pair};
 use super::layout::{Layout, Parent, PlacedListener, names_kind, route_kinds};
-use super::streams::hang_up;
+use super::streams::close_connections;
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::gateway::Listener;
-use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::matcher::{HostMatch, Matcher, PathMatch};
-use crate::kubernetes::translate::part::{Draft, Relation};
+use crate::kubernetes::translate::translation::{Relation, TranslationBuilder};
 use crate::kubernetes::translate::verdict::{
     Condition, Fault, GatewayVerdict, ListenerVerdict, Verdict,
 };
@@ -15,36 +15,36 @@ use crate::kubernetes::translate::verdict::{
 const INVALID_CERTIFICATE: &str = "InvalidCertificateRef";
 
 pub(in crate::kubernetes::translate) fn translate_listeners(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     layout: &Layout,
 ) -> Verdict {
-    let Some(parent) = layout.parent(&draft.view, draft.key) else {
-        return Verdict::Foreign;
+    let Some(parent) = layout.parent(&builder.view, builder.key) else {
+        return Verdict::Unmanaged;
     };
-    let is_set = draft.key.kind == ObjectKind::ListenerSet;
+    let is_set = builder.key.kind == ObjectKind::ListenerSet;
     let mut listeners = Vec::new();
     let mut invalid = Vec::new();
     for listener in &parent.listeners {
-        let certificates = add_certificates(draft, listener);
+        let certificates = add_certificates(builder, listener);
         if listener.accepted().is_some() || (is_set && certificates.is_some()) {
             invalid.push(listener.spec.name.as_str());
         }
-        if let Some(domain) = listener.domain(draft.key) {
-            draft.add_resource(&domain);
+        if let Some(domain) = listener.domain(builder.key) {
+            builder.add_resource(&domain);
         }
-        isolate(draft, parent, listener);
-        listeners.push(judge_listener(draft, listener, certificates));
+        isolate(builder, parent, listener);
+        listeners.push(listener_verdict(builder, listener, certificates));
     }
     let message = format!("see the conditions of the listeners {}", invalid.join(", "));
     let invalid_listeners = (!invalid.is_empty()).then(|| Fault::new("ListenersNotValid", message));
     let mut accepted = parent.accepted.clone();
     if let Some(fault) = &accepted {
-        draft.warn_dropped(format!("nothing is served, because {}", fault.message));
+        builder.warn_dropped(format!("nothing is served, because {}", fault.message));
     } else if invalid.len() == listeners.len() {
         accepted = invalid_listeners.clone();
     }
     if is_set && accepted.is_none() {
-        draft.relate(Relation::Extends {
+        builder.add_relation(Relation::Extends {
             gateway: parent.gateway.clone(),
         });
     }
@@ -56,19 +56,19 @@ pub(in crate::kubernetes::translate) fn translate_listeners(
     let mut checks = parent
         .listeners
         .iter()
-        .filter_map(|listener| listener.clients.as_ref());
+        .filter_map(|listener| listener.client_validation.as_ref());
     Verdict::Gateway(Box::new(GatewayVerdict {
         accepted,
         programmed,
         resolved: unresolved(parent, &listeners),
         invalid_listeners,
-        own_addresses: parent.own_addresses.clone(),
-        admits_invalid_clients: checks.any(|check| check.admits_invalid),
+        dedicated_addresses: parent.dedicated_addresses.clone(),
+        allows_invalid_clients: checks.any(|check| check.allows_invalid),
         listeners,
     }))
 }
 
-/// The condition `ResolvedRefs` of a Gateway.
+/// Computes a Gateway's `ResolvedRefs` condition.
 fn unresolved(parent: &Parent, listeners: &[ListenerVerdict]) -> Condition {
     if let BackendIdentity::Invalid(fault) = &parent.identity {
         return Some(fault.clone());
@@ -82,18 +82,18 @@ fn unresolved(parent: &Parent, listeners: &[ListenerVerdict]) -> Condition {
     ))
 }
 
-fn judge_listener(
-    draft: &mut Draft<'_>,
+fn listener_verdict(
+    builder: &mut TranslationBuilder<'_>,
     listener: &PlacedListener,
     certificates: Condition,
 ) -> ListenerVerdict {
     let kinds = route_kinds(&listener.spec);
     let cause = listener.served_port().err().or(certificates.clone());
-    let authorities = listener
-        .clients
+    let ca_error = listener
+        .client_validation
         .as_ref()
         .and_then(|check| check.fault.clone());
-    let resolved = authorities
+    let resolved = ca_error
         .or(certificates)
         .or_else(|| unknown_kind(&listener.spec, &kinds));
     for fault in cause
@@ -101,7 +101,7 @@ fn judge_listener(
         .chain(&resolved)
         .filter(|fault| !fault.is_temporary())
     {
-        draft.warn(format!(
+        builder.warn(format!(
             "listener `{}`: {}",
             listener.spec.name, fault.message
         ));
@@ -114,7 +114,7 @@ fn judge_listener(
     ListenerVerdict {
         name: listener.spec.name.clone(),
         kinds,
-        overlaps: listener.neighbours.overlap,
+        overlaps: listener.siblings.overlap,
         accepted: listener.accepted(),
         resolved,
         programmed,
@@ -126,14 +126,14 @@ fn unknown_kind(listener: &Listener, supported: &[ObjectKind]) -> Condition {
     let unknown = listed.find(|listed| !supported.iter().any(|kind| names_kind(listed, *kind)))?;
     let kind = unknown.kind.as_deref().unwrap_or_default();
     let message = format!(
-        "the protocol {} has no routes of the kind `{kind}`",
+        "the protocol {} does not support the route kind `{kind}`",
         listener.protocol
     );
     Some(Fault::new("InvalidRouteKinds", message))
 }
 
 /// Adds the valid certificates if the listener is served, and returns the first fault.
-fn add_certificates(draft: &mut Draft<'_>, listener: &PlacedListener) -> Condition {
+fn add_certificates(builder: &mut TranslationBuilder<'_>, listener: &PlacedListener) -> Condition {
     if !listener.spec.terminates_tls() {
         return None;
     }
@@ -146,35 +146,35 @@ fn add_certificates(draft: &mut Draft<'_>, listener: &PlacedListener) -> Conditi
     }
     let mut first_fault = None;
     for reference in references {
-        let pair = draft
-            .view
-            .independently(|| key_pair(&draft.view, draft.key, reference, INVALID_CERTIFICATE));
+        let pair = builder.view.without_route_dependency(|| {
+            key_pair(&builder.view, builder.key, reference, INVALID_CERTIFICATE)
+        });
         if let Ok(pair) = &pair
             && let Ok(port) = listener.served_port()
         {
-            draft.add_certificate(pair, vec![listener.pattern().to_owned()], port);
+            builder.add_certificate(pair, vec![listener.pattern().to_owned()], port);
         }
         first_fault = first_fault.or(pair.err());
     }
     first_fault
 }
 
-/// A host belongs to the most specific listener. Without a route there, it must not go on to those of a wider one.
-fn isolate(draft: &mut Draft<'_>, parent: &Parent, listener: &PlacedListener) {
+/// Enforces listener isolation. A host belongs to the most specific listener, so its unmatched requests must not fall through to a broader listener's routes.
+fn isolate(builder: &mut TranslationBuilder<'_>, parent: &Parent, listener: &PlacedListener) {
     let (None, &Ok(port)) = (&listener.exclusion, &listener.port) else {
         return;
     };
-    // On the shared address, the hosts may belong to others too.
-    let refuses_all_clients = listener.accepted().is_some() && parent.own_addresses.is_some();
-    let has_wider = listener.neighbours.has_wider;
-    if refuses_all_clients || (has_wider && listener.spec.protocol == "TLS") {
-        draft.add_stream(port, listener.pattern(), &hang_up());
+    // Do not close connections on the shared address, where other objects may serve the same hosts.
+    let rejects_all_clients = listener.accepted().is_some() && parent.dedicated_addresses.is_some();
+    let has_wider = listener.siblings.has_wider;
+    if rejects_all_clients || (has_wider && listener.spec.protocol == "TLS") {
+        builder.add_stream(port, listener.pattern(), &close_connections());
     } else if has_wider {
         let matcher = Matcher::new(
             HostMatch::from_hostname(&listener.spec.hostname),
             PathMatch::unmatched(),
             vec![port],
         );
-        draft.add_implied_route(&matcher, &Handling::with_status(404));
+        builder.add_implied_route(&matcher, &RouteHandler::with_status(404));
     }
 }

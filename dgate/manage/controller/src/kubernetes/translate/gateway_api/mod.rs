@@ -1,4 +1,4 @@
-//! Translates the objects of Gateway API. Their listeners get ports of the gateway first, and routes then attach to them.
+//! Translates Gateway API objects. Listeners are first assigned to DGate ports, and routes then attach to the listeners.
 
 mod attachment;
 mod backend_tls;
@@ -17,18 +17,22 @@ mod urls;
 pub(super) use backend_tls::translate_policy;
 pub(super) use class::translate_class;
 pub(super) use layout::Layout;
-pub(crate) use layout::{GatewayServices, ListenerUse, WantedService};
+pub(crate) use layout::{DesiredService, GatewayServices, ListenerUse};
 pub(super) use listeners::translate_listeners;
 
-use super::part::Draft;
+use super::translation::TranslationBuilder;
 use super::verdict::{RouteVerdict, Verdict};
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::route::Route;
 
-/// A route without a parent of this controller gets a verdict too, because its status may have an outdated entry.
-pub(super) fn translate_route(draft: &mut Draft<'_>, layout: &Layout, route: &Route) -> Verdict {
+/// Translates a route. Returns a verdict even if this controller serves none of its parents, because a stale status entry may need removing.
+pub(super) fn translate_route(
+    builder: &mut TranslationBuilder<'_>,
+    layout: &Layout,
+    route: &Route,
+) -> Verdict {
     let mut verdict = Box::<RouteVerdict>::default();
-    let groups = attachment::attach(draft, layout, route, &mut verdict);
+    let groups = attachment::attach(builder, layout, route, &mut verdict);
     if verdict.parents.is_empty() {
         return Verdict::Route(verdict);
     }
@@ -37,17 +41,17 @@ pub(super) fn translate_route(draft: &mut Draft<'_>, layout: &Layout, route: &Ro
         .iter()
         .filter_map(|parent| parent.accepted.as_ref())
     {
-        draft.warn_dropped(format!(
+        builder.warn_dropped(format!(
             "the route is not accepted, because {}",
             fault.message
         ));
     }
     for attachments in groups {
-        match draft.key.kind {
+        match builder.key.kind {
             ObjectKind::TlsRoute | ObjectKind::TcpRoute => {
-                streams::add_streams(draft, route, &attachments, &mut verdict)
+                streams::add_streams(builder, route, &attachments, &mut verdict)
             }
-            _ => http::add_routes(draft, route, &attachments, &mut verdict),
+            _ => http::add_routes(builder, route, &attachments, &mut verdict),
         }
     }
     Verdict::Route(verdict)

@@ -1,17 +1,17 @@
-//! What a rule of an HTTPRoute or a GRPCRoute does: its filters, its backends and its timeouts.
+//! Translates the filters, backends and timeouts of an HTTPRoute or GRPCRoute rule.
 
 use super::attachment::Attachments;
 use super::backends::http_backend;
-use super::headers::{add_headers, add_to_share, changes_only_headers};
+use super::headers::{add_headers, add_to_split_backend, changes_only_headers};
 use crate::kubernetes::objects::route::{Mirror, PathChange, RouteFilter, Rule, UrlChange};
 use crate::kubernetes::objects::{DGATE_GROUP, ObjectKind};
 use crate::kubernetes::translate::filter;
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::kubernetes::translate::verdict::{Fault, RouteVerdict};
 use serde_json::{Map, Value, json};
 
-/// A stream of gRPC can be silent for long, and each call has its own deadline.
+/// A long timeout, because gRPC streams can be idle for extended periods and each call has its own deadline.
 const GRPC_TIMEOUT: &str = "1h";
 
 const DEFAULT_RETRIES: i64 = 2;
@@ -19,23 +19,23 @@ const DEFAULT_RETRIES: i64 = 2;
 /// The largest retry budget of a service.
 const MAX_RETRIES: i64 = 10;
 
-/// A handling, and the filters that depend on the match and on the port.
+/// A rule's handler, plus the filters that can be resolved only for a specific match and port.
 #[derive(Default)]
 pub(super) struct Action<'r> {
-    pub(super) handling: Handling,
+    pub(super) handler: RouteHandler,
     pub(super) redirect: Option<&'r UrlChange>,
     pub(super) path: Option<&'r PathChange>,
 }
 
 pub(super) struct RuleReader<'d, 's> {
-    pub(super) draft: &'d mut Draft<'s>,
+    pub(super) builder: &'d mut TranslationBuilder<'s>,
     pub(super) attachments: &'d Attachments,
     pub(super) verdict: &'d mut RouteVerdict,
 }
 
 impl RuleReader<'_, '_> {
-    /// Notes a fault in the status, and returns its message. The first one of each condition counts.
-    pub(super) fn note(&mut self, fault: Fault) -> String {
+    /// Records a fault for the route's status and returns its message. Each condition keeps its first fault.
+    pub(super) fn record(&mut self, fault: Fault) -> String {
         let message = fault.message.clone();
         if fault.reason == Fault::UNSUPPORTED {
             self.verdict.supported.get_or_insert(fault);
@@ -50,9 +50,9 @@ impl RuleReader<'_, '_> {
         self.verdict.has_supported_rule |=
             !matches!(&result, Err(fault) if fault.reason == Fault::UNSUPPORTED);
         result.unwrap_or_else(|fault| {
-            let cause = self.note(fault);
+            let cause = self.record(fault);
             Action {
-                handling: self.draft.close(&cause),
+                handler: self.builder.fail_closed(&cause),
                 ..Action::default()
             }
         })
@@ -60,7 +60,7 @@ impl RuleReader<'_, '_> {
 
     fn try_read<'r>(&mut self, rule: &'r Rule) -> Result<Action<'r>, Fault> {
         let mut action = Action::default();
-        let of_first_backend = rule
+        let first_backend_filters = rule
             .backend_refs
             .iter()
             .take(1)
@@ -68,19 +68,19 @@ impl RuleReader<'_, '_> {
         for filter in rule
             .filters
             .iter()
-            .chain(of_first_backend.filter(|filter| is_common(rule, filter)))
+            .chain(first_backend_filters.filter(|filter| is_common(rule, filter)))
         {
             self.add_filter(filter, &mut action)?;
         }
-        self.check_filters_of_backends(rule)?;
+        self.check_backend_filters(rule)?;
         if rule.session_persistence.is_some() {
-            self.draft
+            self.builder
                 .warn("`sessionPersistence` of a rule is not supported, and has no effect");
         }
         if action.redirect.is_some() {
             return Ok(action);
         }
-        // A Filter can answer by itself. If it does not, the gateway refuses the route.
+        // A Filter can generate the response itself. If it does not, the gateway rejects the route.
         if rule.backend_refs.is_empty()
             && rule
                 .filters
@@ -89,19 +89,19 @@ impl RuleReader<'_, '_> {
         {
             return Ok(action);
         }
-        if !self.add_backends(rule, &mut action.handling) {
-            let handling = Handling::with_status(self.failure_status());
+        if !self.add_backends(rule, &mut action.handler) {
+            let handler = RouteHandler::with_status(self.failure_status());
             return Ok(Action {
-                handling,
+                handler,
                 ..Action::default()
             });
         }
-        self.add_timeouts(rule, &mut action.handling);
+        self.add_timeouts(rule, &mut action.handler);
         Ok(action)
     }
 
-    /// The backends of one rule can differ only in their headers.
-    fn check_filters_of_backends(&mut self, rule: &Rule) -> Result<(), Fault> {
+    /// Checks that the rule's backends differ only in header filters.
+    fn check_backend_filters(&mut self, rule: &Rule) -> Result<(), Fault> {
         for filter in rule
             .backend_refs
             .iter()
@@ -117,8 +117,8 @@ impl RuleReader<'_, '_> {
             if kind != "RequestMirror" {
                 return Err(fault);
             }
-            let cause = self.note(fault);
-            self.draft
+            let cause = self.record(fault);
+            self.builder
                 .warn(format!("requests are not mirrored, because {cause}"));
         }
         Ok(())
@@ -129,21 +129,21 @@ impl RuleReader<'_, '_> {
         filter: &'r RouteFilter,
         action: &mut Action<'r>,
     ) -> Result<(), Fault> {
-        let handling = &mut action.handling;
+        let handler = &mut action.handler;
         match filter.r#type.as_str() {
             "RequestHeaderModifier" => add_headers(
                 "request-transform",
                 &filter.request_header_modifier,
-                handling,
+                handler,
             ),
             "ResponseHeaderModifier" => add_headers(
                 "response-transform",
                 &filter.response_header_modifier,
-                handling,
+                handler,
             ),
-            "RequestMirror" => self.add_mirror(&filter.request_mirror, handling),
+            "RequestMirror" => self.add_mirror(&filter.request_mirror, handler),
             "CORS" if filter.cors.allow_origins.is_empty() => {}
-            "CORS" => handling.add_plugin("cors", filter.cors.to_config()),
+            "CORS" => handler.add_plugin("cors", filter.cors.to_config()),
             "RequestRedirect" => {
                 action.redirect = Some(&filter.request_redirect);
                 action.path = filter.request_redirect.path.as_ref();
@@ -152,12 +152,12 @@ impl RuleReader<'_, '_> {
                 action.path = filter.url_rewrite.path.as_ref();
                 if let Some(host) = &filter.url_rewrite.hostname {
                     let config = json!({"remove": {"headers": ["host"]}, "add": {"headers": {"host": host}}});
-                    handling.add_plugin("request-transform", config);
+                    handler.add_plugin("request-transform", config);
                 }
             }
             "ExtensionRef" => {
                 let reference = &filter.extension_ref;
-                if !reference.is_to(DGATE_GROUP, ObjectKind::Filter.name()) {
+                if !reference.has_kind(DGATE_GROUP, ObjectKind::Filter.name()) {
                     let message = format!(
                         "the extension `{}` is not a Filter of {DGATE_GROUP}",
                         reference.name
@@ -166,10 +166,10 @@ impl RuleReader<'_, '_> {
                 }
                 self.verdict.has_filter = true;
                 let added = filter::add(
-                    &self.draft.view,
-                    &self.draft.key.namespace,
+                    &self.builder.view,
+                    &self.builder.key.namespace,
                     &reference.name,
-                    handling,
+                    handler,
                 );
                 added.map_err(|cause| Fault::new(Fault::INVALID_FILTER, cause))?;
             }
@@ -184,18 +184,18 @@ impl RuleReader<'_, '_> {
     }
 
     /// A mirror that cannot be reached does not affect the requests.
-    fn add_mirror(&mut self, mirror: &Mirror, handling: &mut Handling) {
+    fn add_mirror(&mut self, mirror: &Mirror, handler: &mut RouteHandler) {
         let backend = match http_backend(
-            self.draft,
+            self.builder,
             self.attachments,
             &mirror.backend_ref,
             Map::new(),
         ) {
             Ok(backend) => backend,
             Err(fault) => {
-                let cause = self.note(fault);
+                let cause = self.record(fault);
                 return self
-                    .draft
+                    .builder
                     .warn(format!("requests are not mirrored, because {cause}"));
             }
         };
@@ -205,41 +205,41 @@ impl RuleReader<'_, '_> {
         };
         if share > 0 {
             let ratio = f64::from(share) / f64::from(total.max(share));
-            let service = handling.add_backend(backend);
-            handling.add_plugin("mirror", json!({"service": service, "ratio": ratio}));
+            let service = handler.add_backend(backend);
+            handler.add_plugin("mirror", json!({"service": service, "ratio": ratio}));
         }
     }
 
-    /// The answer for an invalid backend. Clients of gRPC read 503 as `UNAVAILABLE`.
+    /// The response status for an invalid backend. gRPC clients map 503 to `UNAVAILABLE`.
     fn failure_status(&self) -> u16 {
-        if self.draft.key.kind == ObjectKind::GrpcRoute {
+        if self.builder.key.kind == ObjectKind::GrpcRoute {
             503
         } else {
             500
         }
     }
 
-    /// Returns whether any request can reach a backend. The share of an invalid one fails.
-    fn add_backends(&mut self, rule: &Rule, handling: &mut Handling) -> bool {
+    /// Adds the weighted backends, and returns whether any is usable. An invalid backend's share of requests receives an error status.
+    fn add_backends(&mut self, rule: &Rule, handler: &mut RouteHandler) -> bool {
         let mut shares: Vec<(Value, u64)> = Vec::new();
         let mut failing_weight = 0;
         for reference in &rule.backend_refs {
             let weight = u64::from(reference.weight());
             match http_backend(
-                self.draft,
+                self.builder,
                 self.attachments,
                 &reference.target,
                 retry_settings(rule),
             ) {
                 Ok(_) if weight == 0 => {}
                 Ok(backend) => {
-                    let mut share = json!({"service": handling.add_backend(backend)});
+                    let mut share = json!({"service": handler.add_backend(backend)});
                     for filter in reference
                         .filters
                         .iter()
                         .filter(|filter| !is_common(rule, filter))
                     {
-                        add_to_share(filter, &mut share);
+                        add_to_split_backend(filter, &mut share);
                     }
                     match shares.iter_mut().find(|(known, _)| *known == share) {
                         Some((_, known_weight)) => *known_weight += weight,
@@ -247,8 +247,8 @@ impl RuleReader<'_, '_> {
                     }
                 }
                 Err(fault) => {
-                    let cause = self.note(fault);
-                    self.draft
+                    let cause = self.record(fault);
+                    self.builder
                         .warn(format!("the requests for a backend fail, because {cause}"));
                     failing_weight += weight;
                 }
@@ -257,7 +257,7 @@ impl RuleReader<'_, '_> {
         let Some((first, _)) = shares.first() else {
             return false;
         };
-        handling.set("service", first["service"].clone());
+        handler.set("service", first["service"].clone());
         let changes_headers = first
             .get("request_headers")
             .or(first.get("response_headers"))
@@ -271,37 +271,37 @@ impl RuleReader<'_, '_> {
             backends.push(json!({"status": self.failure_status(), "weight": failing_weight}));
         }
         if backends.len() > 1 || changes_headers {
-            handling.add_plugin("traffic-split", json!({"rules": [{"backends": backends}]}));
+            handler.add_plugin("traffic-split", json!({"rules": [{"backends": backends}]}));
         }
         true
     }
 
-    fn add_timeouts(&self, rule: &Rule, handling: &mut Handling) {
-        if self.draft.key.kind == ObjectKind::GrpcRoute {
-            handling.set_timeout("request", GRPC_TIMEOUT);
-            handling.set_timeout("idle", GRPC_TIMEOUT);
+    fn add_timeouts(&self, rule: &Rule, handler: &mut RouteHandler) {
+        if self.builder.key.kind == ObjectKind::GrpcRoute {
+            handler.set_timeout("request", GRPC_TIMEOUT);
+            handler.set_timeout("idle", GRPC_TIMEOUT);
         }
         let timeouts = &rule.timeouts;
-        // The gateway's default of a minute must not end a longer wait that the rule allows.
+        // Also set the idle timeout, so that its one-minute default does not cut a longer request timeout short.
         if let Some(request) = timeouts
             .request
             .as_ref()
             .or(timeouts.backend_request.as_ref())
         {
-            handling.set_timeout("request", duration(request));
-            handling.set_timeout("idle", duration(request));
+            handler.set_timeout("request", duration(request));
+            handler.set_timeout("idle", duration(request));
         }
         if let Some(attempt) = &timeouts.backend_request {
-            handling.set_timeout("attempt", duration(attempt));
+            handler.set_timeout("attempt", duration(attempt));
             if timeouts.request.is_none() && rule.retry.is_some() {
-                // The number of attempts limits the whole time.
-                handling.set_timeout("request", "none");
+                // The number of attempts already bounds the total time.
+                handler.set_timeout("request", "none");
             }
         }
     }
 }
 
-/// A duration of zero turns a timeout off.
+/// Converts a Gateway API timeout, in which zero disables the timeout.
 fn duration(text: &str) -> &str {
     if text.contains(|c| matches!(c, '1'..='9')) {
         text
@@ -317,7 +317,7 @@ fn is_common(rule: &Rule, filter: &RouteFilter) -> bool {
         .all(|backend| backend.filters.contains(filter))
 }
 
-/// The fields that `retry` gives the services of a rule.
+/// Translates a rule's `retry` field into service settings.
 fn retry_settings(rule: &Rule) -> Map<String, Value> {
     let Some(retry) = &rule.retry else {
         return Map::new();
@@ -328,7 +328,7 @@ fn retry_settings(rule: &Rule) -> Map<String, Value> {
         .attempts
         .unwrap_or(DEFAULT_RETRIES)
         .clamp(0, MAX_RETRIES);
-    // The gateway's usual budget would allow far fewer retries than the rule asks for.
+    // The default retry budget would allow far fewer retries than the rule specifies.
     let mut fields = json!({"on": conditions, "attempts": attempts, "budget": {"ratio": attempts}});
     if let Some(backoff) = &retry.backoff {
         fields["backoff"] = json!({"min": backoff});

@@ -1,19 +1,19 @@
-//! TLSRoute and TCPRoute: a stream for each port and host.
+//! Translates TLSRoute and TCPRoute objects into one gateway stream per port and host.
 
 use super::attachment::Attachments;
 use super::backends;
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::route::Route;
 use crate::kubernetes::translate::backend::{Backend, Protocol, Target};
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::kubernetes::translate::verdict::RouteVerdict;
 use crate::resource::{Resource, ResourceKey};
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
 
 pub(super) fn add_streams(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     route: &Route,
     attachments: &Attachments,
     verdict: &mut RouteVerdict,
@@ -22,11 +22,11 @@ pub(super) fn add_streams(
     let mut targets = Vec::new();
     for reference in route.rules.iter().flat_map(|rule| &rule.backend_refs) {
         let weight = reference.weight();
-        match backends::target(draft, &reference.target) {
+        match backends::target(builder, &reference.target) {
             Ok(_) if weight == 0 => {}
             Ok(target) => targets.push(Target { weight, ..target }),
             Err(fault) => {
-                draft.warn(format!(
+                builder.warn(format!(
                     "a backend gets no connections, because {}",
                     fault.message
                 ));
@@ -35,52 +35,52 @@ pub(super) fn add_streams(
         }
     }
     let has_backend = !targets.is_empty();
-    let mut handling = if has_backend {
+    let mut handler = if has_backend {
         forward_to(targets.remove(0), targets)
     } else {
-        hang_up()
+        close_connections()
     };
-    handling
+    handler
         .resources
         .extend_from_slice(&attachments.client_checks);
     for (host, ports) in &attachments.hosts {
         let host = match host.as_str() {
-            _ if draft.key.kind == ObjectKind::TcpRoute => "",
+            _ if builder.key.kind == ObjectKind::TcpRoute => "",
             "" => "*",
             host => host,
         };
         for port in ports {
-            let mut handling = handling.clone();
+            let mut handler = handler.clone();
             if port.terminates_tls && has_backend {
-                handling.set("tls", "terminate");
+                handler.set("tls", "terminate");
             }
-            draft.add_stream(port.listener, host, &handling);
+            builder.add_stream(port.listener, host, &handler);
         }
     }
 }
 
-fn forward_to(first: Target, more: Vec<Target>) -> Handling {
-    let mut handling = Handling::default();
-    let service = handling.add_backend(Backend::with_targets(
+fn forward_to(first: Target, more: Vec<Target>) -> RouteHandler {
+    let mut handler = RouteHandler::default();
+    let service = handler.add_backend(Backend::with_targets(
         first,
         more,
         Protocol::Tcp,
         Map::new(),
     ));
-    handling.set("service", service);
-    handling
+    handler.set("service", service);
+    handler
 }
 
-/// Closes each connection of a stream. Without a stream, an HTTPS listener on the same port would get them, and decrypt them.
-pub(super) fn hang_up() -> Handling {
+/// Returns a stream handler that closes every connection. Without it, an HTTPS listener on the same port would accept and decrypt the connections.
+pub(super) fn close_connections() -> RouteHandler {
     let key = ResourceKey::new(Kind::Service, ["dgate", "no-backend"], &Value::Null);
-    let mut handling = Handling::default();
-    handling.set("service", &*key.name);
-    handling.resources.push(Resource::new(
+    let mut handler = RouteHandler::default();
+    handler.set("service", &*key.name);
+    handler.resources.push(Resource::new(
         key,
         "dgate-controller",
         json!({"urls": []}),
         Vec::new(),
     ));
-    handling
+    handler
 }

@@ -1,4 +1,4 @@
-//! The filters `RequestRedirect` and `URLRewrite`.
+//! Builds the paths and URLs for the Gateway API `RequestRedirect` and `URLRewrite` filters.
 
 use super::attachment::Port;
 use crate::kubernetes::objects::route::{PathChange, UrlChange};
@@ -8,7 +8,7 @@ pub(super) fn replaces_prefix(change: &PathChange) -> bool {
     change.r#type == "ReplacePrefixMatch"
 }
 
-/// Returns the new path, with placeholders. If that needs the rest of the old one, `path` gets a parameter for it.
+/// Returns the template for the new path. For a prefix replacement, also changes `path` to capture the remainder as `rest`.
 pub(super) fn new_path(change: &PathChange, path: &mut PathMatch) -> String {
     if !replaces_prefix(change) {
         return with_leading_slash(&change.replace_full_path);
@@ -29,18 +29,18 @@ fn with_leading_slash(path: &str) -> String {
     format!("/{}", literal_path(path.strip_prefix('/').unwrap_or(path)))
 }
 
-/// The URL of a redirect on a port. What the filter does not name comes from the request.
+/// Returns the redirect URL template for a port. Components that the filter omits come from the request.
 pub(super) fn location(redirect: &UrlChange, new_path: Option<&str>, port: Port) -> String {
     let scheme = redirect.scheme.as_deref();
     let is_https = scheme.map_or(port.terminates_tls, |scheme| scheme == "https");
-    let usual_port = if is_https { 443 } else { 80 };
+    let default_port = if is_https { 443 } else { 80 };
     let own_port = if scheme.is_some() {
-        usual_port
+        default_port
     } else {
         port.public
     };
     let number = redirect.port.unwrap_or(own_port);
-    let port = if number == usual_port {
+    let port = if number == default_port {
         String::new()
     } else {
         format!(":{number}")

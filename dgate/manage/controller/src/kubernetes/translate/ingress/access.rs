@@ -1,14 +1,14 @@
-//! The annotations that decide who gets in, in the order of ingress-nginx: limits, source ranges, logins, and then Filters.
+//! Translates access control annotations in ingress-nginx order: rate limits, source ranges, authentication, and then Filters.
 //!
-//! `satisfy: any` and `limit-whitelist` exempt some clients from a check. Each such group is an [`Audience`] with a route of its own.
+//! `satisfy: any` and `limit-whitelist` exempt some clients from a check. Each such set of clients is a [`ClientGroup`] with its own route.
 
-use super::annotations::{self, invalid, items, number, tolerated_number};
-use super::login;
+use super::annotations::{self, invalid, items, number, number_or_warn};
+use super::authentication;
 use super::rule::PathRule;
 use crate::kubernetes::objects::ingress::Ingress;
 use crate::kubernetes::translate::filter;
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::resource::unique_name;
 use dgate_core::networks::parse_network;
 use ipnet::IpNet;
@@ -18,103 +18,103 @@ use serde_json::json;
 const LIMIT_STATUS: u16 = 503;
 const BURST_MULTIPLIER: u32 = 5;
 
-/// The names under which ingress-nginx reads each list.
+/// The annotation names for each IP address list, in order of precedence.
 pub(super) const ALLOWED: [&str; 2] = ["allowlist-source-range", "whitelist-source-range"];
 const DENIED: [&str; 1] = ["denylist-source-range"];
 const UNLIMITED: [&str; 2] = ["limit-allowlist", "limit-whitelist"];
 
-/// What a client has to pass.
+/// The access check that a client must pass.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Demand {
+enum RequiredCheck {
     #[default]
-    Everything,
-    Nothing,
-    Address,
-    Password,
-    Service,
+    All,
+    Exempt,
+    SourceRange,
+    BasicAuth,
+    ExternalAuth,
 }
 
-/// The clients of one route.
+/// A set of clients that share a route because the same checks apply to them.
 #[derive(Clone, Default)]
-pub(super) struct Audience {
-    /// Empty for all.
+pub(super) struct ClientGroup {
+    /// The clients' networks. An empty list matches all IP addresses.
     pub(super) networks: Vec<IpNet>,
-    /// Only those that send a password.
-    pub(super) sends_password: bool,
-    demand: Demand,
+    /// Whether the group is limited to requests with Basic credentials.
+    pub(super) has_basic_credentials: bool,
+    required_check: RequiredCheck,
     is_unlimited: bool,
 }
 
-/// The audiences of a rule. The first one that has a client applies, and the last one has all.
-pub(super) fn audiences(
-    draft: &mut Draft<'_>,
+/// Returns a rule's client groups. The first matching group applies, and the last one matches every client.
+pub(super) fn client_groups(
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
-) -> Result<Vec<Audience>, String> {
+) -> Result<Vec<ClientGroup>, String> {
     let unlimited = networks(rule.ingress, &UNLIMITED)
-        .inspect_err(|message| draft.warn(message))
+        .inspect_err(|message| builder.warn(message))
         .unwrap_or_default();
     let mut all = Vec::new();
-    for audience in audiences_by_demand(rule)? {
-        let networks = if audience.networks.is_empty() {
+    for client_group in groups_by_required_check(rule)? {
+        let networks = if client_group.networks.is_empty() {
             unlimited.clone()
         } else {
-            intersection(&audience.networks, &unlimited)
+            intersection(&client_group.networks, &unlimited)
         };
         if !networks.is_empty() {
-            all.push(Audience {
+            all.push(ClientGroup {
                 networks,
                 is_unlimited: true,
-                ..audience
+                ..client_group
             });
         }
-        all.push(audience);
+        all.push(client_group);
     }
     Ok(all)
 }
 
-fn audiences_by_demand(rule: &PathRule<'_>) -> Result<Vec<Audience>, String> {
+fn groups_by_required_check(rule: &PathRule<'_>) -> Result<Vec<ClientGroup>, String> {
     let ingress = rule.ingress;
-    let everybody = |demand| Audience {
-        demand,
-        ..Audience::default()
+    let all_clients = |required_check| ClientGroup {
+        required_check,
+        ..ClientGroup::default()
     };
     if rule.is_acme_challenge() {
-        return Ok(vec![everybody(Demand::Address)]);
+        return Ok(vec![all_clients(RequiredCheck::SourceRange)]);
     }
-    let mut logins = Vec::new();
-    if login::has_password(ingress) {
-        logins.push(Audience {
-            sends_password: login::has_service(ingress),
-            ..everybody(Demand::Password)
+    let mut auth_groups = Vec::new();
+    if authentication::has_basic_auth(ingress) {
+        auth_groups.push(ClientGroup {
+            has_basic_credentials: authentication::has_external_auth(ingress),
+            ..all_clients(RequiredCheck::BasicAuth)
         });
     }
-    if login::has_service(ingress) {
-        logins.push(everybody(Demand::Service));
+    if authentication::has_external_auth(ingress) {
+        auth_groups.push(all_clients(RequiredCheck::ExternalAuth));
     }
-    if logins.is_empty() || ingress.nginx("satisfy") != Some("any") {
-        return Ok(vec![everybody(Demand::Everything)]);
+    if auth_groups.is_empty() || ingress.nginx("satisfy") != Some("any") {
+        return Ok(vec![all_clients(RequiredCheck::All)]);
     }
     let allowed = networks(ingress, &ALLOWED)?;
     let denied = intersection(&allowed, &networks(ingress, &DENIED)?);
     let mut all = Vec::new();
-    // As in nginx, a denied address can still log in.
+    // As in nginx, a client with a denied IP address can still authenticate.
     if !denied.is_empty() {
-        all.extend(logins.iter().map(|login| Audience {
+        all.extend(auth_groups.iter().map(|group| ClientGroup {
             networks: denied.clone(),
-            ..*login
+            ..*group
         }));
     }
     if !allowed.is_empty() {
-        all.push(Audience {
+        all.push(ClientGroup {
             networks: allowed,
-            ..everybody(Demand::Nothing)
+            ..all_clients(RequiredCheck::Exempt)
         });
     }
-    all.extend(logins);
+    all.extend(auth_groups);
     Ok(all)
 }
 
-/// Two networks overlap only if one contains the other.
+/// Intersects two network lists, using the fact that CIDR ranges overlap only if one contains the other.
 fn intersection(first: &[IpNet], second: &[IpNet]) -> Vec<IpNet> {
     let mut shared = Vec::new();
     for (inner, outer) in [(first, second), (second, first)] {
@@ -127,7 +127,7 @@ fn intersection(first: &[IpNet], second: &[IpNet]) -> Vec<IpNet> {
     IpNet::aggregate(&shared)
 }
 
-/// The networks in the first of these annotations that the Ingress has.
+/// Parses the networks in the first of the named annotations that is present.
 pub(super) fn networks(ingress: &Ingress, names: &[&str]) -> Result<Vec<IpNet>, String> {
     let Some((name, list)) = names
         .iter()
@@ -147,61 +147,63 @@ pub(super) fn networks(ingress: &Ingress, names: &[&str]) -> Result<Vec<IpNet>, 
         .map_err(|cause| invalid(name, &cause))
 }
 
-/// Adds all that can refuse a request of an audience.
+/// Adds the limits and access checks that apply to a client group.
 pub(super) fn add_checks(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
-    audience: &Audience,
-    handling: &mut Handling,
+    client_group: &ClientGroup,
+    handler: &mut RouteHandler,
 ) -> Result<(), String> {
     let ingress = rule.ingress;
-    let demands = |check| audience.demand == check || audience.demand == Demand::Everything;
-    if !audience.is_unlimited {
-        add_limits(draft, ingress, handling)?;
+    let requires = |check| {
+        client_group.required_check == check || client_group.required_check == RequiredCheck::All
+    };
+    if !client_group.is_unlimited {
+        add_limits(builder, ingress, handler)?;
     }
-    if demands(Demand::Address) {
-        add_address_lists(ingress, handling)?;
+    if requires(RequiredCheck::SourceRange) {
+        add_address_lists(ingress, handler)?;
     }
-    if login::has_password(ingress) {
-        if demands(Demand::Password) {
-            login::add_password(draft, ingress, handling)?;
-        } else if audience.demand == Demand::Service {
-            login::offer_password(ingress, handling);
+    if authentication::has_basic_auth(ingress) {
+        if requires(RequiredCheck::BasicAuth) {
+            authentication::add_basic_auth(builder, ingress, handler)?;
+        } else if client_group.required_check == RequiredCheck::ExternalAuth {
+            authentication::add_basic_challenge(ingress, handler);
         }
     }
-    if login::has_service(ingress) {
-        if demands(Demand::Service) {
-            login::add_service(draft, rule, handling)?;
+    if authentication::has_external_auth(ingress) {
+        if requires(RequiredCheck::ExternalAuth) {
+            authentication::add_external_auth(builder, rule, handler)?;
         } else {
-            login::remove_identity_headers(ingress, handling);
+            authentication::remove_identity_headers(ingress, handler);
         }
     }
     let filters = ingress.annotations.get(annotations::FILTERS);
     for name in items(filters.map_or("", String::as_str)) {
-        filter::add(&draft.view, &draft.key.namespace, &name, handling)?;
+        filter::add(&builder.view, &builder.key.namespace, &name, handler)?;
     }
     Ok(())
 }
 
 fn add_limits(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     ingress: &Ingress,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<(), String> {
     let multiplier =
-        tolerated_number(draft, ingress, "limit-burst-multiplier").unwrap_or(BURST_MULTIPLIER);
+        number_or_warn(builder, ingress, "limit-burst-multiplier").unwrap_or(BURST_MULTIPLIER);
     for (name, window) in [("limit-rps", "1s"), ("limit-rpm", "1m")] {
         let Some(limit @ 1..) = number(ingress, name)? else {
             continue;
         };
-        // All paths of an Ingress share the count.
-        let zone = unique_name(draft.key.readable(), &json!(name));
+        // All paths of an Ingress share one counter.
+        let zone = unique_name(builder.key.readable(), &json!(name));
         let burst = u64::from(limit) * u64::from(multiplier) + 1;
         let config = json!({"limit": limit, "window": window, "burst": burst, "status": LIMIT_STATUS, "zone": zone});
-        handling.add_plugin("rate-limit", config);
+        handler.add_plugin("rate-limit", config);
     }
     if let Some(limit @ 1..) = number(ingress, "limit-connections")? {
-        handling.add_plugin(
+        handler.add_plugin(
             "concurrency-limit",
             json!({"max_inflight": limit, "by": "client_ip"}),
         );
@@ -209,11 +211,11 @@ fn add_limits(
     Ok(())
 }
 
-fn add_address_lists(ingress: &Ingress, handling: &mut Handling) -> Result<(), String> {
+fn add_address_lists(ingress: &Ingress, handler: &mut RouteHandler) -> Result<(), String> {
     let allow = networks(ingress, &ALLOWED)?;
     let deny = networks(ingress, &DENIED)?;
     if !allow.is_empty() || !deny.is_empty() {
-        handling.add_plugin("ip-restriction", json!({"allow": allow, "deny": deny}));
+        handler.add_plugin("ip-restriction", json!({"allow": allow, "deny": deny}));
     }
     Ok(())
 }

@@ -1,12 +1,12 @@
-//! Which annotations are translated, which close the Ingress, and which only get a warning. Also the syntax of their values.
+//! Classifies Ingress annotations and parses their values. An unsupported annotation makes the Ingress fail closed if it may restrict access, and otherwise causes a warning.
 
 use super::class::Class;
 use crate::kubernetes::objects::ingress::{Ingress, NGINX_PREFIX};
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 
 pub(super) const FILTERS: &str = "dgate.io/filters";
 
-/// The booleans that are translated.
+/// The supported boolean annotations.
 const FLAGS: [&str; 13] = [
     "auth-always-set-cookie",
     "auth-tls-pass-certificate-to-upstream",
@@ -23,7 +23,7 @@ const FLAGS: [&str; 13] = [
     "use-regex",
 ];
 
-/// The other annotations of ingress-nginx that are translated.
+/// The other supported ingress-nginx annotations.
 const VALUES: [&str; 75] = [
     "affinity",
     "affinity-canary-behavior",
@@ -102,21 +102,21 @@ const VALUES: [&str; 75] = [
     "x-forwarded-prefix",
 ];
 
-/// The gateway always does what people set these for: it keeps sessions and slashes, and streams responses.
-const NEEDLESS: [&str; 3] = [
+/// Annotations that need no translation, because the gateway always preserves sessions and trailing slashes, and streams responses.
+const REDUNDANT: [&str; 3] = [
     "affinity-mode",
     "preserve-trailing-slash",
     "proxy-buffering",
 ];
 
-/// These restrict access if they are turned on.
-const SWITCHES: [&str; 3] = [
+/// Unsupported annotations that restrict access when enabled.
+const RESTRICTING_FLAGS: [&str; 3] = [
     "enable-global-auth",
     "enable-modsecurity",
     "enable-owasp-core-rules",
 ];
 
-/// Parts of the names with which other controllers restrict access.
+/// Substrings that identify other controllers' access control annotations.
 const FOREIGN_RESTRICTIONS: [&str; 15] = [
     "auth",
     "snippet",
@@ -136,43 +136,47 @@ const FOREIGN_RESTRICTIONS: [&str; 15] = [
 ];
 
 /// Warns about the annotations that have no effect. Returns an error for each that may restrict access.
-pub(super) fn check(draft: &mut Draft<'_>, ingress: &Ingress, class: Class) -> Vec<String> {
+pub(super) fn check(
+    builder: &mut TranslationBuilder<'_>,
+    ingress: &Ingress,
+    class: Class,
+) -> Vec<String> {
     let mut errors = Vec::new();
     for (name, value) in &ingress.annotations {
         if value.trim().is_empty() || name == FILTERS {
             continue;
         }
         let restricts = match name.strip_prefix(NGINX_PREFIX) {
-            Some(short) if VALUES.contains(&short) || NEEDLESS.contains(&short) => continue,
+            Some(short) if VALUES.contains(&short) || REDUNDANT.contains(&short) => continue,
             Some(short) if FLAGS.contains(&short) => {
                 let message = invalid(short, "write \"true\" or \"false\"");
                 match ingress.nginx_flag(short) {
                     Some(_) => {}
-                    // As a usual Ingress, it would lack the checks of the main one.
+                    // Served as a regular Ingress, a canary would lack the main Ingress's access checks.
                     None if short == "canary" => errors.push(message),
-                    None => draft.warn(message),
+                    None => builder.warn(message),
                 }
                 continue;
             }
             Some(short)
-                if SWITCHES.contains(&short)
+                if RESTRICTING_FLAGS.contains(&short)
                     && (ingress.nginx_flag(short) == Some(false) || value.trim() == "off") =>
             {
                 continue;
             }
             Some("custom-http-errors") => {
-                draft.warn(format!(
+                builder.warn(format!(
                     "the annotation `{name}` is not supported, so clients get the original errors: \
                      use a Filter with `error-pages`, or `auth-signin` to start a login"
                 ));
                 continue;
             }
-            // Its own service replaces the global one.
+            // The Ingress's own authentication service overrides the global one.
             Some("enable-global-auth") if ingress.nginx("auth-url").is_some() => continue,
             Some(short)
                 if short.starts_with("auth-cache-") || short.starts_with("auth-keepalive") =>
             {
-                draft.warn(format!("the annotation `{name}` is ignored: each request is checked, over connections that stay open"));
+                builder.warn(format!("the annotation `{name}` is ignored: every request is authenticated, using keep-alive connections"));
                 continue;
             }
             Some(short) => may_restrict(short),
@@ -187,7 +191,7 @@ pub(super) fn check(draft: &mut Draft<'_>, ingress: &Ingress, class: Class) -> V
                  remove it, or replace it with a Filter in `{FILTERS}`"
             ));
         } else {
-            draft.warn(format!(
+            builder.warn(format!(
                 "the annotation `{name}` is not supported, and has no effect"
             ));
         }
@@ -209,7 +213,7 @@ pub(super) fn restricts_access(ingress: &Ingress) -> bool {
 }
 
 fn may_restrict(name: &str) -> bool {
-    name.ends_with("snippet") || name.starts_with("auth-") || SWITCHES.contains(&name)
+    name.ends_with("snippet") || name.starts_with("auth-") || RESTRICTING_FLAGS.contains(&name)
 }
 
 fn may_restrict_elsewhere(name: &str, value: &str) -> bool {
@@ -217,7 +221,7 @@ fn may_restrict_elsewhere(name: &str, value: &str) -> bool {
     !is_default && FOREIGN_RESTRICTIONS.iter().any(|part| name.contains(part))
 }
 
-/// The message for a wrong value. `name` has no prefix.
+/// Formats the error for an invalid annotation value. `name` excludes the prefix.
 pub(super) fn invalid(name: &str, advice: &str) -> String {
     format!("the annotation `{NGINX_PREFIX}{name}` is invalid: {advice}")
 }
@@ -228,14 +232,14 @@ pub(super) fn unsupported_snippet(name: &str, cause: &str) -> String {
     )
 }
 
-/// A number that restricts nothing. As in ingress-nginx, an invalid one leaves the default.
-pub(super) fn tolerated_number(
-    draft: &mut Draft<'_>,
+/// Parses a number that does not affect access control. As in ingress-nginx, the default applies if the value is invalid.
+pub(super) fn number_or_warn(
+    builder: &mut TranslationBuilder<'_>,
     ingress: &Ingress,
     name: &str,
 ) -> Option<u32> {
     number(ingress, name)
-        .inspect_err(|message| draft.warn(message))
+        .inspect_err(|message| builder.warn(message))
         .ok()?
 }
 
@@ -244,7 +248,7 @@ pub(super) fn number(ingress: &Ingress, name: &str) -> Result<Option<u32>, Strin
     number.map_err(|_| invalid(name, "write a whole number without a unit"))
 }
 
-/// The items of a list with commas.
+/// Splits a comma-separated list, dropping empty items.
 pub(super) fn items(list: &str) -> Vec<String> {
     let items = list
         .split(',')

@@ -1,12 +1,12 @@
-//! The annotations that choose the pod for a request: `affinity` with `session-cookie-*`, `upstream-hash-by` and `load-balance`.
+//! Translates the load balancing annotations: `affinity` with `session-cookie-*`, `upstream-hash-by` and `load-balance`.
 
-use super::annotations::{invalid, tolerated_number};
+use super::annotations::{invalid, number_or_warn};
 use super::rule::PathRule;
 use super::variables;
 use crate::kubernetes::objects::ingress::Ingress;
 use crate::kubernetes::objects::{ObjectKey, is_name};
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -14,10 +14,10 @@ const DEFAULT_COOKIE: &str = "INGRESSCOOKIE";
 const MAX_COOKIE_NAME: usize = 128;
 const PREFIX_BYTES: usize = 3;
 
-/// Browsers keep no cookie for longer.
+/// The maximum cookie lifetime that browsers honor.
 const MAX_COOKIE_SECONDS: u32 = 400 * 24 * 3600;
 
-/// Carries a key of `upstream-hash-by` that is not one field of the request.
+/// Carries the computed `upstream-hash-by` key when it is not a single request field.
 const HASH_HEADER: &str = "x-upstream-hash-by";
 
 /// The name of the cookie, if the Ingress has affinity.
@@ -31,14 +31,14 @@ pub(super) fn session_cookie(ingress: &Ingress) -> Option<&str> {
     Some(name.unwrap_or(DEFAULT_COOKIE))
 }
 
-/// The digits that mark the sessions of a Service in that cookie. They are always there, so a later canary can recognize them.
+/// Returns the hex prefix that identifies a Service in the session cookie. It is always set, so a canary added later can recognize existing sessions.
 pub(super) fn session_prefix(service: &ObjectKey) -> String {
     data_encoding::HEXLOWER.encode(&Sha256::digest(service.to_source())[..PREFIX_BYTES])
 }
 
-/// `load_balancer` of the gateway's service, unless it is the default.
+/// Returns the service's `load_balancer` setting, or `None` for the default.
 pub(super) fn settings(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
     service: &ObjectKey,
 ) -> Option<Value> {
@@ -46,22 +46,22 @@ pub(super) fn settings(
     if let Some(name) = session_cookie(ingress) {
         if ingress
             .nginx("session-cookie-name")
-            .is_some_and(|wanted| wanted != name)
+            .is_some_and(|desired| desired != name)
         {
-            draft.warn(invalid(
+            builder.warn(invalid(
                 "session-cookie-name",
                 "write letters, digits, `-` and `_`",
             ));
         }
-        let mut cookie = cookie_attributes(draft, ingress);
+        let mut cookie = cookie_attributes(builder, ingress);
         cookie["value_prefix"] = json!(session_prefix(service));
-        // All pods of the gateway need the same key, and clients must not know it.
-        let key = draft.view.get(service).map(|service| &service.uid);
+        // The Service's UID is a suitable key because all gateway pods know it and clients do not.
+        let key = builder.view.get(service).map(|service| &service.uid);
         return Some(json!({"sticky": name, "sticky_key": key, "sticky_cookie": cookie}));
     }
     if let Some(text) = ingress.nginx("upstream-hash-by") {
         if let Err(cause) = variables::in_header(text, rule) {
-            draft.warn(invalid("upstream-hash-by", &cause));
+            builder.warn(invalid("upstream-hash-by", &cause));
             return None;
         }
         let key = plain_hash_key(text).unwrap_or_else(|| format!("header:{HASH_HEADER}"));
@@ -70,20 +70,20 @@ pub(super) fn settings(
     match ingress.nginx("load-balance")? {
         "ewma" => return Some(json!({"policy": "peak_ewma"})),
         "round_robin" => {}
-        _ => draft.warn(invalid("load-balance", "write `round_robin` or `ewma`")),
+        _ => builder.warn(invalid("load-balance", "write `round_robin` or `ewma`")),
     }
     None
 }
 
 /// Computes the key of `upstream-hash-by`, unless the load balancer can read it from the request.
-pub(super) fn add_hash_key(rule: &PathRule<'_>, handling: &mut Handling) {
+pub(super) fn add_hash_key(rule: &PathRule<'_>, handler: &mut RouteHandler) {
     if session_cookie(rule.ingress).is_none()
         && let Some(text) = rule.ingress.nginx("upstream-hash-by")
         && plain_hash_key(text).is_none()
         && let Ok(value) = variables::in_header(text, rule)
     {
         let config = json!({"placeholders": true, "set": {"headers": {HASH_HEADER: value}}});
-        handling.add_plugin("request-transform", config);
+        handler.add_plugin("request-transform", config);
     }
 }
 
@@ -95,11 +95,11 @@ fn plain_hash_key(text: &str) -> Option<String> {
     }
 }
 
-fn cookie_attributes(draft: &mut Draft<'_>, ingress: &Ingress) -> Value {
+fn cookie_attributes(builder: &mut TranslationBuilder<'_>, ingress: &Ingress) -> Value {
     let mut cookie = json!({});
     match ingress.nginx("session-cookie-path") {
         Some(path) if is_cookie_path(path) => cookie["path"] = json!(path),
-        Some(_) => draft.warn(invalid(
+        Some(_) => builder.warn(invalid(
             "session-cookie-path",
             "write a path such as `/shop`",
         )),
@@ -110,7 +110,7 @@ fn cookie_attributes(draft: &mut Draft<'_>, ingress: &Ingress) -> Value {
         .map(str::to_ascii_lowercase)
     {
         Some(domain) if is_name(domain.trim_start_matches('.')) => cookie["domain"] = json!(domain),
-        Some(_) => draft.warn(invalid(
+        Some(_) => builder.warn(invalid(
             "session-cookie-domain",
             "write a name such as `example.com`",
         )),
@@ -122,18 +122,18 @@ fn cookie_attributes(draft: &mut Draft<'_>, ingress: &Ingress) -> Value {
         .as_deref()
     {
         Some(rule @ ("strict" | "lax" | "none")) => cookie["same_site"] = json!(rule),
-        Some(_) => draft.warn(invalid(
+        Some(_) => builder.warn(invalid(
             "session-cookie-samesite",
             "write `Strict`, `Lax` or `None`",
         )),
         None => {}
     }
-    let max_age = tolerated_number(draft, ingress, "session-cookie-max-age");
-    let expires = tolerated_number(draft, ingress, "session-cookie-expires");
+    let max_age = number_or_warn(builder, ingress, "session-cookie-max-age");
+    let expires = number_or_warn(builder, ingress, "session-cookie-expires");
     if let Some(seconds @ 1..) = max_age.or(expires) {
         cookie["max_age"] = json!(format!("{}s", seconds.min(MAX_COOKIE_SECONDS)));
     }
-    // In ingress-nginx too, "false" leaves it to the scheme.
+    // As in ingress-nginx, "false" makes the `Secure` attribute depend on the request's scheme.
     if ingress.has_nginx_flag("session-cookie-secure") {
         cookie["secure"] = json!(true);
     }

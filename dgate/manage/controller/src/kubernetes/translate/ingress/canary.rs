@@ -1,4 +1,4 @@
-//! A canary Ingress has no routes. It adds its backend to the path of the main Ingress, whose other annotations apply.
+//! Translates canary Ingresses. A canary creates no routes: it adds its backend to the matching path of the main Ingress, and inherits that Ingress's other annotations.
 
 use super::annotations::{self, invalid, number};
 use super::class::served_class;
@@ -7,22 +7,22 @@ use super::{balancing, forwarding};
 use crate::kubernetes::objects::ObjectKey;
 use crate::kubernetes::objects::ingress::{Ingress, IngressPath};
 use crate::kubernetes::store::HostRole;
-use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::matcher::regex_value;
-use crate::kubernetes::translate::part::Draft;
-use crate::kubernetes::translate::view::{Neighbour, View};
+use crate::kubernetes::translate::translation::TranslationBuilder;
+use crate::kubernetes::translate::view::{HostIngress, StoreView};
 use serde_json::{Value, json};
 
 const MIN_TOTAL_WEIGHT: u32 = 100;
 
-/// Warns about all that keeps a canary from getting requests.
-pub(super) fn check(draft: &mut Draft<'_>, canary: &Ingress) {
+/// Warns about every problem that prevents a canary from receiving requests.
+pub(super) fn check(builder: &mut TranslationBuilder<'_>, canary: &Ingress) {
     let mut causes = Vec::from_iter(rules(canary, "", "").err());
     for (host, path) in canary.paths() {
         causes.extend(
-            forwarding::target(&draft.view, &draft.key.namespace, canary, &path.backend).err(),
+            forwarding::target(&builder.view, &builder.key.namespace, canary, &path.backend).err(),
         );
-        if oldest_with_path(&draft.view, HostRole::Main, host, path).is_none() {
+        if oldest_with_path(&builder.view, HostRole::Main, host, path).is_none() {
             causes.push(format!(
                 "no other Ingress has `{host}{}` with the same pathType",
                 path.text()
@@ -30,19 +30,19 @@ pub(super) fn check(draft: &mut Draft<'_>, canary: &Ingress) {
         }
     }
     for cause in causes {
-        draft.warn(format!("the canary gets no requests, because {cause}"));
+        builder.warn(format!("the canary gets no requests, because {cause}"));
     }
 }
 
 /// Adds the canary of a rule, if it has a usable one. `main` is the rule's Service, and `main_name` its name in the gateway.
 pub(super) fn add(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
     main: &ObjectKey,
     main_name: &str,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<(), String> {
-    let view = &draft.view;
+    let view = &builder.view;
     let Some((canary, path)) = rule
         .path
         .and_then(|path| oldest_with_path(view, HostRole::Canary, rule.host, path))
@@ -58,8 +58,8 @@ pub(super) fn add(
         return Ok(());
     }
     let canary_prefix = balancing::session_prefix(&target.service);
-    let canary_name = forwarding::add_backend(draft, rule, target, handling)?;
-    let Ok(for_new_visitors) = rules(canary.ingress, main_name, &canary_name) else {
+    let canary_name = forwarding::add_backend(builder, rule, target, handler)?;
+    let Ok(new_session_rules) = rules(canary.ingress, main_name, &canary_name) else {
         return Ok(());
     };
     let mut all = Vec::new();
@@ -78,16 +78,16 @@ pub(super) fn add(
                 &canary_name,
             ));
         }
-        // A session that has begun at ingress-nginx.
+        // Sessions created by ingress-nginx before the migration stay on the main backend.
         all.push(by_header(
             "cookie",
             &format!(r"/{start}[^;]*\|/"),
             main_name,
         ));
     }
-    all.extend(for_new_visitors);
+    all.extend(new_session_rules);
     if !all.is_empty() && canary_name != main_name {
-        handling.add_plugin("traffic-split", json!({"rules": all}));
+        handler.add_plugin("traffic-split", json!({"rules": all}));
     }
     Ok(())
 }
@@ -97,23 +97,23 @@ fn by_header(header: &str, condition: &str, service: &str) -> Value {
 }
 
 fn oldest_with_path<'s>(
-    view: &View<'s>,
+    view: &StoreView<'s>,
     role: HostRole,
     host: &str,
     path: &IngressPath,
-) -> Option<(Neighbour<'s>, &'s IngressPath)> {
+) -> Option<(HostIngress<'s>, &'s IngressPath)> {
     let is_same = |(other_host, other): &(&str, &IngressPath)| {
         *other_host == host && other.text() == path.text() && other.path_type == path.path_type
     };
-    let found = view.neighbours(role, host).filter_map(|neighbour| {
-        let (_, same) = neighbour.ingress.paths().find(is_same)?;
-        served_class(view, neighbour.ingress)?;
-        Some((neighbour, same))
+    let found = view.siblings(role, host).filter_map(|sibling| {
+        let (_, same) = sibling.ingress.paths().find(is_same)?;
+        served_class(view, sibling.ingress)?;
+        Some((sibling, same))
     });
-    found.min_by_key(|(neighbour, _)| neighbour.created)
+    found.min_by_key(|(sibling, _)| sibling.created)
 }
 
-/// The rules of `traffic-split`: the header, then the cookie, then the weight.
+/// Builds the `traffic-split` rules in order of precedence: header, cookie, weight.
 fn rules(ingress: &Ingress, main: &str, canary: &str) -> Result<Vec<Value>, String> {
     if ingress.annotations.contains_key(annotations::FILTERS) {
         return Err(format!(

@@ -1,20 +1,20 @@
-//! Decides by the class of an Ingress whether this controller serves it, and with whose defaults.
+//! Uses an Ingress's class to decide whether this controller serves it, and whether DGate or ingress-nginx defaults apply.
 
 use crate::kubernetes::objects::ingress::{Ingress, IngressClass};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::{CONTROLLER_NAME, Settings};
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 
 const NGINX_CONTROLLER: &str = "k8s.io/ingress-nginx";
 
-/// The controller that the class of an Ingress names. Both read the annotations of ingress-nginx, but their defaults differ.
+/// The controller named by an Ingress's class. Both variants support ingress-nginx annotations, but their defaults differ.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Class {
     DGate,
     Nginx,
 }
 
-pub(super) fn served_class(view: &View<'_>, ingress: &Ingress) -> Option<Class> {
+pub(super) fn served_class(view: &StoreView<'_>, ingress: &Ingress) -> Option<Class> {
     let Some(name) = class_name(ingress) else {
         return default_class(view);
     };
@@ -24,7 +24,7 @@ pub(super) fn served_class(view: &View<'_>, ingress: &Ingress) -> Option<Class> 
     }
 }
 
-/// Uninstalling ingress-nginx deletes its IngressClass, and the sites must stay up.
+/// Resolves a class that has no IngressClass object. Uninstalling ingress-nginx deletes its IngressClass, which must not cause an outage.
 fn without_ingress_class(settings: &Settings, name: &str) -> Option<Class> {
     let is_named = settings.classes.iter().any(|named| named == name);
     if !settings.serves_nginx_classes {
@@ -34,7 +34,7 @@ fn without_ingress_class(settings: &Settings, name: &str) -> Option<Class> {
     (is_named || is_implied).then_some(Class::Nginx)
 }
 
-/// The warning for an Ingress of ingress-nginx that is only served as long as its IngressClass exists.
+/// Returns a warning if the Ingress will stop being served once ingress-nginx's IngressClass is deleted.
 pub(super) fn uninstall_warning(settings: &Settings, ingress: &Ingress) -> Option<String> {
     let advice = match class_name(ingress) {
         Some(name) if without_ingress_class(settings, name).is_some() => return None,
@@ -51,7 +51,7 @@ fn class_name(ingress: &Ingress) -> Option<&String> {
     ingress.ingress_class_name.as_ref().or(annotated)
 }
 
-fn default_class(view: &View<'_>) -> Option<Class> {
+fn default_class(view: &StoreView<'_>) -> Option<Class> {
     let classes = view.all(ObjectKind::IngressClass, "");
     classes
         .into_iter()
@@ -64,7 +64,7 @@ fn default_class(view: &View<'_>) -> Option<Class> {
         })
 }
 
-fn by_controller(view: &View<'_>, name: &str, controller: &str) -> Option<Class> {
+fn by_controller(view: &StoreView<'_>, name: &str, controller: &str) -> Option<Class> {
     if !view.settings.serves_class(name) {
         return None;
     }

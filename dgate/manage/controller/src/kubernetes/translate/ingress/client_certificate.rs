@@ -1,16 +1,15 @@
-//! The annotations `auth-tls-*`, which ask the clients of a host for a certificate.
+//! Translates the `auth-tls-*` annotations, which enable client certificate authentication for a host.
 //!
-//! A domain verifies certificates in the handshake, and a module on each route requires one. If the domain required it,
-//! there could be no error page and no check of the subject, and a route would be open wherever another domain wins.
+//! A domain verifies certificates during the handshake, and a module on each route requires one. Requiring the certificate in the domain would rule out error pages and subject checks, and would leave a route unprotected whenever another domain takes precedence.
 
 use super::annotations::{invalid, number};
 use super::hosts;
 use super::rule::{PathRule, referenced};
 use crate::kubernetes::objects::ingress::Ingress;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
-use crate::kubernetes::translate::view::{Neighbour, View};
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
+use crate::kubernetes::translate::view::{HostIngress, StoreView};
 use crate::resource::{Resource, ResourceKey};
 use dgate_model::resource::Kind;
 use rustls::pki_types::CertificateDer;
@@ -20,18 +19,18 @@ use serde_json::{Map, Value, json};
 pub(super) const SECRET: &str = "auth-tls-secret";
 const MODULE: &str = include_str!("client_certificate.js");
 
-/// Below the domains of operators, and above those of listeners that validate no clients.
+/// Lower than operator-created domains, and higher than listener domains without client validation.
 const DOMAIN_PRIORITY: i32 = -1000;
 const MAX_DEPTH: u32 = 6;
 
-/// What PCRE understands, and JavaScript would refuse or take for letters.
+/// PCRE syntax that JavaScript would reject or treat as literal characters.
 const PCRE_SYNTAX: [&str; 7] = ["(?i", "(?P", "[[:", "\\A", "\\z", "\\Z", "\\p"];
 
 #[derive(Clone, Copy, PartialEq)]
 enum Verification {
     Required,
     Optional,
-    /// A certificate of an unknown authority counts as none.
+    /// A certificate from an unknown CA is treated as absent.
     AnyAuthority,
     Off,
 }
@@ -47,14 +46,14 @@ impl Verification {
     }
 }
 
-/// The settings of a host, which are those of its oldest Ingress with `auth-tls-secret`.
+/// A host's client certificate settings, taken from its oldest Ingress with `auth-tls-secret`.
 pub(super) struct ClientCertificates<'s> {
-    source: Neighbour<'s>,
-    authority: &'s str,
+    source: HostIngress<'s>,
+    ca_cert: &'s str,
 }
 
 impl<'s> ClientCertificates<'s> {
-    pub(super) fn find(view: &View<'s>, rule: &PathRule<'_>) -> Result<Option<Self>, String> {
+    pub(super) fn find(view: &StoreView<'s>, rule: &PathRule<'_>) -> Result<Option<Self>, String> {
         let has_secret = rule.ingress.nginx(SECRET).is_some();
         if rule.is_acme_challenge() {
             return Ok(None);
@@ -77,18 +76,18 @@ impl<'s> ClientCertificates<'s> {
             }
             return Ok(None);
         };
-        let authority = read_authority(view, source.key, source.ingress, SECRET)
+        let ca_cert = read_ca_cert(view, source.key, source.ingress, SECRET)
             .map_err(|cause| format!("in {}, {cause}", source.key))?;
         if has_secret
-            && read_authority(view, rule.key, rule.ingress, SECRET)?.trim() != authority.trim()
+            && read_ca_cert(view, rule.key, rule.ingress, SECRET)?.trim() != ca_cert.trim()
         {
             let advice = format!(
-                "a host has one authority, and the older {} has another one",
+                "a host can have only one CA, and the older {} specifies a different one",
                 source.key
             );
             return Err(invalid(SECRET, &advice));
         }
-        Ok(Some(Self { source, authority }))
+        Ok(Some(Self { source, ca_cert }))
     }
 
     /// The headers that describe the certificate to the backend and to the service of `auth-url`.
@@ -111,21 +110,21 @@ impl<'s> ClientCertificates<'s> {
             .collect()
     }
 
-    /// `port` is the gateway's listener for HTTPS.
+    /// Adds the domain, headers and checks to a route. `port` is the gateway's HTTPS listener.
     pub(super) fn add(
         &self,
-        draft: &mut Draft<'_>,
+        builder: &mut TranslationBuilder<'_>,
         rule: &PathRule<'_>,
         port: Option<u16>,
-        handling: &mut Handling,
+        handler: &mut RouteHandler,
     ) -> Result<(), String> {
-        let Neighbour { key, ingress, .. } = self.source;
+        let HostIngress { key, ingress, .. } = self.source;
         let verification = Verification::from_ingress(ingress);
         if let Some(port) = port
             && verification != Verification::Off
         {
-            // The module would accept each certificate of that Gateway's authority.
-            if let Some(gateway) = draft.validating_gateway(rule.name, port) {
+            // If a Gateway controlled the handshake, the module would accept any certificate from that Gateway's CA.
+            if let Some(gateway) = builder.validating_gateway(rule.name, port) {
                 let advice = format!(
                     "{gateway} validates the clients of this host: give its listener another `hostname`"
                 );
@@ -135,48 +134,48 @@ impl<'s> ClientCertificates<'s> {
                 .ok()
                 .flatten()
                 .unwrap_or(1);
-            let mut mtls = json!({"ca_cert": self.authority, "required": false, "max_depth": depth.clamp(1, MAX_DEPTH)});
+            let mut mtls = json!({"ca_cert": self.ca_cert, "required": false, "max_depth": depth.clamp(1, MAX_DEPTH)});
             if verification == Verification::AnyAuthority {
                 mtls["allow_invalid"] = json!(true);
-                draft.warn("with `optional_no_ca`, the backend learns only of certificates that `auth-tls-secret` has signed");
+                builder.warn("with `optional_no_ca`, the backend receives only certificates signed by the CA in `auth-tls-secret`");
             }
             let fields = json!({"patterns": [rule.name], "ports": [port], "mtls": mtls, "acme": false, "priority": DOMAIN_PRIORITY});
             let domain = ResourceKey::new(Kind::Domain, [rule.name, "clients"], &Value::Null);
-            handling
+            handler
                 .resources
                 .push(Resource::new(domain, &key.to_source(), fields, Vec::new()));
         }
         let config = json!({"placeholders": true, "remove": {"headers": ["ssl-client-cert"]}, "set": {"headers": self.headers()}});
-        handling.add_plugin("request-transform", config);
-        add_check(key, ingress, handling)?;
-        // ingress-nginx would skip the stricter demands of a younger Ingress.
-        let has_own_demands = [SECRET, "auth-tls-verify-client", "auth-tls-match-cn"]
+        handler.add_plugin("request-transform", config);
+        add_check(key, ingress, handler)?;
+        // Unlike ingress-nginx, also enforce a newer Ingress's stricter requirements.
+        let has_own_requirements = [SECRET, "auth-tls-verify-client", "auth-tls-match-cn"]
             .iter()
             .any(|name| rule.ingress.nginx(name).is_some());
-        if rule.key != key && has_own_demands {
+        if rule.key != key && has_own_requirements {
             if verification == Verification::Off
                 && Verification::from_ingress(rule.ingress) != Verification::Off
             {
                 return Err(format!(
-                    "the older {key} turns `auth-tls-verify-client` off for the host"
+                    "the older {key} disables `auth-tls-verify-client` for the host"
                 ));
             }
-            add_check(rule.key, rule.ingress, handling)?;
+            add_check(rule.key, rule.ingress, handler)?;
         }
         Ok(())
     }
 }
 
-/// For the path of an ACME challenge, which checks no certificate. Its backend may still trust the headers that describe one.
-pub(super) fn remove_headers(view: &View<'_>, host: &str, handling: &mut Handling) {
+/// Strips client-supplied certificate headers on ACME challenge paths. These paths skip the certificate check, but the backend may still trust the headers.
+pub(super) fn remove_headers(view: &StoreView<'_>, host: &str, handler: &mut RouteHandler) {
     if hosts::oldest_with(view, host, SECRET).is_some() {
         let names =
             ["cert", "verify", "subject-dn", "issuer-dn"].map(|part| format!("ssl-client-{part}"));
-        handling.add_plugin("request-transform", json!({"remove": {"headers": names}}));
+        handler.add_plugin("request-transform", json!({"remove": {"headers": names}}));
     }
 }
 
-fn add_check(key: &ObjectKey, ingress: &Ingress, handling: &mut Handling) -> Result<(), String> {
+fn add_check(key: &ObjectKey, ingress: &Ingress, handler: &mut RouteHandler) -> Result<(), String> {
     let mut env = json!({});
     if Verification::from_ingress(ingress) == Verification::Required {
         env["REQUIRED"] = json!("true");
@@ -193,7 +192,7 @@ fn add_check(key: &ObjectKey, ingress: &Ingress, handling: &mut Handling) -> Res
         if Verification::from_ingress(ingress) == Verification::Off {
             return Err(invalid(
                 "auth-tls-match-cn",
-                "turn `auth-tls-verify-client` on",
+                "enable `auth-tls-verify-client`",
             ));
         }
         env["SUBJECT"] = json!(subject);
@@ -201,7 +200,7 @@ fn add_check(key: &ObjectKey, ingress: &Ingress, handling: &mut Handling) -> Res
     if env == json!({}) {
         return Ok(());
     }
-    // A path of the same host would redirect to itself.
+    // Accept only absolute URLs, because an error page on the same host would cause a redirect loop.
     if let Some(url) = ingress
         .nginx("auth-tls-error-page")
         .filter(|url| url.starts_with("http"))
@@ -210,13 +209,13 @@ fn add_check(key: &ObjectKey, ingress: &Ingress, handling: &mut Handling) -> Res
     }
     let fields = json!({"source": MODULE, "env": env, "private": true, "permissions": {"state": [], "net": []}});
     let module = ResourceKey::new(Kind::Module, key.readable(), &json!(SECRET));
-    handling.add_module(Resource::new(module, &key.to_source(), fields, Vec::new()));
+    handler.add_module(Resource::new(module, &key.to_source(), fields, Vec::new()));
     Ok(())
 }
 
-/// The entry `ca.crt` of the Secret that an annotation names.
-pub(super) fn read_authority<'s>(
-    view: &View<'s>,
+/// Reads `ca.crt` from the Secret that an annotation references.
+pub(super) fn read_ca_cert<'s>(
+    view: &StoreView<'s>,
     key: &ObjectKey,
     ingress: &Ingress,
     annotation: &str,

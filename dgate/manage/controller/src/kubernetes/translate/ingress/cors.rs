@@ -1,25 +1,29 @@
-//! The annotations `enable-cors` and `cors-*`. An invalid entry is left out with a warning, which allows less, never more.
+//! Translates the `enable-cors` and `cors-*` annotations. An invalid entry is skipped with a warning, which can only make the policy stricter.
 
-use super::annotations::{invalid, items, tolerated_number};
+use super::annotations::{invalid, items, number_or_warn};
 use crate::cors::Cors;
 use crate::kubernetes::objects::ingress::Ingress;
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 
 /// The defaults of ingress-nginx.
 const CORS_METHODS: &str = "GET, PUT, POST, DELETE, PATCH, OPTIONS";
 const CORS_HEADERS: &str = "DNT, Keep-Alive, User-Agent, X-Requested-With, If-Modified-Since, Cache-Control, Content-Type, Range, Authorization";
 const CORS_MAX_AGE: u32 = 1_728_000;
 
-pub(super) fn add(draft: &mut Draft<'_>, ingress: &Ingress, handling: &mut Handling) {
+pub(super) fn add(
+    builder: &mut TranslationBuilder<'_>,
+    ingress: &Ingress,
+    handler: &mut RouteHandler,
+) {
     if !ingress.has_nginx_flag("enable-cors") {
         return;
     }
-    let max_age = tolerated_number(draft, ingress, "cors-max-age").unwrap_or(CORS_MAX_AGE);
+    let max_age = number_or_warn(builder, ingress, "cors-max-age").unwrap_or(CORS_MAX_AGE);
     let mut list = |name, default, is_valid: fn(&str) -> bool| {
         let mut entries = items(ingress.nginx(name).unwrap_or(default));
         for entry in entries.extract_if(.., |entry| !is_valid(entry)) {
-            draft.warn(invalid(name, &format!("`{entry}` is left out")));
+            builder.warn(invalid(name, &format!("`{entry}` is ignored")));
         }
         entries
     };
@@ -41,7 +45,7 @@ pub(super) fn add(draft: &mut Draft<'_>, ingress: &Ingress, handling: &mut Handl
             && ingress.nginx_flag("cors-allow-credentials") != Some(false),
         max_age: Some(max_age),
     };
-    handling.add_plugin("cors", settings.to_config());
+    handler.add_plugin("cors", settings.to_config());
 }
 
 fn is_token(text: &str) -> bool {
@@ -56,7 +60,7 @@ fn is_origin(text: &str) -> bool {
         .all(|c| c.is_ascii_alphanumeric() || "*-._:[]".contains(c))
 }
 
-/// An origin is text, and its wildcard covers one label.
+/// Converts an origin to a `cors` plugin pattern. A wildcard matches one DNS label, and everything else is literal.
 fn origin_pattern(origin: &str) -> String {
     if origin == "*" || (origin.starts_with("http") && !origin.contains('*')) {
         return origin.trim_end_matches('/').to_owned();

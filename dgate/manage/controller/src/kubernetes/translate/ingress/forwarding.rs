@@ -1,21 +1,21 @@
-//! The annotations that say how a request gets to its backend, or where it is redirected instead.
+//! Translates the annotations that control forwarding: redirects, timeouts, body limits, backend selection and backend TLS.
 
-use super::annotations::{invalid, tolerated_number};
+use super::annotations::{invalid, number_or_warn};
 use super::class::{Class, served_class};
-use super::client_certificate::read_authority;
+use super::client_certificate::read_ca_cert;
 use super::rule::{PathRule, referenced};
 use super::{balancing, response_rewrites, variables};
 use crate::kubernetes::objects::ingress::{Ingress, IngressBackend, PortReference};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::backend::{Backend, Protocol, Target};
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
+use crate::kubernetes::translate::view::StoreView;
 use crate::resource::secret_reference;
 use dgate_cli::translate::nginx;
 use serde_json::{Value, json};
 
-/// The seconds of `proxy-read-timeout` and `proxy-send-timeout` in ingress-nginx, and of the gateway's own timeouts.
+/// The default read and send timeout in seconds, in both ingress-nginx and DGate.
 const DEFAULT_TIMEOUT: u32 = 60;
 
 /// The default `proxy-body-size` of ingress-nginx.
@@ -24,7 +24,7 @@ const DEFAULT_REQUEST_BUFFER: u64 = 1 << 20;
 /// nginx buffers large bodies on disk, but the gateway buffers in memory that all Ingresses share.
 const MAX_REQUEST_BUFFER: u64 = 100 << 20;
 
-/// What the Service of `default-backend` learns about the request, each with its variable.
+/// The headers sent to the `default-backend` Service, each with the nginx variable that provides its value.
 const DEFAULT_BACKEND_HEADERS: [(&str, &str); 5] = [
     ("X-Format", "http_accept"),
     ("X-Namespace", "namespace"),
@@ -35,7 +35,7 @@ const DEFAULT_BACKEND_HEADERS: [(&str, &str); 5] = [
 
 /// The status and the location of `temporal-redirect` or `permanent-redirect`.
 pub(super) fn redirect(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
 ) -> Result<Option<(u16, String)>, String> {
     let ingress = rule.ingress;
@@ -44,7 +44,7 @@ pub(super) fn redirect(
             continue;
         };
         if !url.starts_with(['/', '$']) && !url.contains("://") {
-            draft.warn(invalid(name, "write a URL such as `https://example.com/`"));
+            builder.warn(invalid(name, "write a URL such as `https://example.com/`"));
             continue;
         }
         let location = variables::in_url(url, |variable| variables::value(rule, variable))
@@ -58,45 +58,56 @@ pub(super) fn redirect(
     Ok(None)
 }
 
-pub(super) fn add_settings(draft: &mut Draft<'_>, ingress: &Ingress, handling: &mut Handling) {
+pub(super) fn add_settings(
+    builder: &mut TranslationBuilder<'_>,
+    ingress: &Ingress,
+    handler: &mut RouteHandler,
+) {
     match ingress.nginx("proxy-body-size").map(nginx::bytes) {
-        Some(Some(bytes)) => set_max_body(bytes, handling),
-        Some(None) => draft.warn(invalid(
+        Some(Some(bytes)) => set_max_body(bytes, handler),
+        Some(None) => builder.warn(invalid(
             "proxy-body-size",
             "the default applies until you write a size such as `8m`, or `0`",
         )),
         None => {}
     }
-    add_timeouts(draft, ingress, handling);
+    add_timeouts(builder, ingress, handler);
 }
 
-/// To nginx, 0 means no limit.
-pub(super) fn set_max_body(bytes: u64, handling: &mut Handling) {
+/// Sets the request body limit. As in nginx, 0 means unlimited.
+pub(super) fn set_max_body(bytes: u64, handler: &mut RouteHandler) {
     if bytes == 0 {
-        handling.set("max_body", "none");
+        handler.set("max_body", "none");
     } else {
-        handling.set("max_body", bytes);
+        handler.set("max_body", bytes);
     }
 }
 
-fn add_timeouts(draft: &mut Draft<'_>, ingress: &Ingress, handling: &mut Handling) {
-    let mut seconds = |name| tolerated_number(draft, ingress, name).filter(|seconds| *seconds > 0);
+fn add_timeouts(
+    builder: &mut TranslationBuilder<'_>,
+    ingress: &Ingress,
+    handler: &mut RouteHandler,
+) {
+    let mut seconds = |name| number_or_warn(builder, ingress, name).filter(|seconds| *seconds > 0);
     if let Some(connect) = seconds("proxy-connect-timeout") {
-        handling.set_timeout("connect", &format!("{connect}s"));
+        handler.set_timeout("connect", &format!("{connect}s"));
     }
     let read = seconds("proxy-read-timeout");
     let send = seconds("proxy-send-timeout");
-    // `request` covers both a backend that does not read the body, and one that does not answer.
+    // `request` covers both a backend that does not read the body and one that does not respond.
     if let Some(request) = read.or(send.map(|send| send.max(DEFAULT_TIMEOUT))) {
-        handling.set_timeout("request", &format!("{request}s"));
+        handler.set_timeout("request", &format!("{request}s"));
     }
     if let Some(idle) = read {
-        handling.set_timeout("idle", &format!("{idle}s"));
+        handler.set_timeout("idle", &format!("{idle}s"));
     }
 }
 
-/// The protocol of `backend-protocol`.
-fn protocol(draft: &mut Draft<'_>, ingress: &Ingress) -> Result<Option<Protocol>, String> {
+/// Parses the `backend-protocol` annotation.
+fn protocol(
+    builder: &mut TranslationBuilder<'_>,
+    ingress: &Ingress,
+) -> Result<Option<Protocol>, String> {
     let Some(name) = ingress.nginx("backend-protocol") else {
         return Ok(None);
     };
@@ -105,13 +116,13 @@ fn protocol(draft: &mut Draft<'_>, ingress: &Ingress) -> Result<Option<Protocol>
         "HTTPS" => Ok(Some(Protocol::Https)),
         "GRPC" => Ok(Some(Protocol::H2c)),
         "GRPCS" => Ok(Some(Protocol::H2)),
-        // Its backend would not understand a request.
+        // These backends would not understand an HTTP request.
         "FCGI" | "AJP" => Err(invalid(
             "backend-protocol",
             "FCGI and AJP are not supported",
         )),
         _ => {
-            draft.warn(invalid(
+            builder.warn(invalid(
                 "backend-protocol",
                 "write HTTP, HTTPS, GRPC or GRPCS",
             ));
@@ -121,7 +132,7 @@ fn protocol(draft: &mut Draft<'_>, ingress: &Ingress) -> Result<Option<Protocol>
 }
 
 pub(super) fn target(
-    view: &View<'_>,
+    view: &StoreView<'_>,
     namespace: &str,
     ingress: &Ingress,
     backend: &IngressBackend,
@@ -160,36 +171,41 @@ pub(super) fn target(
     Ok(target)
 }
 
-pub(super) fn has_endpoints(view: &View<'_>, target: &Target) -> bool {
+pub(super) fn has_endpoints(view: &StoreView<'_>, target: &Target) -> bool {
     !target
         .addresses(view.store_for_endpoints(&target.service))
         .is_empty()
 }
 
-/// The Service of a rule, or that of `default-backend` while the first has no endpoints.
+/// Returns the rule's Service, or the `default-backend` Service if the former has no endpoints.
 pub(super) fn target_or_default(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<Target, String> {
-    let own = target(&draft.view, &rule.key.namespace, rule.ingress, rule.backend);
+    let own = target(
+        &builder.view,
+        &rule.key.namespace,
+        rule.ingress,
+        rule.backend,
+    );
     let Some(name) = rule.ingress.nginx("default-backend") else {
         return own;
     };
-    let standby = match first_port(
-        &draft.view,
+    let fallback = match first_port(
+        &builder.view,
         ObjectKey::new(ObjectKind::Service, &rule.key.namespace, name),
     ) {
-        Ok(standby) => standby,
+        Ok(fallback) => fallback,
         Err(cause) => {
-            draft.warn(invalid("default-backend", &cause));
+            builder.warn(invalid("default-backend", &cause));
             return own;
         }
     };
     match own {
-        Ok(own) if has_endpoints(&draft.view, &own) => return Ok(own),
+        Ok(own) if has_endpoints(&builder.view, &own) => return Ok(own),
         Ok(_) => {}
-        Err(cause) => draft.warn(format!(
+        Err(cause) => builder.warn(format!(
             "`default-backend` gets the requests, because {cause}"
         )),
     }
@@ -197,14 +213,14 @@ pub(super) fn target_or_default(
     for (header, variable) in DEFAULT_BACKEND_HEADERS {
         headers[header] = json!(variables::value(rule, variable).unwrap_or_default());
     }
-    handling.add_plugin(
+    handler.add_plugin(
         "request-transform",
         json!({"placeholders": true, "set": {"headers": headers}}),
     );
-    Ok(standby)
+    Ok(fallback)
 }
 
-fn first_port(view: &View<'_>, key: ObjectKey) -> Result<Target, String> {
+fn first_port(view: &StoreView<'_>, key: ObjectKey) -> Result<Target, String> {
     let number = match view.spec(&key) {
         Some(Spec::Service(service)) => service.ports.first().map(|port| port.port),
         _ => None,
@@ -214,31 +230,31 @@ fn first_port(view: &View<'_>, key: ObjectKey) -> Result<Target, String> {
 
 /// Adds the gateway's service for a target, and returns its name.
 pub(super) fn add_backend(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
     target: Target,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<String, String> {
-    let protocol = protocol(draft, rule.ingress)?
+    let protocol = protocol(builder, rule.ingress)?
         .or(target.protocol())
         .unwrap_or(Protocol::Http);
-    let mut settings = response_rewrites::service_settings(draft, rule);
-    if let Some(size) = request_buffer(draft, rule.ingress) {
+    let mut settings = response_rewrites::service_settings(builder, rule);
+    if let Some(size) = request_buffer(builder, rule.ingress) {
         settings.insert("request_buffer".to_owned(), json!(size));
     }
-    if let Some(balancer) = balancing::settings(draft, rule, &target.service) {
+    if let Some(balancer) = balancing::settings(builder, rule, &target.service) {
         settings.insert("load_balancer".to_owned(), balancer);
     }
-    if let Some(tls) = tls_settings(&draft.view, rule, &target, handling)?
+    if let Some(tls) = tls_settings(&builder.view, rule, &target, handler)?
         && matches!(protocol, Protocol::Https | Protocol::H2)
     {
         settings.insert("tls".to_owned(), tls);
     }
-    Ok(handling.add_backend(Backend::new(target, protocol, settings)))
+    Ok(handler.add_backend(Backend::new(target, protocol, settings)))
 }
 
 /// The buffer size for chunked requests, from `proxy-request-buffering`.
-fn request_buffer(draft: &mut Draft<'_>, ingress: &Ingress) -> Option<u64> {
+fn request_buffer(builder: &mut TranslationBuilder<'_>, ingress: &Ingress) -> Option<u64> {
     const NAME: &str = "proxy-request-buffering";
     let size = ingress.nginx("proxy-body-size").and_then(nginx::bytes);
     let advice = match (ingress.nginx(NAME)?, size.unwrap_or(DEFAULT_REQUEST_BUFFER)) {
@@ -247,16 +263,16 @@ fn request_buffer(draft: &mut Draft<'_>, ingress: &Ingress) -> Option<u64> {
         ("on", _) => "requests are streamed until you limit `proxy-body-size` to `100m` or less",
         _ => "write `on` or `off`",
     };
-    draft.warn(invalid(NAME, advice));
+    builder.warn(invalid(NAME, advice));
     None
 }
 
-/// `tls` of the gateway's service, from `proxy-ssl-*`.
+/// Builds the service's `tls` setting from the `proxy-ssl-*` annotations.
 fn tls_settings(
-    view: &View<'_>,
+    view: &StoreView<'_>,
     rule: &PathRule<'_>,
     target: &Target,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<Option<Value>, String> {
     const SECRET: &str = "proxy-ssl-secret";
     let ingress = rule.ingress;
@@ -269,9 +285,9 @@ fn tls_settings(
     }
     let mut tls = json!({"skip_verify": !verifies});
     if verifies {
-        let authority = read_authority(view, rule.key, ingress, SECRET);
+        let ca_cert = read_ca_cert(view, rule.key, ingress, SECRET);
         tls["ca_cert"] =
-            json!(authority.map_err(|cause| format!("`proxy-ssl-verify` is on, and {cause}"))?);
+            json!(ca_cert.map_err(|cause| format!("`proxy-ssl-verify` is on, and {cause}"))?);
     }
     if let Some(name) = ingress.nginx("proxy-ssl-name") {
         tls["server_name"] = json!(name);
@@ -287,7 +303,7 @@ fn tls_settings(
         .map_err(|cause| invalid(SECRET, &cause))?
         .contains_key("tls.key")
     {
-        let key = handling.add_secret(&secret, "tls.key", view.text(&secret, "tls.key")?);
+        let key = handler.add_secret(&secret, "tls.key", view.text(&secret, "tls.key")?);
         tls["client_cert"] = json!(view.text(&secret, "tls.crt")?);
         tls["client_key"] = json!(secret_reference(&key));
     }

@@ -1,36 +1,36 @@
-//! The annotations that change headers of requests and responses, including snippets, and the default HSTS of ingress-nginx.
+//! Translates the annotations and snippets that modify request and response headers, and adds ingress-nginx's default HSTS header.
 
 use super::annotations::{invalid, unsupported_snippet};
 use super::rule::{PathRule, referenced};
 use super::snippet::{self, HeaderChange, Stage};
 use super::{hosts, variables};
 use crate::kubernetes::objects::ObjectKind;
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use dgate_core::transform::is_framing;
 use serde_json::{Value, json};
 
 const HSTS: &str = "max-age=31536000; includeSubDomains";
 
-/// A header of the backend or of a snippet wins.
-pub(super) fn add_hsts(handling: &mut Handling) {
+/// Adds the default HSTS header, unless the backend or a snippet sets one.
+pub(super) fn add_hsts(handler: &mut RouteHandler) {
     let config = json!({"errors": true, "add": {"headers": {"Strict-Transport-Security": HSTS}}});
-    handling.add_first_plugin("response-transform", config);
+    handler.add_first_plugin("response-transform", config);
 }
 
-/// The changes of a rule in the order of nginx. Their values have placeholders in place of variables.
+/// A rule's header changes in nginx order, with nginx variables converted to placeholders.
 pub(super) struct HeaderChanges(Vec<HeaderChange>);
 
 impl HeaderChanges {
     /// `path_groups` is the number of capture groups in the rule's path.
     pub(super) fn read(
-        draft: &mut Draft<'_>,
+        builder: &mut TranslationBuilder<'_>,
         rule: &PathRule<'_>,
         path_groups: usize,
     ) -> Result<Self, String> {
         let own = from_snippet(rule, "configuration-snippet")?;
-        let mut changes = from_server_snippet(draft, rule)?;
-        // A location of nginx inherits these directives only if it has none of their kind. It always has `proxy_set_header`.
+        let mut changes = from_server_snippet(builder, rule)?;
+        // An nginx location inherits these directives only if it defines none of the same kind, and ingress-nginx always defines `proxy_set_header`.
         changes.retain(|change| match change.stage {
             Stage::Input | Stage::SetOutput => true,
             Stage::ToBackend => false,
@@ -48,43 +48,43 @@ impl HeaderChanges {
                 .map(|value| HeaderChange::new(Stage::ToBackend, header, value))
             {
                 Some(Ok(change)) => changes.push(change),
-                Some(Err(cause)) => draft.warn(invalid(annotation, &cause)),
+                Some(Err(cause)) => builder.warn(invalid(annotation, &cause)),
                 None => {}
             }
         }
         changes.extend(own);
-        changes.retain_mut(|change| replace_variables(draft, rule, path_groups, change));
-        match from_config_map(draft, rule, "custom-headers", Stage::SetOutput) {
+        changes.retain_mut(|change| replace_variables(builder, rule, path_groups, change));
+        match from_config_map(builder, rule, "custom-headers", Stage::SetOutput) {
             Ok(custom) => changes.extend(custom.into_iter().map(|change| HeaderChange {
                 value: variables::literal_header(&change.value),
                 ..change
             })),
-            Err(message) => draft.warn(message),
+            Err(message) => builder.warn(message),
         }
         changes.sort_by_key(|change| change.stage);
         Ok(Self(changes))
     }
 
-    /// `stage` is `Input` or `ToBackend`.
-    pub(super) fn add_for_requests(&self, stage: Stage, handling: &mut Handling) {
+    /// Adds the request header changes for `stage`, which must be `Input` or `ToBackend`.
+    pub(super) fn add_for_requests(&self, stage: Stage, handler: &mut RouteHandler) {
         for config in transforms(self.0.iter().filter(|change| change.stage == stage)) {
-            handling.add_plugin("request-transform", config);
+            handler.add_plugin("request-transform", config);
         }
     }
 
-    pub(super) fn add_for_responses(&self, handling: &mut Handling) {
+    pub(super) fn add_for_responses(&self, handler: &mut RouteHandler) {
         for mut config in transforms(
             self.0
                 .iter()
                 .filter(|change| change.stage > Stage::ToBackend),
         ) {
             config["errors"] = json!(true);
-            handling.add_first_plugin("response-transform", config);
+            handler.add_first_plugin("response-transform", config);
         }
     }
 }
 
-/// The changes of a snippet, without those of headers that belong to the connection. The gateway sets these itself.
+/// Returns a snippet's header changes, except for connection-level headers, which the gateway sets itself.
 pub(super) fn from_snippet(
     rule: &PathRule<'_>,
     annotation: &str,
@@ -99,7 +99,7 @@ pub(super) fn from_snippet(
 
 /// The headers in the ConfigMap that an annotation names.
 pub(super) fn from_config_map(
-    draft: &Draft<'_>,
+    builder: &TranslationBuilder<'_>,
     rule: &PathRule<'_>,
     annotation: &str,
     stage: Stage,
@@ -110,7 +110,7 @@ pub(super) fn from_config_map(
     let key = referenced(rule.key, rule.ingress, annotation, ObjectKind::ConfigMap)?;
     let unusable = |cause: String| invalid(annotation, &cause);
     let mut changes = Vec::new();
-    for (name, value) in draft.view.entries(&key).map_err(unusable)? {
+    for (name, value) in builder.view.entries(&key).map_err(unusable)? {
         changes.push(
             HeaderChange::new(stage, name, &String::from_utf8_lossy(value)).map_err(unusable)?,
         );
@@ -121,11 +121,11 @@ pub(super) fn from_config_map(
 
 /// The oldest `server-snippet` of a host applies to all its Ingresses.
 fn from_server_snippet(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
 ) -> Result<Vec<HeaderChange>, String> {
     let own = from_snippet(rule, "server-snippet")?;
-    let Some(oldest) = hosts::oldest_with(&draft.view, rule.host, "server-snippet") else {
+    let Some(oldest) = hosts::oldest_with(&builder.view, rule.host, "server-snippet") else {
         return Ok(own);
     };
     let inherited = from_snippet(
@@ -137,24 +137,24 @@ fn from_server_snippet(
     );
     if let Err(cause) = &inherited {
         // A new Ingress of another team must not take a site down.
-        if oldest.key.namespace == rule.key.namespace || oldest.created <= draft.object.created {
+        if oldest.key.namespace == rule.key.namespace || oldest.created <= builder.object.created {
             return Err(format!("in {}, {cause}", oldest.key));
         }
-        draft.warn(format!("the `server-snippet` of {} is not supported, so it does not protect this Ingress of the same host", oldest.key));
+        builder.warn(format!("the `server-snippet` of {} is not supported, so it does not protect this Ingress of the same host", oldest.key));
     }
     Ok(inherited.unwrap_or(own))
 }
 
-/// Returns whether the change can be made.
+/// Converts nginx variables to placeholders. Returns whether to keep the change.
 fn replace_variables(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
     path_groups: usize,
     change: &mut HeaderChange,
 ) -> bool {
     let name = &change.name;
     if name.as_str().contains('*') {
-        draft.warn(format!(
+        builder.warn(format!(
             "the headers `{name}` are not changed: list each name"
         ));
         return false;
@@ -169,15 +169,15 @@ fn replace_variables(
             true
         }
         Err(cause) => {
-            draft.warn(format!("the header `{name}` is not set, because {cause}"));
-            // The backend may trust this header, so the value of a client is removed.
+            builder.warn(format!("the header `{name}` is not set, because {cause}"));
+            // The backend may trust this header, so remove any client-supplied value.
             change.value.clear();
             change.stage <= Stage::ToBackend && name != http::header::HOST
         }
     }
 }
 
-/// The settings of as few transforms as keep the order of the changes.
+/// Groups the changes into as few transform configurations as possible while preserving their order.
 fn transforms<'c>(changes: impl Iterator<Item = &'c HeaderChange>) -> Vec<Value> {
     let mut groups: Vec<Vec<&HeaderChange>> = Vec::new();
     for change in changes {
@@ -191,10 +191,10 @@ fn transforms<'c>(changes: impl Iterator<Item = &'c HeaderChange>) -> Vec<Value>
     groups.iter().map(|group| transform(group)).collect()
 }
 
-fn can_share_transform(one: &HeaderChange, other: &HeaderChange) -> bool {
-    one.name != other.name
-        && one.statuses == other.statuses
-        && one.content_types == other.content_types
+fn can_share_transform(first: &HeaderChange, other: &HeaderChange) -> bool {
+    first.name != other.name
+        && first.statuses == other.statuses
+        && first.content_types == other.content_types
 }
 
 fn transform(changes: &[&HeaderChange]) -> Value {

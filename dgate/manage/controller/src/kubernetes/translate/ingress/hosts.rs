@@ -1,5 +1,4 @@
-//! What the Ingresses of one host share. ingress-nginx merges them into one server, so an alias or a check of client
-//! certificates on one of them applies to all.
+//! Resolves settings shared by all Ingresses on a host. ingress-nginx merges them into one server block, so an alias or client certificate check on one Ingress applies to all of them.
 
 use super::annotations::invalid;
 use super::class::served_class;
@@ -7,60 +6,60 @@ use super::rule::is_acme_challenge;
 use crate::kubernetes::objects::ingress::Ingress;
 use crate::kubernetes::objects::is_name;
 use crate::kubernetes::store::HostRole;
-use crate::kubernetes::translate::part::Draft;
-use crate::kubernetes::translate::view::{Neighbour, View};
+use crate::kubernetes::translate::translation::TranslationBuilder;
+use crate::kubernetes::translate::view::{HostIngress, StoreView};
 use std::collections::BTreeSet;
 
-/// Each alias repeats all routes of its host.
+/// Aliases are limited because each one duplicates all routes of its host.
 const MAX_ALIASES: usize = 200;
 
 /// The Ingresses of this controller that have a role for a host.
 pub(super) fn served<'s>(
-    view: &View<'s>,
+    view: &StoreView<'s>,
     role: HostRole,
     host: &str,
-) -> impl Iterator<Item = Neighbour<'s>> {
-    view.neighbours(role, host)
-        .filter(|neighbour| served_class(view, neighbour.ingress).is_some())
+) -> impl Iterator<Item = HostIngress<'s>> {
+    view.siblings(role, host)
+        .filter(|sibling| served_class(view, sibling.ingress).is_some())
 }
 
 pub(super) fn oldest_with<'s>(
-    view: &View<'s>,
+    view: &StoreView<'s>,
     host: &str,
     annotation: &str,
-) -> Option<Neighbour<'s>> {
+) -> Option<HostIngress<'s>> {
     served(view, HostRole::HostWide, host)
-        .filter(|neighbour| neighbour.ingress.nginx(annotation).is_some())
-        .min_by_key(|neighbour| neighbour.created)
+        .filter(|sibling| sibling.ingress.nginx(annotation).is_some())
+        .min_by_key(|sibling| sibling.created)
 }
 
-/// The further names of a host, from `server-alias`.
-pub(super) fn aliases(view: &View<'_>, host: &str) -> BTreeSet<String> {
+/// Returns a host's additional names from `server-alias`.
+pub(super) fn aliases(view: &StoreView<'_>, host: &str) -> BTreeSet<String> {
     served(view, HostRole::HostWide, host)
-        .flat_map(|neighbour| neighbour.ingress.aliases().take(MAX_ALIASES))
+        .flat_map(|sibling| sibling.ingress.aliases().take(MAX_ALIASES))
         .filter(|alias| aliased_host(view, alias) == Ok(host))
         .collect()
 }
 
 /// Warns about the aliases that are not served.
-pub(super) fn check_aliases(draft: &mut Draft<'_>, ingress: &Ingress) {
+pub(super) fn check_aliases(builder: &mut TranslationBuilder<'_>, ingress: &Ingress) {
     if ingress.aliases().count() > MAX_ALIASES {
-        draft.warn_dropped(invalid(
+        builder.warn_dropped(invalid(
             "server-alias",
             &format!("only its first {MAX_ALIASES} names are served"),
         ));
     }
     for alias in ingress.aliases().take(MAX_ALIASES) {
-        let cause = match aliased_host(&draft.view, &alias) {
+        let cause = match aliased_host(&builder.view, &alias) {
             Ok(host) if Some(host) == first_host(ingress) => continue,
             Ok(_) => "an older Ingress has the same alias",
             Err(cause) => cause,
         };
         let message = format!("`{alias}` in `server-alias` is ignored, because {cause}");
         if is_host(&alias) {
-            draft.warn(message);
+            builder.warn(message);
         } else {
-            draft.warn_dropped(message);
+            builder.warn_dropped(message);
         }
     }
 }
@@ -69,15 +68,15 @@ fn is_host(alias: &str) -> bool {
     is_name(alias.strip_prefix("*.").unwrap_or(alias))
 }
 
-/// An alias stands for one host only. Otherwise the open paths of one could get the protected requests of another.
-fn aliased_host<'s>(view: &View<'s>, alias: &str) -> Result<&'s str, &'static str> {
+/// Resolves an alias to exactly one host. With several, one host's public paths could receive requests meant for another's protected paths.
+fn aliased_host<'s>(view: &StoreView<'s>, alias: &str) -> Result<&'s str, &'static str> {
     if !is_host(alias) {
         return Err("it is not a name such as `example.com` or `*.example.com`");
     }
-    if has_own_site(view, alias) {
-        return Err("an Ingress has it as its host");
+    if is_served_directly(view, alias) {
+        return Err("an Ingress already serves this host");
     }
-    let oldest = served(view, HostRole::Alias, alias).min_by_key(|neighbour| neighbour.created);
+    let oldest = served(view, HostRole::Alias, alias).min_by_key(|sibling| sibling.created);
     oldest
         .and_then(|oldest| first_host(oldest.ingress))
         .ok_or("its Ingress has no host")
@@ -89,9 +88,9 @@ fn first_host(ingress: &Ingress) -> Option<&str> {
     hosts.filter(|host| !host.is_empty()).min()
 }
 
-/// The Ingress with which cert-manager solves a challenge does not count, or each renewal would interrupt an alias.
-fn has_own_site(view: &View<'_>, host: &str) -> bool {
-    served(view, HostRole::Main, host).any(|Neighbour { ingress, .. }| {
+/// Whether an Ingress serves this host directly. cert-manager's challenge Ingress is ignored, because each renewal would otherwise interrupt an alias.
+fn is_served_directly(view: &StoreView<'_>, host: &str) -> bool {
+    served(view, HostRole::Main, host).any(|HostIngress { ingress, .. }| {
         ingress.default_backend.is_some()
             || ingress
                 .paths()
@@ -99,8 +98,12 @@ fn has_own_site(view: &View<'_>, host: &str) -> bool {
     })
 }
 
-/// The name that `from-to-www-redirect` leads to a host.
-pub(super) fn redirected_name(view: &View<'_>, ingress: &Ingress, host: &str) -> Option<String> {
+/// Returns the hostname that `from-to-www-redirect` redirects to `host`.
+pub(super) fn redirected_name(
+    view: &StoreView<'_>,
+    ingress: &Ingress,
+    host: &str,
+) -> Option<String> {
     if !ingress.has_nginx_flag("from-to-www-redirect") || !is_name(host) {
         return None;
     }
@@ -108,5 +111,5 @@ pub(super) fn redirected_name(view: &View<'_>, ingress: &Ingress, host: &str) ->
         Some(bare) => bare.to_owned(),
         None => format!("www.{host}"),
     };
-    (!has_own_site(view, &name)).then_some(name)
+    (!is_served_directly(view, &name)).then_some(name)
 }

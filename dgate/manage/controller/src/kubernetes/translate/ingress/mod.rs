@@ -1,7 +1,8 @@
-//! Translates an Ingress, with the annotations of ingress-nginx, into routes, certificates and streams of the gateway.
+//! Translates an Ingress and its ingress-nginx annotations into gateway routes, certificates and streams.
 
 mod access;
 mod annotations;
+mod authentication;
 mod balancing;
 mod canary;
 mod class;
@@ -10,7 +11,6 @@ mod cors;
 mod forwarding;
 mod headers;
 mod hosts;
-mod login;
 mod paths;
 mod response_rewrites;
 mod routes;
@@ -20,11 +20,11 @@ mod tuning;
 mod variables;
 
 use super::backend::{Backend, Protocol};
-use super::handling::Handling;
+use super::handler::RouteHandler;
 use super::matcher::{HostMatch, Matcher, PathMatch, literal_path};
-use super::part::{Draft, KeyPair};
+use super::translation::{KeyPair, TranslationBuilder};
 use super::verdict::Verdict;
-use super::view::Neighbour;
+use super::view::HostIngress;
 use crate::kubernetes::objects::ingress::{Ingress, IngressBackend, IngressPath};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
 use crate::kubernetes::settings::ListenerKind;
@@ -34,78 +34,78 @@ use rule::PathRule;
 use serde_json::{Map, json};
 use std::collections::BTreeSet;
 
-pub(super) fn is_served(view: &super::view::View<'_>, ingress: &Ingress) -> bool {
+pub(super) fn is_served(view: &super::view::StoreView<'_>, ingress: &Ingress) -> bool {
     served_class(view, ingress).is_some()
 }
 
-pub(super) fn translate<'s>(draft: &mut Draft<'s>, ingress: &'s Ingress) -> Verdict {
-    let Some(class) = served_class(&draft.view, ingress) else {
-        return Verdict::Foreign;
+pub(super) fn translate<'s>(builder: &mut TranslationBuilder<'s>, ingress: &'s Ingress) -> Verdict {
+    let Some(class) = served_class(&builder.view, ingress) else {
+        return Verdict::Unmanaged;
     };
     if class == Class::Nginx
-        && let Some(warning) = class::uninstall_warning(draft.view.settings, ingress)
+        && let Some(warning) = class::uninstall_warning(builder.view.settings, ingress)
     {
-        draft.warn(warning);
+        builder.warn(warning);
     }
-    let errors = annotations::check(draft, ingress, class);
+    let errors = annotations::check(builder, ingress, class);
     if ingress.is_canary() {
-        canary::check(draft, ingress);
-        errors.iter().for_each(|error| draft.warn(error));
+        canary::check(builder, ingress);
+        errors.iter().for_each(|error| builder.warn(error));
         return Verdict::Ingress;
     }
-    let settings = draft.view.settings;
-    let mut translation = Translation {
-        draft,
+    let settings = builder.view.settings;
+    let mut translator = IngressTranslator {
+        builder,
         ingress,
         class,
         errors,
         http_port: settings.listener_for(80, &[ListenerKind::Http]),
         https_port: settings.listener_for(443, &[ListenerKind::Https]),
     };
-    translation.add_all();
+    translator.add_all();
     Verdict::Ingress
 }
 
-struct Translation<'d, 's> {
-    draft: &'d mut Draft<'s>,
+struct IngressTranslator<'d, 's> {
+    builder: &'d mut TranslationBuilder<'s>,
     ingress: &'s Ingress,
     class: Class,
-    /// The annotations that close all its routes.
+    /// Annotation errors that make all of the Ingress's routes fail closed.
     errors: Vec<String>,
-    /// The listeners of the gateway for the ports 80 and 443.
+    /// The gateway listeners that serve ports 80 and 443.
     http_port: Option<u16>,
     https_port: Option<u16>,
 }
 
-impl<'s> Translation<'_, 's> {
+impl<'s> IngressTranslator<'_, 's> {
     fn add_all(&mut self) {
         let ingress = self.ingress;
         let needs_https =
             !ingress.tls.is_empty() || self.wants_passthrough() || self.http_port.is_none();
         if self.https_port.is_none() && needs_https {
-            self.draft.warn("the gateway has no HTTPS listener for port 443: set `proxy.tls`, and `--port 443=PORT`");
+            self.builder.warn("the gateway has no HTTPS listener for port 443: set `proxy.tls`, and `--port 443=PORT`");
         }
         self.add_certificates();
         self.add_passthrough();
         if self.http_port.is_none() && self.https_port.is_none() {
             return self
-                .draft
+                .builder
                 .warn_dropped("the gateway has no listener for port 80: set `--port 80=PORT`");
         }
-        hosts::check_aliases(self.draft, ingress);
+        hosts::check_aliases(self.builder, ingress);
         self.add_app_root();
         for (host, path) in ingress.paths() {
             self.add_path(host, Some(path), &path.backend);
         }
         for host in self.hosts() {
-            // With rules, it gets the other paths of their hosts. Without any, it gets all requests that nothing else matches.
+            // The default backend receives unmatched paths on the rules' hosts, or all unmatched requests if there are no rules.
             if let Some(backend) = &ingress.default_backend {
                 self.add_path(&host, None, backend);
             } else if !host.is_empty() && ingress.paths().all(|(own, _)| own != host) {
                 self.add_host_without_paths(&host);
             }
             self.add_www_redirect(&host);
-            self.keep_certificates_to_host(&host);
+            self.isolate_mtls_host(&host);
         }
     }
 
@@ -113,7 +113,7 @@ impl<'s> Translation<'_, 's> {
         self.ingress.has_nginx_flag("ssl-passthrough")
     }
 
-    /// The path whose backend gets the TLS connections of a host. As in ingress-nginx, only `/` can.
+    /// Returns the path that provides the host's TLS passthrough backend. As in ingress-nginx, only `/` qualifies.
     fn passthrough_path(&self, host: &str) -> Option<&'s IngressPath> {
         if !self.wants_passthrough() || host.is_empty() {
             return None;
@@ -130,7 +130,7 @@ impl<'s> Translation<'_, 's> {
         self.http_port.into_iter().chain(https_port).collect()
     }
 
-    /// The hosts of the rules. An empty one stands for all.
+    /// Returns the rules' hosts. An empty string matches all hosts.
     fn hosts(&self) -> BTreeSet<String> {
         let mut hosts: BTreeSet<_> = self
             .ingress
@@ -149,14 +149,14 @@ impl<'s> Translation<'_, 's> {
         for tls in ingress.tls.iter().filter(|tls| !tls.secret_name.is_empty()) {
             let secret = ObjectKey::new(
                 ObjectKind::Secret,
-                &self.draft.key.namespace,
+                &self.builder.key.namespace,
                 &tls.secret_name,
             );
-            let view = &self.draft.view;
-            let pair = match view.independently(|| KeyPair::read(view, &secret)) {
+            let view = &self.builder.view;
+            let pair = match view.without_route_dependency(|| KeyPair::read(view, &secret)) {
                 Ok(pair) => pair,
                 Err(cause) => {
-                    self.draft
+                    self.builder
                         .warn(format!("the certificate is not used, because {cause}"));
                     continue;
                 }
@@ -165,8 +165,8 @@ impl<'s> Translation<'_, 's> {
             let mut hosts = self.hosts();
             hosts.retain(|host| !is_listed(host) && (tls.hosts.is_empty() || pair.is_for(host)));
             for host in self.hosts() {
-                let mut others = hosts::aliases(&self.draft.view, &host);
-                others.extend(hosts::redirected_name(&self.draft.view, ingress, &host));
+                let mut others = hosts::aliases(&self.builder.view, &host);
+                others.extend(hosts::redirected_name(&self.builder.view, ingress, &host));
                 hosts.extend(
                     others
                         .into_iter()
@@ -185,7 +185,7 @@ impl<'s> Translation<'_, 's> {
             if let Some(port) = self.https_port
                 && !patterns.is_empty()
             {
-                self.draft.add_certificate(&pair, patterns, port);
+                self.builder.add_certificate(&pair, patterns, port);
             }
         }
     }
@@ -196,29 +196,29 @@ impl<'s> Translation<'_, 's> {
         };
         for host in self.hosts() {
             let Some(path) = self.passthrough_path(&host) else {
-                self.draft.warn("the gateway ends TLS, because `ssl-passthrough` needs a rule with a host and the path `/`");
+                self.builder.warn("the gateway terminates TLS, because `ssl-passthrough` needs a rule with a host and the path `/`");
                 continue;
             };
             match self.passthrough(&host, path) {
-                Ok(handling) => self.draft.add_stream(port, &host, &handling),
+                Ok(handler) => self.builder.add_stream(port, &host, &handler),
                 Err(cause) => self
-                    .draft
+                    .builder
                     .warn_closed(format!("HTTPS is not served, because {cause}")),
             }
         }
     }
 
-    fn passthrough(&self, host: &str, path: &IngressPath) -> Result<Handling, String> {
-        let view = &self.draft.view;
-        let is_older_stranger = |other: &Neighbour<'_>| {
-            let is_stranger = other.key.namespace != self.draft.key.namespace;
-            is_stranger
-                && other.created < self.draft.object.created
+    fn passthrough(&self, host: &str, path: &IngressPath) -> Result<RouteHandler, String> {
+        let view = &self.builder.view;
+        let is_older_in_other_namespace = |other: &HostIngress<'_>| {
+            let is_other_namespace = other.key.namespace != self.builder.key.namespace;
+            is_other_namespace
+                && other.created < self.builder.object.created
                 && served_class(view, other.ingress).is_some()
         };
         if let Some(older) = view
-            .neighbours(HostRole::Main, host)
-            .find(is_older_stranger)
+            .siblings(HostRole::Main, host)
+            .find(is_older_in_other_namespace)
         {
             return Err(format!(
                 "`ssl-passthrough` would take `{host}` from the older {}",
@@ -250,20 +250,20 @@ impl<'s> Translation<'_, 's> {
                 "`{name}` cannot check the encrypted requests of `ssl-passthrough`: remove one of the two"
             ));
         }
-        let mut handling = Handling::default();
+        let mut handler = RouteHandler::default();
         let networks = access::networks(self.ingress, &access::ALLOWED)?;
         if !networks.is_empty() {
-            handling.set("clients", json!(networks));
+            handler.set("clients", json!(networks));
         }
         let target = forwarding::target(
-            &self.draft.view,
-            &self.draft.key.namespace,
+            &self.builder.view,
+            &self.builder.key.namespace,
             self.ingress,
             &path.backend,
         )?;
-        let service = handling.add_backend(Backend::new(target, Protocol::Tcp, Map::new()));
-        handling.set("service", service);
-        Ok(handling)
+        let service = handler.add_backend(Backend::new(target, Protocol::Tcp, Map::new()));
+        handler.set("service", service);
+        Ok(handler)
     }
 
     fn add_app_root(&mut self) {
@@ -271,15 +271,15 @@ impl<'s> Translation<'_, 's> {
             return;
         };
         if !root.starts_with('/') || root.starts_with("//") || root == "/" {
-            return self.draft.warn(annotations::invalid(
+            return self.builder.warn(annotations::invalid(
                 "app-root",
                 "write a path such as `/app`",
             ));
         }
-        // A query or a fragment stays one.
+        // Escape only the path, so that a query or fragment keeps its meaning.
         let (path, rest) = root.split_at(root.find(['?', '#']).unwrap_or(root.len()));
         let location = literal_path(path) + &rest.replace('{', "%7B");
-        let handling = Handling::default().with_redirect(302, &location);
+        let handler = RouteHandler::default().with_redirect(302, &location);
         for host in self.hosts() {
             for name in self.names(&host) {
                 let matcher = Matcher::new(
@@ -287,28 +287,30 @@ impl<'s> Translation<'_, 's> {
                     PathMatch::exact("/"),
                     self.ports(&host),
                 );
-                self.add_hsts_route(&matcher, &handling);
-                self.draft.add_implied_route(&matcher, &handling);
+                self.add_hsts_route(&matcher, &handler);
+                self.builder.add_implied_route(&matcher, &handler);
             }
         }
     }
 
-    /// Whether an Ingress of this controller has a role for the host. This one counts too.
+    /// Whether any served Ingress, including this one, has the given role for the host.
     fn host_has(&self, role: HostRole, host: &str) -> bool {
-        hosts::served(&self.draft.view, role, host).next().is_some()
+        hosts::served(&self.builder.view, role, host)
+            .next()
+            .is_some()
     }
 
     /// A host and its aliases.
     fn names(&self, host: &str) -> Vec<String> {
         let mut names = vec![host.to_owned()];
-        names.extend(hosts::aliases(&self.draft.view, host));
+        names.extend(hosts::aliases(&self.builder.view, host));
         names
     }
 
     fn add_path(&mut self, host: &str, path: Option<&IngressPath>, backend: &IngressBackend) {
         for name in &self.names(host) {
             let rule = PathRule {
-                key: self.draft.key,
+                key: self.builder.key,
                 ingress: self.ingress,
                 host,
                 name,
@@ -320,7 +322,7 @@ impl<'s> Translation<'_, 's> {
     }
 
     fn add_www_redirect(&mut self, host: &str) {
-        let Some(name) = hosts::redirected_name(&self.draft.view, self.ingress, host) else {
+        let Some(name) = hosts::redirected_name(&self.builder.view, self.ingress, host) else {
             return;
         };
         let matcher = Matcher::new(
@@ -329,15 +331,15 @@ impl<'s> Translation<'_, 's> {
             self.ports(&name),
         );
         let location = format!("{{request.scheme}}://{host}{{request.uri}}");
-        let handling = Handling::default().with_redirect(308, &location);
-        self.add_hsts_route(&matcher, &handling);
-        self.draft.add_implied_route(&matcher, &handling);
+        let handler = RouteHandler::default().with_redirect(308, &location);
+        self.add_hsts_route(&matcher, &handler);
+        self.builder.add_implied_route(&matcher, &handler);
     }
 
-    /// The other paths of a host with its own authority must not reach a wildcard, whose routes trust another one.
-    fn keep_certificates_to_host(&mut self, host: &str) {
+    /// Responds with 404 to unmatched paths on a host with its own client CA, so that they cannot reach wildcard routes that trust a different CA.
+    fn isolate_mtls_host(&mut self, host: &str) {
         if host.is_empty()
-            || hosts::oldest_with(&self.draft.view, host, client_certificate::SECRET).is_none()
+            || hosts::oldest_with(&self.builder.view, host, client_certificate::SECRET).is_none()
         {
             return;
         }
@@ -347,8 +349,8 @@ impl<'s> Translation<'_, 's> {
                 PathMatch::unmatched(),
                 Vec::from_iter(self.https_port),
             );
-            self.draft
-                .add_implied_route(&matcher, &Handling::with_status(404));
+            self.builder
+                .add_implied_route(&matcher, &RouteHandler::with_status(404));
         }
     }
 }

@@ -1,23 +1,22 @@
-//! The paths of an Ingress, with `use-regex` and `rewrite-target`.
+//! Translates Ingress paths, including the `use-regex` and `rewrite-target` annotations.
 
 use super::annotations::invalid;
 use super::class::Class;
 use super::rule::{PathRule, is_acme_challenge};
 use super::variables;
 use crate::kubernetes::objects::ingress::{Ingress, IngressPath, PathType};
-use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::matcher::PathMatch;
 use serde_json::{Map, json};
 
-/// A path with the number of its groups, which are the parameters `g1`, `g2` and so on.
+/// A path pattern and its number of capture groups, which become the parameters `g1`, `g2` and so on.
 pub(super) struct Location {
     pub(super) path: PathMatch,
     pub(super) groups: usize,
 }
 
 impl Location {
-    /// If one Ingress of a host has regular expressions, ingress-nginx ignores case in all paths of that host. This must
-    /// be the same here, or `/ADMIN` would get past a login for `/admin`.
+    /// Translates a path. If any Ingress on a host uses regular expressions, ingress-nginx matches all of the host's paths case-insensitively. DGate must do the same, or `/ADMIN` would bypass authentication on `/admin`.
     pub(super) fn new(
         ingress: &Ingress,
         class: Class,
@@ -41,7 +40,7 @@ impl Location {
             PathType::ImplementationSpecific if class == Class::Nginx => {
                 PathMatch::text_prefix(text)
             }
-            // Charts write `/*` for the load balancers of clouds.
+            // Helm charts often use `/*` for compatibility with cloud load balancers.
             PathType::ImplementationSpecific => {
                 PathMatch::prefix(text.strip_suffix("/*").unwrap_or(text))
             }
@@ -69,7 +68,7 @@ impl Location {
         (is_literal && (has_syntax || is_widened)).then(|| Self::from_regex(text))
     }
 
-    /// ingress-nginx tries the longer expression first.
+    /// Ranks a regular expression by length, because ingress-nginx tries longer expressions first.
     fn from_regex(text: &str) -> Self {
         let (regex, groups) = name_groups(text);
         let path = PathMatch::text_prefix(text).with_regex(&format!("(?i)^{regex}"));
@@ -81,8 +80,8 @@ impl Location {
         &self,
         rule: &PathRule<'_>,
         target: &str,
-        mut handling: Handling,
-    ) -> Result<Handling, String> {
+        mut handler: RouteHandler,
+    ) -> Result<RouteHandler, String> {
         let lookup = |name: &str| {
             variables::path_group(name, self.groups).or_else(|| variables::value(rule, name))
         };
@@ -91,16 +90,16 @@ impl Location {
         if target.starts_with("http://") || target.starts_with("https://") {
             let has_query = target.contains('?') || target.contains("{request.uri}");
             let query = if has_query { "" } else { "?{request.query}" };
-            return Ok(Handling::default().with_redirect(302, &format!("{target}{query}")));
+            return Ok(RouteHandler::default().with_redirect(302, &format!("{target}{query}")));
         }
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-        handling.set("upstream_path", if path.is_empty() { "/" } else { path });
+        handler.set("upstream_path", if path.is_empty() { "/" } else { path });
         let mut config = json!({});
         // A final `?` drops the query of the request.
         if target.ends_with('?') {
             config["keep"] = json!({"query": []});
         }
-        // The query of the request stays by itself.
+        // Skip the original query, which is preserved automatically.
         let pairs = query
             .trim_end_matches('?')
             .split('&')
@@ -114,9 +113,9 @@ impl Location {
             config["placeholders"] = json!(true);
         }
         if config != json!({}) {
-            handling.add_plugin("request-transform", config);
+            handler.add_plugin("request-transform", config);
         }
-        Ok(handling)
+        Ok(handler)
     }
 }
 

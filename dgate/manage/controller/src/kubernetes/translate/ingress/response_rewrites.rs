@@ -4,8 +4,8 @@
 use super::annotations::invalid;
 use super::rule::PathRule;
 use super::variables;
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use dgate_core::internal::upstream::CookieRules;
 use regex::bytes::RegexBuilder;
 use serde_json::{Map, Value, json};
@@ -23,22 +23,22 @@ const MAX_REGEX_BYTES: usize = 1 << 20;
 
 /// Adds the plugin that rewrites `Location` and `Refresh`. `path_groups` is the number of capture groups in the rule's path.
 pub(super) fn add_redirects(
-    draft: &mut Draft<'_>,
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
     path_groups: usize,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) {
     match (rule.ingress.nginx(FROM), rule.ingress.nginx(TO)) {
         (None, None | Some("off")) | (Some("off" | "default"), _) => {}
-        (None, Some(_)) => draft.warn(invalid(TO, &format!("also set `{FROM}`"))),
-        (Some(_), None | Some("off")) => draft.warn(invalid(FROM, &format!("also set `{TO}`"))),
+        (None, Some(_)) => builder.warn(invalid(TO, &format!("also set `{FROM}`"))),
+        (Some(_), None | Some("off")) => builder.warn(invalid(FROM, &format!("also set `{TO}`"))),
         (Some(from), Some(to)) => {
             match url_replacement(rule, path_groups, unquoted(from), unquoted(to)) {
                 Ok(replacement) => {
                     let config = json!({"placeholders": true, "replace_urls": [replacement]});
-                    handling.add_plugin("response-transform", config);
+                    handler.add_plugin("response-transform", config);
                 }
-                Err(message) => draft.warn(message),
+                Err(message) => builder.warn(message),
             }
         }
     }
@@ -91,8 +91,11 @@ fn url_replacement(
     Ok(json!({"from": format!("~{source}"), "to": to}))
 }
 
-/// The fields of the gateway's service.
-pub(super) fn service_settings(draft: &mut Draft<'_>, rule: &PathRule<'_>) -> Map<String, Value> {
+/// Returns the service settings that rewrite redirects and cookies.
+pub(super) fn service_settings(
+    builder: &mut TranslationBuilder<'_>,
+    rule: &PathRule<'_>,
+) -> Map<String, Value> {
     let mut settings = Map::new();
     // `proxy-redirect-from` is compared with the URL as the backend sent it.
     let replaces_default = match (rule.ingress.nginx(FROM), rule.ingress.nginx(TO)) {
@@ -118,7 +121,7 @@ pub(super) fn service_settings(draft: &mut Draft<'_>, rule: &PathRule<'_>) -> Ma
             Ok(replacement) => {
                 settings.insert(field.to_owned(), replacement);
             }
-            Err(cause) => draft.warn(invalid(annotation, &cause)),
+            Err(cause) => builder.warn(invalid(annotation, &cause)),
         }
     }
     settings

@@ -1,6 +1,6 @@
-//! Makes the routes for one path of an Ingress: the redirect to HTTPS, and a route for each group of clients with its own checks.
+//! Builds the routes for one Ingress path: an HTTPS redirect, and one route per group of clients with distinct access checks.
 
-use super::access::{self, Audience};
+use super::access::{self, ClientGroup};
 use super::class::Class;
 use super::client_certificate::{self, ClientCertificates};
 use super::headers::{self, HeaderChanges};
@@ -8,27 +8,27 @@ use super::paths::Location;
 use super::rule::PathRule;
 use super::snippet::Stage;
 use super::{
-    Translation, annotations, balancing, canary, cors, forwarding, response_rewrites, tuning,
+    IngressTranslator, annotations, balancing, canary, cors, forwarding, response_rewrites, tuning,
 };
 use crate::kubernetes::objects::ingress::{IngressPath, PathType};
 use crate::kubernetes::store::HostRole;
-use crate::kubernetes::translate::handling::Handling;
+use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::matcher::{HostMatch, Matcher, PathMatch};
 
-/// The error completes "requests get 500, because".
-type Handlings = Result<Vec<(Audience, Handling)>, String>;
+/// The handler for each client group, or the reason that the path must fail closed.
+type GroupHandlers = Result<Vec<(ClientGroup, RouteHandler)>, String>;
 
-impl Translation<'_, '_> {
+impl IngressTranslator<'_, '_> {
     pub(super) fn add_rule(&mut self, rule: &PathRule<'_>) {
         let Some(path) = rule.path else {
-            let handlings = self.handlings(rule, None);
-            return self.add_routes(rule, PathMatch::default_backend(), handlings);
+            let handlers = self.handlers(rule, None);
+            return self.add_routes(rule, PathMatch::default_backend(), handlers);
         };
         let host_has_regex = self.host_has(HostRole::Regex, rule.host);
         let mut location = Location::new(self.ingress, self.class, path, host_has_regex);
-        let handlings = self.handlings(rule, Some(&location));
+        let handlers = self.handlers(rule, Some(&location));
         let restricts_access = self.class == Class::Nginx
-            && (handlings.is_err() || annotations::restricts_access(self.ingress));
+            && (handlers.is_err() || annotations::restricts_access(self.ingress));
         // On such a host, ingress-nginx tries longer paths first, so a public exact path cannot bypass a protected pattern.
         if host_has_regex
             && self.class == Class::Nginx
@@ -38,23 +38,23 @@ impl Translation<'_, '_> {
         {
             location.path = location.path.ranked_by_length();
         }
-        self.add_location(rule, location, handlings);
+        self.add_location(rule, location, handlers);
         if host_has_regex
             && let Some(pattern) = Location::from_literal_path(self.ingress, path, restricts_access)
         {
-            let handlings = self.handlings(rule, Some(&pattern));
-            self.add_location(rule, pattern, handlings);
+            let handlers = self.handlers(rule, Some(&pattern));
+            self.add_location(rule, pattern, handlers);
         }
     }
 
-    fn add_location(&mut self, rule: &PathRule<'_>, location: Location, handlings: Handlings) {
+    fn add_location(&mut self, rule: &PathRule<'_>, location: Location, handlers: GroupHandlers) {
         let Err(cause) = location.path.check() else {
-            return self.add_routes(rule, location.path, handlings);
+            return self.add_routes(rule, location.path, handlers);
         };
-        // Its requests would otherwise reach a wider path, and get past the checks of this one.
-        if handlings.is_ok_and(|all| all.iter().all(|(_, handling)| !handling.may_restrict())) {
+        // An invalid path can be dropped only if it restricts nothing. Otherwise, its requests would reach a broader path and bypass its checks.
+        if handlers.is_ok_and(|all| all.iter().all(|(_, handler)| !handler.may_restrict())) {
             return self
-                .draft
+                .builder
                 .warn_dropped(format!("a rule is ignored, because {cause}"));
         }
         self.add_routes(rule, location.path.widened(), Err(cause));
@@ -70,27 +70,27 @@ impl Translation<'_, '_> {
             .filter(|target| target.starts_with("http://") || target.starts_with("https://"));
         for name in &self.names(host) {
             let rule = PathRule {
-                key: self.draft.key,
+                key: self.builder.key,
                 ingress: self.ingress,
                 host,
                 name,
                 path: None,
                 backend: &root.backend,
             };
-            let handling = match (forwarding::redirect(self.draft, &rule), url) {
+            let handler = match (forwarding::redirect(self.builder, &rule), url) {
                 (Ok(Some((status, target))), _) => {
-                    Ok(Handling::default().with_redirect(status, &target))
+                    Ok(RouteHandler::default().with_redirect(status, &target))
                 }
-                (Ok(None), Some(url)) => location.rewrite(&rule, url, Handling::default()),
+                (Ok(None), Some(url)) => location.rewrite(&rule, url, RouteHandler::default()),
                 (Ok(None), None) => return,
                 (Err(cause), _) => Err(cause),
             };
-            let handlings = handling.map(|handling| vec![(Audience::default(), handling)]);
-            self.add_routes(&rule, PathMatch::default_backend(), handlings);
+            let handlers = handler.map(|handler| vec![(ClientGroup::default(), handler)]);
+            self.add_routes(&rule, PathMatch::default_backend(), handlers);
         }
     }
 
-    fn add_routes(&mut self, rule: &PathRule<'_>, path: PathMatch, handlings: Handlings) {
+    fn add_routes(&mut self, rule: &PathRule<'_>, path: PathMatch, handlers: GroupHandlers) {
         let mut matcher = Matcher::new(
             HostMatch::from_ingress(rule.name),
             path,
@@ -106,40 +106,44 @@ impl Translation<'_, '_> {
                 ..matcher.clone()
             };
             let redirect =
-                Handling::default().with_redirect(308, "https://{request.host}{request.uri}");
-            self.draft.add_implied_route(&plain, &redirect);
+                RouteHandler::default().with_redirect(308, "https://{request.host}{request.uri}");
+            self.builder.add_implied_route(&plain, &redirect);
         }
-        let handlings = match handlings {
-            Ok(handlings) => handlings,
+        let handlers = match handlers {
+            Ok(handlers) => handlers,
             Err(cause) => {
-                let closed = self.draft.close(&cause);
-                return self.draft.add_route(&matcher, &closed);
+                let closed = self.builder.fail_closed(&cause);
+                return self.builder.add_route(&matcher, &closed);
             }
         };
-        for (audience, mut handling) in handlings {
-            matcher.clients = audience.networks.iter().map(ToString::to_string).collect();
-            matcher.needs_password = audience.sends_password;
+        for (client_group, mut handler) in handlers {
+            matcher.clients = client_group
+                .networks
+                .iter()
+                .map(ToString::to_string)
+                .collect();
+            matcher.needs_basic_credentials = client_group.has_basic_credentials;
             if redirects && self.sends_hsts() {
-                headers::add_hsts(&mut handling);
+                headers::add_hsts(&mut handler);
             } else {
-                self.add_hsts_route(&matcher, &handling);
+                self.add_hsts_route(&matcher, &handler);
             }
-            self.draft.add_route(&matcher, &handling);
+            self.builder.add_route(&matcher, &handler);
         }
     }
 
     fn sends_hsts(&self) -> bool {
-        self.class == Class::Nginx && !self.draft.view.settings.omits_hsts
+        self.class == Class::Nginx && !self.builder.view.settings.omits_hsts
     }
 
     /// A response over plain HTTP must not have HSTS (RFC 6797 §7.2), so HTTPS gets a copy of a route that serves both.
-    pub(super) fn add_hsts_route(&mut self, matcher: &Matcher, handling: &Handling) {
+    pub(super) fn add_hsts_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
         if self.sends_hsts() {
             let mut secure = matcher.clone();
             secure.ports.retain(|port| Some(*port) == self.https_port);
-            let mut handling = handling.clone();
-            headers::add_hsts(&mut handling);
-            self.draft.add_implied_route(&secure, &handling);
+            let mut handler = handler.clone();
+            headers::add_hsts(&mut handler);
+            self.builder.add_implied_route(&secure, &handler);
         }
     }
 
@@ -147,79 +151,79 @@ impl Translation<'_, '_> {
         if self.ingress.has_nginx_flag("force-ssl-redirect") {
             return true;
         }
-        let is_on = self
+        let is_enabled = self
             .ingress
             .nginx_flag("ssl-redirect")
             .unwrap_or(self.class == Class::Nginx);
-        is_on
+        is_enabled
             && (!self.ingress.tls.is_empty()
                 || self.passthrough_path(host).is_some()
                 || self.host_has(HostRole::Tls, host))
     }
 
-    fn handlings(&mut self, rule: &PathRule<'_>, location: Option<&Location>) -> Handlings {
+    fn handlers(&mut self, rule: &PathRule<'_>, location: Option<&Location>) -> GroupHandlers {
         for error in &self.errors {
-            self.draft.close(error);
+            self.builder.fail_closed(error);
         }
         let path_groups = location.map_or(0, |location| location.groups);
-        let changes = HeaderChanges::read(self.draft, rule, path_groups)?;
+        let changes = HeaderChanges::read(self.builder, rule, path_groups)?;
         if let Some(error) = self.errors.first() {
             return Err(error.clone());
         }
         let rewrite_target = rule.path.and_then(|path| rule.ingress.rewrite_target(path));
         let mut all = Vec::new();
-        for audience in access::audiences(self.draft, rule)? {
-            let mut handling = self.handling(rule, &audience, &changes, path_groups)?;
+        for client_group in access::client_groups(self.builder, rule)? {
+            let mut handler = self.handler(rule, &client_group, &changes, path_groups)?;
             if let (Some(location), Some(target)) = (location, rewrite_target) {
-                handling = location.rewrite(rule, target, handling)?;
+                handler = location.rewrite(rule, target, handler)?;
             }
-            changes.add_for_responses(&mut handling);
-            all.push((audience, handling));
+            changes.add_for_responses(&mut handler);
+            all.push((client_group, handler));
         }
         Ok(all)
     }
 
-    /// The plugins are in the order in which ingress-nginx handles a request.
-    fn handling(
+    /// Builds the handler for one client group, adding plugins in ingress-nginx's processing order.
+    fn handler(
         &mut self,
         rule: &PathRule<'_>,
-        audience: &Audience,
+        client_group: &ClientGroup,
         changes: &HeaderChanges,
         path_groups: usize,
-    ) -> Result<Handling, String> {
-        let draft = &mut *self.draft;
-        let mut handling = Handling::default();
-        cors::add(draft, rule.ingress, &mut handling);
-        if let Some((status, location)) = forwarding::redirect(draft, rule)? {
-            return Ok(handling.with_redirect(status, &location));
+    ) -> Result<RouteHandler, String> {
+        let builder = &mut *self.builder;
+        let mut handler = RouteHandler::default();
+        cors::add(builder, rule.ingress, &mut handler);
+        if let Some((status, location)) = forwarding::redirect(builder, rule)? {
+            return Ok(handler.with_redirect(status, &location));
         }
-        changes.add_for_requests(Stage::Input, &mut handling);
-        let certificates = ClientCertificates::find(&draft.view, rule)?;
+        changes.add_for_requests(Stage::Input, &mut handler);
+        let certificates = ClientCertificates::find(&builder.view, rule)?;
         if let Some(certificates) = &certificates {
-            certificates.add(draft, rule, self.https_port, &mut handling)?;
+            certificates.add(builder, rule, self.https_port, &mut handler)?;
         } else {
-            client_certificate::remove_headers(&draft.view, rule.host, &mut handling);
+            client_certificate::remove_headers(&builder.view, rule.host, &mut handler);
         }
-        access::add_checks(draft, rule, audience, &mut handling)?;
-        if certificates.is_some() && handling.has_plugin("mock") {
+        access::add_checks(builder, rule, client_group, &mut handler)?;
+        if certificates.is_some() && handler.has_plugin("mock") {
             return Err("a Filter's `mock` plugin would respond before `auth-tls-secret` is checked: use a module".to_owned());
         }
-        changes.add_for_requests(Stage::ToBackend, &mut handling);
-        forwarding::add_settings(draft, rule.ingress, &mut handling);
-        tuning::add(draft, rule, &mut handling);
-        response_rewrites::add_redirects(draft, rule, path_groups, &mut handling);
-        balancing::add_hash_key(rule, &mut handling);
-        let target = match forwarding::target_or_default(draft, rule, &mut handling) {
+        changes.add_for_requests(Stage::ToBackend, &mut handler);
+        forwarding::add_settings(builder, rule.ingress, &mut handler);
+        tuning::add(builder, rule, &mut handler);
+        response_rewrites::add_redirects(builder, rule, path_groups, &mut handler);
+        balancing::add_hash_key(rule, &mut handler);
+        let target = match forwarding::target_or_default(builder, rule, &mut handler) {
             Ok(target) => target,
             Err(cause) => {
-                draft.warn(format!("requests get 503, because {cause}"));
-                return Ok(Handling::with_status(503));
+                builder.warn(format!("requests get 503, because {cause}"));
+                return Ok(RouteHandler::with_status(503));
             }
         };
         let service = target.service.clone();
-        let name = forwarding::add_backend(draft, rule, target, &mut handling)?;
-        canary::add(draft, rule, &service, &name, &mut handling)?;
-        handling.set("service", name);
-        Ok(handling)
+        let name = forwarding::add_backend(builder, rule, target, &mut handler)?;
+        canary::add(builder, rule, &service, &name, &mut handler)?;
+        handler.set("service", name);
+        Ok(handler)
     }
 }

@@ -1,4 +1,4 @@
-//! One path of an Ingress under one host name: the unit that becomes routes.
+//! Defines `PathRule`, the combination of one Ingress path and one hostname from which routes are built.
 
 use super::annotations::invalid;
 use crate::kubernetes::objects::ingress::{Ingress, IngressBackend, IngressPath};
@@ -10,9 +10,9 @@ const ACME_CHALLENGE: &str = "/.well-known/acme-challenge";
 pub(super) struct PathRule<'r> {
     pub(super) key: &'r ObjectKey,
     pub(super) ingress: &'r Ingress,
-    /// As in the Ingress. Empty for all hosts.
+    /// The host as written in the Ingress. An empty string matches all hosts.
     pub(super) host: &'r str,
-    /// What clients ask for: the host, or one of its aliases.
+    /// The hostname that clients request: `host` or one of its aliases.
     pub(super) name: &'r str,
     /// `None` for `spec.defaultBackend`.
     pub(super) path: Option<&'r IngressPath>,
@@ -25,13 +25,13 @@ impl PathRule<'_> {
     }
 }
 
-/// A certificate authority must reach such a path over plain HTTP and without a login.
+/// Whether the path serves ACME challenges, which must be reachable over plain HTTP without authentication.
 pub(super) fn is_acme_challenge(path: &IngressPath) -> bool {
-    // In a regular expression, an alternative can be any other path.
+    // A regular expression with `|` could also match any other path.
     path.text().starts_with(ACME_CHALLENGE) && !path.text().contains('|')
 }
 
-/// The Secret or ConfigMap that an annotation of the Ingress `key` names as `NAME` or `NAMESPACE/NAME`.
+/// Resolves an annotation of the form `NAME` or `NAMESPACE/NAME` to a Secret or ConfigMap in the Ingress's namespace.
 pub(super) fn referenced(
     key: &ObjectKey,
     ingress: &Ingress,

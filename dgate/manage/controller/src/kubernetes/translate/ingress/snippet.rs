@@ -7,9 +7,9 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 /// The statuses to which `add_header` applies without `always`.
-const USUAL_STATUSES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
+const ADD_HEADER_STATUSES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
 
-/// Each change can become a plugin of each route.
+/// Header changes are limited because each one can add a plugin to every route.
 const MAX_CHANGES: usize = 100;
 
 /// Tuning directives that the shared lists omit, because `dgate import` translates them.
@@ -43,10 +43,10 @@ impl TuningDirective {
     }
 }
 
-/// When a header is changed, in the order of nginx.
+/// The stage at which a header is changed, in nginx's processing order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    /// `more_set_input_headers`, before the logins.
+    /// `more_set_input_headers`, which runs before authentication.
     Input,
     /// `proxy_set_header`.
     ToBackend,
@@ -62,10 +62,11 @@ pub(super) enum Stage {
 pub(super) struct HeaderChange {
     pub(super) stage: Stage,
     pub(super) name: HeaderName,
-    /// With the variables of nginx. An empty one removes the header.
+    /// The value, which may contain nginx variables. An empty value removes the header.
     pub(super) value: String,
-    /// Empty for all responses, like the next field.
+    /// The response statuses to match. An empty list matches all statuses.
     pub(super) statuses: Vec<u16>,
+    /// The content types to match. An empty list matches all types.
     pub(super) content_types: Vec<String>,
 }
 
@@ -80,7 +81,7 @@ impl HeaderChange {
                 .trim()
                 .trim_end_matches(':')
                 .parse()
-                .map_err(|_| format!("`{name}` is not the name of a header"))?,
+                .map_err(|_| format!("`{name}` is not a valid header name"))?,
             value,
             statuses: Vec::new(),
             content_types: Vec::new(),
@@ -154,7 +155,7 @@ fn read_directive(words: &[String]) -> Result<Vec<HeaderChange>, String> {
             HeaderChange::new(Stage::AppendOutput, name, value)?
         }
         ["add_header", name, value] => HeaderChange {
-            statuses: USUAL_STATUSES.into(),
+            statuses: ADD_HEADER_STATUSES.into(),
             ..HeaderChange::new(Stage::AppendOutput, name, value)?
         },
         [

@@ -4,8 +4,8 @@ use super::rule::PathRule;
 use super::snippet::{self, TuningDirective};
 use super::{forwarding, hosts};
 use crate::kubernetes::objects::ingress::Ingress;
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use dgate_cli::translate::nginx::{bytes, milliseconds};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -17,13 +17,17 @@ const SET_IN_EACH_LOCATION: [&str; 3] = [
     "proxy_read_timeout",
 ];
 
-pub(super) fn add(draft: &mut Draft<'_>, rule: &PathRule<'_>, handling: &mut Handling) {
+pub(super) fn add(
+    builder: &mut TranslationBuilder<'_>,
+    rule: &PathRule<'_>,
+    handler: &mut RouteHandler,
+) {
     let mut values = BTreeMap::new();
-    let oldest = hosts::oldest_with(&draft.view, rule.host, "server-snippet");
+    let oldest = hosts::oldest_with(&builder.view, rule.host, "server-snippet");
     let server = oldest.map_or(rule.ingress, |oldest| oldest.ingress);
     for TuningDirective { name, value } in directives(server, "server-snippet") {
         if SET_IN_EACH_LOCATION.contains(&name.as_str()) {
-            draft.warn(format!(
+            builder.warn(format!(
                 "`{name}` in `server-snippet` is ignored, as in ingress-nginx: use its annotation"
             ));
         } else {
@@ -36,14 +40,14 @@ pub(super) fn add(draft: &mut Draft<'_>, rule: &PathRule<'_>, handling: &mut Han
     let protocol = rule.ingress.nginx("backend-protocol").unwrap_or_default();
     let is_grpc = matches!(protocol.to_ascii_uppercase().as_str(), "GRPC" | "GRPCS");
     for (name, value) in values {
-        if apply(&name, &value, is_grpc, handling).is_none() {
-            draft.warn(format!(
+        if apply(&name, &value, is_grpc, handler).is_none() {
+            builder.warn(format!(
                 "`{name}` in a snippet is ignored; it does not restrict access"
             ));
         }
     }
     for TuningDirective { name, .. } in directives(rule.ingress, "auth-snippet") {
-        draft.warn(format!(
+        builder.warn(format!(
             "`{name}` in `auth-snippet` is ignored; it does not restrict access"
         ));
     }
@@ -56,18 +60,18 @@ fn directives(ingress: &Ingress, annotation: &str) -> Vec<TuningDirective> {
 }
 
 /// Returns `None` if the directive has no equivalent for this backend, or an invalid value.
-fn apply(name: &str, value: &str, is_grpc: bool, handling: &mut Handling) -> Option<()> {
+fn apply(name: &str, value: &str, is_grpc: bool, handler: &mut RouteHandler) -> Option<()> {
     match (name, is_grpc) {
         ("proxy_connect_timeout", false) | ("grpc_connect_timeout", true) => {
-            handling.set_timeout("connect", &duration(value)?)
+            handler.set_timeout("connect", &duration(value)?)
         }
         ("proxy_read_timeout", false) | ("grpc_read_timeout", true) => {
             let timeout = duration(value)?;
-            handling.set_timeout("request", &timeout);
-            handling.set_timeout("idle", &timeout);
+            handler.set_timeout("request", &timeout);
+            handler.set_timeout("idle", &timeout);
         }
-        ("client_max_body_size", _) => forwarding::set_max_body(bytes(value)?, handling),
-        ("gzip", _) if value == "on" => handling.add_first_plugin("compress", json!({})),
+        ("client_max_body_size", _) => forwarding::set_max_body(bytes(value)?, handler),
+        ("gzip", _) if value == "on" => handler.add_first_plugin("compress", json!({})),
         // The gateway already behaves as these directives ask.
         ("gzip" | "proxy_buffering" | "proxy_request_buffering", _) if value == "off" => {}
         ("proxy_http_version", _) if value == "1.1" => {}

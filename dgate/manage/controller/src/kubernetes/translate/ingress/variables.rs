@@ -1,16 +1,16 @@
-//! The variables of nginx in annotations, such as `$host`, as placeholders of the gateway.
+//! Converts nginx variables in annotations, such as `$host`, to gateway placeholders.
 
 use super::rule::PathRule;
 use regex::Regex;
 use std::sync::LazyLock;
 
-/// What the gateway would take for a placeholder.
+/// Matches text that the gateway would interpret as a placeholder.
 static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"\{(raw\.)?(client|request|consumer|params)\.[^\s{}"\\]*\}"#)
         .expect("the expression is valid")
 });
 
-/// Replaces each `$name` and `${name}` of a URL by what `lookup` returns. Other braces are encoded, so they stay text.
+/// Replaces each `$name` and `${name}` in a URL with the result of `lookup`. Other braces are percent-encoded so that they remain literal.
 pub(super) fn in_url(
     text: &str,
     lookup: impl Fn(&str) -> Option<String>,
@@ -59,7 +59,7 @@ fn replace(
     Ok(replaced)
 }
 
-/// The text or the placeholder for a variable.
+/// Returns a variable's constant value or placeholder.
 pub(super) fn value(rule: &PathRule<'_>, name: &str) -> Option<String> {
     constant(rule, name).or_else(|| placeholder(name))
 }
@@ -100,7 +100,7 @@ fn placeholder(name: &str) -> Option<String> {
         "server_port" | "pass_port" | "pass_server_port" => "request.port",
         "server_protocol" => "request.protocol",
         "request_method" => "request.method",
-        // The gateway escapes each value for its place.
+        // The gateway escapes each value according to its context.
         "request_uri" | "escaped_request_uri" => "request.uri",
         "uri" | "document_uri" => "request.path",
         "args" | "query_string" => "request.query",
@@ -131,7 +131,7 @@ fn placeholder(name: &str) -> Option<String> {
     Some(format!("{{{field}}}"))
 }
 
-/// For a variable such as `http_x_user`: `header`, `query` or `cookie`, and the name there.
+/// Splits a variable such as `http_x_user` into its source (`header`, `query` or `cookie`) and field name.
 pub(super) fn request_field(variable: &str) -> Option<(&'static str, String)> {
     if !variable.chars().all(is_in_name) {
         return None;
@@ -149,7 +149,7 @@ fn is_in_name(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
 }
 
-/// Splits the text behind a `$`. The number of a group has one digit.
+/// Splits the text after a `$` into the variable name and the remainder. A capture group number is a single digit.
 fn split_name(piece: &str) -> (&str, &str) {
     if let Some(braced) = piece
         .strip_prefix('{')

@@ -1,26 +1,25 @@
-//! Decides whether a Gateway is served on the address of the release, on one of its own, or not at all. A Gateway that may be
-//! internal never gets that of the release.
+//! Decides whether a Gateway is served on the Helm release's shared address, on a dedicated address, or not at all. A Gateway that may be intended as internal never uses the shared address.
 
 use crate::kubernetes::objects::Spec;
 use crate::kubernetes::objects::gateway::Gateway;
 use crate::kubernetes::translate::verdict::Fault;
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 use std::net::IpAddr;
 
-pub(super) const OWN_ADDRESS_ADVICE: &str = "start the controller with `--gateway-ports` (`controller.gatewayPorts.enabled` in the Helm chart)";
+pub(super) const DEDICATED_ADDRESS_HINT: &str = "start the controller with `--gateway-ports` (`controller.gatewayPorts.enabled` in the Helm chart)";
 
 pub(super) const NOT_USABLE: &str = "AddressNotUsable";
 
 pub(super) enum Placement {
     Shared,
-    /// It gets a Service, with this address if it has asked for one.
-    Own(Option<String>),
+    /// The Gateway gets a dedicated Service, optionally with a requested address.
+    Dedicated(Option<String>),
     NotAccepted(Fault),
     NotProgrammed(Fault),
 }
 
 impl Placement {
-    pub(super) fn decide(view: &View<'_>, gateway: &Gateway, has_service: bool) -> Self {
+    pub(super) fn decide(view: &StoreView<'_>, gateway: &Gateway, has_service: bool) -> Self {
         let infrastructure = &gateway.infrastructure;
         if infrastructure.parameters_ref.is_some() {
             let message =
@@ -39,12 +38,14 @@ impl Placement {
             .addresses
             .iter()
             .map(|address| address.value.as_str());
-        let asked: Vec<_> = values.filter(|value| !value.is_empty()).collect();
+        let requested: Vec<_> = values.filter(|value| !value.is_empty()).collect();
         let has_infrastructure =
             !infrastructure.annotations.is_empty() || !infrastructure.labels.is_empty();
-        let other = asked.iter().find(|address| !is_of_release(view, address));
+        let other = requested
+            .iter()
+            .find(|address| !is_shared_address(view, address));
         if view.settings.spare_ports.is_none() {
-            let advice = format!("remove it, or {OWN_ADDRESS_ADVICE}");
+            let advice = format!("remove it, or {DEDICATED_ADDRESS_HINT}");
             if let Some(address) = other {
                 return Self::unusable(format!(
                     "{address} is not the address that all Gateways share: {advice}"
@@ -57,21 +58,21 @@ impl Placement {
             }
             return Self::Shared;
         }
-        match (&asked[..], other) {
-            ([], _) => Self::Own(None),
+        match (&requested[..], other) {
+            ([], _) => Self::Dedicated(None),
             (_, None) if has_infrastructure => Self::unusable(
                 "`infrastructure` cannot apply to the shared address: remove it, or `addresses`",
             ),
             (_, None) => Self::Shared,
-            // A new Service could take the address of the release away.
-            ([_], _) if !has_service && release_addresses(view).is_empty() => {
-                let message = "the Service of the release has no address yet, and this one may be it: check that load balancer";
+            // A new Service could claim the shared address before the release's Service does.
+            ([_], _) if !has_service && shared_addresses(view).is_empty() => {
+                let message = "the release's Service has no address yet and may be assigned the requested one: check its load balancer";
                 Self::NotProgrammed(Fault::new(Fault::PENDING, message))
             }
-            ([address], _) => Self::Own(Some((*address).to_owned())),
-            _ => Self::unusable(
-                "a load balancer can be asked for only one address: remove the others",
-            ),
+            ([address], _) => Self::Dedicated(Some((*address).to_owned())),
+            _ => {
+                Self::unusable("only one load balancer address can be requested: remove the others")
+            }
         }
     }
 
@@ -80,20 +81,20 @@ impl Placement {
     }
 }
 
-pub(super) fn is_of_release(view: &View<'_>, address: &str) -> bool {
-    release_addresses(view)
+pub(super) fn is_shared_address(view: &StoreView<'_>, address: &str) -> bool {
+    shared_addresses(view)
         .iter()
         .any(|known| is_same(known, address))
 }
 
-fn release_addresses<'s>(view: &View<'s>) -> &'s [String] {
+fn shared_addresses<'s>(view: &StoreView<'s>) -> &'s [String] {
     let service = view
         .settings
         .release_service
         .as_ref()
         .and_then(|key| view.spec(key));
     match service {
-        // The load balancer is not there yet.
+        // The load balancer has not been provisioned yet.
         Some(Spec::Service(service)) if service.addresses.is_empty() => {
             service.load_balancer_ip.as_slice()
         }
@@ -102,7 +103,7 @@ fn release_addresses<'s>(view: &View<'s>) -> &'s [String] {
     }
 }
 
-/// An IPv6 address has several spellings.
+/// Compares addresses, allowing for different notations of the same IPv6 address.
 pub(super) fn is_same(a: &str, b: &str) -> bool {
     a == b || a.parse::<IpAddr>().is_ok_and(|ip| b.parse() == Ok(ip))
 }

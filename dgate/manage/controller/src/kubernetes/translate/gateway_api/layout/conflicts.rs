@@ -1,17 +1,19 @@
-//! Compares the listeners that share a port. A family is a Gateway, followed by its ListenerSets from the oldest one on.
+//! Detects conflicts and overlaps between listeners that share a port.
+//!
+//! A `family` argument contains a Gateway followed by its ListenerSets, oldest first.
 
-use super::address::OWN_ADDRESS_ADVICE;
-use super::parent::{Neighbours, Parent, PlacedListener};
+use super::address::DEDICATED_ADDRESS_HINT;
+use super::parent::{Parent, PlacedListener, Siblings};
 use crate::kubernetes::objects::gateway::Listener;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::ingress::is_served;
 use crate::kubernetes::translate::matcher::covers;
 use crate::kubernetes::translate::verdict::Fault;
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 
-const HTTPS_PORT_OF_INGRESSES: u16 = 443;
+const INGRESS_HTTPS_PORT: u16 = 443;
 
-/// The listeners that take part in a port, each with its object.
+/// Returns the non-excluded listeners on a port, each with its parent object.
 fn on_port(parents: &[Parent], port: u16) -> impl Iterator<Item = (&Parent, &PlacedListener)> {
     let all = parents.iter().flat_map(|parent| {
         parent
@@ -22,8 +24,8 @@ fn on_port(parents: &[Parent], port: u16) -> impl Iterator<Item = (&Parent, &Pla
     all.filter(move |(_, listener)| listener.spec.port == port && listener.exclusion.is_none())
 }
 
-/// Excludes the listeners that conflict with one of an earlier object. Within one object there is no winner.
-pub(super) fn exclude_indistinct(family: &mut [Parent]) {
+/// Excludes listeners that conflict with an earlier object's listener. If two listeners of the same object conflict, both are excluded.
+pub(super) fn exclude_conflicting(family: &mut [Parent]) {
     for index in 0..family.len() {
         let (earlier, rest) = family.split_at_mut(index);
         for listener in &mut rest[0].listeners {
@@ -45,26 +47,26 @@ pub(super) fn exclude_indistinct(family: &mut [Parent]) {
     }
 }
 
-fn find_conflict(listener: &Listener, rivals: &[Parent], is_same_object: bool) -> Option<Fault> {
-    // Another protocol, such as UDP, is refused for itself.
+fn find_conflict(listener: &Listener, others: &[Parent], is_same_object: bool) -> Option<Fault> {
+    // An unsupported protocol such as UDP is already rejected with its own error.
     super::parent::listener_kinds(listener).ok()?;
-    for (parent, rival) in on_port(rivals, listener.port) {
-        let rival = &rival.spec;
-        if std::ptr::eq(rival, listener) {
+    for (parent, other) in on_port(others, listener.port) {
+        let other = &other.spec;
+        if std::ptr::eq(other, listener) {
             continue;
         }
-        let has_same_protocol = rival.protocol == listener.protocol;
-        let can_share_port = has_same_protocol || (has_tls(rival) && has_tls(listener));
+        let has_same_protocol = other.protocol == listener.protocol;
+        let can_share_port = has_same_protocol || (has_tls(other) && has_tls(listener));
         let (reason, clash) = if !can_share_port {
             (Fault::PROTOCOL_CONFLICT, "another protocol")
-        } else if rival.hostname == listener.hostname && (has_same_protocol || !is_same_object) {
+        } else if other.hostname == listener.hostname && (has_same_protocol || !is_same_object) {
             (Fault::HOSTNAME_CONFLICT, "the same hosts")
         } else {
             continue;
         };
         let message = format!(
             "the listener `{}` of {} has {clash} on port {}",
-            rival.name, parent.key, rival.port
+            other.name, parent.key, other.port
         );
         return Some(Fault::new(reason, message));
     }
@@ -79,24 +81,23 @@ fn have_common_hosts(a: &Listener, b: &Listener) -> bool {
     covers(&a.hostname, &b.hostname) || covers(&b.hostname, &a.hostname)
 }
 
-/// On the shared address, one handshake decides for all Gateways of a host. Excludes the listeners that would need another one
-/// than an older Gateway.
-pub(super) fn exclude_other_validations(family: &mut [Parent], older: &[Parent]) {
+/// Excludes listeners whose client certificate validation differs from an older Gateway's. On the shared address, one TLS configuration applies to all Gateways for a host.
+pub(super) fn exclude_mtls_conflicts(family: &mut [Parent], older: &[Parent]) {
     for listener in family.iter_mut().flat_map(|parent| &mut parent.listeners) {
         if listener.accepted().is_some() || !listener.spec.terminates_tls() {
             continue;
         }
-        let mtls = listener.clients.as_ref().map(|check| &check.mtls);
-        let rival = on_port(older, listener.spec.port).find(|(parent, rival)| {
-            parent.own_addresses.is_none()
-                && rival.spec.terminates_tls()
-                && rival.accepted().is_none()
-                && have_common_hosts(&rival.spec, &listener.spec)
-                && rival.clients.as_ref().map(|check| &check.mtls) != mtls
+        let mtls = listener.client_validation.as_ref().map(|check| &check.mtls);
+        let other = on_port(older, listener.spec.port).find(|(parent, other)| {
+            parent.dedicated_addresses.is_none()
+                && other.spec.terminates_tls()
+                && other.accepted().is_none()
+                && have_common_hosts(&other.spec, &listener.spec)
+                && other.client_validation.as_ref().map(|check| &check.mtls) != mtls
         });
-        if let Some((parent, _)) = rival {
+        if let Some((parent, _)) = other {
             let message = format!(
-                "the older {} validates the clients of these hosts differently: use other hosts, or {OWN_ADDRESS_ADVICE}",
+                "the older {} validates the clients of these hosts differently: use other hosts, or {DEDICATED_ADDRESS_HINT}",
                 parent.gateway
             );
             listener.exclusion = Some(Fault::new(Fault::HOSTNAME_CONFLICT, message));
@@ -104,18 +105,18 @@ pub(super) fn exclude_other_validations(family: &mut [Parent], older: &[Parent])
     }
 }
 
-/// Excludes the listeners on the shared address that would ask the clients of an older Ingress for a certificate.
-pub(super) fn exclude_hosts_of_ingresses(view: &View<'_>, family: &mut [Parent]) {
+/// Excludes listeners on the shared address that would impose client certificates on an older Ingress.
+pub(super) fn exclude_ingress_conflicts(view: &StoreView<'_>, family: &mut [Parent]) {
     for parent in family {
         let created = view.get(&parent.key).map_or(0, |object| object.created);
         for listener in &mut parent.listeners {
-            if listener.clients.is_some()
+            if listener.client_validation.is_some()
                 && listener.accepted().is_none()
-                && listener.spec.port == HTTPS_PORT_OF_INGRESSES
+                && listener.spec.port == INGRESS_HTTPS_PORT
                 && let Some(ingress) = older_ingress(view, &listener.spec.hostname, created)
             {
                 let message = format!(
-                    "the clients of the older {ingress} would need a certificate too: use another `hostname`, or {OWN_ADDRESS_ADVICE}"
+                    "the clients of the older {ingress} would need a certificate too: use another `hostname`, or {DEDICATED_ADDRESS_HINT}"
                 );
                 listener.exclusion = Some(Fault::new(Fault::HOSTNAME_CONFLICT, message));
             }
@@ -123,7 +124,7 @@ pub(super) fn exclude_hosts_of_ingresses(view: &View<'_>, family: &mut [Parent])
     }
 }
 
-fn older_ingress<'s>(view: &View<'s>, hostname: &str, created: i64) -> Option<&'s ObjectKey> {
+fn older_ingress<'s>(view: &StoreView<'s>, hostname: &str, created: i64) -> Option<&'s ObjectKey> {
     for (key, object) in view.by_age(ObjectKind::Ingress) {
         if object.created < created
             && let Spec::Ingress(ingress) = &object.spec
@@ -138,41 +139,41 @@ fn older_ingress<'s>(view: &View<'s>, hostname: &str, created: i64) -> Option<&'
     None
 }
 
-pub(super) fn note_neighbours(family: &mut [Parent]) {
+pub(super) fn compute_siblings(family: &mut [Parent]) {
     let listeners = family.iter().flat_map(|parent| &parent.listeners);
     let found: Vec<_> = listeners
-        .map(|listener| neighbours_of(listener, family))
+        .map(|listener| find_siblings(listener, family))
         .collect();
-    for (listener, neighbours) in family
+    for (listener, siblings) in family
         .iter_mut()
         .flat_map(|parent| &mut parent.listeners)
         .zip(found)
     {
-        listener.neighbours = neighbours;
+        listener.siblings = siblings;
     }
 }
 
-fn neighbours_of(listener: &PlacedListener, family: &[Parent]) -> Neighbours {
-    let mut neighbours = Neighbours::default();
+fn find_siblings(listener: &PlacedListener, family: &[Parent]) -> Siblings {
+    let mut siblings = Siblings::default();
     if listener.exclusion.is_some() {
-        return neighbours;
+        return siblings;
     }
     let own = &listener.spec;
-    let mut has_https_twin = false;
+    let mut has_https_on_same_host = false;
     for (_, other) in on_port(family, own.port).filter(|(_, other)| !std::ptr::eq(*other, listener))
     {
         let other = &other.spec;
-        neighbours.exist = true;
-        neighbours.overlap |=
+        siblings.exist = true;
+        siblings.overlap |=
             own.protocol == "HTTPS" && other.protocol == "HTTPS" && have_common_hosts(own, other);
         if own.hostname == other.hostname {
-            has_https_twin |= other.protocol == "HTTPS";
+            has_https_on_same_host |= other.protocol == "HTTPS";
         } else if covers(&own.hostname, &other.hostname) {
-            neighbours.narrower.push(other.hostname.clone());
+            siblings.narrower.push(other.hostname.clone());
         } else {
-            neighbours.has_wider |= covers(&other.hostname, &own.hostname);
+            siblings.has_wider |= covers(&other.hostname, &own.hostname);
         }
     }
-    neighbours.has_wider &= !has_https_twin;
-    neighbours
+    siblings.has_wider &= !has_https_on_same_host;
+    siblings
 }

@@ -1,7 +1,6 @@
-//! Places the listeners of all Gateways and ListenerSets on the listeners of the one gateway.
+//! Assigns the listeners of all Gateways and ListenerSets to DGate's listener ports.
 //!
-//! They compete for ports and hosts, so this is done for all of them at once. A route is translated again only if the result for
-//! one of its parents has changed.
+//! Listeners compete for ports and hosts, so the layout is computed for all of them together. A route is translated again only if the result for one of its parents changes.
 
 mod address;
 mod conflicts;
@@ -9,35 +8,35 @@ mod parent;
 mod services;
 
 pub(super) use parent::{Parent, PlacedListener, names_kind, route_kinds};
-pub(crate) use services::{GatewayServices, ListenerUse, WantedService};
+pub(crate) use services::{DesiredService, GatewayServices, ListenerUse};
 
 use super::certificates::{BackendIdentity, ClientCheck};
-use super::class::{Responsible, responsible_for};
+use super::class::{ClassOwner, class_owner};
 use crate::kubernetes::objects::gateway::{Gateway, Listener, ListenerSet};
 use crate::kubernetes::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::Settings;
 use crate::kubernetes::store::Topic;
-use crate::kubernetes::translate::part::ValidatedHosts;
+use crate::kubernetes::translate::translation::ValidatedHosts;
 use crate::kubernetes::translate::verdict::Fault;
-use crate::kubernetes::translate::view::{Reads, View};
+use crate::kubernetes::translate::view::{Dependencies, StoreView};
 use address::Placement;
-use parent::{Neighbours, listener_kinds};
+use parent::{Siblings, listener_kinds};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(in crate::kubernetes::translate) struct Layout {
-    /// Only those of this controller.
+    /// The Gateways and ListenerSets that this controller serves.
     pub(crate) parents: BTreeMap<ObjectKey, Parent>,
     pub(crate) services: GatewayServices,
     pub(crate) validated_hosts: Vec<ValidatedHosts>,
-    pub(crate) reads: Reads,
+    pub(crate) reads: Dependencies,
 }
 
 /// The ListenerSets of one Gateway, the oldest one first.
 type Sets<'s> = Vec<(&'s ObjectKey, &'s ListenerSet)>;
 
 impl Layout {
-    pub(crate) fn new(view: View<'_>) -> Self {
+    pub(crate) fn new(view: StoreView<'_>) -> Self {
         let mut services = GatewayServices::read(&view);
         let mut sets = sets_by_gateway(&view);
         let mut placed = Vec::new();
@@ -46,13 +45,13 @@ impl Layout {
                 continue;
             };
             let service = services::service_key(view.settings, key, object);
-            match responsible_for(&view, gateway) {
-                Responsible::ThisController => {}
-                Responsible::Nobody => {
-                    services.kept.extend(service);
+            match class_owner(&view, gateway) {
+                ClassOwner::ThisController => {}
+                ClassOwner::Unowned => {
+                    services.retained.extend(service);
                     continue;
                 }
-                Responsible::OtherInstallation | Responsible::OtherController => continue,
+                ClassOwner::OtherInstallation | ClassOwner::OtherController => continue,
             }
             let has_service = service.as_ref().is_some_and(|key| view.get(key).is_some());
             let placement = Placement::decide(&view, gateway, has_service);
@@ -63,27 +62,27 @@ impl Layout {
                 placement: &placement,
             };
             let mut family = reader.read(sets.remove(key).unwrap_or_default());
-            conflicts::exclude_indistinct(&mut family);
+            conflicts::exclude_conflicting(&mut family);
             match (placement, service) {
                 (Placement::Shared, _) => {
-                    conflicts::exclude_other_validations(&mut family, &placed);
-                    conflicts::exclude_hosts_of_ingresses(&view, &mut family);
+                    conflicts::exclude_mtls_conflicts(&mut family, &placed);
+                    conflicts::exclude_ingress_conflicts(&view, &mut family);
                 }
-                (Placement::Own(address), Some(service)) => {
-                    services.kept.insert(service.clone());
-                    let wanted = WantedService {
+                (Placement::Dedicated(address), Some(service)) => {
+                    services.retained.insert(service.clone());
+                    let desired = DesiredService {
                         key: service,
                         gateway: key.clone(),
                         address,
                         infrastructure: gateway.infrastructure.clone(),
-                        ports: services::wanted_ports(&family),
+                        ports: services::desired_ports(&family),
                     };
-                    services.place(&view, wanted, &mut family);
+                    services.place(&view, desired, &mut family);
                 }
-                (_, service) => services.kept.extend(service),
+                (_, service) => services.retained.extend(service),
             }
-            refuse_sets_of_invalid_gateway(&mut family);
-            conflicts::note_neighbours(&mut family);
+            reject_sets_of_invalid_gateway(&mut family);
+            conflicts::compute_siblings(&mut family);
             placed.extend(family);
         }
         Self {
@@ -93,20 +92,20 @@ impl Layout {
                 .map(|parent| (parent.key.clone(), parent))
                 .collect(),
             services,
-            reads: view.into_reads(),
+            reads: view.into_dependencies(),
         }
     }
 
-    pub(super) fn parent(&self, view: &View<'_>, key: &ObjectKey) -> Option<&Parent> {
-        view.note(&Topic::Listeners(key));
+    pub(super) fn parent(&self, view: &StoreView<'_>, key: &ObjectKey) -> Option<&Parent> {
+        view.record(&Topic::Listeners(key));
         let parent = self.parents.get(key)?;
         // Whatever uses a listener also depends on the listener's inputs.
         for input in &parent.inputs {
             view.get(input);
         }
         if !parent.inputs.is_empty() {
-            view.note_parent_version(&parent.key);
-            view.note_parent_version(&parent.gateway);
+            view.record_parent_version(&parent.key);
+            view.record_parent_version(&parent.gateway);
         }
         Some(parent)
     }
@@ -124,7 +123,7 @@ fn validated_hosts(parents: &[Parent]) -> Vec<ValidatedHosts> {
     let mut all = Vec::new();
     for parent in parents {
         for listener in &parent.listeners {
-            if listener.clients.is_some()
+            if listener.client_validation.is_some()
                 && let Ok(port) = listener.served_port()
             {
                 all.push(ValidatedHosts {
@@ -138,11 +137,11 @@ fn validated_hosts(parents: &[Parent]) -> Vec<ValidatedHosts> {
     all
 }
 
-fn sets_by_gateway<'s>(view: &View<'s>) -> BTreeMap<ObjectKey, Sets<'s>> {
+fn sets_by_gateway<'s>(view: &StoreView<'s>) -> BTreeMap<ObjectKey, Sets<'s>> {
     let mut sets = BTreeMap::<_, Sets<'s>>::new();
     for (key, object) in view.by_age(ObjectKind::ListenerSet) {
         if let Spec::ListenerSet(set) = &object.spec
-            && set.parent_ref.is_to(GATEWAY_GROUP, "Gateway")
+            && set.parent_ref.has_kind(GATEWAY_GROUP, "Gateway")
         {
             sets.entry(gateway_of(key, set))
                 .or_default()
@@ -152,7 +151,7 @@ fn sets_by_gateway<'s>(view: &View<'s>) -> BTreeMap<ObjectKey, Sets<'s>> {
     sets
 }
 
-fn refuse_sets_of_invalid_gateway(family: &mut [Parent]) {
+fn reject_sets_of_invalid_gateway(family: &mut [Parent]) {
     let [gateway, sets @ ..] = family else { return };
     if gateway.accepted.is_none()
         && gateway
@@ -171,9 +170,9 @@ fn refuse_sets_of_invalid_gateway(family: &mut [Parent]) {
     }
 }
 
-/// Reads a Gateway and its ListenerSets, each without regard to the others.
+/// Reads a Gateway and its ListenerSets without resolving conflicts.
 struct FamilyReader<'r> {
-    view: &'r View<'r>,
+    view: &'r StoreView<'r>,
     key: &'r ObjectKey,
     gateway: &'r Gateway,
     placement: &'r Placement,
@@ -186,9 +185,12 @@ impl FamilyReader<'_> {
         let allowed = &self.gateway.allowed_listeners.namespaces;
         for (key, set) in sets {
             let mut parent = self.parent(key, &set.listeners, &identity);
-            if !self.view.admits(self.key, allowed, "None", &key.namespace) {
+            if !self
+                .view
+                .allows_namespace(self.key, allowed, "None", &key.namespace)
+            {
                 let message = format!(
-                    "`allowedListeners` of {} does not have the namespace {}",
+                    "`allowedListeners` of {} does not include the namespace {}",
                     self.key, key.namespace
                 );
                 parent.accepted = Some(Fault::new("NotAllowed", message));
@@ -214,7 +216,7 @@ impl FamilyReader<'_> {
             gateway: self.key.clone(),
             accepted: None,
             programmed: None,
-            own_addresses: Some(Vec::new()),
+            dedicated_addresses: Some(Vec::new()),
             identity: identity.clone(),
             inputs: BTreeSet::new(),
             listeners: listeners
@@ -223,8 +225,8 @@ impl FamilyReader<'_> {
                 .collect(),
         };
         match self.placement {
-            Placement::Shared => parent.own_addresses = None,
-            Placement::Own(_) => {}
+            Placement::Shared => parent.dedicated_addresses = None,
+            Placement::Dedicated(_) => {}
             Placement::NotAccepted(fault) => parent.accepted = Some(fault.clone()),
             Placement::NotProgrammed(fault) => parent.programmed = Some(fault.clone()),
         }
@@ -239,20 +241,22 @@ impl FamilyReader<'_> {
                 exclusion = port.clone().err();
                 port
             }
-            Placement::Own(_) => Err(Fault::new(Fault::PENDING, "the Gateway has no Service yet")),
+            Placement::Dedicated(_) => {
+                Err(Fault::new(Fault::PENDING, "the Gateway has no Service yet"))
+            }
             Placement::NotAccepted(fault) | Placement::NotProgrammed(fault) => Err(fault.clone()),
         };
         PlacedListener {
             spec: listener.clone(),
             exclusion,
-            clients: ClientCheck::read(self.view, self.key, self.gateway, listener),
+            client_validation: ClientCheck::read(self.view, self.key, self.gateway, listener),
             port,
-            neighbours: Neighbours::default(),
+            siblings: Siblings::default(),
         }
     }
 }
 
-/// The port of the gateway that serves a listener on the address of the release.
+/// Returns the DGate port that serves a listener on the shared address.
 fn shared_port(settings: &Settings, listener: &Listener) -> Result<u16, Fault> {
     let kinds = listener_kinds(listener)?;
     let Listener { port, protocol, .. } = listener;

@@ -1,4 +1,4 @@
-//! A Gateway or a ListenerSet after all conflicts are settled: where each of its listeners is served, or why it is not.
+//! A Gateway or ListenerSet after conflict resolution, with the assigned port or the error for each listener.
 
 use crate::kubernetes::objects::gateway::{Listener, Reference};
 use crate::kubernetes::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind};
@@ -11,11 +11,11 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The priorities of the domains of listeners. No object can lift `mtls` with a more specific host.
+/// Listener domain priorities. Domains with `mtls` rank higher, so another object cannot bypass client validation with a more specific host.
 const WITH_MTLS: i32 = -100;
 const WITHOUT_MTLS: i32 = -500_000;
 
-/// What routes attach to.
+/// A Gateway or ListenerSet that routes can attach to.
 #[derive(PartialEq)]
 pub(crate) struct Parent {
     pub(crate) key: ObjectKey,
@@ -23,8 +23,8 @@ pub(crate) struct Parent {
     pub(crate) gateway: ObjectKey,
     pub(crate) accepted: Condition,
     pub(crate) programmed: Condition,
-    /// `None` on the shared address.
-    pub(crate) own_addresses: Option<Vec<String>>,
+    /// The dedicated addresses, or `None` if the shared address is used.
+    pub(crate) dedicated_addresses: Option<Vec<String>>,
     pub(crate) identity: BackendIdentity,
     pub(crate) listeners: Vec<PlacedListener>,
     /// The objects that contain the Gateway's CAs and client certificate.
@@ -34,23 +34,23 @@ pub(crate) struct Parent {
 #[derive(PartialEq)]
 pub(crate) struct PlacedListener {
     pub(crate) spec: Listener,
-    /// Why it takes no part in its port: its protocol, the port, or a conflict.
+    /// Why the listener is excluded: an unsupported protocol, an unavailable port or a conflict.
     pub(crate) exclusion: Condition,
-    pub(crate) clients: Option<ClientCheck>,
-    /// That of the gateway's listener.
+    pub(crate) client_validation: Option<ClientCheck>,
+    /// The assigned DGate listener port.
     pub(crate) port: Result<u16, Fault>,
-    pub(crate) neighbours: Neighbours,
+    pub(crate) siblings: Siblings,
 }
 
 /// The other listeners on the same port of a Gateway and its ListenerSets.
 #[derive(Default, PartialEq)]
-pub(crate) struct Neighbours {
+pub(crate) struct Siblings {
     pub(crate) exist: bool,
-    /// The host names of those that take a part of its hosts.
+    /// The more specific hostnames that take precedence over this listener.
     pub(crate) narrower: Vec<String>,
-    /// Whether its hosts would go to a wider one without it.
+    /// Whether a broader listener would receive this listener's hosts in its absence.
     pub(crate) has_wider: bool,
-    /// Whether it is an HTTPS listener that has hosts in common with another one.
+    /// Whether this HTTPS listener shares hosts with another HTTPS listener.
     pub(crate) overlap: bool,
 }
 
@@ -58,15 +58,15 @@ impl PlacedListener {
     pub(crate) fn accepted(&self) -> Condition {
         self.exclusion
             .clone()
-            .or_else(|| self.clients.as_ref()?.refusal())
+            .or_else(|| self.client_validation.as_ref()?.rejection())
     }
 
-    /// The port on which its routes are served.
+    /// Returns the port on which the listener's routes are served.
     pub(crate) fn served_port(&self) -> Result<u16, Fault> {
         self.accepted().map_or_else(|| self.port.clone(), Err)
     }
 
-    /// Its hosts, as the pattern of a domain or a stream.
+    /// Returns the listener's hostname as a domain or stream pattern.
     pub(crate) fn pattern(&self) -> &str {
         if self.spec.hostname.is_empty() {
             "*"
@@ -75,21 +75,20 @@ impl PlacedListener {
         }
     }
 
-    /// The domain that validates its clients, and keeps its connections apart from those of its neighbours. A stream that ends
-    /// TLS needs one too, also while its certificate is missing.
+    /// Builds the domain that validates client certificates and isolates this listener's connections from other listeners on the port. A stream that terminates TLS also needs the domain, even while its certificate is missing.
     pub(crate) fn domain(&self, parent: &ObjectKey) -> Option<Arc<Resource>> {
         let port = self.served_port().ok()?;
         let is_needed =
-            self.clients.is_some() || self.neighbours.exist || self.spec.protocol == "TLS";
+            self.client_validation.is_some() || self.siblings.exist || self.spec.protocol == "TLS";
         if !self.spec.terminates_tls() || !is_needed {
             return None;
         }
         let mut fields = json!({"patterns": [self.pattern()], "ports": [port], "acme": false, "priority": WITHOUT_MTLS});
-        if let Some(clients) = &self.clients {
-            fields["mtls"] = clients.mtls.clone();
+        if let Some(client_validation) = &self.client_validation {
+            fields["mtls"] = client_validation.mtls.clone();
             fields["priority"] = json!(WITH_MTLS);
         }
-        // Gateways on the shared address can have equal listeners, which then have one domain.
+        // Identical listeners on the shared address map to the same domain key.
         let key = ResourceKey::new(
             Kind::Domain,
             ["listener", &self.spec.hostname],
@@ -99,7 +98,7 @@ impl PlacedListener {
     }
 }
 
-/// The kinds of the gateway's listeners that can serve a listener, the usual one first.
+/// Returns the kinds of DGate listener that can serve a Gateway listener, in order of preference.
 pub(crate) fn listener_kinds(listener: &Listener) -> Result<&'static [ListenerKind], Fault> {
     match listener.protocol.as_str() {
         "HTTP" => Ok(&[ListenerKind::Http]),
@@ -128,5 +127,5 @@ pub(crate) fn route_kinds(listener: &Listener) -> Vec<ObjectKind> {
 }
 
 pub(crate) fn names_kind(reference: &Reference, kind: ObjectKind) -> bool {
-    reference.is_to(GATEWAY_GROUP, kind.name())
+    reference.has_kind(GATEWAY_GROUP, kind.name())
 }

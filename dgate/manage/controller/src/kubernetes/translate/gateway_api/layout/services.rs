@@ -1,28 +1,29 @@
-//! The Services of Gateways with an address of their own. Their `targetPort`s are the only record of who has which spare
-//! listener, so all pods serve a Gateway on the same ones.
+//! Reads listener assignments from the Services of Gateways with a dedicated address.
+//!
+//! The Services' `targetPort` fields are the single source of truth, so all pods serve a Gateway on the same listeners.
 
-use super::address::{NOT_USABLE, is_of_release, is_same};
+use super::address::{NOT_USABLE, is_same, is_shared_address};
 use super::parent::{Parent, listener_kinds};
 use crate::kubernetes::objects::gateway::{Infrastructure, Listener};
 use crate::kubernetes::objects::{Object, ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::{ListenerKind, Settings};
 use crate::kubernetes::translate::verdict::Fault;
-use crate::kubernetes::translate::view::View;
+use crate::kubernetes::translate::view::StoreView;
 use crate::resource::unique_name;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The name of a Service has at most 63 characters: these, and a digest.
+/// The length of the readable part of a Service name, leaving room for a digest within the 63-character limit.
 const READABLE_LENGTH: usize = 46;
 
-/// A port of a Service that leads to a listener.
+/// A Service port that targets a DGate listener.
 #[derive(Clone, PartialEq)]
 pub(crate) struct ListenerUse {
     pub(crate) service: ObjectKey,
     pub(crate) port: u16,
 }
 
-pub(crate) struct WantedService {
+pub(crate) struct DesiredService {
     pub(crate) key: ObjectKey,
     pub(crate) gateway: ObjectKey,
     pub(crate) address: Option<String>,
@@ -32,15 +33,15 @@ pub(crate) struct WantedService {
 
 #[derive(Default)]
 pub(crate) struct GatewayServices {
-    /// That of the oldest Gateway first.
-    pub(crate) wanted: Vec<WantedService>,
-    /// Those that must not be deleted. A Gateway with a mistake keeps its Service, and so its address.
-    pub(crate) kept: BTreeSet<ObjectKey>,
-    /// By listener. If there are several, the first one may keep it.
+    /// The desired Services, ordered from the oldest Gateway to the newest.
+    pub(crate) desired: Vec<DesiredService>,
+    /// The Services that must not be deleted. An invalid Gateway keeps its Service and therefore its address.
+    pub(crate) retained: BTreeSet<ObjectKey>,
+    /// The Service ports that target each listener. If there are several, the first one keeps the listener.
     pub(crate) uses: BTreeMap<u16, Vec<ListenerUse>>,
 }
 
-/// With the uid in its name, a new internal Gateway cannot get the public Service of a deleted one.
+/// Returns the key of a Gateway's Service. The name depends on the UID, so a new internal Gateway cannot inherit a deleted Gateway's public Service.
 pub(super) fn service_key(
     settings: &Settings,
     gateway: &ObjectKey,
@@ -58,7 +59,7 @@ pub(super) fn service_key(
 }
 
 /// The kind of listener that each port of a Gateway and its ListenerSets needs.
-pub(super) fn wanted_ports(family: &[Parent]) -> BTreeMap<u16, ListenerKind> {
+pub(super) fn desired_ports(family: &[Parent]) -> BTreeMap<u16, ListenerKind> {
     let mut ports = BTreeMap::new();
     for listener in family.iter().flat_map(|parent| &parent.listeners) {
         if listener.exclusion.is_none()
@@ -72,7 +73,7 @@ pub(super) fn wanted_ports(family: &[Parent]) -> BTreeMap<u16, ListenerKind> {
 }
 
 impl GatewayServices {
-    pub(super) fn read(view: &View<'_>) -> Self {
+    pub(super) fn read(view: &StoreView<'_>) -> Self {
         let mut services = Self::default();
         let settings = view.settings;
         let Some(release) = settings
@@ -104,40 +105,45 @@ impl GatewayServices {
         services
     }
 
-    /// Gives a Gateway and its ListenerSets the listeners and the addresses that its Service has now.
-    pub(super) fn place(&mut self, view: &View<'_>, wanted: WantedService, family: &mut [Parent]) {
-        let addresses = wanted.usable_addresses(view);
+    /// Assigns the Service's current listeners and addresses to a Gateway and its ListenerSets.
+    pub(super) fn place(
+        &mut self,
+        view: &StoreView<'_>,
+        desired: DesiredService,
+        family: &mut [Parent],
+    ) {
+        let addresses = desired.usable_addresses(view);
         for parent in family.iter_mut().filter(|parent| parent.accepted.is_none()) {
             for listener in parent
                 .listeners
                 .iter_mut()
                 .filter(|listener| listener.exclusion.is_none())
             {
-                let port = self.listener_for(view, &wanted, &listener.spec);
+                let port = self.listener_for(view, &desired, &listener.spec);
                 listener.port = port.and_then(|port| addresses.clone().map(|_| port));
                 if let Err(fault) = &listener.port {
                     parent.programmed.get_or_insert_with(|| fault.clone());
                 }
             }
-            parent.own_addresses = Some(addresses.clone().unwrap_or_default());
+            parent.dedicated_addresses = Some(addresses.clone().unwrap_or_default());
         }
-        self.wanted.push(wanted);
+        self.desired.push(desired);
     }
 
     fn listener_for(
         &self,
-        view: &View<'_>,
-        wanted: &WantedService,
+        view: &StoreView<'_>,
+        desired: &DesiredService,
         listener: &Listener,
     ) -> Result<u16, Fault> {
         let settings = view.settings;
         let kinds = listener_kinds(listener)?;
         let port = listener.port;
         let own = [ListenerUse {
-            service: wanted.key.clone(),
+            service: desired.key.clone(),
             port,
         }];
-        // A listener that two Services name would be reachable on both addresses.
+        // Require exclusive use, because a listener targeted by two Services would be reachable on both addresses.
         if let Some((&found, _)) = self.uses.iter().find(|(_, uses)| **uses == own)
             && settings.is_spare(found)
             && settings.has_listener(found, kinds)
@@ -152,7 +158,7 @@ impl GatewayServices {
                 format!("{release} does not exist: correct `--publish-service`"),
             ));
         }
-        let kind = wanted.ports.get(&port).copied().unwrap_or(kinds[0]);
+        let kind = desired.ports.get(&port).copied().unwrap_or(kinds[0]);
         if settings
             .spare_listeners(kind)
             .all(|spare| self.uses.contains_key(&spare))
@@ -165,18 +171,18 @@ impl GatewayServices {
         }
         Err(Fault::new(
             Fault::PENDING,
-            format!("{} does not have port {port} yet", wanted.key),
+            format!("{} does not have port {port} yet", desired.key),
         ))
     }
 }
 
-impl WantedService {
-    /// Some load balancers ignore `loadBalancerIP`, and the address that they choose may be a public one.
-    fn usable_addresses(&self, view: &View<'_>) -> Result<Vec<String>, Fault> {
+impl DesiredService {
+    /// Returns the Service's addresses if they are safe to serve on. Some load balancers ignore `loadBalancerIP` and may assign a public address instead.
+    fn usable_addresses(&self, view: &StoreView<'_>) -> Result<Vec<String>, Fault> {
         let service = &self.key;
         if view.is_stalled(service) {
             let message = format!(
-                "{service} has not got `infrastructure`, and may be public: see the log of the controller"
+                "{service} is missing the `infrastructure` metadata and may be public: see the controller log"
             );
             return Err(Fault::new("Invalid", message));
         }
@@ -186,16 +192,17 @@ impl WantedService {
         };
         if let Some(shared) = addresses
             .iter()
-            .find(|address| is_of_release(view, address))
+            .find(|address| is_shared_address(view, address))
         {
-            let message =
-                format!("{service} has got the shared address {shared}: check its annotations");
+            let message = format!(
+                "{service} was assigned the shared address {shared}: check its annotations"
+            );
             return Err(Fault::new(NOT_USABLE, message));
         }
-        let Some(asked) = &self.address else {
+        let Some(requested) = &self.address else {
             return Ok(addresses);
         };
-        if addresses.iter().any(|address| is_same(address, asked)) {
+        if addresses.iter().any(|address| is_same(address, requested)) {
             return Ok(addresses);
         }
         let reason = if addresses.is_empty() {
@@ -206,7 +213,7 @@ impl WantedService {
         Err(Fault::new(
             reason,
             format!(
-                "the load balancer has not given {asked} to {service}: see the events of that Service"
+                "the load balancer has not assigned {requested} to {service}: see the Service's events"
             ),
         ))
     }

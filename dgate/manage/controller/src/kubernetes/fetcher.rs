@@ -1,11 +1,10 @@
-//! Reads the Secrets, ConfigMaps and Filters that other objects refer to. Their watch has only metadata, so the others never
-//! reach this process.
+//! Fetches referenced Secrets, ConfigMaps and Filters on demand. Their watches carry only metadata, so unreferenced objects are never loaded.
 //!
 //! An API error never means that an object is missing. The store keeps the last version, or marks the object as unavailable
 //! if there is none, and the read is retried in the background.
 
 use super::client::{RequestError, api_resource, request};
-use super::objects::{ObjectKey, ObjectKind, Received, is_name};
+use super::objects::{ApiObject, ObjectKey, ObjectKind, is_name};
 use super::store::Store;
 use super::watch::Scope;
 use kube::api::DynamicObject;
@@ -23,12 +22,12 @@ const PARALLEL_READS: usize = 16;
 const PARALLEL_RETRIES: usize = 4;
 
 /// `Ok(None)` if the object does not exist.
-type ReadResult = Result<Option<Received>, RequestError>;
+type ReadResult = Result<Option<ApiObject>, RequestError>;
 
-pub(super) struct Demand {
+pub(super) struct ObjectFetcher {
     client: Client,
     /// All referenced objects, whether or not they exist.
-    wanted: HashSet<ObjectKey>,
+    referenced: HashSet<ObjectKey>,
     /// The objects that have never been read successfully.
     unknown: BTreeSet<ObjectKey>,
     /// The objects to read next.
@@ -42,11 +41,11 @@ pub(super) struct Demand {
     retry_permits: Arc<Semaphore>,
 }
 
-impl Demand {
+impl ObjectFetcher {
     pub(super) fn new(client: Client) -> Self {
         Self {
             client,
-            wanted: HashSet::new(),
+            referenced: HashSet::new(),
             unknown: BTreeSet::new(),
             outdated: HashSet::new(),
             failed: BTreeMap::new(),
@@ -57,18 +56,18 @@ impl Demand {
         }
     }
 
-    /// Sets the objects that others refer to. Returns whether some of them have to be read first.
-    pub(super) fn want(&mut self, keys: &HashSet<&ObjectKey>, store: &mut Store) -> bool {
-        let new = keys.iter().filter(|key| !self.wanted.contains(**key));
+    /// Sets the referenced objects. Returns whether any of them must be read before translation can finish.
+    pub(super) fn set_referenced(&mut self, keys: &HashSet<&ObjectKey>, store: &mut Store) -> bool {
+        let new = keys.iter().filter(|key| !self.referenced.contains(**key));
         let new: Vec<ObjectKey> = new.map(|key| (*key).clone()).collect();
-        // A translation stops at the first missing object, so it may need more than it has asked for yet.
+        // A translation stops at the first missing object, so `keys` may be incomplete. Do not evict anything yet.
         if !new.is_empty() {
-            self.wanted.extend(new.iter().cloned());
+            self.referenced.extend(new.iter().cloned());
             self.unknown.extend(new.iter().cloned());
             self.outdated.extend(new);
             return true;
         }
-        for key in self.wanted.extract_if(|key| !keys.contains(key)) {
+        for key in self.referenced.extract_if(|key| !keys.contains(key)) {
             self.unknown.remove(&key);
             self.outdated.remove(&key);
             self.failed.remove(&key);
@@ -77,18 +76,23 @@ impl Demand {
         false
     }
 
-    /// Notes the version that the watch has seen. `None` stands for a deletion.
-    pub(super) fn note_version(&mut self, key: ObjectKey, version: Option<&str>, store: &Store) {
+    /// Records the resource version reported by the watch. `None` indicates a deletion.
+    pub(super) fn record_version(&mut self, key: ObjectKey, version: Option<&str>, store: &Store) {
         let known = store
             .received(&key)
             .map(|received| received.resource_version.as_str());
-        if self.wanted.contains(&key) && (known != version || self.in_flight.contains(&key)) {
+        if self.referenced.contains(&key) && (known != version || self.in_flight.contains(&key)) {
             self.outdated.insert(key);
         }
     }
 
-    /// Notes a complete list of the watch.
-    pub(super) fn note_list(&mut self, scope: &Scope, keys: &HashSet<ObjectKey>, store: &Store) {
+    /// Marks cached objects as outdated if they are absent from the watch's full listing.
+    pub(super) fn record_listing(
+        &mut self,
+        scope: &Scope,
+        keys: &HashSet<ObjectKey>,
+        store: &Store,
+    ) {
         let known = store.all(scope.kind, scope.namespace.as_deref());
         let gone = known.into_iter().filter(|(key, _)| !keys.contains(key));
         self.outdated.extend(gone.map(|(key, _)| key.clone()));
@@ -156,7 +160,7 @@ impl Demand {
         };
         let (key, result) = joined.expect("reads are not aborted, and return their errors");
         self.in_flight.remove(&key);
-        if !self.wanted.contains(&key) {
+        if !self.referenced.contains(&key) {
             return key;
         }
         match result {
@@ -178,7 +182,7 @@ impl Demand {
 }
 
 async fn read_one(client: Client, key: &ObjectKey) -> ReadResult {
-    // Such a name comes from an annotation or a Filter. It would change the URL.
+    // Names from annotations and Filters are not validated by Kubernetes, and an invalid one could alter the request URL.
     if !is_name(&key.name) {
         return Ok(None);
     }
@@ -186,7 +190,7 @@ async fn read_one(client: Client, key: &ObjectKey) -> ReadResult {
     let api: Api<DynamicObject> = Api::namespaced_with(client, &key.namespace, &resource);
     let read = async {
         match api.get(&key.name).await {
-            Ok(object) => Ok(Some(Received::new(key.kind, object))),
+            Ok(object) => Ok(Some(ApiObject::new(key.kind, object))),
             // A 404 without this reason comes from a proxy, or means that a CRD is not installed.
             Err(kube::Error::Api(status))
                 if status.code == 404 && (status.reason == "NotFound" || key.kind.is_custom()) =>
@@ -197,7 +201,7 @@ async fn read_one(client: Client, key: &ObjectKey) -> ReadResult {
             Err(kube::Error::SerdeError(error))
                 if key.kind == ObjectKind::Filter && !error.is_eof() =>
             {
-                Ok(Some(Received::unreadable(error.to_string())))
+                Ok(Some(ApiObject::unreadable(error.to_string())))
             }
             Err(error) => Err(error),
         }

@@ -1,4 +1,4 @@
-//! The logins of ingress-nginx: a password (`auth-type: basic`), and an authentication service (`auth-url`).
+//! Translates the ingress-nginx annotations for Basic authentication (`auth-type: basic`) and external authentication (`auth-url`).
 
 use super::annotations::{invalid, items, unsupported_snippet};
 use super::rule::{PathRule, referenced};
@@ -6,39 +6,39 @@ use super::snippet::{HeaderChange, Stage};
 use super::{headers, variables};
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::ingress::Ingress;
-use crate::kubernetes::translate::handling::Handling;
-use crate::kubernetes::translate::part::Draft;
+use crate::kubernetes::translate::handler::RouteHandler;
+use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::resource::{literal, plugin, secret_reference};
 use dgate_core::plugin::HttpUrl;
 use serde_json::{Map, Value, json};
 
-pub(super) fn has_password(ingress: &Ingress) -> bool {
+pub(super) fn has_basic_auth(ingress: &Ingress) -> bool {
     ingress.nginx("auth-type").is_some() || ingress.nginx("auth-secret").is_some()
 }
 
-pub(super) fn has_service(ingress: &Ingress) -> bool {
+pub(super) fn has_external_auth(ingress: &Ingress) -> bool {
     ingress.nginx("auth-url").is_some()
 }
 
-pub(super) fn add_password(
-    draft: &Draft<'_>,
+pub(super) fn add_basic_auth(
+    builder: &TranslationBuilder<'_>,
     ingress: &Ingress,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<(), String> {
     if ingress.nginx("auth-type") != Some("basic") {
         return Err(invalid("auth-type", "only `basic` is supported"));
     }
-    let secret = referenced(draft.key, ingress, "auth-secret", ObjectKind::Secret)?;
+    let secret = referenced(builder.key, ingress, "auth-secret", ObjectKind::Secret)?;
     let unusable = |cause: String| invalid("auth-secret", &cause);
     let format = ingress.nginx("auth-secret-type").unwrap_or("auth-file");
     let users = match format {
-        "auth-file" => draft
+        "auth-file" => builder
             .view
             .text(&secret, "auth")
             .map_err(unusable)?
             .to_owned(),
         "auth-map" => {
-            let entries = draft.view.entries(&secret).map_err(unusable)?;
+            let entries = builder.view.entries(&secret).map_err(unusable)?;
             let line = |(user, hash): (_, &Vec<u8>)| {
                 format!("{user}:{}\n", String::from_utf8_lossy(hash).trim())
             };
@@ -51,28 +51,28 @@ pub(super) fn add_password(
             ));
         }
     };
-    // No entry has a slash in its name. The gateway would warn about a final line break.
-    let users = handling.add_secret(&secret, &format!("users/{format}"), users.trim_end());
+    // The slash prevents a collision with real Secret keys. Trimming avoids the gateway's warning about a trailing newline.
+    let users = handler.add_secret(&secret, &format!("users/{format}"), users.trim_end());
     let mut config = json!({"users": secret_reference(&users)});
     if let Some(realm) = ingress.nginx("auth-realm") {
-        config["realm"] = json!(literal(realm, &mut handling.resources));
+        config["realm"] = json!(literal(realm, &mut handler.resources));
     }
-    handling.add_plugin_with_secrets(plugin("basic-auth", config));
+    handler.add_plugin_with_secrets(plugin("basic-auth", config));
     Ok(())
 }
 
-/// Makes browsers ask for the password when the service refuses them.
-pub(super) fn offer_password(ingress: &Ingress, handling: &mut Handling) {
+/// Makes browsers prompt for a password when the external authentication service rejects a request.
+pub(super) fn add_basic_challenge(ingress: &Ingress, handler: &mut RouteHandler) {
     let realm = ingress.nginx("auth-realm").unwrap_or("dgate");
     let challenge = format!("Basic realm={}", json!(realm));
     let config = json!({"errors": true, "statuses": [401], "append": {"headers": {"WWW-Authenticate": challenge}}});
-    handling.add_first_plugin("response-transform", config);
+    handler.add_first_plugin("response-transform", config);
 }
 
-pub(super) fn add_service(
-    draft: &mut Draft<'_>,
+pub(super) fn add_external_auth(
+    builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
-    handling: &mut Handling,
+    handler: &mut RouteHandler,
 ) -> Result<(), String> {
     let ingress = rule.ingress;
     let mut config = json!({
@@ -92,28 +92,28 @@ pub(super) fn add_service(
             ));
         }
     }
-    let headers = headers_for_service(draft, rule)?;
+    let headers = auth_request_headers(builder, rule)?;
     if !headers.is_empty() {
         config["set_headers"] = headers.into();
     }
     if let Some(url) = ingress.nginx("auth-signin") {
         match sign_in(rule, url) {
             Ok(url) => config["sign_in"] = json!(url),
-            Err(cause) => draft.warn(format!(
+            Err(cause) => builder.warn(format!(
                 "unauthenticated clients get 401, because {}",
                 invalid("auth-signin", &cause)
             )),
         }
     }
-    handling.add_plugin("forward-auth", config);
+    handler.add_plugin("forward-auth", config);
     Ok(())
 }
 
-/// For requests that the service does not see. The backend trusts the headers that the service would set.
-pub(super) fn remove_identity_headers(ingress: &Ingress, handling: &mut Handling) {
+/// Strips identity headers from requests that skip external authentication, because the backend trusts these headers.
+pub(super) fn remove_identity_headers(ingress: &Ingress, handler: &mut RouteHandler) {
     let names = identity_headers(ingress);
     if !names.is_empty() {
-        handling.add_plugin("request-transform", json!({"remove": {"headers": names}}));
+        handler.add_plugin("request-transform", json!({"remove": {"headers": names}}));
     }
 }
 
@@ -121,7 +121,7 @@ fn identity_headers(ingress: &Ingress) -> Vec<String> {
     items(ingress.nginx("auth-response-headers").unwrap_or_default())
 }
 
-/// The address is the same for all requests of a route.
+/// Expands `auth-url`. Only variables that are constant for the route are supported.
 fn address(rule: &PathRule<'_>) -> Result<String, String> {
     let is_one_host = !rule.name.is_empty() && !rule.name.starts_with('*');
     let url = rule.ingress.nginx("auth-url").unwrap_or_default();
@@ -135,9 +135,9 @@ fn address(rule: &PathRule<'_>) -> Result<String, String> {
     Ok(address)
 }
 
-/// The service decides by these headers, so none may be left out.
-fn headers_for_service(
-    draft: &Draft<'_>,
+/// Builds the headers for the authentication service. An unsupported header is an error, because the service's decision may depend on it.
+fn auth_request_headers(
+    builder: &TranslationBuilder<'_>,
     rule: &PathRule<'_>,
 ) -> Result<Map<String, Value>, String> {
     let mut changes = Vec::new();
@@ -152,7 +152,7 @@ fn headers_for_service(
         )?);
     }
     changes.extend(headers::from_config_map(
-        draft,
+        builder,
         rule,
         "auth-proxy-set-headers",
         Stage::ToBackend,
@@ -170,7 +170,7 @@ fn headers_for_service(
             ));
         }
         let value = variables::in_header(&value, rule).map_err(|cause| {
-            format!("the service of `auth-url` cannot get the header `{name}`: {cause}")
+            format!("cannot send the header `{name}` to the `auth-url` service: {cause}")
         })?;
         values.insert(name.to_string(), json!(value));
     }

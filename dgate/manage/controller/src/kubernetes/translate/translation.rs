@@ -1,10 +1,10 @@
-//! The translation of one object, and the draft in which it is made.
+//! The result of translating one Kubernetes object, and the builder that produces it.
 
 use super::backend::Backend;
-use super::handling::Handling;
+use super::handler::RouteHandler;
 use super::matcher::{Matcher, Specificity, covers};
 use super::verdict::Verdict;
-use super::view::View;
+use super::view::StoreView;
 use crate::kubernetes::objects::{Object, ObjectKey, Spec};
 use crate::kubernetes::store::{Store, Topic};
 use crate::resource::{Resource, ResourceKey, SourceId, fingerprint, input_tag};
@@ -26,13 +26,13 @@ pub(super) struct UnrankedRoute {
     pub(super) host_rank: i32,
     pub(super) path_rank: u16,
     pub(super) specificity: Specificity,
-    /// Equal for routes with the same host, path and ranks.
-    pub(super) place: u64,
-    /// For a regular expression. Equal for those with the same host and ranks, which may overlap whatever their text is.
-    pub(super) regex_place: Option<u64>,
-    /// Equal for routes that get the same requests.
-    pub(super) claim: u64,
-    /// Whether its object has asked for it, and so has to learn if an older route gets its requests.
+    /// A hash shared by routes with the same host, path and ranks.
+    pub(super) order_group: u64,
+    /// A hash shared by regular expression routes with the same host and ranks, which may overlap regardless of their patterns.
+    pub(super) regex_order_group: Option<u64>,
+    /// A hash shared by routes that match the same requests.
+    pub(super) match_hash: u64,
+    /// Whether the object declares this route explicitly, and so must be warned if an older route shadows it.
     pub(super) is_declared: bool,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Certificate {
     pub(super) hosts: Vec<String>,
 }
 
-/// Something for the status of another object.
+/// A relationship that is reported in another object's status.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Relation {
     /// A route is attached to a listener of a Gateway or a ListenerSet.
@@ -65,10 +65,10 @@ pub(crate) enum Relation {
 }
 
 #[derive(Default)]
-pub(crate) struct Part {
+pub(crate) struct ObjectTranslation {
     pub(crate) verdict: Verdict,
     pub(crate) warnings: Vec<String>,
-    /// Whether a route answers 500, because its access rules cannot be translated.
+    /// Whether a route responds with 500 because its access rules cannot be translated.
     pub(crate) has_closed_route: bool,
     /// Whether a rule or a host has no route, so its requests get 404 or reach another backend.
     pub(crate) has_dropped_rule: bool,
@@ -78,20 +78,20 @@ pub(crate) struct Part {
     pub(super) routes: Vec<UnrankedRoute>,
     pub(super) streams: Vec<Stream>,
     pub(super) certificates: Vec<Certificate>,
-    /// Those that compete with no other, such as secrets and modules.
+    /// Resources that cannot conflict with other objects, such as secrets and modules.
     pub(super) resources: Vec<Arc<Resource>>,
     pub(super) backends: Vec<Arc<Backend>>,
     pub(super) relations: Vec<Relation>,
     /// The ids of the topics that the translation has read.
     pub(super) topics: Box<[u64]>,
-    /// The objects that it has asked for, of those that are read on demand.
-    pub(super) demands: Box<[ObjectKey]>,
+    /// The referenced objects that must be fetched on demand.
+    pub(super) references: Box<[ObjectKey]>,
 }
 
-impl Part {
+impl ObjectTranslation {
     /// Whether the gateway may keep some earlier resources of the object, because an input is unavailable.
     pub(in crate::kubernetes) fn is_held(&self, store: &Store) -> bool {
-        self.demands.iter().any(|key| store.is_unavailable(key))
+        self.references.iter().any(|key| store.is_unavailable(key))
     }
 
     /// Keeps the certificates of the previous translation, in case an unavailable Secret is their replacement.
@@ -100,7 +100,7 @@ impl Part {
         self.certificates.append(&mut previous);
     }
 
-    /// The keys of all its resources.
+    /// Returns the keys of all resources produced for the object.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
         let routes = self.routes.iter().map(|route| &route.resource);
         let streams = self.streams.iter().map(|stream| &stream.resource);
@@ -114,7 +114,7 @@ impl Part {
     }
 }
 
-/// A listener of a Gateway that validates its clients.
+/// A Gateway listener that validates client certificates.
 #[derive(PartialEq)]
 pub(super) struct ValidatedHosts {
     pub(super) gateway: ObjectKey,
@@ -122,20 +122,20 @@ pub(super) struct ValidatedHosts {
     pub(super) hostname: String,
 }
 
-pub(super) struct Draft<'s> {
-    pub(super) view: View<'s>,
+pub(super) struct TranslationBuilder<'s> {
+    pub(super) view: StoreView<'s>,
     pub(super) key: &'s ObjectKey,
     pub(super) object: &'s Object,
     validated_hosts: &'s [ValidatedHosts],
-    part: Part,
-    /// The routes, services, secrets and modules that the part has.
+    translation: ObjectTranslation,
+    /// The keys of the resources added so far, used to skip duplicates.
     added: HashSet<ResourceKey>,
     route_bytes: usize,
 }
 
-impl<'s> Draft<'s> {
+impl<'s> TranslationBuilder<'s> {
     pub(super) fn new(
-        view: View<'s>,
+        view: StoreView<'s>,
         key: &'s ObjectKey,
         object: &'s Object,
         validated_hosts: &'s [ValidatedHosts],
@@ -145,23 +145,23 @@ impl<'s> Draft<'s> {
             key,
             object,
             validated_hosts,
-            part: Part::default(),
+            translation: ObjectTranslation::default(),
             added: HashSet::new(),
             route_bytes: 0,
         }
     }
 
-    pub(super) fn finish(mut self, verdict: Verdict) -> Part {
+    pub(super) fn finish(mut self, verdict: Verdict) -> ObjectTranslation {
         self.tag_inputs();
-        let reads = self.view.into_reads();
-        self.part.routes.shrink_to_fit();
-        self.part.relations.shrink_to_fit();
-        Part {
+        let reads = self.view.into_dependencies();
+        self.translation.routes.shrink_to_fit();
+        self.translation.relations.shrink_to_fit();
+        ObjectTranslation {
             verdict,
             created: self.object.created,
             topics: reads.topics.into_iter().collect(),
-            demands: reads.demands.into_iter().collect(),
-            ..self.part
+            references: reads.references.into_iter().collect(),
+            ..self.translation
         }
     }
 
@@ -185,7 +185,7 @@ impl<'s> Draft<'s> {
             ]);
             let tag = input_tag(input.readable(), &identity);
             if self.view.is_unavailable(&input) {
-                self.part.awaited_tags.push(tag);
+                self.translation.awaited_tags.push(tag);
             } else {
                 tags.push(tag);
             }
@@ -196,14 +196,18 @@ impl<'s> Draft<'s> {
         tags.truncate(MAX_INPUT_TAGS);
         let source = SourceId::new(&self.key.to_source());
         let has_listeners = self.key.kind.has_listeners();
-        let routes = self.part.routes.iter_mut().map(|route| &mut route.resource);
+        let routes = self
+            .translation
+            .routes
+            .iter_mut()
+            .map(|route| &mut route.resource);
         let streams = self
-            .part
+            .translation
             .streams
             .iter_mut()
             .map(|stream| &mut stream.resource);
         let listener_domains = self
-            .part
+            .translation
             .resources
             .iter_mut()
             .filter(|resource| has_listeners && resource.source == source);
@@ -214,56 +218,60 @@ impl<'s> Draft<'s> {
 
     pub(super) fn warn(&mut self, message: impl Into<String>) {
         let message = message.into();
-        if !self.part.warnings.contains(&message) {
-            self.part.warnings.push(message);
+        if !self.translation.warnings.contains(&message) {
+            self.translation.warnings.push(message);
         }
     }
 
-    /// Returns what a route does whose access rules cannot be translated.
-    pub(super) fn close(&mut self, cause: &str) -> Handling {
+    /// Records a warning and returns a handler that responds with 500. Used when a route's access rules cannot be translated.
+    pub(super) fn fail_closed(&mut self, cause: &str) -> RouteHandler {
         self.warn_closed(format!("requests get 500, because {cause}"));
-        Handling::with_status(500)
+        RouteHandler::with_status(500)
     }
 
-    /// Warns that a part of the object refuses its clients, which makes `--print` fail.
+    /// Warns that part of the object rejects all requests, which makes `--print` fail.
     pub(super) fn warn_closed(&mut self, message: String) {
         self.warn(message);
-        self.part.has_closed_route = true;
+        self.translation.has_closed_route = true;
     }
 
     /// Warns that a rule or a host gets no route, which makes `--print` fail.
     pub(super) fn warn_dropped(&mut self, message: impl Into<String>) {
         self.warn(message);
-        self.part.has_dropped_rule = true;
+        self.translation.has_dropped_rule = true;
     }
 
-    /// The Gateway whose authority decides in the handshakes for some of these hosts.
+    /// Returns a Gateway that validates client certificates on `port` for hosts that overlap `host`.
     pub(super) fn validating_gateway(&self, host: &str, port: u16) -> Option<&'s ObjectKey> {
-        self.view.note(&Topic::ValidatedHosts);
-        let mut on_port = self.validated_hosts.iter().filter(|one| one.port == port);
-        let found =
-            on_port.find(|one| covers(&one.hostname, host) || covers(host, &one.hostname))?;
+        self.view.record(&Topic::ValidatedHosts);
+        let mut on_port = self
+            .validated_hosts
+            .iter()
+            .filter(|listener| listener.port == port);
+        let found = on_port.find(|listener| {
+            covers(&listener.hostname, host) || covers(host, &listener.hostname)
+        })?;
         Some(&found.gateway)
     }
 
-    pub(super) fn relate(&mut self, relation: Relation) {
-        if !self.part.relations.contains(&relation) {
-            self.part.relations.push(relation);
+    pub(super) fn add_relation(&mut self, relation: Relation) {
+        if !self.translation.relations.contains(&relation) {
+            self.translation.relations.push(relation);
         }
     }
 
-    /// Adds a route that the object declares. Of two with the same matcher, the first one counts.
-    pub(super) fn add_route(&mut self, matcher: &Matcher, handling: &Handling) {
-        self.push_route(matcher, handling, true);
+    /// Adds a route that the object declares. If two routes have the same matcher, the first one wins.
+    pub(super) fn add_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
+        self.push_route(matcher, handler, true);
     }
 
-    /// Adds a route that only follows from others, such as a redirect to HTTPS.
-    pub(super) fn add_implied_route(&mut self, matcher: &Matcher, handling: &Handling) {
-        self.push_route(matcher, handling, false);
+    /// Adds an implicit route, such as a redirect to HTTPS.
+    pub(super) fn add_implied_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
+        self.push_route(matcher, handler, false);
     }
 
-    fn push_route(&mut self, matcher: &Matcher, handling: &Handling, is_declared: bool) {
-        // The gateway would take an empty list for all ports.
+    fn push_route(&mut self, matcher: &Matcher, handler: &RouteHandler, is_declared: bool) {
+        // The gateway would interpret an empty list as all ports.
         if matcher.ports.is_empty() {
             return;
         }
@@ -279,51 +287,50 @@ impl<'s> Draft<'s> {
             return;
         }
         let ranks = (&matcher.host.text, matcher.host.rank, matcher.path.rank);
-        let claim = fingerprint((ranks, fields.to_string()));
+        let match_hash = fingerprint((ranks, fields.to_string()));
         let closed;
-        let handling = if self.route_bytes > MAX_ROUTE_BYTES {
-            closed = self.close(
-                "the routes of the object have more than 4 MiB: shorten its lists, or split it",
-            );
+        let handler = if self.route_bytes > MAX_ROUTE_BYTES {
+            closed = self
+                .fail_closed("the object's routes exceed 4 MiB: shorten its lists, or split it");
             &closed
         } else {
-            handling
+            handler
         };
-        handling.write_to(&mut fields);
-        self.add_needs(handling);
-        let resource = Resource::new(key, &self.key.to_source(), fields, handling.needs());
+        handler.write_to(&mut fields);
+        self.add_dependencies(handler);
+        let resource = Resource::new(key, &self.key.to_source(), fields, handler.dependencies());
         self.route_bytes += resource.size();
-        self.part.routes.push(UnrankedRoute {
+        self.translation.routes.push(UnrankedRoute {
             resource,
             host_rank: matcher.host.rank,
             path_rank: matcher.path.rank,
             specificity: matcher.specificity(),
-            place: fingerprint((ranks, &matcher.path.text)),
-            regex_place: matcher.path.is_regex().then(|| fingerprint(ranks)),
-            claim,
+            order_group: fingerprint((ranks, &matcher.path.text)),
+            regex_order_group: matcher.path.is_regex().then(|| fingerprint(ranks)),
+            match_hash,
             is_declared,
         });
     }
 
     pub(super) fn add_resource(&mut self, resource: &Arc<Resource>) {
         if self.added.insert(resource.key.clone()) {
-            self.part.resources.push(resource.clone());
+            self.translation.resources.push(resource.clone());
         }
     }
 
-    fn add_needs(&mut self, handling: &Handling) {
-        for resource in &handling.resources {
+    fn add_dependencies(&mut self, handler: &RouteHandler) {
+        for resource in &handler.resources {
             self.add_resource(resource);
         }
-        for backend in &handling.backends {
+        for backend in &handler.backends {
             if self.added.insert(backend.key.clone()) {
-                self.part.backends.push(backend.clone());
+                self.translation.backends.push(backend.clone());
             }
         }
     }
 
     /// Adds a stream on a listener of the gateway. Without a host, it gets all connections of that listener.
-    pub(super) fn add_stream(&mut self, port: u16, host: &str, handling: &Handling) {
+    pub(super) fn add_stream(&mut self, port: u16, host: &str, handler: &RouteHandler) {
         let identity = json!([self.key.kind.name(), port, host]);
         let key = ResourceKey::new(Kind::Stream, self.key.readable(), &identity);
         if !self.added.insert(key.clone()) {
@@ -337,10 +344,10 @@ impl<'s> Draft<'s> {
         if !host.is_empty() {
             fields["hosts"] = json!([host]);
         }
-        handling.write_to(&mut fields);
-        self.add_needs(handling);
-        self.part.streams.push(Stream {
-            resource: Resource::new(key, &self.key.to_source(), fields, handling.needs()),
+        handler.write_to(&mut fields);
+        self.add_dependencies(handler);
+        self.translation.streams.push(Stream {
+            resource: Resource::new(key, &self.key.to_source(), fields, handler.dependencies()),
             port,
             host: host.to_owned(),
         });
@@ -350,7 +357,7 @@ impl<'s> Draft<'s> {
     pub(super) fn add_certificate(&mut self, pair: &KeyPair<'_>, hosts: Vec<String>, port: u16) {
         let key = ResourceKey::new(Kind::Domain, pair.secret.readable(), &json!([hosts, port]));
         let fields = json!({"patterns": hosts, "ports": [port], "cert": pair.cert, "key": pair.key, "certificate_only": true});
-        self.part.certificates.push(Certificate {
+        self.translation.certificates.push(Certificate {
             resource: Resource::new(key, &pair.secret.to_source(), fields, Vec::new()),
             secret: pair.secret.clone(),
             port,
@@ -369,7 +376,7 @@ pub(super) struct KeyPair<'s> {
 
 impl<'s> KeyPair<'s> {
     /// Reads the certificate in a Secret.
-    pub(super) fn read(view: &View<'s>, secret: &ObjectKey) -> Result<Self, String> {
+    pub(super) fn read(view: &StoreView<'s>, secret: &ObjectKey) -> Result<Self, String> {
         let cert = view.text(secret, "tls.crt")?;
         let key = view.text(secret, "tls.key")?;
         let served = Served::from_pem(cert.as_bytes(), key.as_bytes());

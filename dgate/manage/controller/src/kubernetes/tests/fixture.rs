@@ -1,13 +1,13 @@
-//! A store, its translation and a gateway. Objects are in the namespace `shop` unless they name another.
+//! A test fixture that combines an object store, a translator and a real gateway. Objects default to the `shop` namespace.
 
 use crate::apply::Applier;
-use crate::kubernetes::objects::{ObjectKey, ObjectKind, Received};
+use crate::kubernetes::objects::{ApiObject, ObjectKey, ObjectKind};
 use crate::kubernetes::settings::{ListenerKind, Settings, listeners_by_port};
 use crate::kubernetes::status::StatusWriter;
 use crate::kubernetes::store::Store;
 use crate::kubernetes::translate::{Output, Translator};
 use crate::kubernetes::warnings;
-use crate::resource::{ResourceKey, Wanted};
+use crate::resource::{DesiredResource, ResourceKey};
 use crate::testing::{Gateway, yaml};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -16,24 +16,24 @@ use std::net::SocketAddr;
 
 pub(super) const ADDRESS: &str = "192.0.2.1";
 
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) gateway: Gateway,
     pub(super) settings: Settings,
     pub(super) applier: Applier,
     pub(super) store: Store,
     pub(super) translator: Translator,
     upstreams: Vec<TestUpstream>,
-    wanted: BTreeMap<ResourceKey, (u64, i32)>,
-    /// The creation time of each object. Those that are put later are younger.
+    desired: BTreeMap<ResourceKey, (u64, i32)>,
+    /// The creation order of the objects, from which their timestamps are derived.
     created: HashMap<ObjectKey, usize>,
 }
 
-/// `KIND NAME` or `KIND NAMESPACE/NAME`.
+/// Parses `KIND NAME` or `KIND NAMESPACE/NAME`.
 pub(super) fn key(text: &str) -> ObjectKey {
     let (kind, name) = text.split_once(' ').unwrap();
     let kind = ObjectKind::ALL
         .into_iter()
-        .find(|one| one.name() == kind)
+        .find(|candidate| candidate.name() == kind)
         .unwrap();
     let own = if kind.is_namespaced() { "shop" } else { "" };
     let (namespace, name) = name.split_once('/').unwrap_or((own, name));
@@ -46,14 +46,14 @@ pub(super) fn certificate(host: &str) -> [String; 2] {
     [pair.cert.pem(), pair.signing_key.serialize_pem()]
 }
 
-impl World {
-    /// It has the classes `dgate` and `nginx`, the Gateway `edge` on port 80, and the Services `a`, `b` and `c`.
+impl Fixture {
+    /// Creates a fixture with the classes `dgate` and `nginx`, the Gateway `edge` on port 80, and the Services `a`, `b` and `c`.
     pub(super) async fn new() -> Self {
         let any = "127.0.0.1:0";
         let proxy = json!({"workers": 1, "tls": {"listen": any, "self_signed": true}, "streams": {"listen": any}});
         let gateway = Gateway::start(json!({"proxy": proxy}));
         let admin = gateway.admin("kubernetes");
-        let listeners = listeners_by_port(&admin.facts().await.unwrap().listeners);
+        let listeners = listeners_by_port(&admin.gateway_status().await.unwrap().listeners);
         let public = |kind| match kind {
             ListenerKind::Http => 80,
             ListenerKind::Https => 443,
@@ -69,29 +69,29 @@ impl World {
             serves_nginx_classes: true,
             ..Settings::default()
         };
-        let mut world = Self {
+        let mut fixture = Self {
             gateway,
             settings,
             applier: Applier::new(admin),
             store: Store::default(),
             translator: Translator::default(),
             upstreams: Vec::new(),
-            wanted: BTreeMap::new(),
+            desired: BTreeMap::new(),
             created: HashMap::new(),
         };
-        world.put("IngressClass dgate", "{controller: dgate.io/controller}");
-        world.put("IngressClass nginx", "{controller: k8s.io/ingress-nginx}");
-        world.put(
+        fixture.put("IngressClass dgate", "{controller: dgate.io/controller}");
+        fixture.put("IngressClass nginx", "{controller: k8s.io/ingress-nginx}");
+        fixture.put(
             "GatewayClass dgate",
             "{controllerName: dgate.io/controller}",
         );
-        world.listeners(
+        fixture.listeners(
             "[{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]",
         );
         for name in ["a", "b", "c"] {
-            world.service(name);
+            fixture.service(name);
         }
-        world
+        fixture
     }
 
     pub(super) fn put(&mut self, name: &str, spec: &str) {
@@ -106,7 +106,7 @@ impl World {
         object["metadata"]["generation"] = json!(1);
         object["metadata"]["creationTimestamp"] =
             json!(format!("{}-01-01T00:00:00Z", 2000 + created));
-        let received = Received::new(key.kind, serde_json::from_value(object).unwrap());
+        let received = ApiObject::new(key.kind, serde_json::from_value(object).unwrap());
         self.store.put(key, Box::new(received));
     }
 
@@ -114,7 +114,7 @@ impl World {
         self.store.remove(&key(name));
     }
 
-    /// A Service whose port 80 leads to an echo with its name.
+    /// Adds a Service that forwards port 80 to an echo server of the same name.
     pub(super) fn service(&mut self, name: &str) {
         self.put(
             &format!("Service {name}"),
@@ -123,7 +123,7 @@ impl World {
         self.endpoint(name, name, TestUpstream::named(name), "{}");
     }
 
-    /// Puts an EndpointSlice with one endpoint.
+    /// Adds an EndpointSlice with one endpoint.
     pub(super) fn endpoint(
         &mut self,
         service: &str,
@@ -164,7 +164,7 @@ impl World {
         );
     }
 
-    /// A Gateway of this controller. `fields` are the others of its `spec`.
+    /// Adds a Gateway of class `dgate`. `fields` contains the remaining `spec` fields.
     pub(super) fn put_gateway(&mut self, name: &str, fields: &str) {
         self.put(
             &format!("Gateway {name}"),
@@ -172,7 +172,7 @@ impl World {
         );
     }
 
-    /// An HTTPRoute that sends all requests of a parent to the Service with its own name.
+    /// Adds an HTTPRoute named after `service` that sends all of the parent's requests to that Service.
     pub(super) fn attach(&mut self, service: &str, parent: &str) {
         let spec = format!(
             "{{parentRefs: [{{{parent}}}], rules: [{{backendRefs: [{{name: {service}, port: 80}}]}}]}}"
@@ -180,7 +180,7 @@ impl World {
         self.put(&format!("HTTPRoute {service}"), &spec);
     }
 
-    /// An HTTPRoute of `edge` for `app.test`.
+    /// Adds an HTTPRoute for `app.test`, attached to `edge`.
     pub(super) fn route(&mut self, name: &str, rules: &str) {
         self.route_for(name, "[app.test]", rules);
     }
@@ -192,7 +192,7 @@ impl World {
         self.put(&format!("HTTPRoute {name}"), &spec);
     }
 
-    /// An Ingress of the class `nginx` for `app.test`. Annotations without a slash get the prefix of ingress-nginx. Each
+    /// Adds an Ingress of class `nginx` for `app.test`. Annotations without a slash get the ingress-nginx prefix. Each
     /// path is `TYPE PATH SERVICE`.
     pub(super) fn nginx(&mut self, name: &str, annotations: &str, paths: &[&str]) {
         self.ingress(
@@ -203,7 +203,7 @@ impl World {
         );
     }
 
-    /// `more` has the `host`, and further fields of the `spec`.
+    /// Adds an Ingress. `more` contains the `host` and any additional `spec` fields.
     pub(super) fn ingress(&mut self, name: &str, annotations: &str, paths: &[&str], more: &str) {
         let mut full = json!({});
         for (name, value) in yaml(annotations).as_object().unwrap() {
@@ -233,8 +233,8 @@ impl World {
         );
     }
 
-    /// Applies the changes. It also checks that translating only these gives the same as translating everything.
-    pub(super) async fn settle(&mut self) {
+    /// Applies pending changes, and asserts that incremental translation matches a full translation.
+    pub(super) async fn sync(&mut self) {
         if *self.translator.settings() != self.settings {
             self.translator = Translator::new(&self.store, self.settings.clone());
         }
@@ -242,15 +242,15 @@ impl World {
         self.translator.update(&self.store, changes);
         match self.translator.take_output(&self.store) {
             Output::All(all) => {
-                self.wanted = fingerprints(&all);
-                self.applier.want_all(all);
+                self.desired = fingerprints(&all);
+                self.applier.set_desired(all);
                 self.applier.hold(self.translator.hold(&self.store));
             }
             Output::Services(services) => {
-                self.wanted.extend(fingerprints(&services));
+                self.desired.extend(fingerprints(&services));
                 services
                     .into_iter()
-                    .for_each(|service| self.applier.want(service));
+                    .for_each(|service| self.applier.update_desired(service));
             }
         }
         let Output::All(fresh) =
@@ -261,33 +261,37 @@ impl World {
         // A held object can keep certificates from its previous translation.
         if !self
             .translator
-            .parts()
-            .any(|(_, part)| part.is_held(&self.store))
+            .translations()
+            .any(|(_, translation)| translation.is_held(&self.store))
         {
-            assert_eq!(self.wanted, fingerprints(&fresh));
+            assert_eq!(self.desired, fingerprints(&fresh));
         }
         self.applier.apply().await.unwrap();
     }
 
     /// The fingerprint and the priority of each resource.
-    pub(super) fn wanted(&self) -> &BTreeMap<ResourceKey, (u64, i32)> {
-        &self.wanted
+    pub(super) fn desired(&self) -> &BTreeMap<ResourceKey, (u64, i32)> {
+        &self.desired
     }
 
     pub(super) fn listener(&self, port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.settings.ports[&port]))
     }
 
-    /// Applies the changes, and compares the answers. An expected one can leave out its second word.
+    /// Applies pending changes, and checks each (request, response summary) pair. An expected summary may omit its second word.
     pub(super) async fn expect(&mut self, table: &[(&str, &str)]) {
-        self.settle().await;
-        let wrong = self.gateway.wrong_answers(table).await;
+        self.sync().await;
+        let mismatches = self.gateway.mismatches(table).await;
         let warnings: Vec<_> = self
             .store
             .translated_keys()
             .map(|key| self.warnings_of(key))
             .collect();
-        assert!(wrong.is_empty(), "{wrong:#?}\n{}", warnings.concat());
+        assert!(
+            mismatches.is_empty(),
+            "{mismatches:#?}\n{}",
+            warnings.concat()
+        );
     }
 
     pub(super) fn warnings(&self, name: &str) -> String {
@@ -295,7 +299,7 @@ impl World {
     }
 
     fn warnings_of(&self, key: &ObjectKey) -> String {
-        let warnings = warnings::of_object(&self.translator, &self.applier, key);
+        let warnings = warnings::for_object(&self.translator, &self.applier, key);
         warnings
             .iter()
             .map(|warning| format!("{warning}\n"))
@@ -311,7 +315,7 @@ impl World {
         );
     }
 
-    /// The status after a write. It also checks that no second write would follow.
+    /// Returns the updated status, and asserts that a second update would change nothing.
     pub(super) fn status(&self, name: &str, mut status: Value) -> Value {
         let key = key(name);
         let mut writer = StatusWriter {
@@ -319,8 +323,8 @@ impl World {
             key: &key,
             generation: 1,
             addresses: &[ADDRESS.to_owned()],
-            refusal: warnings::refusal(&self.translator, &self.applier, &key),
-            given: &[],
+            rejection: warnings::rejection(&self.translator, &self.applier, &key),
+            published: &[],
             now: "2030-01-01T00:00:00Z",
         };
         for (field, value) in writer.changes(&status) {
@@ -354,11 +358,11 @@ impl World {
     }
 }
 
-fn fingerprints(all: &[Wanted]) -> BTreeMap<ResourceKey, (u64, i32)> {
-    let entry = |wanted: &Wanted| {
+fn fingerprints(all: &[DesiredResource]) -> BTreeMap<ResourceKey, (u64, i32)> {
+    let entry = |desired: &DesiredResource| {
         (
-            wanted.resource.key.clone(),
-            (wanted.resource.fingerprint, wanted.priority),
+            desired.resource.key.clone(),
+            (desired.resource.fingerprint, desired.priority),
         )
     };
     all.iter().map(entry).collect()

@@ -1,13 +1,13 @@
-//! What a route does with its requests.
+//! Collects the plugins, modules, backends and settings that handle a translated route's requests.
 
 use super::backend::Backend;
 use crate::kubernetes::objects::ObjectKey;
-use crate::resource::{Resource, ResourceKey, fixed_status, literal, plugin, texts_in};
+use crate::resource::{Resource, ResourceKey, fixed_status, literal, plugin, strings_mut};
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-const HARMLESS_PLUGINS: [&str; 6] = [
+const NON_RESTRICTING_PLUGINS: [&str; 6] = [
     "compress",
     "cors",
     "mirror",
@@ -17,16 +17,16 @@ const HARMLESS_PLUGINS: [&str; 6] = [
 ];
 
 #[derive(Clone, Default)]
-pub(super) struct Handling {
+pub(super) struct RouteHandler {
     pub(super) fields: Map<String, Value>,
     plugins: Vec<Value>,
     modules: Vec<Arc<str>>,
-    /// The secrets and modules that it refers to.
+    /// The secrets, modules and other resources that the route depends on.
     pub(super) resources: Vec<Arc<Resource>>,
     pub(super) backends: Vec<Arc<Backend>>,
 }
 
-impl Handling {
+impl RouteHandler {
     pub(super) fn with_status(status: u16) -> Self {
         Self {
             plugins: vec![fixed_status(status)],
@@ -34,17 +34,20 @@ impl Handling {
         }
     }
 
-    /// `location` can have placeholders.
+    /// Adds a redirect. `location` may contain placeholders.
     pub(super) fn with_redirect(mut self, status: u16, location: &str) -> Self {
         let config = json!({"status": status, "location": location, "placeholders": true});
         self.add_plugin("redirect", config);
         self
     }
 
-    /// Whether it may keep requests from a backend.
+    /// Whether a plugin or module may block requests from reaching the backend.
     pub(super) fn may_restrict(&self) -> bool {
-        let is_harmless =
-            |entry: &Value| HARMLESS_PLUGINS.iter().any(|name| entry["name"] == *name);
+        let is_harmless = |entry: &Value| {
+            NON_RESTRICTING_PLUGINS
+                .iter()
+                .any(|name| entry["name"] == *name)
+        };
         !self.modules.is_empty() || !self.plugins.iter().all(is_harmless)
     }
 
@@ -56,9 +59,9 @@ impl Handling {
         self.fields.entry("timeouts").or_insert(Value::Null)[name] = duration.into();
     }
 
-    /// Adds a plugin whose texts are literal, also if one looks like a reference to a secret.
+    /// Adds a plugin, escaping anything in its settings that looks like a secret reference.
     pub(super) fn add_plugin(&mut self, name: &str, mut config: Value) {
-        for text in texts_in(&mut config) {
+        for text in strings_mut(&mut config) {
             *text = literal(text, &mut self.resources);
         }
         self.add_plugin_with_secrets(plugin(name, config));
@@ -76,12 +79,12 @@ impl Handling {
             .any(|entry| entry["name"] == name || entry == name)
     }
 
-    /// Adds an entry of `plugins`. All its references must come from [`Self::add_secret`].
+    /// Adds a plugin without escaping. All secret references in it must come from [`Self::add_secret`].
     pub(super) fn add_plugin_with_secrets(&mut self, entry: Value) {
         self.plugins.push(entry);
     }
 
-    /// Adds a secret with text from a Secret of Kubernetes. `entry` tells its texts apart.
+    /// Copies a value from a Kubernetes Secret into a gateway secret. `entry` distinguishes values from the same Secret.
     pub(super) fn add_secret(
         &mut self,
         source: &ObjectKey,
@@ -104,20 +107,20 @@ impl Handling {
         self.resources.push(module);
     }
 
-    /// Returns the name of its service.
+    /// Adds a backend and returns the name of its gateway service.
     pub(super) fn add_backend(&mut self, backend: Backend) -> String {
         let name = backend.key.name.to_string();
         self.backends.push(Arc::new(backend));
         name
     }
 
-    pub(super) fn needs(&self) -> Vec<ResourceKey> {
+    pub(super) fn dependencies(&self) -> Vec<ResourceKey> {
         let resources = self.resources.iter().map(|resource| &resource.key);
         let backends = self.backends.iter().map(|backend| &backend.key);
         resources.chain(backends).cloned().collect()
     }
 
-    /// Adds its fields to those of a route.
+    /// Writes the handler's fields into a route.
     pub(super) fn write_to(&self, route: &mut Value) {
         for (name, value) in &self.fields {
             route[name] = value.clone();
