@@ -1,4 +1,4 @@
-//! One asset with its type and its `ETag`, and the response that sends it.
+//! Serves a single static asset, with its media type, `ETag` validation and range support.
 
 use super::{AssetRequest, empty};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use http::header::{self, HeaderValue};
 use http::{Method, StatusCode};
 use std::sync::Arc;
 
-/// Browsers ask each time, and get 304 while the file is the same.
+/// Makes browsers revalidate on every use. They receive 304 if the file is unchanged.
 const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 
 /// The extensions for which `mime_guess` has no type, or an outdated one.
@@ -28,34 +28,34 @@ const TYPES: [(&str, &str); 11] = [
 
 pub(super) struct File {
     content: Bytes,
-    tag: HeaderValue,
+    etag: HeaderValue,
     media_type: Option<HeaderValue>,
 }
 
 impl File {
-    /// Shares the content with the resource. `None` if the hash is not valid in a header.
+    /// Creates an asset without copying `content`. Returns `None` if `hash` cannot be used as an `ETag`.
     pub(super) fn new(path: &str, hash: &str, content: Arc<[u8]>) -> Option<Self> {
-        let tag = format!("\"{}\"", hash.get(..32)?);
+        let etag = format!("\"{}\"", hash.get(..32)?);
         Some(Self {
             content: Bytes::from_owner(content),
-            tag: tag.try_into().ok()?,
+            etag: etag.try_into().ok()?,
             media_type: media_type(path),
         })
     }
 
     pub(super) fn respond(&self, mut status: StatusCode, request: &AssetRequest<'_>) -> Response {
-        let is_known = status == StatusCode::OK && self.is_known_to(request);
-        let mut response = empty(if is_known {
+        let is_not_modified = status == StatusCode::OK && self.matches_if_none_match(request);
+        let mut response = empty(if is_not_modified {
             StatusCode::NOT_MODIFIED
         } else {
             status
         });
         let headers = response.headers_mut();
-        headers.insert(header::ETAG, self.tag.clone());
+        headers.insert(header::ETAG, self.etag.clone());
         if !request.headers.contains_key(header::AUTHORIZATION) {
             headers.insert(header::CACHE_CONTROL, REVALIDATE);
         }
-        if is_known {
+        if is_not_modified {
             return response;
         }
         headers.insert(header::CONTENT_LENGTH, self.content.len().into());
@@ -77,11 +77,12 @@ impl File {
         response
     }
 
-    /// Whether `If-None-Match` lists its tag, by weak comparison.
-    fn is_known_to(&self, request: &AssetRequest<'_>) -> bool {
-        let mut known = list_items(request.headers, header::IF_NONE_MATCH);
-        known
-            .any(|tag| tag == b"*" || tag.strip_prefix(b"W/").unwrap_or(tag) == self.tag.as_bytes())
+    /// Returns whether `If-None-Match` matches the file's `ETag`, using weak comparison.
+    fn matches_if_none_match(&self, request: &AssetRequest<'_>) -> bool {
+        let mut candidates = list_items(request.headers, header::IF_NONE_MATCH);
+        candidates.any(|etag| {
+            etag == b"*" || etag.strip_prefix(b"W/").unwrap_or(etag) == self.etag.as_bytes()
+        })
     }
 }
 

@@ -1,5 +1,4 @@
-//! `_headers`: a line with a pattern, and then lines with `Name: value` to set a header, or `! Name` to remove it. All
-//! rules that match apply, in their order.
+//! Parses and applies a site's `_headers` file. Each rule is a URL pattern followed by lines that set a header (`Name: value`) or remove one (`! Name`). All matching rules apply, in file order.
 
 use super::AssetRequest;
 use super::pattern::{Line, Pattern, normalize, read_lines, split_host};
@@ -9,11 +8,11 @@ use url::Position;
 /// Maximum number of rules, as on Cloudflare.
 const MAX_RULES: usize = 100;
 
-/// Maximum number of lines with headers in a rule. All rules together then fit into a `HeaderMap`.
+/// The maximum number of headers per rule, chosen so that all rules together fit into a `HeaderMap`.
 const MAX_HEADERS: usize = 100;
 
-/// Maximum length of all values that the rules add to one response. Further ones are left out.
-const MAX_ADDED: usize = 64 * 1024;
+/// The maximum total size of the values added to one response. Values that would exceed it are skipped.
+const MAX_ADDED_BYTES: usize = 64 * 1024;
 
 const INVALID_PATTERN: &str = "a pattern must start with `/` or `https://`";
 
@@ -28,7 +27,7 @@ struct Rule {
 
 impl HeaderRules {
     pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Self {
-        let mut reader = RuleReader::default();
+        let mut reader = RuleParser::default();
         read_lines("_headers", text, warnings, |line| reader.read(line));
         Self(reader.rules)
     }
@@ -40,7 +39,7 @@ impl HeaderRules {
         let url = format!("https://{}{}", request.host, request.path);
         // The first rule replaces a default, and later ones add their values.
         let mut replaced = Vec::new();
-        let mut room = MAX_ADDED;
+        let mut remaining_bytes = MAX_ADDED_BYTES;
         for rule in &self.0 {
             let Some(values) = rule
                 .pattern
@@ -52,10 +51,13 @@ impl HeaderRules {
                 headers.remove(name);
             }
             for (name, template) in &rule.set {
-                let Some(value) = values.fill(template).filter(|value| value.len() <= room) else {
+                let Some(value) = values
+                    .expand(template)
+                    .filter(|value| value.len() <= remaining_bytes)
+                else {
                     continue;
                 };
-                room -= value.len();
+                remaining_bytes -= value.len();
                 if !replaced.contains(&name) {
                     headers.remove(name);
                     replaced.push(name);
@@ -66,12 +68,12 @@ impl HeaderRules {
     }
 }
 
-/// Reads the lines of the file in their order.
+/// A line-by-line parser for `_headers`.
 #[derive(Default)]
-struct RuleReader {
+struct RuleParser {
     rules: Vec<Rule>,
-    /// The layout of the last rule, while headers belong to it. Those after an invalid pattern belong to no rule.
-    open: Option<Layout>,
+    /// The indentation of the current rule. `None` after an invalid pattern, so that its headers are ignored.
+    current_layout: Option<Layout>,
 }
 
 #[derive(Clone, Copy)]
@@ -80,16 +82,16 @@ struct Layout {
     has_indented_headers: bool,
 }
 
-impl RuleReader {
+impl RuleParser {
     fn read(&mut self, line: Line<'_>) -> Result<(), &'static str> {
         if is_pattern(line.text) {
             return self.begin_rule(line);
         }
         if is_mistyped_pattern(line.text) {
-            self.open = None;
+            self.current_layout = None;
             return Err(INVALID_PATTERN);
         }
-        let (Some(layout), Some(rule)) = (&mut self.open, self.rules.last_mut()) else {
+        let (Some(layout), Some(rule)) = (&mut self.current_layout, self.rules.last_mut()) else {
             return Err("a header needs a valid path in a line above it");
         };
         let added = line.within_limit().and_then(|text| rule.add(text));
@@ -97,22 +99,22 @@ impl RuleReader {
             layout.has_indented_headers = true;
             return added;
         }
-        // A line such as `admin` is not a header, and stands where a pattern would.
+        // An unindented line such as `admin` was probably meant as a pattern.
         let is_one_word = !line.text.contains([' ', '\t', ':', '=', '!']);
         if added.is_err() && (layout.has_indented_headers || is_one_word) {
-            self.open = None;
+            self.current_layout = None;
             return Err(INVALID_PATTERN);
         }
         added
     }
 
     fn begin_rule(&mut self, line: Line<'_>) -> Result<(), &'static str> {
-        self.open = None;
+        self.current_layout = None;
         if self.rules.len() == MAX_RULES {
-            return Err("the file can have 100 rules");
+            return Err("the file can contain at most 100 rules");
         }
         self.rules.push(Rule::new(line.within_limit()?)?);
-        self.open = Some(Layout {
+        self.current_layout = Some(Layout {
             pattern_indentation: line.indentation,
             has_indented_headers: false,
         });
@@ -120,7 +122,7 @@ impl RuleReader {
     }
 }
 
-/// Whether a line is like `static/*`, `*.js`, `:page`, `https:/example.com/*` or `localhost:3000/*`.
+/// Returns whether a line looks like a malformed pattern, such as `static/*`, `*.js`, `:page`, `https:/example.com/*` or `localhost:3000/*`.
 fn is_mistyped_pattern(line: &str) -> bool {
     let end = line.find([':', '=', ' ', '\t']).unwrap_or(line.len());
     let (name, rest) = line.split_at(end);
@@ -138,7 +140,7 @@ fn is_pattern(line: &str) -> bool {
     line.starts_with('/') || scheme.is_some_and(|scheme| !scheme.contains([' ', '\t', ':']))
 }
 
-/// Adds a value to the list in a header. Cookies cannot share a line.
+/// Appends a value to a comma-separated header. Each `Set-Cookie` value stays on its own line.
 fn append(headers: &mut HeaderMap, name: &HeaderName, value: &str) {
     let mut joined = Vec::new();
     if name != header::SET_COOKIE
@@ -155,14 +157,14 @@ fn append(headers: &mut HeaderMap, name: &HeaderName, value: &str) {
 impl Rule {
     fn new(line: &str) -> Result<Self, &'static str> {
         let without_comment = line.split('#').next().unwrap_or(line).trim_end();
-        let address = normalize(without_comment, Position::AfterPath).ok_or(INVALID_PATTERN)?;
-        let host = split_host(&address).map(|(host, _)| host);
+        let url = normalize(without_comment, Position::AfterPath).ok_or(INVALID_PATTERN)?;
+        let host = split_host(&url).map(|(host, _)| host);
         let port = host.and_then(|host| host.rsplit_once(':'));
         if port.is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
             return Err("a pattern cannot have a port");
         }
         Ok(Self {
-            pattern: Pattern::with_placeholders(&address)?,
+            pattern: Pattern::with_placeholders(&url)?,
             has_host: host.is_some(),
             removed: Vec::new(),
             set: Vec::new(),
@@ -171,7 +173,7 @@ impl Rule {
 
     fn add(&mut self, line: &str) -> Result<(), &'static str> {
         if self.set.len() + self.removed.len() == MAX_HEADERS {
-            return Err("a rule can have 100 headers");
+            return Err("a rule can contain at most 100 headers");
         }
         if let Some(name) = line.strip_prefix("! ") {
             self.removed.push(parse_name(name)?);

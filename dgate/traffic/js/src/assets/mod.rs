@@ -1,7 +1,6 @@
-//! Serves the static assets of a module from memory, with the rules of Cloudflare. Nothing here enters an engine.
+//! Serves a module's static assets from memory, following Cloudflare Workers' routing rules. No JavaScript runs here.
 //!
-//! [`Site::intercept`] decides between the assets and the module's handler, and [`Site::respond`] is `fetch` of the
-//! binding. Both apply `redirects`, find a file in `pages`, and apply `headers`.
+//! [`Site::intercept`] decides whether the assets or the module's handler serve a request, and [`Site::respond`] implements the assets binding's `fetch`. Both apply `redirects`, look up a file in `pages`, and apply `headers`.
 
 mod file;
 mod headers;
@@ -14,7 +13,7 @@ use dgate_model::resource::{Assets, RunWorkerFirst};
 use headers::HeaderRules;
 use http::header::{ALLOW, CACHE_CONTROL, HeaderMap, HeaderValue, LOCATION, VARY};
 use http::{Method, StatusCode};
-use pages::{Found, Page, Pages};
+use pages::{Lookup, Page, Pages};
 use pattern::Pattern;
 pub use redirects::Detour;
 use redirects::{Redirects, Target};
@@ -26,13 +25,13 @@ pub(crate) struct Site {
     pages: Pages,
     redirects: Redirects,
     headers: HeaderRules,
-    first: First,
-    /// A message for each rule that is ignored, and one about hidden files.
+    order: HandlerOrder,
+    /// Warnings about ignored rules and hidden files.
     pub(crate) warnings: Vec<String>,
 }
 
 /// The compiled `run_worker_first`.
-enum First {
+enum HandlerOrder {
     Assets,
     Module,
     ByPath {
@@ -41,12 +40,12 @@ enum First {
     },
 }
 
-/// What the assets need to know about a request.
+/// The parts of a request that are needed to serve an asset.
 pub(crate) struct AssetRequest<'a> {
     pub(crate) method: &'a Method,
-    /// Without the port.
+    /// The host name, without the port.
     pub(crate) host: &'a str,
-    /// As it was sent, with percent-encoding.
+    /// The original, percent-encoded path.
     pub(crate) path: &'a str,
     pub(crate) query: Option<&'a str>,
     pub(crate) headers: &'a HeaderMap,
@@ -56,11 +55,11 @@ pub(crate) struct AssetRequest<'a> {
 #[derive(Clone, Copy, PartialEq)]
 enum Fallback {
     Always,
-    /// Only if a browser opens a page. Other requests are for the module.
+    /// Only for browser navigations. The module handles other requests.
     ForNavigation,
 }
 
-/// A site is compiled once for its resource, so its address identifies it.
+/// Sites are compared by pointer, because each resource's site is compiled only once.
 impl PartialEq for Site {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
@@ -74,17 +73,17 @@ impl Site {
             pages: Pages::new(assets),
             redirects: Redirects::parse(&assets.redirects, assets.html_handling, &mut warnings),
             headers: HeaderRules::parse(&assets.headers, &mut warnings),
-            first: First::new(&assets.run_worker_first),
+            order: HandlerOrder::new(&assets.run_worker_first),
             warnings,
         }
     }
 
-    /// The response of the assets, or `None` if the request is for the module.
+    /// Serves a request from the assets, or returns `None` if the module should handle it.
     pub(crate) fn intercept(&self, request: &AssetRequest<'_>) -> Option<Response> {
-        let fallback = match &self.first {
-            First::Module => return None,
-            First::Assets => Fallback::ForNavigation,
-            First::ByPath {
+        let fallback = match &self.order {
+            HandlerOrder::Module => return None,
+            HandlerOrder::Assets => Fallback::ForNavigation,
+            HandlerOrder::ByPath {
                 for_module,
                 for_assets,
             } => {
@@ -103,7 +102,7 @@ impl Site {
         Some(response)
     }
 
-    /// The response of the assets, also for a path without a file.
+    /// Serves a request from the assets, with a not-found response if no file matches.
     pub(crate) fn respond(&self, request: &AssetRequest<'_>) -> Response {
         let found = self.find(request, Fallback::Always);
         let mut response = found.unwrap_or_else(|| empty(StatusCode::NOT_FOUND));
@@ -116,20 +115,26 @@ impl Site {
         self.redirects.has_rewrites()
     }
 
-    /// The other paths at which the files below a prefix are served.
+    /// Returns the alternative paths that serve the files under `prefix`, for the access audit.
     pub(crate) fn detours(&self, prefix: &str) -> Vec<Detour> {
         let mut detours = Vec::new();
-        for Page { name, address } in self.pages.below(prefix) {
+        for Page {
+            name,
+            canonical_path,
+        } in self.pages.with_prefix(prefix)
+        {
             if self.has_rewrites() {
-                detours.extend(self.redirects.rewrites_to(&address));
+                detours.extend(self.redirects.rewrites_to(&canonical_path));
             }
-            let without_slash = address.strip_suffix('/').filter(|path| !path.is_empty());
-            for spelling in [Some(name.as_str()), without_slash].into_iter().flatten() {
-                if spelling != address {
+            let without_slash = canonical_path
+                .strip_suffix('/')
+                .filter(|path| !path.is_empty());
+            for variant in [Some(name.as_str()), without_slash].into_iter().flatten() {
+                if variant != canonical_path {
                     detours.push(Detour {
                         rule: None,
-                        path: address.clone(),
-                        target: spelling.to_owned(),
+                        path: canonical_path.clone(),
+                        target: variant.to_owned(),
                     });
                 }
             }
@@ -137,12 +142,12 @@ impl Site {
         detours
     }
 
-    /// The detours that skip the module, although it runs first for their targets.
+    /// Returns the alternative paths that bypass the module even though `run_worker_first` covers their targets.
     pub(crate) fn detours_around_module(&self) -> Vec<Detour> {
-        let First::ByPath {
+        let HandlerOrder::ByPath {
             for_module,
             for_assets,
-        } = &self.first
+        } = &self.order
         else {
             return Vec::new();
         };
@@ -153,7 +158,7 @@ impl Site {
         let is_excluded = |path: &str| for_assets.iter().any(|pattern| pattern.is_match(path));
         let mut detours = self.detours("");
         detours.retain(|detour| {
-            // With `["/*", "!/"]`, the address of `/index.html` is public on purpose.
+            // With `["/*", "!/"]`, the canonical path of `/index.html` is intentionally public.
             let is_intended = detour.rule.is_none() && is_excluded(&detour.path);
             is_for_module(&detour.target) && !is_for_module(&detour.path) && !is_intended
         });
@@ -162,7 +167,7 @@ impl Site {
 
     fn apply_headers(&self, request: &AssetRequest<'_>, response: &mut Response) {
         self.headers.apply(request, response.headers_mut());
-        // Caches must not store this error under the terms of the file.
+        // The file's caching policy must not apply to this error.
         if response.status() == StatusCode::RANGE_NOT_SATISFIABLE {
             response.headers_mut().remove(CACHE_CONTROL);
         }
@@ -187,7 +192,7 @@ impl Site {
     ) -> Option<Response> {
         let decoded = pages::decode(path);
         if let Some(found) = self.pages.find(&decoded) {
-            return Some(answer(request, path, &decoded, found));
+            return Some(serve_or_redirect(request, path, &decoded, found));
         }
         let depends_on_mode = fallback == Fallback::ForNavigation;
         let is_navigation = request
@@ -197,7 +202,8 @@ impl Site {
         if depends_on_mode && !is_navigation {
             return None;
         }
-        let mut response = answer(request, path, &decoded, self.pages.not_found(&decoded)?);
+        let mut response =
+            serve_or_redirect(request, path, &decoded, self.pages.not_found(&decoded)?);
         if depends_on_mode {
             response
                 .headers_mut()
@@ -207,7 +213,7 @@ impl Site {
     }
 }
 
-impl First {
+impl HandlerOrder {
     fn new(declared: &RunWorkerFirst) -> Self {
         let RunWorkerFirst::Paths(patterns) = declared else {
             let is_all = *declared == RunWorkerFirst::All(true);
@@ -240,8 +246,13 @@ fn hidden_files_warning(assets: &Assets) -> Option<String> {
     ))
 }
 
-/// The response for what was found at a path.
-fn answer(request: &AssetRequest<'_>, path: &str, decoded: &str, found: Found<'_>) -> Response {
+/// Serves the file that was found, or redirects to its canonical path.
+fn serve_or_redirect(
+    request: &AssetRequest<'_>,
+    path: &str,
+    decoded: &str,
+    found: Lookup<'_>,
+) -> Response {
     if !matches!(*request.method, Method::GET | Method::HEAD) {
         let mut response = empty(StatusCode::METHOD_NOT_ALLOWED);
         response
@@ -249,20 +260,20 @@ fn answer(request: &AssetRequest<'_>, path: &str, decoded: &str, found: Found<'_
             .insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return response;
     }
-    let address = match found {
-        Found::Moved(address) => pages::encode(&address),
-        Found::File(status, file) => {
-            // A file has one spelling. Another one could evade `run_worker_first`, or the login of a narrower route.
-            let address = pages::encode(decoded);
-            if address == path {
+    let canonical_path = match found {
+        Lookup::Redirect(canonical_path) => pages::encode(&canonical_path),
+        Lookup::File(status, file) => {
+            // Serve only the canonical encoding. Another encoding could bypass `run_worker_first`, or a more specific route's authentication.
+            let canonical_path = pages::encode(decoded);
+            if canonical_path == path {
                 return file.respond(status, request);
             }
-            address
+            canonical_path
         }
     };
     redirect(
         StatusCode::TEMPORARY_REDIRECT,
-        &with_query(address, request.query),
+        &with_query(canonical_path, request.query),
     )
 }
 

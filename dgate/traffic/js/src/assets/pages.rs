@@ -1,6 +1,6 @@
-//! Finds the file for a path, with `html_handling` and `not_found_handling`.
+//! Maps request paths to assets, according to `html_handling` and `not_found_handling`.
 //!
-//! Each HTML file has one *address*. Its other spellings, such as `/about.html` and `/about/`, redirect there.
+//! Each HTML file has one canonical path, such as `/about`. Variants such as `/about.html` and `/about/` redirect to it.
 
 use super::file::File;
 use dgate_core::content::is_hidden_name;
@@ -11,7 +11,7 @@ use std::collections::HashMap;
 
 const INDEX: &str = "/index.html";
 
-/// What `encodeURIComponent` encodes, except the slash.
+/// The characters that `encodeURIComponent` encodes, except the slash.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -25,7 +25,7 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b')');
 
 pub(super) struct Pages {
-    /// By their paths, which are not encoded.
+    /// The files, keyed by decoded path.
     files: HashMap<String, File>,
     /// The length of the longest path.
     longest: usize,
@@ -33,21 +33,21 @@ pub(super) struct Pages {
     not_found: NotFoundHandling,
 }
 
-/// The name of a file and the path at which it is served, both encoded.
+/// A file's name and canonical path, both percent-encoded.
 pub(super) struct Page {
     pub(super) name: String,
-    pub(super) address: String,
+    pub(super) canonical_path: String,
 }
 
-pub(super) enum Found<'a> {
+pub(super) enum Lookup<'a> {
     File(StatusCode, &'a File),
-    /// The path is another spelling of this address.
-    Moved(String),
+    /// The request must be redirected to this canonical path.
+    Redirect(String),
 }
 
-/// The two files that a name such as `/docs` can stand for.
+/// The two files that a path such as `/docs` can refer to.
 #[derive(Clone, Copy, PartialEq)]
-enum Form {
+enum HtmlForm {
     /// `/docs.html`
     Page,
     /// `/docs/index.html`
@@ -74,105 +74,109 @@ impl Pages {
         }
     }
 
-    pub(super) fn find(&self, path: &str) -> Option<Found<'_>> {
+    pub(super) fn find(&self, path: &str) -> Option<Lookup<'_>> {
         let exact = self.files.get(path);
-        let exact = exact.map(|file| Found::File(StatusCode::OK, file));
+        let exact = exact.map(|file| Lookup::File(StatusCode::OK, file));
         if self.html == HtmlHandling::None {
             return exact;
         }
         if exact.is_none() {
             return self
-                .find_spelling(path)
+                .find_variant(path)
                 .or_else(|| self.find_name(path, path));
         }
-        // A file stays under its own name if another one has its address.
+        // A file is served under its own name if another file occupies its canonical path.
         let moved = match path.strip_suffix(INDEX) {
-            Some(name) => self.find_form(path, name, Form::Index),
+            Some(name) => self.find_form(path, name, HtmlForm::Index),
             None => path
                 .strip_suffix(".html")
-                .and_then(|name| self.find_form(path, name, Form::Page)),
+                .and_then(|name| self.find_form(path, name, HtmlForm::Page)),
         };
         moved.or(exact)
     }
 
-    /// The files whose names start with an encoded prefix, in the order of their addresses.
-    pub(super) fn below(&self, prefix: &str) -> Vec<Page> {
+    /// Returns the files whose names start with the percent-encoded `prefix`, sorted by canonical path.
+    pub(super) fn with_prefix(&self, prefix: &str) -> Vec<Page> {
         let prefix = decode(prefix);
         let page = |name: &String| Page {
             name: encode(name),
-            address: match self.find(name) {
-                Some(Found::Moved(address)) => encode(&address),
+            canonical_path: match self.find(name) {
+                Some(Lookup::Redirect(canonical_path)) => encode(&canonical_path),
                 _ => encode(name),
             },
         };
-        // The address `/docs/` may be that of `/docs.html`.
+        // `/docs/` may be the canonical path of `/docs.html`.
         let start = prefix.trim_end_matches('/');
         let names = self.files.keys().filter(|name| name.starts_with(start));
         let mut pages: Vec<_> = names.map(page).collect();
-        pages.sort_by(|a, b| a.address.cmp(&b.address));
+        pages.sort_by(|a, b| a.canonical_path.cmp(&b.canonical_path));
         pages
     }
 
-    /// Finds the page for a path that ends like a spelling of its name.
-    fn find_spelling(&self, path: &str) -> Option<Found<'_>> {
+    /// Finds the page for a path that ends in `/index.html`, `/index`, `/` or `.html`.
+    fn find_variant(&self, path: &str) -> Option<Lookup<'_>> {
         let mut endings = [INDEX, "/index", "/"].into_iter();
         if let Some(name) = endings.find_map(|ending| path.strip_suffix(ending)) {
-            let index = self.find_form(path, name, Form::Index);
-            return index.or_else(|| self.find_form(path, name, Form::Page));
+            let index = self.find_form(path, name, HtmlForm::Index);
+            return index.or_else(|| self.find_form(path, name, HtmlForm::Page));
         }
         self.find_name(path, path.strip_suffix(".html")?)
     }
 
-    fn find_name(&self, path: &str, name: &str) -> Option<Found<'_>> {
-        let page = self.find_form(path, name, Form::Page);
-        page.or_else(|| self.find_form(path, name, Form::Index))
+    fn find_name(&self, path: &str, name: &str) -> Option<Lookup<'_>> {
+        let page = self.find_form(path, name, HtmlForm::Page);
+        page.or_else(|| self.find_form(path, name, HtmlForm::Index))
     }
 
-    /// The file with this name and form for a request of `path`, unless another file has its address.
-    fn find_form(&self, path: &str, name: &str, form: Form) -> Option<Found<'_>> {
+    /// Resolves `path` to the file with this name and form, unless another file occupies its canonical path.
+    fn find_form(&self, path: &str, name: &str, form: HtmlForm) -> Option<Lookup<'_>> {
         let file = self.file(name, form)?;
         let has_slash = match self.html {
             _ if name.is_empty() => true,
             HtmlHandling::ForceTrailingSlash => true,
             HtmlHandling::DropTrailingSlash => false,
-            _ => form == Form::Index,
+            _ => form == HtmlForm::Index,
         };
         let is_taken = if has_slash {
-            form == Form::Page && self.file(name, Form::Index).is_some()
+            form == HtmlForm::Page && self.file(name, HtmlForm::Index).is_some()
         } else {
             self.files.contains_key(name)
-                || form == Form::Index && self.file(name, Form::Page).is_some()
+                || form == HtmlForm::Index && self.file(name, HtmlForm::Page).is_some()
         };
         if is_taken {
             return None;
         }
-        let address = [name, if has_slash { "/" } else { "" }].concat();
-        if address == path {
-            return Some(Found::File(StatusCode::OK, file));
+        let canonical_path = [name, if has_slash { "/" } else { "" }].concat();
+        if canonical_path == path {
+            return Some(Lookup::File(StatusCode::OK, file));
         }
-        Some(Found::Moved(address))
+        Some(Lookup::Redirect(canonical_path))
     }
 
-    fn file(&self, name: &str, form: Form) -> Option<&File> {
-        let ending = if form == Form::Index { INDEX } else { ".html" };
+    fn file(&self, name: &str, form: HtmlForm) -> Option<&File> {
+        let ending = if form == HtmlForm::Index {
+            INDEX
+        } else {
+            ".html"
+        };
         self.files.get(&[name, ending].concat())
     }
 
-    /// The file for a path that has none.
-    pub(super) fn not_found(&self, path: &str) -> Option<Found<'_>> {
+    /// Returns the fallback page for a path that matches no file.
+    pub(super) fn not_found(&self, path: &str) -> Option<Lookup<'_>> {
         match self.not_found {
             NotFoundHandling::SinglePageApplication => {
-                Some(Found::File(StatusCode::OK, self.files.get(INDEX)?))
+                Some(Lookup::File(StatusCode::OK, self.files.get(INDEX)?))
             }
             NotFoundHandling::NotFoundPage => {
-                // The limit keeps the work for a very long path small.
+                // Skip prefixes longer than any asset path, to bound the work for very long paths.
                 let ends = path
                     .rmatch_indices('/')
                     .filter(|(end, _)| *end < self.longest);
                 let mut folders = ends.filter_map(|(end, _)| path.get(..end));
                 let file =
                     folders.find_map(|folder| self.files.get(&[folder, "/404.html"].concat()))?;
-                Some(Found::File(StatusCode::NOT_FOUND, file))
+                Some(Lookup::File(StatusCode::NOT_FOUND, file))
             }
             _ => None,
         }
@@ -189,14 +193,14 @@ pub(super) fn decode(path: &str) -> String {
     merge_slashes(decoded)
 }
 
-/// Replaces each run of slashes with one. Browsers take what follows two leading ones as a host.
+/// Collapses repeated slashes, because browsers interpret a leading `//` as the start of a host name.
 pub(super) fn merge_slashes(mut path: String) -> String {
     let mut previous = ' ';
     path.retain(|next| std::mem::replace(&mut previous, next) != '/' || next != '/');
     path
 }
 
-/// The only spelling of a path under which its file is served.
+/// Returns a path's canonical percent-encoding, which is the only one that serves the file.
 pub(super) fn encode(path: &str) -> String {
     utf8_percent_encode(path, ENCODED).to_string()
 }

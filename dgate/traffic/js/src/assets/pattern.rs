@@ -1,4 +1,4 @@
-//! The patterns of `_redirects`, `_headers` and `run_worker_first`, and the lines of the two files.
+//! URL pattern matching for `_redirects`, `_headers` and `run_worker_first`, and the line reader that both file formats share.
 
 use dgate_model::config::text::numbered_lines;
 use regex::{Captures, Regex};
@@ -7,19 +7,19 @@ use url::{Position, Url};
 /// Maximum length of a line, as on Cloudflare.
 const MAX_LINE: usize = 2000;
 
-/// Maximum number of ignored lines of a file that get a warning each.
+/// The maximum number of individual warnings about ignored lines, per file.
 const MAX_WARNINGS: usize = 20;
 
-/// Maximum length of a value with its placeholders replaced. Clients choose these, and a line can have hundreds.
-const MAX_FILLED: usize = 16 * 1024;
+/// The maximum length of a value after placeholder expansion. Clients control the substituted values, and a line can contain hundreds of placeholders.
+const MAX_EXPANDED_BYTES: usize = 16 * 1024;
 
 const HTTPS: &str = "https://";
 
-/// A pattern for a whole path as it was sent, or for `https://host/path`.
+/// A pattern that matches a whole percent-encoded path, or `https://host/path`.
 pub(super) struct Pattern(Regex);
 
 /// The values of the placeholders in a match.
-pub(super) struct Values<'a>(Captures<'a>);
+pub(super) struct PlaceholderValues<'a>(Captures<'a>);
 
 impl Pattern {
     /// A pattern in which `*` matches any text.
@@ -68,32 +68,32 @@ impl Pattern {
         self.0.is_match(text)
     }
 
-    pub(super) fn values<'a>(&self, text: &'a str) -> Option<Values<'a>> {
-        self.0.captures(text).map(Values)
+    pub(super) fn values<'a>(&self, text: &'a str) -> Option<PlaceholderValues<'a>> {
+        self.0.captures(text).map(PlaceholderValues)
     }
 }
 
-impl Values<'_> {
-    /// Replaces the placeholders that the pattern has. `None` if the result has more than [`MAX_FILLED`] bytes.
-    pub(super) fn fill(&self, template: &str) -> Option<String> {
-        let mut filled = String::new();
+impl PlaceholderValues<'_> {
+    /// Expands the pattern's placeholders in `template`. Returns `None` if the result exceeds [`MAX_EXPANDED_BYTES`] bytes.
+    pub(super) fn expand(&self, template: &str) -> Option<String> {
+        let mut expanded = String::new();
         let mut rest = template;
         while let Some(at) = rest.find(':') {
             let (before, from_colon) = rest.split_at(at);
             let name = placeholder(from_colon).unwrap_or_default();
             let (written, after) = from_colon.split_at(1 + name.len());
             let value = self.0.name(name).map(|value| value.as_str());
-            filled.extend([before, value.unwrap_or(written)]);
+            expanded.extend([before, value.unwrap_or(written)]);
             rest = after;
-            if filled.len() + rest.len() > MAX_FILLED {
+            if expanded.len() + rest.len() > MAX_EXPANDED_BYTES {
                 return None;
             }
         }
-        Some(filled + rest)
+        Some(expanded + rest)
     }
 }
 
-/// The name of the placeholder with which a text starts.
+/// Returns the name of the placeholder at the start of `text`.
 fn placeholder(text: &str) -> Option<&str> {
     let after = text.strip_prefix(':')?;
     let mut names = after.split(|next: char| !next.is_ascii_alphanumeric() && next != '_');
@@ -102,20 +102,20 @@ fn placeholder(text: &str) -> Option<&str> {
         .filter(|name| name.starts_with(|first: char| first.is_ascii_alphabetic()))
 }
 
-/// Whether a text has `*` or a placeholder.
+/// Returns whether `text` contains `*` or a placeholder.
 pub(super) fn is_dynamic(text: &str) -> bool {
     let mut colons = text.match_indices(':');
     text.contains('*') || colons.any(|(at, _)| placeholder(&text[at..]).is_some())
 }
 
-/// The host of an address with `https://`, and the rest.
+/// Splits an `https://` URL into its host and the remainder.
 pub(super) fn split_host(text: &str) -> Option<(&str, &str)> {
     let rest = text.strip_prefix(HTTPS)?;
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     Some(rest.split_at(end)).filter(|(host, _)| !host.is_empty())
 }
 
-/// Encodes an address of a rule as browsers do, and ends it at `end`. `None` unless it starts with `/` or `https://`.
+/// Percent-encodes a rule's URL as browsers do, and truncates it at `end`. Returns `None` unless it starts with `/` or `https://`.
 pub(super) fn normalize(text: &str, end: Position) -> Option<String> {
     let (origin, path) = match split_host(text) {
         Some((host, path)) => (format!("{HTTPS}{host}"), path),
@@ -129,14 +129,14 @@ pub(super) fn normalize(text: &str, end: Position) -> Option<String> {
 /// A line of `_redirects` or `_headers`.
 #[derive(Clone, Copy)]
 pub(super) struct Line<'a> {
-    /// Without the spaces around it.
+    /// The line without surrounding whitespace.
     pub(super) text: &'a str,
-    /// The number of bytes before the text.
+    /// The length of the leading whitespace in bytes.
     pub(super) indentation: usize,
 }
 
 impl<'a> Line<'a> {
-    /// The text, unless it is too long.
+    /// Returns the line's text, or an error if it is too long.
     pub(super) fn within_limit(self) -> Result<&'a str, &'static str> {
         if self.text.len() > MAX_LINE {
             return Err("it is longer than 2000 bytes");
@@ -171,7 +171,7 @@ pub(super) fn read_lines(
     }
     if ignored > MAX_WARNINGS {
         warnings.push(format!(
-            "{ignored} lines of `{file}` are ignored in all: correct the first ones to see the others"
+            "{ignored} lines of `{file}` are ignored in total: correct the first ones to see the others"
         ));
     }
 }

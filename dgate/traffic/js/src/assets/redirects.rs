@@ -1,4 +1,4 @@
-//! `_redirects`: each line has a path or a pattern, a target and optionally a status. The first match counts.
+//! Parses and applies a site's `_redirects` file. Each line contains a source path or pattern, a target, and an optional status. The first matching rule wins.
 
 use super::pages::merge_slashes;
 use super::pattern::{Pattern, is_dynamic, normalize, read_lines, split_host};
@@ -8,7 +8,7 @@ use http::StatusCode;
 use std::collections::HashMap;
 use url::Position;
 
-/// Maximum numbers of rules without and with a pattern, as on Cloudflare.
+/// The maximum numbers of static rules and pattern rules, as on Cloudflare.
 const MAX_STATIC: usize = 2000;
 const MAX_DYNAMIC: usize = 100;
 
@@ -16,33 +16,33 @@ const MAX_DYNAMIC: usize = 100;
 pub(super) struct Redirects {
     by_path: HashMap<String, Rule>,
     by_pattern: Vec<(Pattern, Rule)>,
-    /// The sources of the rules with status 200, by their targets without placeholders.
+    /// A reverse index of rewrites (status 200), keyed by literal target.
     sources_by_path: HashMap<String, Vec<RuleSource>>,
-    /// The same for targets with placeholders.
+    /// The reverse index for targets with placeholders.
     sources_by_pattern: Vec<(Pattern, RuleSource)>,
 }
 
 struct Rule {
-    /// The number of rules before it.
-    rank: usize,
+    /// The rule's position among the file's rules.
+    index: usize,
     to: String,
     status: StatusCode,
 }
 
-/// Leads from the target of a rule back to its source.
+/// The source of a rewrite, used to find the requests that reach its target.
 struct RuleSource {
     line: String,
     /// The source, with `:splat` for `*`.
     template: String,
 }
 
-/// A request that gets the file of another path.
+/// A request path that serves another path's file, and so may bypass that path's access control.
 pub struct Detour {
-    /// The rule of `_redirects` as it is written. `None` if `path` is the address of an HTML file.
+    /// The `_redirects` rule as written. `None` if `path` is the canonical path of an HTML file.
     pub rule: Option<String>,
     /// The path of the request.
     pub path: String,
-    /// The target of the rule, or another spelling of that address.
+    /// The rule's target, or a non-canonical path of the HTML file.
     pub target: String,
 }
 
@@ -79,13 +79,13 @@ impl Redirects {
         let to = normalize(to, Position::AfterFragment)
             .ok_or("the target must start with `/` or `https://`")?;
         let rule = Rule {
-            rank: self.by_path.len() + self.by_pattern.len(),
+            index: self.by_path.len() + self.by_pattern.len(),
             to,
             status: parse_status(status)
                 .ok_or("the status must be 200, 301, 302, 303, 307 or 308")?,
         };
         rule.check(&from, html)?;
-        let pattern = self.admit(&from)?;
+        let pattern = self.compile_source(&from)?;
         if rule.status == StatusCode::OK {
             self.add_source(words.join(" "), &from, &rule.to);
         }
@@ -96,16 +96,16 @@ impl Redirects {
         Ok(())
     }
 
-    /// Checks that there is room for a rule with this source, and only then compiles its pattern, if it has one.
-    fn admit(&self, from: &str) -> Result<Option<Pattern>, &'static str> {
+    /// Checks the rule limits and rejects duplicates before compiling the source's pattern, if it has one.
+    fn compile_source(&self, from: &str) -> Result<Option<Pattern>, &'static str> {
         if is_dynamic(from) {
             if self.by_pattern.len() == MAX_DYNAMIC {
-                return Err("the file can have 100 rules with patterns");
+                return Err("the file can contain at most 100 rules with patterns");
             }
             return Pattern::with_placeholders(from).map(Some);
         }
         if self.by_path.len() == MAX_STATIC {
-            return Err("the file can have 2000 rules without patterns");
+            return Err("the file can contain at most 2000 rules without patterns");
         }
         if self.by_path.contains_key(from) {
             return Err("an earlier rule has the same path");
@@ -133,26 +133,25 @@ impl Redirects {
         !self.sources_by_path.is_empty() || !self.sources_by_pattern.is_empty()
     }
 
-    /// One request for each rule that serves the file at this address. A placeholder that the target lacks stands for
-    /// itself.
-    pub(super) fn rewrites_to(&self, address: &str) -> Vec<Detour> {
+    /// Returns an example request for each rule that rewrites to this canonical path. Placeholders that do not occur in the target are left unexpanded.
+    pub(super) fn rewrites_to(&self, url: &str) -> Vec<Detour> {
         let mut rewrites = Vec::new();
         let mut add = |source: &RuleSource, path: String| {
-            // An earlier rule may take the request.
-            if matches!(self.target(&path, None), Some(Target::Rewrite(to)) if to == address) {
+            // An earlier rule may match the request first.
+            if matches!(self.target(&path, None), Some(Target::Rewrite(to)) if to == url) {
                 rewrites.push(Detour {
                     rule: Some(source.line.clone()),
                     path,
-                    target: address.to_owned(),
+                    target: url.to_owned(),
                 });
             }
         };
-        for source in self.sources_by_path.get(address).into_iter().flatten() {
+        for source in self.sources_by_path.get(url).into_iter().flatten() {
             add(source, source.template.clone());
         }
         for (pattern, source) in &self.sources_by_pattern {
-            if let Some(values) = pattern.values(address)
-                && let Some(path) = values.fill(&source.template)
+            if let Some(values) = pattern.values(url)
+                && let Some(path) = values.expand(&source.template)
             {
                 add(source, path);
             }
@@ -162,14 +161,14 @@ impl Redirects {
 
     pub(super) fn target(&self, path: &str, query: Option<&str>) -> Option<Target> {
         let exact = self.by_path.get(path);
-        let is_earlier = |rule: &Rule| exact.is_none_or(|exact| rule.rank < exact.rank);
+        let is_earlier = |rule: &Rule| exact.is_none_or(|exact| rule.index < exact.index);
         for (pattern, rule) in self
             .by_pattern
             .iter()
             .take_while(|(_, rule)| is_earlier(rule))
         {
             if let Some(values) = pattern.values(path) {
-                return Some(rule.target(&values.fill(&rule.to)?, query));
+                return Some(rule.target(&values.expand(&rule.to)?, query));
             }
         }
         exact.map(|rule| rule.target(&rule.to, query))
@@ -200,11 +199,11 @@ impl Rule {
         Ok(())
     }
 
-    /// `to` is its target with the values of the placeholders. A target without a query gets that of the request.
+    /// Builds the redirect or rewrite for the expanded target `to`. A redirect without a query inherits the request's query.
     fn target(&self, to: &str, query: Option<&str>) -> Target {
-        let (address, fragment) = to.split_at(to.find('#').unwrap_or(to.len()));
-        let (path, own_query) = address.split_once('?').unwrap_or((address, ""));
-        // Browsers read a backslash as a slash, so a client could make a path start with a host.
+        let (url, fragment) = to.split_at(to.find('#').unwrap_or(to.len()));
+        let (path, own_query) = url.split_once('?').unwrap_or((url, ""));
+        // Browsers treat a backslash as a slash, which would allow an open redirect.
         let mut path = path.replace('\\', "%5C");
         if path.starts_with('/') {
             path = merge_slashes(path);

@@ -1,6 +1,6 @@
 //! Compiles the assets of a module, and adds them to its `env` and its hooks.
 
-use super::{Fault, Prepared};
+use super::{Fault, PreparedModule};
 use crate::assets::Site;
 use crate::engine::env::Binding;
 use crate::hooks::ModuleAssets;
@@ -9,10 +9,10 @@ use dgate_model::resource::Module;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Compiles the assets unless the `previous` version of the module has the same, and adds their binding to `values`.
+/// Compiles the assets, or reuses them from `previous` if they are unchanged, and adds their binding to `values`.
 pub(super) fn prepare(
     module: &Module,
-    previous: Option<&Arc<Prepared>>,
+    previous: Option<&Arc<PreparedModule>>,
     values: &mut BTreeMap<String, Binding>,
 ) -> Option<Arc<Site>> {
     let assets = module.assets.as_ref()?;
@@ -25,8 +25,8 @@ pub(super) fn prepare(
     Some(site)
 }
 
-impl Prepared {
-    /// The assets of a module whose code has these hooks.
+impl PreparedModule {
+    /// Pairs the module's assets with the hooks that its code exports.
     pub(super) fn assets(&self, hooks: HookSet) -> Option<ModuleAssets> {
         Some(ModuleAssets {
             site: self.site.clone()?,
@@ -34,7 +34,7 @@ impl Prepared {
         })
     }
 
-    /// Assets answer requests, also if the code has no handler.
+    /// Adds `REQUEST_HANDLER` if the module has assets, which serve requests even if the code exports no handler.
     pub(super) fn hooks_with_assets(&self, hooks: HookSet) -> HookSet {
         match self.site {
             Some(_) => hooks | HookSet::REQUEST_HANDLER,

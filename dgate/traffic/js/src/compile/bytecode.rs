@@ -1,6 +1,6 @@
-//! Compiles transpiled modules to bytecode in a temporary runtime. Errors of the engine become faults with a position.
+//! Compiles transpiled modules to QuickJS bytecode in a temporary runtime, and converts engine errors to diagnostics with source positions.
 
-use super::{Fault, Prepared, engine_name, top_level};
+use super::{Fault, PreparedModule, engine_name, top_level};
 use crate::builtins;
 use crate::engine::code::sibling;
 use crate::engine::exception::thrown;
@@ -13,16 +13,16 @@ use rquickjs::{CaughtError, Context, Runtime};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Compiles the members of a group in a temporary runtime.
+/// Compiles a group of modules that import each other.
 pub(super) fn bytecode(
-    members: &[Arc<Prepared>],
+    members: &[Arc<PreparedModule>],
     maps: &SourceMaps,
 ) -> Result<BTreeMap<String, Bytecode>, Vec<Fault>> {
     let internal_fault = |detail: String| vec![fault_in_first(members, detail)];
     let runtime = temporary_runtime().map_err(internal_fault)?;
     let bytecodes = Arc::new(Mutex::new(BTreeMap::new()));
     let has_markers = top_level::needs_markers(members);
-    let sources: BTreeMap<String, (usize, Arc<Prepared>)> = members
+    let sources: BTreeMap<String, (usize, Arc<PreparedModule>)> = members
         .iter()
         .enumerate()
         .map(|(index, m)| (engine_name(&m.module.name), (index, m.clone())))
@@ -55,7 +55,9 @@ pub(super) fn bytecode(
             return Some(raw::load(ctx, builtin));
         }
         let source = match loader_sources.get(name) {
-            Some((index, member)) if has_markers => top_level::marked(&engine_code(member), *index),
+            Some((index, member)) if has_markers => {
+                top_level::with_marker(&engine_code(member), *index)
+            }
             Some((_, member)) => engine_code(member),
             None => top_level::marker(name)?,
         };
@@ -83,14 +85,14 @@ pub(super) fn bytecode(
     Ok(std::mem::take(&mut *bytecodes.lock()))
 }
 
-/// Whether a group is one script that does not run in strict mode. A source that is imported is always a module.
-pub(super) fn is_script(members: &[Arc<Prepared>]) -> bool {
+/// Returns whether a group is a single non-strict script. An imported source is always compiled as a module.
+pub(super) fn is_script(members: &[Arc<PreparedModule>]) -> bool {
     matches!(members, [only] if only.transpiled.is_script && !only.is_v1())
 }
 
 /// Compiles the only member of a group, if it [is a script](is_script).
 pub(super) fn script(
-    members: &[Arc<Prepared>],
+    members: &[Arc<PreparedModule>],
     maps: &SourceMaps,
 ) -> Result<Option<Script>, Vec<Fault>> {
     if !is_script(members) {
@@ -109,8 +111,8 @@ pub(super) fn script(
     })
 }
 
-/// The code of a module, in which each function has a position of its own.
-fn engine_code(member: &Prepared) -> String {
+/// Returns a module's code with spaces inserted so that QuickJS assigns each function a unique position.
+fn engine_code(member: &PreparedModule) -> String {
     member.transpiled.extents.with_gaps(&member.transpiled.code)
 }
 
@@ -123,8 +125,12 @@ fn temporary_runtime() -> Result<Runtime, String> {
     Ok(runtime)
 }
 
-/// Converts an error of the engine into a fault of the module in which it occurred.
-fn fault_from_exception(members: &[Arc<Prepared>], maps: &SourceMaps, thrown: &Thrown) -> Fault {
+/// Converts an exception to a diagnostic for the module that threw it.
+fn fault_from_exception(
+    members: &[Arc<PreparedModule>],
+    maps: &SourceMaps,
+    thrown: &Thrown,
+) -> Fault {
     let stack = maps.stack(&thrown.stack);
     let text = match thrown.name.as_str() {
         "" => thrown.message.clone(),
@@ -148,13 +154,13 @@ fn fault_from_exception(members: &[Arc<Prepared>], maps: &SourceMaps, thrown: &T
     }
 }
 
-/// A fault without a position. It is reported for the first module of the group.
-fn fault_in_first(members: &[Arc<Prepared>], detail: String) -> Fault {
+/// Creates a diagnostic without a position, attributed to the group's first module.
+fn fault_in_first(members: &[Arc<PreparedModule>], detail: String) -> Fault {
     Fault::new(members.first().map_or("", |m| &m.module.name), None, detail)
 }
 
 pub(super) fn loading_failed(
-    members: &[Arc<Prepared>],
+    members: &[Arc<PreparedModule>],
     maps: &SourceMaps,
     failure: &Failure,
 ) -> Fault {

@@ -1,4 +1,4 @@
-//! Loads modules in programs: from a file, without resources.
+//! Loads modules and their relative imports from files, for embedding applications and the command line.
 
 use super::{Fault, compile_alone, siblings};
 use crate::hooks::JsModule;
@@ -26,8 +26,7 @@ pub enum LoadError {
 }
 
 impl JsModule {
-    /// Loads a module from a `.ts` or `.js` file, together with the files beside it that it imports. It has the default
-    /// limits and permissions; use [`JsModule::compile`] to set others.
+    /// Loads a module from a `.ts` or `.js` file, together with the sibling files that it imports. It uses the default limits and permissions; use [`JsModule::compile`] to set others.
     ///
     /// # Errors
     /// A file cannot be read, or the sources have errors.
@@ -43,8 +42,8 @@ impl JsModule {
     }
 
     fn load_blocking(path: &Path) -> Result<Self, LoadError> {
-        let family = module_with_imports(path, |_, _| Ok::<_, LoadError>(()))?;
-        let modules: Vec<_> = family.into_iter().map(|file| file.module).collect();
+        let files = module_with_imports(path, |_, _| Ok::<_, LoadError>(()))?;
+        let modules: Vec<_> = files.into_iter().map(|file| file.module).collect();
         let name = modules.first().map(|m| m.name.clone()).unwrap_or_default();
         Self::compile(&name, &modules)
     }
@@ -61,7 +60,7 @@ impl JsModule {
     }
 }
 
-/// The file in a folder to which `./name`, `./name.ts` or `./name.js` refers.
+/// Resolves `./name`, `./name.ts` or `./name.js` to a file in `folder`.
 pub fn sibling_file(folder: &Path, specifier: &str) -> Option<PathBuf> {
     let name = specifier.strip_prefix("./").unwrap_or(specifier);
     let stem = name
@@ -72,7 +71,7 @@ pub fn sibling_file(folder: &Path, specifier: &str) -> Option<PathBuf> {
     files.into_iter().find(|file| file.is_file())
 }
 
-/// Why a file name is not valid as a resource name. `None` for tests, which are not resources.
+/// Returns an error message if a file name is not a valid resource name. Test files are exempt, because they are not resources.
 pub fn file_name_problem(path: &Path) -> Option<String> {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     if stem.ends_with(".test") || is_name(&stem) {
@@ -118,16 +117,16 @@ pub struct ModuleFile {
 }
 
 impl ModuleFile {
-    /// The file extensions of modules that others can import, in the order in which they are tried.
+    /// The file extensions of importable modules, in resolution order.
     pub const MODULES: [&str; 4] = ["ts", "js", "mts", "mjs"];
 
-    /// The same, followed by those of files that are modules only after they are bundled.
+    /// The file extensions of entry points, including the JSX extensions, which require bundling.
     pub const ENTRIES: [&str; 6] = {
         let [ts, js, mts, mjs] = Self::MODULES;
         [ts, js, mts, mjs, "tsx", "jsx"]
     };
 
-    /// The errors that the module has in any namespace: in its syntax, and in its imports other than `./name`.
+    /// Returns the errors that do not depend on other modules: syntax errors and invalid non-relative imports.
     pub fn faults(&self) -> Vec<Fault> {
         let module = &self.module;
         let revision = 0;
@@ -162,8 +161,7 @@ fn may_import_modules(source: &str) -> bool {
     !dgate_typescript::is_bundle(source) || starts.iter().any(|start| source.contains(start))
 }
 
-/// A module, followed by the files beside it that it imports, directly or indirectly. Each one is named after its file.
-/// `prepare` can change a source before its imports are followed.
+/// Reads a module and its transitive sibling imports, naming each after its file. `prepare` can modify a source before its imports are followed.
 pub fn module_with_imports<E: From<LoadError>>(
     path: &Path,
     prepare: impl Fn(&Path, &mut Module) -> Result<(), E>,
@@ -171,8 +169,8 @@ pub fn module_with_imports<E: From<LoadError>>(
     let folder = path.parent().unwrap_or(Path::new(""));
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
-    let mut waiting = vec![path.to_owned()];
-    while let Some(path) = waiting.pop() {
+    let mut pending = vec![path.to_owned()];
+    while let Some(path) = pending.pop() {
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         if !seen.insert(name.to_string()) {
             continue;
@@ -184,7 +182,7 @@ pub fn module_with_imports<E: From<LoadError>>(
         prepare(&path, &mut module)?;
         if may_import_modules(&module.source) {
             // The engine reports a missing file as an unresolved import.
-            waiting.extend(
+            pending.extend(
                 siblings(&module)
                     .iter()
                     .filter_map(|s| sibling_file(folder, s)),

@@ -1,14 +1,14 @@
-//! Decides which function of a module handles requests, and checks its exports against its resource.
+//! Selects a module's request handler (`requestHandler` or `fetch`), and validates its exports against its configuration.
 
 use super::Fault;
 use crate::engine::code::{Exports, Hook};
 use dgate_core::hook::HookSet;
 use dgate_model::resource::{Module, ModuleApi};
 
-/// The hooks of a module, and the function that is its request handler.
+/// Returns a module's hooks and the function that handles requests.
 ///
 /// # Errors
-/// The exports do not fit `api` or `schedule`.
+/// Fails if the exports conflict with the `api` or `schedule` setting.
 pub(super) fn choose(module: &Module, exports: Exports) -> Result<(HookSet, Hook), Fault> {
     let fault = |detail: &str| Err(Fault::new(&module.name, None, detail));
     let is_workers = module.api == ModuleApi::Workers;
@@ -28,7 +28,7 @@ pub(super) fn choose(module: &Module, exports: Exports) -> Result<(HookSet, Hook
     Ok((exports.hooks, Hook::RequestHandler))
 }
 
-/// The warning about a method `fetch` that is not the handler.
+/// Returns the warning for an exported `fetch` that is never called.
 pub(super) fn unused_fetch(module: &str) -> Fault {
     let detail = "`fetch` is not called, because the module exports a hook: set `api: workers` if it is the request handler";
     Fault::new(module, None, detail)

@@ -1,7 +1,7 @@
 //! Checks the imports and exports of the modules in a namespace. The engine would report errors only when it links a
 //! module.
 
-use super::{Fault, Prepared};
+use super::{Fault, PreparedModule};
 use crate::builtins;
 use crate::engine::code::HOOKS;
 use crate::engine::code::sibling;
@@ -10,7 +10,7 @@ use dgate_typescript::{DefaultExport, ExportFrom, Import, ImportKind, Imported, 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// The end of each message about an old module without the field.
+/// The hint appended to diagnostics about legacy modules that do not set `api: v1`.
 pub(super) const V1_HINT: &str = "set `api: v1` if the module was written for DGate 1 or 2";
 
 pub(super) fn specifiers(transpiled: &Transpiled) -> impl Iterator<Item = &str> {
@@ -25,21 +25,21 @@ pub(super) fn specifiers(transpiled: &Transpiled) -> impl Iterator<Item = &str> 
         .chain(dynamic)
 }
 
-pub(super) type PreparedModules = BTreeMap<String, Arc<Prepared>>;
+pub(super) type PreparedModules = BTreeMap<String, Arc<PreparedModule>>;
 
 /// The module that a specifier refers to.
 pub(super) fn find_module<'a>(
     specifier: &str,
     all: &'a PreparedModules,
-) -> Option<&'a Arc<Prepared>> {
+) -> Option<&'a Arc<PreparedModule>> {
     let exists = |key: &str| key.strip_prefix("./").is_some_and(|n| all.contains_key(n));
     let key = sibling(specifier, exists)?;
     all.get(key.strip_prefix("./")?)
 }
 
-/// Reports imports that do not exist, or that a private module forbids. `test` allows `dgate/test`.
+/// Reports unresolved imports and imports that involve a private module. `test` allows `dgate/test`.
 pub(super) fn check_imports(
-    prepared: &Prepared,
+    prepared: &PreparedModule,
     all: &PreparedModules,
     test: bool,
     faults: &mut Vec<Fault>,
@@ -50,12 +50,12 @@ pub(super) fn check_imports(
             faults.push(prepared.fault(import.position, detail));
             continue;
         }
-        let old = if prepared.is_v1() {
+        let legacy_exports = if prepared.is_v1() {
             builtins::v1_exports(specifier)
         } else {
             None
         };
-        let exported = match old.or_else(|| builtins::exports(specifier, test)) {
+        let exported = match legacy_exports.or_else(|| builtins::exports(specifier, test)) {
             Some(names) => Some(names.clone()),
             None => {
                 find_module(specifier, all).map(|to| exported_names(to, all, &mut BTreeSet::new()))
@@ -67,7 +67,7 @@ pub(super) fn check_imports(
         };
         report_missing_names(prepared, import, &exported, faults);
     }
-    // These join a group too. A computed specifier only finds modules that are in the group already.
+    // Dynamic imports also merge groups. Computed specifiers need no check, because they resolve only within the existing group.
     for import in &prepared.transpiled.dynamic_imports {
         if let Some(specifier) = &import.specifier
             && let Some(detail) = private_import_message(prepared, specifier, all)
@@ -77,9 +77,9 @@ pub(super) fn check_imports(
     }
 }
 
-/// The error for an import from or of a private module. Without such imports, it is alone in its group and its engines.
+/// Returns an error if either side of an import is private. This ensures that a private module never shares an engine.
 fn private_import_message(
-    importer: &Prepared,
+    importer: &PreparedModule,
     specifier: &str,
     all: &PreparedModules,
 ) -> Option<String> {
@@ -100,7 +100,7 @@ fn private_import_message(
 }
 
 fn report_missing_names(
-    prepared: &Prepared,
+    prepared: &PreparedModule,
     import: &Import,
     exported: &BTreeSet<String>,
     faults: &mut Vec<Fault>,
@@ -117,7 +117,9 @@ fn report_missing_names(
                 names.join(", ")
             };
             let from = &import.specifier;
-            let detail = if builtins::v1_exports(from).is_some_and(|old| old.contains(wanted)) {
+            let detail = if builtins::v1_exports(from)
+                .is_some_and(|legacy_exports| legacy_exports.contains(wanted))
+            {
                 format!("`{from}` does not export `{wanted}`: {V1_HINT}")
             } else {
                 format!("`{from}` does not export `{wanted}`: it exports {names}")
@@ -173,9 +175,9 @@ fn not_found_message(specifier: &str, all: &PreparedModules) -> String {
     }
 }
 
-/// The exports of a module, including those of `export *`.
+/// Returns a module's exported names, including names re-exported with `export *`.
 fn exported_names(
-    prepared: &Prepared,
+    prepared: &PreparedModule,
     all: &PreparedModules,
     seen: &mut BTreeSet<String>,
 ) -> BTreeSet<String> {
@@ -229,8 +231,8 @@ pub(super) fn groups(all: &PreparedModules) -> Vec<Vec<String>> {
 }
 
 /// Reports exports that look like misspelt hooks, or like one of the names in `more`.
-pub(super) fn warn_of_misspelt_hooks(
-    prepared: &Prepared,
+pub(super) fn warn_about_misspelt_hooks(
+    prepared: &PreparedModule,
     more: &[&str],
     warnings: &mut Vec<Fault>,
 ) {

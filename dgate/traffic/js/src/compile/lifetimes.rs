@@ -1,6 +1,6 @@
-//! Reads from the sources of a group what its engines need to keep requests apart, and how long their sockets live.
+//! Derives engine settings from a module group's source code: how long TCP sockets live, which permissions apply outside requests, and whether custom thenables must be supported.
 
-use super::Prepared;
+use super::PreparedModule;
 use super::imports::specifiers;
 use crate::engine::env::Binding;
 use crate::engine::lasting::Lifetimes;
@@ -9,7 +9,7 @@ use crate::hooks::{Inner, JsModule};
 use dgate_core::hook::HookSet;
 use std::sync::Arc;
 
-pub(super) fn lifetimes(members: &[Arc<Prepared>]) -> Lifetimes {
+pub(super) fn lifetimes(members: &[Arc<PreparedModule>]) -> Lifetimes {
     if !members.iter().any(|member| imports_sockets(member)) {
         return Lifetimes::Plain;
     }
@@ -19,34 +19,35 @@ pub(super) fn lifetimes(members: &[Arc<Prepared>]) -> Lifetimes {
     Lifetimes::Lasting
 }
 
-pub(super) fn imports_sockets(member: &Prepared) -> bool {
+pub(super) fn imports_sockets(member: &PreparedModule) -> bool {
     specifiers(&member.transpiled).any(|name| {
         let node_name = name.strip_prefix("node:").unwrap_or(name);
         name == "cloudflare:sockets" || matches!(node_name, "net" | "tls")
     })
 }
 
-fn has_hyperdrive(member: &Prepared) -> bool {
+fn has_hyperdrive(member: &PreparedModule) -> bool {
     let mut values = member.env.values.values();
     values.any(|value| matches!(value, Binding::Hyperdrive(_)))
 }
 
-/// For each module, the one as which its code runs outside requests. A library without `permissions.net` has no use for
-/// its own permissions, so it gets those of a module that may import it.
+/// Returns the identity under which each module's code runs outside a request. A library without `permissions.net` inherits the identity, and so the permissions, of an entry point module in its group.
 pub(super) fn own_modules(modules: &[(String, Arc<JsModule>)]) -> Vec<Arc<ModuleInfo>> {
     let all = || modules.iter().map(|(_, module)| &*module.0);
-    let users = || all().filter(|one| has_entry_point(one));
-    let with_net = users().find(|one| one.meta.permissions.net.is_some());
-    let user = with_net.or_else(|| users().next());
-    let mut own = Vec::new();
+    let entry_points = || all().filter(|module| has_entry_point(module));
+    let with_net = entry_points().find(|module| module.meta.permissions.net.is_some());
+    let entry_point = with_net.or_else(|| entry_points().next());
+    let mut identities = Vec::new();
     for module in all() {
         let is_library = !has_entry_point(module);
-        own.push(match user {
-            Some(user) if is_library && module.meta.permissions.net.is_none() => user.meta.clone(),
+        identities.push(match entry_point {
+            Some(entry_point) if is_library && module.meta.permissions.net.is_none() => {
+                entry_point.meta.clone()
+            }
             _ => module.meta.clone(),
         });
     }
-    own
+    identities
 }
 
 /// Whether the gateway can call the module, unlike a library.
@@ -56,7 +57,7 @@ fn has_entry_point(module: &Inner) -> bool {
     module.exports != HookSet::NONE || module.scheduled || completes
 }
 
-/// Whether a module may define a `then` of its own. A wrong yes only makes its promises slower.
-pub(super) fn has_thenables(members: &[Arc<Prepared>]) -> bool {
+/// Returns whether any module may define a custom `then`. A false positive only makes promises slower.
+pub(super) fn has_thenables(members: &[Arc<PreparedModule>]) -> bool {
     members.iter().any(|member| member.defines_then())
 }

@@ -1,4 +1,4 @@
-//! The limits for compiling and loading a module. They follow its `limits`.
+//! Derives the time and memory limits for compiling and loading a module from its `limits` setting.
 
 use dgate_model::resource::Module;
 use std::time::Duration;
@@ -6,25 +6,24 @@ use std::time::Duration;
 /// Loading may take this many times the `cpu` limit, within [`MIN_LOAD_TIME`] and [`MAX_LOAD_TIME`].
 const LOAD_TIME_FACTOR: u32 = 10;
 const MIN_LOAD_TIME: Duration = Duration::from_secs(1);
-/// The start and each new engine wait while a module is loaded, so only a higher `cpu` limit allows more.
+/// Loading blocks startup and each new engine, so it may take longer only if the `cpu` limit itself is higher.
 const MAX_LOAD_TIME: Duration = Duration::from_secs(15);
 
 /// Compiling may take this many times the `memory` limit, and at least [`MIN_COMPILE_BYTES`].
 const COMPILE_MEMORY_FACTOR: usize = 4;
 const MIN_COMPILE_BYTES: usize = 512 * 1024 * 1024;
-/// A shorter source needs less than that, however dense it is.
-const ALWAYS_FITTING_BYTES: usize = 3_000_000;
+/// Sources below this size always compile within the minimum, however dense their code is.
+const MAX_UNCHECKED_SOURCE_BYTES: usize = 3_000_000;
 
-/// The CPU time for the code at the top level of a module with this `cpu` limit.
+/// Returns the CPU time limit for a module's top-level code.
 pub(super) fn load_time(cpu: Duration) -> Duration {
     let scaled = cpu.saturating_mul(LOAD_TIME_FACTOR);
     scaled.clamp(MIN_LOAD_TIME, MAX_LOAD_TIME).max(cpu)
 }
 
-/// Why compiling a module takes more memory than it may, if it does. That refuses a new write. A module in a file or in the
-/// storage still compiles, because earlier releases had no such limit.
+/// Returns an error message if compiling a module would exceed its memory allowance. Only new writes are rejected. For compatibility with earlier releases, modules from files or storage still compile.
 pub fn size_problem(module: &Module) -> Option<String> {
-    if module.source.len() < ALWAYS_FITTING_BYTES {
+    if module.source.len() < MAX_UNCHECKED_SOURCE_BYTES {
         return None;
     }
     let scaled = module.limits.memory().saturating_mul(COMPILE_MEMORY_FACTOR);

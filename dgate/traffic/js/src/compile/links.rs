@@ -1,14 +1,13 @@
-//! Connects modules with those that their service bindings name.
+//! Links each module to the modules that it calls through service bindings.
 //!
-//! A connected module gets a new address when any module that it reaches has changed, and keeps its engines. Routes,
-//! caches and rollouts compare modules by address, so they treat that like a change of the module itself.
+//! When any reachable module changes, the linked module gets a new `Arc` but keeps its engines. Routes, caches and rollouts compare modules by pointer, so they treat this as a change to the module itself.
 
 use crate::engine::links::Links;
 use crate::hooks::{JsModule, Reachable};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-type ByName = BTreeMap<String, Arc<JsModule>>;
+type ModulesByName = BTreeMap<String, Arc<JsModule>>;
 
 /// A module that can call its service bindings.
 #[derive(Clone)]
@@ -17,9 +16,9 @@ pub(super) struct Linked {
     reachable: Arc<Reachable>,
 }
 
-/// Connects the modules that have service bindings, and reuses unchanged ones of `previous`.
+/// Links the modules that have service bindings, reusing unchanged entries from `previous`.
 pub(super) fn link(
-    modules: &ByName,
+    modules: &ModulesByName,
     previous: Option<&BTreeMap<String, Linked>>,
 ) -> BTreeMap<String, Linked> {
     let mut linked = BTreeMap::new();
@@ -46,9 +45,9 @@ pub(super) fn link(
     linked
 }
 
-/// A module and all that it reaches. A missing one is left out: the snapshot reports it where it is declared.
-fn reachable_from(name: &str, modules: &ByName) -> ByName {
-    let mut found = ByName::new();
+/// Returns a module and the transitive targets of its bindings. Missing targets are skipped, because the snapshot compiler reports them at their declarations.
+fn reachable_from(name: &str, modules: &ModulesByName) -> ModulesByName {
+    let mut found = ModulesByName::new();
     let mut pending = vec![name];
     while let Some(name) = pending.pop() {
         let Some(module) = modules.get(name) else {
@@ -61,7 +60,7 @@ fn reachable_from(name: &str, modules: &ByName) -> ByName {
     found
 }
 
-fn are_same(old: &ByName, new: &ByName) -> bool {
+fn are_same(old: &ModulesByName, new: &ModulesByName) -> bool {
     old.values()
         .map(Arc::as_ptr)
         .eq(new.values().map(Arc::as_ptr))

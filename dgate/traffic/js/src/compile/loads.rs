@@ -1,10 +1,8 @@
-//! Remembers the results of loading groups, so that the code at their top level does not delay other changes.
+//! Caches loaded module groups, so that slow top-level code does not block other configuration changes.
 //!
-//! A change first loads its modules without holding a lock, with an engine from [`Engine::preloading`]. As long as it keeps
-//! the [`Preloaded`], every compilation finds these groups and runs no code. A group that has exceeded its CPU time is
-//! remembered for longer, because stored modules are compiled again and again by the search for a revision that works.
+//! Before taking the write lock, a change loads its modules with [`Engine::preloading`]. While it holds the [`Preloaded`] handle, every compilation reuses those groups without running code. CPU timeouts are cached for longer, because the search for a working revision compiles stored modules repeatedly.
 
-use super::{Engine, Failed, Prepared};
+use super::{Engine, Failed, PreparedModule};
 use crate::engine::sockets::Lease;
 use crate::invocation::group::Group;
 use parking_lot::{Condvar, Mutex};
@@ -12,34 +10,34 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// How many groups that have exceeded their time are remembered, and for how long.
+/// The capacity and entry lifetime of the cache of timed-out loads.
 const MAX_TIMEOUTS: usize = 32;
 const TIMEOUT_LIFETIME: Duration = Duration::from_secs(300);
 
-/// Number of changes that run top levels at the same time. Each takes a core, and the memory of an engine.
+/// The maximum number of concurrent preloads. Each uses a core and an engine's memory.
 const MAX_RUNNING: usize = 8;
 
-/// How long a further change waits for one of them. A native call may keep its place beyond every limit.
+/// How long to wait for a permit before proceeding anyway, because a native call can hold a permit past every limit.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 
 /// The result of loading a group.
-pub(super) struct Load {
+pub(super) struct LoadResult {
     pub(super) namespace: String,
-    pub(super) members: Vec<Arc<Prepared>>,
+    pub(super) members: Vec<Arc<PreparedModule>>,
     pub(super) result: Result<LoadedGroup, Failed>,
 }
 
-/// What all compilations of one load share.
+/// A loaded group, shared by all compilations that use it.
 pub(super) struct LoadedGroup {
     pub(super) group: Arc<Group>,
-    /// By the index of the module. A compilation that is discarded must not close the sockets of the one that is applied.
+    /// WebSocket leases by module index, so that discarding one compilation does not close the sockets of the applied one.
     pub(super) sockets: Vec<Arc<Lease>>,
 }
 
-impl Load {
-    /// Whether these modules have the same code, settings and secrets.
-    pub(super) fn is_of(&self, members: &[Arc<Prepared>]) -> bool {
-        let is_same = |(a, b): (&Arc<Prepared>, &Arc<Prepared>)| {
+impl LoadResult {
+    /// Returns whether this load used the same code, settings and secrets as `members`.
+    pub(super) fn matches(&self, members: &[Arc<PreparedModule>]) -> bool {
+        let is_same = |(a, b): (&Arc<PreparedModule>, &Arc<PreparedModule>)| {
             a.module == b.module && a.env.secrets().eq(b.env.secrets())
         };
         self.members.len() == members.len() && self.members.iter().zip(members).all(is_same)
@@ -52,29 +50,30 @@ impl Load {
     }
 }
 
-/// The loads of a gateway.
+/// A gateway's cache of load results.
 #[derive(Default)]
-pub(super) struct Loads {
-    /// A [`Preloaded`] or `timeouts` keeps each of them.
-    known: Mutex<Vec<Weak<Load>>>,
-    /// Each with the time at which it ended.
-    timeouts: Mutex<VecDeque<(Arc<Load>, Instant)>>,
+pub(super) struct LoadCache {
+    /// Each entry is kept alive by a [`Preloaded`] or by `timeouts`.
+    known: Mutex<Vec<Weak<LoadResult>>>,
+    /// Timed-out loads, and when they ended.
+    timeouts: Mutex<VecDeque<(Arc<LoadResult>, Instant)>>,
     running: Mutex<usize>,
-    has_ended: Condvar,
-    /// Held while a change transpiles ahead, because a large source takes hundreds of megabytes.
+    permit_released: Condvar,
+    /// Serializes transpilation during preloading, because a large source needs hundreds of megabytes.
     pub(super) transpiling: Mutex<()>,
 }
 
-impl Loads {
-    pub(super) fn of_namespace(&self, namespace: &str) -> Vec<Arc<Load>> {
-        let is_recent = |(_, ended): &(Arc<Load>, Instant)| ended.elapsed() < TIMEOUT_LIFETIME;
+impl LoadCache {
+    pub(super) fn for_namespace(&self, namespace: &str) -> Vec<Arc<LoadResult>> {
+        let is_recent =
+            |(_, ended): &(Arc<LoadResult>, Instant)| ended.elapsed() < TIMEOUT_LIFETIME;
         self.timeouts.lock().retain(is_recent);
         let known: Vec<_> = self.known.lock().iter().filter_map(Weak::upgrade).collect();
         let found = known.into_iter().filter(|load| load.namespace == namespace);
         found.collect()
     }
 
-    pub(super) fn add(&self, load: &Arc<Load>) {
+    pub(super) fn add(&self, load: &Arc<LoadResult>) {
         let mut known = self.known.lock();
         known.retain(|known| known.strong_count() > 0);
         known.push(Arc::downgrade(load));
@@ -86,46 +85,46 @@ impl Loads {
         }
     }
 
-    /// Waits for one of the [`MAX_RUNNING`] places.
-    pub(super) fn take_place(&self) -> Place<'_> {
+    /// Waits for one of the [`MAX_RUNNING`] permits.
+    pub(super) fn acquire_permit(&self) -> LoadPermit<'_> {
         let mut running = self.running.lock();
         let is_full = |running: &mut usize| *running >= MAX_RUNNING;
-        self.has_ended
+        self.permit_released
             .wait_while_for(&mut running, is_full, MAX_WAIT);
         *running += 1;
-        Place(self)
+        LoadPermit(self)
     }
 }
 
-/// The right to run a top level ahead of a change.
-pub(super) struct Place<'a>(&'a Loads);
+/// A permit to run top-level code during preloading.
+pub(super) struct LoadPermit<'a>(&'a LoadCache);
 
-impl Drop for Place<'_> {
+impl Drop for LoadPermit<'_> {
     fn drop(&mut self) {
         *self.0.running.lock() -= 1;
-        self.0.has_ended.notify_one();
+        self.0.permit_released.notify_one();
     }
 }
 
-/// The groups that a change has loaded ahead. Compilations use them until it is dropped.
+/// The groups preloaded for a change. Compilations reuse them until this is dropped.
 #[derive(Clone, Default)]
-pub struct Preloaded(Arc<Mutex<Vec<Arc<Load>>>>);
+pub struct Preloaded(Arc<Mutex<Vec<Arc<LoadResult>>>>);
 
 impl Preloaded {
-    /// Whether a top level has exceeded its CPU time.
+    /// Returns whether any top-level code exceeded its CPU time limit.
     pub fn is_out_of_time(&self) -> bool {
         self.0.lock().iter().any(|load| load.is_out_of_time())
     }
 
-    pub(super) fn keep(&self, load: Arc<Load>) {
+    pub(super) fn retain(&self, load: Arc<LoadResult>) {
         self.0.lock().push(load);
     }
 }
 
-// For inner crates only.
+// Used by `dgate-snapshot`.
 #[doc(hidden)]
 impl Engine {
-    /// A copy that keeps the groups that it compiles in `preloaded`.
+    /// Returns a clone that retains the groups it compiles in `preloaded`.
     pub fn preloading(&self, preloaded: &Preloaded) -> Self {
         Self {
             preloaded: Some(preloaded.clone()),
@@ -133,12 +132,12 @@ impl Engine {
         }
     }
 
-    /// Lets all modules run again that have exceeded their time.
+    /// Clears all cached timeouts, so that the affected modules are loaded again.
     pub fn forget_timeouts(&self) {
         self.loads.timeouts.lock().clear();
     }
 
-    /// Lets a module run again although it has exceeded its time.
+    /// Clears one module's cached timeout, so that it is loaded again.
     pub fn forget_timeout(&self, namespace: &str, module: &str) {
         self.loads.timeouts.lock().retain(|(load, _)| {
             let has_module = load

@@ -1,19 +1,17 @@
-//! Compiles the sources of a namespace to groups of bytecode.
+//! Compiles a namespace's modules to bytecode.
 //!
-//! Each source is transpiled. Its imports are checked against the exports of the other modules, because the engine
-//! would report errors only when it links a module. Modules that import each other form a group. A group with unchanged
-//! sources is reused together with its slots.
+//! Each source is transpiled, and its imports are checked against the other modules' exports, because QuickJS would report such errors only at link time. Modules connected by imports form a group, which shares engine instances. An unchanged group is reused along with its instances.
 
 mod assets;
 mod bytecode;
 pub(super) mod files;
 mod handlers;
 mod imports;
+mod legacy;
 mod lifetimes;
 pub(crate) mod limits;
 mod links;
 mod loads;
-mod old;
 mod own_names;
 mod plugin_warnings;
 pub(crate) mod private;
@@ -40,9 +38,9 @@ use bytecode::{bytecode, is_script, loading_failed, script};
 use dgate_model::resource::{Isolation, Language, Module, ModuleApi};
 use dgate_typescript::{Diagnostic, Position, Transpiled, transpile_for_engine};
 use futures_util::FutureExt;
-use imports::{check_imports, groups, specifiers, warn_of_misspelt_hooks};
+use imports::{check_imports, groups, specifiers, warn_about_misspelt_hooks};
 pub use loads::Preloaded;
-use loads::{Load, LoadedGroup, Loads};
+use loads::{LoadCache, LoadResult, LoadedGroup};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -53,8 +51,8 @@ use time::OffsetDateTime;
 #[derive(Clone)]
 pub struct Engine {
     services: Arc<Services>,
-    loads: Arc<Loads>,
-    /// Set while it loads modules ahead of a change.
+    loads: Arc<LoadCache>,
+    /// Set when this engine preloads modules for a pending change.
     preloaded: Option<Preloaded>,
 }
 
@@ -67,7 +65,7 @@ pub struct Source<'a> {
     pub revision: u64,
 }
 
-/// Finds the creation time of the owner of a module's cache: of a private module itself, or else of its namespace.
+/// Returns when the owner of a module's cache was created. The owner is the module if it is private, and otherwise its namespace.
 type CacheSince<'a> = &'a dyn Fn(&Module) -> OffsetDateTime;
 
 /// A namespace's compiled modules. Cloning only increments a reference count.
@@ -77,14 +75,15 @@ pub struct Modules(Arc<Compiled>);
 #[derive(Default)]
 struct Compiled {
     modules: BTreeMap<String, Arc<JsModule>>,
-    /// Takes the place of the modules that have service bindings.
+    /// Overrides the entries in `modules` that have service bindings.
     linked: BTreeMap<String, links::Linked>,
-    prepared: BTreeMap<String, Arc<Prepared>>,
+    prepared: BTreeMap<String, Arc<PreparedModule>>,
     warnings: Vec<Fault>,
     _socket_leases: Vec<Arc<Lease>>,
 }
 
 /// An error or a warning about a module.
+#[doc(alias = "diagnostic")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The name of the module.
@@ -114,12 +113,11 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Why modules do not compile.
+/// The errors from a failed compilation.
 #[derive(Clone)]
 pub struct Failed {
     pub faults: Vec<Fault>,
-    /// Whether a top level has exceeded its CPU time. The remaining modules are not loaded then, because each could take
-    /// as long.
+    /// Whether top-level code exceeded its CPU time limit. The remaining modules are then skipped, because each could take as long.
     pub is_out_of_time: bool,
 }
 
@@ -132,8 +130,8 @@ impl From<Vec<Fault>> for Failed {
     }
 }
 
-/// A transpiled source.
-struct Prepared {
+/// A transpiled module with its resolved `env` and assets.
+struct PreparedModule {
     module: Module,
     revision: u64,
     transpiled: Arc<Transpiled>,
@@ -141,7 +139,7 @@ struct Prepared {
     site: Option<Arc<crate::assets::Site>>,
 }
 
-impl Prepared {
+impl PreparedModule {
     fn fault(&self, at: Position, detail: String) -> Fault {
         Fault::new(&self.module.name, Some((at.line, at.column)), detail)
     }
@@ -167,7 +165,7 @@ impl Engine {
         Self::with_document_store(state.map(application_store::adapt), secrets)
     }
 
-    /// Like [`Self::with_stores`], for the gateway's own store.
+    /// Like [`Self::with_stores`], but with the gateway's built-in store. Used by `dgate-program`.
     #[doc(hidden)]
     pub fn with_document_store(
         state: Option<Arc<dyn DocumentStore>>,
@@ -222,18 +220,18 @@ impl Engine {
         .map_err(|failed| failed.faults)
     }
 
-    /// Loads a group, unless it is among `loads`.
+    /// Loads a group, or reuses a matching result from `loads`.
     fn find_or_load(
         &self,
         namespace: &str,
-        members: &[Arc<Prepared>],
+        members: &[Arc<PreparedModule>],
         previous: Option<&Modules>,
-        loads: &[Arc<Load>],
-    ) -> Arc<Load> {
-        let known = loads.iter().find(|load| load.is_of(members));
+        loads: &[Arc<LoadResult>],
+    ) -> Arc<LoadResult> {
+        let known = loads.iter().find(|load| load.matches(members));
         let load = known.cloned().unwrap_or_else(|| {
-            let _place = self.preloaded.as_ref().map(|_| self.loads.take_place());
-            let load = Arc::new(Load {
+            let _permit = self.preloaded.as_ref().map(|_| self.loads.acquire_permit());
+            let load = Arc::new(LoadResult {
                 namespace: namespace.to_owned(),
                 members: members.to_vec(),
                 result: self.load_group(namespace, members, previous),
@@ -242,7 +240,7 @@ impl Engine {
             load
         });
         if let Some(preloaded) = &self.preloaded {
-            preloaded.keep(load.clone());
+            preloaded.retain(load.clone());
         }
         load
     }
@@ -251,7 +249,7 @@ impl Engine {
     fn load_group(
         &self,
         namespace: &str,
-        members: &[Arc<Prepared>],
+        members: &[Arc<PreparedModule>],
         previous: Option<&Modules>,
     ) -> Result<LoadedGroup, Failed> {
         let maps = maps(members);
@@ -304,12 +302,12 @@ impl Engine {
         })
     }
 
-    /// Makes the modules of a loaded group.
-    fn modules_of_group(
+    /// Creates a `JsModule` for each member of a loaded group.
+    fn build_modules(
         &self,
         namespace: &str,
         since: CacheSince<'_>,
-        members: &[Arc<Prepared>],
+        members: &[Arc<PreparedModule>],
         loaded: &LoadedGroup,
     ) -> Result<Vec<(String, Arc<JsModule>)>, Vec<Fault>> {
         let group = &loaded.group;
@@ -373,7 +371,7 @@ impl Engine {
             Ok((module.name.clone(), Arc::new(JsModule(Arc::new(inner)))))
         });
         let compiled = compiled.collect::<Result<Vec<_>, Vec<Fault>>>()?;
-        // The revision is not known ahead of a change.
+        // The revision is not known yet during preloading.
         if self.preloaded.is_none() {
             group.set_own_modules(lifetimes::own_modules(&compiled));
         }
@@ -381,7 +379,7 @@ impl Engine {
     }
 }
 
-// For inner crates only.
+// Used by `dgate-snapshot`, `dgate-control`, `dgate-acme`, `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl Engine {
     /// Creates an engine whose network and time are simulated.
@@ -393,8 +391,7 @@ impl Engine {
         Self::from_services(Services::new(state, secrets, Some(host_environment)))
     }
 
-    /// Like [`Self::compile`], with these creation times and secrets. The caller reports
-    /// [`private_bindings`](crate::private_bindings), because a fault cannot point into `env`.
+    /// Like [`Self::compile`], with explicit secrets and creation times for cache owners. The caller must report [`private_bindings`](crate::private_bindings), because a `Fault` cannot refer to a field in `env`.
     pub fn compile_since(
         &self,
         namespace: &str,
@@ -403,7 +400,7 @@ impl Engine {
         previous: Option<&Modules>,
         secrets: Secrets<'_>,
     ) -> Result<Modules, Failed> {
-        let loads = self.loads.of_namespace(namespace);
+        let loads = self.loads.for_namespace(namespace);
         let transpiling = self
             .preloaded
             .as_ref()
@@ -424,7 +421,7 @@ impl Engine {
             }
             let load = self.find_or_load(namespace, &members, previous, &loads);
             match &load.result {
-                Ok(loaded) => match self.modules_of_group(namespace, since, &members, loaded) {
+                Ok(loaded) => match self.build_modules(namespace, since, &members, loaded) {
                     Ok(compiled) => modules.extend(compiled),
                     Err(found) => faults.extend(found),
                 },
@@ -437,8 +434,8 @@ impl Engine {
             }
         }
         for member in prepared.values() {
-            warn_of_misspelt_hooks(member, &[], &mut warnings);
-            old::suggest(member, &mut warnings);
+            warn_about_misspelt_hooks(member, &[], &mut warnings);
+            legacy::warn_about_legacy_api(member, &mut warnings);
             warnings.extend(member.asset_warnings());
         }
         for (name, module) in &modules {
@@ -460,7 +457,7 @@ impl Engine {
         })))
     }
 
-    /// Whether modules still work after their hooks, as for `waitUntil`.
+    /// Returns whether any module is running background work, such as `waitUntil` promises.
     pub fn has_background_work(&self) -> bool {
         Arc::strong_count(&self.services.background_tasks) > 1
     }
@@ -475,7 +472,7 @@ impl Modules {
         }
     }
 
-    /// Whether one of `users` imports this module, and none of its exports looks like a misspelt hook.
+    /// Returns whether one of `users` imports this module, and none of its exports looks like a misspelt hook. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_library_of(&self, name: &str, users: &[String]) -> bool {
         let engine_name = engine_name(name);
@@ -485,13 +482,13 @@ impl Modules {
             && self.0.warnings.iter().all(|warning| warning.module != name)
     }
 
-    /// What to do about a module that exports no hook.
+    /// Returns a hint for fixing a module that exports no hook. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn hook_hint(&self, name: &str) -> String {
         let mut suggestions = Vec::new();
         if let Some(member) = self.0.prepared.get(name) {
-            old::suggest(member, &mut suggestions);
-            warn_of_misspelt_hooks(member, &["fetch"], &mut suggestions);
+            legacy::warn_about_legacy_api(member, &mut suggestions);
+            warn_about_misspelt_hooks(member, &["fetch"], &mut suggestions);
         }
         match suggestions.into_iter().next() {
             Some(fault) => fault.detail,
@@ -520,7 +517,7 @@ fn limits(module: &Module) -> Limits {
 
 fn permissions(module: &Module) -> Permissions {
     Permissions {
-        // Invalid entries were rejected when the resource was read. One that is left allows nothing.
+        // Invalid entries are rejected when the resource is parsed. Any that remain grant no access.
         net: module.permissions.net.as_ref().map(|entries| {
             let parsed = entries.iter().map(|entry| entry.parse());
             parsed.filter_map(Result::ok).collect()
@@ -531,7 +528,7 @@ fn permissions(module: &Module) -> Permissions {
     }
 }
 
-fn maps(members: &[Arc<Prepared>]) -> Arc<SourceMaps> {
+fn maps(members: &[Arc<PreparedModule>]) -> Arc<SourceMaps> {
     let files = members.iter().map(|member| {
         let extension = match member.module.language {
             Language::JavaScript => ".js",
@@ -550,8 +547,8 @@ fn maps(members: &[Arc<Prepared>]) -> Arc<SourceMaps> {
     Arc::new(SourceMaps(files.collect()))
 }
 
-/// The sources of modules that are not stored, and so have no revision.
-fn unstored<'a>(modules: impl IntoIterator<Item = &'a Module>) -> Vec<Source<'a>> {
+/// Wraps modules that are not stored, and so have no revision.
+fn sources_without_revision<'a>(modules: impl IntoIterator<Item = &'a Module>) -> Vec<Source<'a>> {
     let revision = 0;
     modules
         .into_iter()
@@ -563,14 +560,16 @@ fn unstored<'a>(modules: impl IntoIterator<Item = &'a Module>) -> Vec<Source<'a>
 pub fn compile_alone<'a>(
     modules: impl IntoIterator<Item = &'a Module>,
 ) -> Result<Modules, Vec<Fault>> {
-    Engine::new().compile("default", &unstored(modules), None)
+    Engine::new().compile("default", &sources_without_revision(modules), None)
 }
 
-/// Compiles a test, which is the first of these modules, with its imports. Does not run it.
+/// Compiles a test file and its imports without running them. The test file must be first in `modules`.
 #[cfg(feature = "testing")]
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
-    let prepared = prepare_all(&unstored(modules), None, &[], test, &|_| None)?;
+    let prepared = prepare_all(&sources_without_revision(modules), None, &[], test, &|_| {
+        None
+    })?;
     let members: Vec<_> = prepared.into_values().collect();
     let maps = maps(&members);
     Ok(Code {
@@ -622,10 +621,10 @@ fn transpile(module: &Module) -> Result<Transpiled, Vec<Diagnostic>> {
 fn prepare_all(
     sources: &[Source<'_>],
     previous: Option<&Modules>,
-    loads: &[Arc<Load>],
+    loads: &[Arc<LoadResult>],
     test: Option<&str>,
     secrets: Secrets<'_>,
-) -> Result<BTreeMap<String, Arc<Prepared>>, Vec<Fault>> {
+) -> Result<BTreeMap<String, Arc<PreparedModule>>, Vec<Fault>> {
     let mut faults = Vec::new();
     let mut prepared = BTreeMap::new();
     for source in sources {
@@ -649,9 +648,9 @@ fn prepare_all(
 fn prepare(
     source: &Source<'_>,
     previous: Option<&Modules>,
-    loads: &[Arc<Load>],
+    loads: &[Arc<LoadResult>],
     secrets: Secrets<'_>,
-) -> Result<Arc<Prepared>, Vec<Fault>> {
+) -> Result<Arc<PreparedModule>, Vec<Fault>> {
     let module = source.module;
     let mut values = Env::resolve(&module.env, secrets);
     let cached = previous.and_then(|p| p.0.prepared.get(&module.name));
@@ -669,8 +668,8 @@ fn prepare(
     if let Some(loaded) = loaded
         && loaded.env.values == values
     {
-        // Another change may have taken the revision for which it was loaded.
-        return Ok(Arc::new(Prepared {
+        // Another change may have used the revision number that was assumed during preloading.
+        return Ok(Arc::new(PreparedModule {
             module: module.clone(),
             revision: source.revision,
             transpiled: loaded.transpiled.clone(),
@@ -687,7 +686,7 @@ fn prepare(
         Some(cached) => cached.transpiled.clone(),
         None => Arc::new(prepare_code(module)?),
     };
-    Ok(Arc::new(Prepared {
+    Ok(Arc::new(PreparedModule {
         module: module.clone(),
         revision: source.revision,
         transpiled,
@@ -715,12 +714,12 @@ fn prepare_code(module: &Module) -> Result<Transpiled, Vec<Fault>> {
         return Err(vec![Fault::new(&module.name, Some(position), detail)]);
     }
     if module.api == ModuleApi::V1 {
-        old::rewrite(&mut transpiled);
+        legacy::rewrite(&mut transpiled);
     }
     Ok(transpiled)
 }
 
-/// The `./…` specifiers of a module, to find its files. Empty if the module has syntax errors.
+/// Returns a module's relative import specifiers without their `./` prefix. The list is empty if the module has syntax errors.
 pub fn siblings(module: &Module) -> Vec<String> {
     let Ok(transpiled) = transpile(module) else {
         return Vec::new();
@@ -733,7 +732,7 @@ pub fn siblings(module: &Module) -> Vec<String> {
 
 /// The modules of a group from `previous`, if the group is unchanged.
 fn reuse_group(
-    members: &[Arc<Prepared>],
+    members: &[Arc<PreparedModule>],
     previous: Option<&Modules>,
 ) -> Option<Vec<(String, Arc<JsModule>)>> {
     let previous = &previous?.0;
@@ -746,7 +745,7 @@ fn reuse_group(
         let module = previous.modules.get(&member.module.name)?;
         reused.push((member.module.name.clone(), module.clone()));
     }
-    // If a module has left the group, its code is still in the old one.
+    // A group cannot be reused after a module is removed, because it still contains that module's code.
     let (_, first) = reused.first()?;
     let group = &first.0.group;
     (group.size() == members.len()).then_some(reused)

@@ -1,53 +1,49 @@
-//! Finds the names of `ctx` that a module uses for values of its own.
+//! Detects custom `ctx` properties whose names collide with newer built-in properties.
 //!
-//! Modules may add properties to `ctx`, and a later release may give `ctx` the same name. `ctx.log = []` still works then,
-//! because each later name accepts an assignment. But `ctx.log ??= []` expects that the name is free, so the `ctx` of such a
-//! module lacks it.
+//! Modules may add properties to `ctx`, and a later release may add a built-in property with the same name. `ctx.log = []` keeps working, because all newer properties are writable. However, `ctx.log ??= []` relies on the property being undefined, so the built-in property is hidden from such a module.
 //!
-//! The compiler follows the context from the parameter of each hook. An object that it cannot identify counts only if nothing
-//! in the code can be a use of the built-in property.
+//! The analysis tracks the context from each hook's parameter. Accesses to an unidentified object are considered only if nothing in the code could be using the built-in property.
 
 use super::imports::specifiers;
-use super::{Prepared, engine_name};
+use super::{PreparedModule, engine_name};
 use crate::engine::code::sibling;
 use crate::engine::meta::OwnNames;
 use dgate_typescript::usage::{Action, Owner, Parameter};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The names that `ctx` has got since its first release. Each new one needs a row, here and in `usage.rs`,
-/// which `tests/modules/context.test.ts` checks.
-const LATER_NAMES: [(&str, Kind); 6] = [
-    ("endpoints", Kind::Values),
-    ("env", Kind::Values),
-    ("log", Kind::Fields),
-    ("next", Kind::Method),
-    ("passThroughOnException", Kind::OptionalMethod),
-    ("setPersonal", Kind::OptionalMethod),
+/// The properties added to `ctx` after the first release. Each new property must be listed here and in `usage.rs`, which `tests/modules/context.test.ts` checks.
+const LATER_NAMES: [(&str, PropertyKind); 6] = [
+    ("endpoints", PropertyKind::Values),
+    ("env", PropertyKind::Values),
+    ("log", PropertyKind::Fields),
+    ("next", PropertyKind::Method),
+    ("passThroughOnException", PropertyKind::OptionalMethod),
+    ("setPersonal", PropertyKind::OptionalMethod),
 ];
 
-/// What a built-in property is.
+/// How a built-in property is normally used.
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum PropertyKind {
     /// An object that modules read.
     Values,
     /// An object without methods, in which modules set fields.
     Fields,
     Method,
-    /// A method for which portable modules define a stand-in that does nothing. They still get the built-in one.
+    /// A method for which portable modules define a no-op fallback. They still get the built-in method.
     OptionalMethod,
 }
 
-/// The own names of a member of a group. The modules that it imports may get its `ctx`, so their code counts too.
-pub(super) fn for_module(member: &Prepared, group: &[Arc<Prepared>]) -> OwnNames {
+/// Returns the colliding properties that a module defines. Its imports are inspected too, because they may receive its `ctx`.
+pub(super) fn for_module(member: &PreparedModule, group: &[Arc<PreparedModule>]) -> OwnNames {
     find(&with_imports(member, group))
 }
 
 /// A module and the members of `group` that it imports, directly or indirectly.
 pub(super) fn with_imports<'a>(
-    member: &'a Prepared,
-    group: &'a [Arc<Prepared>],
-) -> Vec<&'a Prepared> {
+    member: &'a PreparedModule,
+    group: &'a [Arc<PreparedModule>],
+) -> Vec<&'a PreparedModule> {
     let mut reached = vec![member];
     let mut next = 0;
     while let Some(&importer) = reached.get(next) {
@@ -65,19 +61,19 @@ pub(super) fn with_imports<'a>(
     reached
 }
 
-fn find(modules: &[&Prepared]) -> OwnNames {
+fn find(modules: &[&PreparedModule]) -> OwnNames {
     let mut own = OwnNames::default();
     for (name, kind) in LATER_NAMES {
         let accesses = accesses(modules, name);
-        if !is_own(&accesses, kind) {
+        if !is_custom_property(&accesses, kind) {
             continue;
         }
-        // `ctx.log ??= {}; ctx.log.plan = "free"` makes sense in both ways.
-        let is_ambiguous = kind == Kind::Fields
+        // `ctx.log ??= {}; ctx.log.plan = "free"` could refer to either a custom or the built-in property.
+        let is_ambiguous = kind == PropertyKind::Fields
             && accesses
                 .iter()
-                .any(|one| one.action == Action::DefaultToEmptyObject)
-            && accesses.iter().any(|one| sets_field(one.action));
+                .any(|access| access.action == Action::DefaultToEmptyObject)
+            && accesses.iter().any(|access| sets_field(access.action));
         if is_ambiguous {
             own.shares_log = true;
         } else {
@@ -94,7 +90,7 @@ struct Access<'a> {
     action: Action,
 }
 
-fn accesses<'a>(modules: &[&'a Prepared], name: &'static str) -> Vec<Access<'a>> {
+fn accesses<'a>(modules: &[&'a PreparedModule], name: &'static str) -> Vec<Access<'a>> {
     let mut accesses = Vec::new();
     for &module in modules {
         for found in module.uses(name) {
@@ -117,23 +113,27 @@ fn accesses<'a>(modules: &[&'a Prepared], name: &'static str) -> Vec<Access<'a>>
 }
 
 /// Whether one of the modules passes its context to a function that `exporter` exports.
-fn receives_context(exporter: &Prepared, parameter: &Parameter, modules: &[&Prepared]) -> bool {
+fn receives_context(
+    exporter: &PreparedModule,
+    parameter: &Parameter,
+    modules: &[&PreparedModule],
+) -> bool {
     let mut usages = modules.iter().map(|module| &module.transpiled.usage);
     exporter.transpiled.export(&parameter.function).is_some()
         && usages.any(|usage| usage.context_arguments.contains(parameter))
 }
 
-fn is_own(accesses: &[Access<'_>], kind: Kind) -> bool {
+fn is_custom_property(accesses: &[Access<'_>], kind: PropertyKind) -> bool {
     let is_called = accesses
         .iter()
-        .any(|one| matches!(one.action, Action::Call(_)));
-    if kind == Kind::OptionalMethod && is_called {
+        .any(|access| matches!(access.action, Action::Call(_)));
+    if kind == PropertyKind::OptionalMethod && is_called {
         return false;
     }
     let context_has = |action: Action| {
         accesses
             .iter()
-            .any(|one| one.is_on_context && one.action == action)
+            .any(|access| access.is_on_context && access.action == action)
     };
     if context_has(Action::Test) && context_has(Action::Assign) {
         return true;
@@ -141,32 +141,32 @@ fn is_own(accesses: &[Access<'_>], kind: Kind) -> bool {
     let tested = objects(accesses, |action| action == Action::Test);
     let with_default = &tested & &objects(accesses, |action| action == Action::Assign);
     let expects_logger =
-        kind == Kind::Fields && !tested.is_disjoint(&objects(accesses, is_use_as_logger));
+        kind == PropertyKind::Fields && !tested.is_disjoint(&objects(accesses, is_use_as_logger));
     let may_use_built_in = |access: &Access<'_>| match (kind, access.action) {
-        (_, Action::Assign) | (Kind::Fields, Action::Test) => false,
-        (Kind::Fields, action) if is_use_as_logger(action) => false,
-        (Kind::Fields, action) if sets_field(action) => true,
-        (Kind::Method, Action::Call(_)) => true,
+        (_, Action::Assign) | (PropertyKind::Fields, Action::Test) => false,
+        (PropertyKind::Fields, action) if is_use_as_logger(action) => false,
+        (PropertyKind::Fields, action) if sets_field(action) => true,
+        (PropertyKind::Method, Action::Call(_)) => true,
         _ => access.object.is_empty() || !with_default.contains(access.object),
     };
     if !expects_logger && with_default.is_empty() {
         return false;
     }
-    // An own `log` that starts as `{}` also works as the built-in one.
-    let can_share = kind == Kind::Fields
+    // A custom `log` that is initialized to `{}` is compatible with the built-in one.
+    let can_share = kind == PropertyKind::Fields
         && accesses
             .iter()
-            .any(|one| one.action == Action::DefaultToEmptyObject);
+            .any(|access| access.action == Action::DefaultToEmptyObject);
     if can_share {
-        return accesses.iter().any(|one| sets_field(one.action));
+        return accesses.iter().any(|access| sets_field(access.action));
     }
     !accesses.iter().any(may_use_built_in)
 }
 
 /// The names of the objects that have a matching access.
 fn objects<'a>(accesses: &[Access<'a>], is_match: fn(Action) -> bool) -> BTreeSet<&'a str> {
-    let matching = accesses.iter().filter(|one| is_match(one.action));
-    matching.map(|one| one.object).collect()
+    let matching = accesses.iter().filter(|access| is_match(access.action));
+    matching.map(|access| access.object).collect()
 }
 
 /// `log(…)`, `log.info(…)` or `log ?? console`.

@@ -2,11 +2,11 @@
 //! only cause warnings, because a syntax tree cannot show everything that code does.
 
 use super::own_names::with_imports;
-use super::{Modules, Prepared};
+use super::{Modules, PreparedModule};
 use crate::engine::code::Hook;
 use dgate_typescript::DefaultExport;
 
-// For inner crates only.
+// Used by `dgate-snapshot`.
 #[doc(hidden)]
 impl Modules {
     /// For a module without `authenticate`, explains why a function that resembles it is not called.
@@ -60,7 +60,7 @@ impl Modules {
     }
 
     /// Whether `test` holds for a module or for one that it imports.
-    fn any_code(&self, module: &str, test: impl Fn(&Prepared) -> bool) -> bool {
+    fn any_code(&self, module: &str, test: impl Fn(&PreparedModule) -> bool) -> bool {
         let Some(member) = self.0.prepared.get(module) else {
             return false;
         };

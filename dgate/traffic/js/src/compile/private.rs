@@ -1,19 +1,19 @@
-//! Finds the service bindings that name a private module. `imports.rs` rejects the imports of such modules.
+//! Rejects service bindings to private modules. `imports.rs` rejects imports of private modules.
 
 use super::{Fault, Source};
 use dgate_model::resource::EnvValue;
 use std::collections::BTreeSet;
 
-/// A value of `env` that is invalid, because it binds a private module.
+/// An `env` entry that is invalid because it binds a private module.
 pub struct PrivateBinding<'a> {
-    /// The module that has the value.
+    /// The module that declares the binding.
     pub module: &'a str,
-    /// The name of the value.
+    /// The binding's name in `env`.
     pub name: &'a str,
     pub detail: String,
 }
 
-/// The bindings of private modules among the modules of a namespace.
+/// Finds all bindings to private modules in a namespace.
 pub fn private_bindings<'a>(sources: &[Source<'a>]) -> Vec<PrivateBinding<'a>> {
     let modules = || sources.iter().map(|source| source.module);
     let private = modules().filter(|module| module.private);

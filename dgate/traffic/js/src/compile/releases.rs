@@ -8,7 +8,7 @@ use dgate_model::resource::Module;
 use dgate_typescript::usage::{Action, Owner, Usage};
 use dgate_typescript::{DefaultExport, Imported, Transpiled};
 
-const MODULES_OF_FORMAT_4: [&str; 17] = [
+const MODULES_SINCE_FORMAT_4: [&str; 17] = [
     "async_hooks",
     "cloudflare:email",
     "cloudflare:workers",
@@ -28,9 +28,9 @@ const MODULES_OF_FORMAT_4: [&str; 17] = [
     "tty",
 ];
 
-const MODULES_OF_3_2: [&str; 6] = ["dns", "dns/promises", "net", "os", "tls", "zlib"];
+const MODULES_SINCE_3_2: [&str; 6] = ["dns", "dns/promises", "net", "os", "tls", "zlib"];
 
-/// An earlier release loads this module, but cannot connect. Drivers import it dynamically.
+/// Releases before 3.2 can load this module but cannot connect. Database drivers import it dynamically.
 const SOCKETS: &str = "cloudflare:sockets";
 
 /// A release that added features for modules.
@@ -47,7 +47,7 @@ pub enum Release {
 pub struct Feature {
     /// The first release that supports the feature.
     pub release: Release,
-    /// For messages.
+    /// Describes the feature in error messages.
     pub description: String,
 }
 
@@ -60,7 +60,7 @@ impl Feature {
     }
 }
 
-/// The feature that needs the latest release. This parses the module, so do not call it on a worker.
+/// Returns the module's feature that requires the newest release. This parses the module, so do not call it on a worker.
 pub fn newest_feature(module: &Module) -> Option<Feature> {
     let transpiled = transpile(module).ok()?;
     let newest = new_imports(&transpiled)
@@ -79,7 +79,7 @@ pub fn newest_feature(module: &Module) -> Option<Feature> {
     })
 }
 
-/// A hook that an earlier release would never call.
+/// Detects `requestComplete`, which earlier releases would never call.
 fn new_hook(transpiled: &Transpiled) -> Option<Feature> {
     let name = Hook::RequestComplete.name();
     let mut uses = transpiled.usage.uses.iter();
@@ -92,7 +92,7 @@ fn new_hook(transpiled: &Transpiled) -> Option<Feature> {
     })
 }
 
-/// An earlier release would ignore the export, and forward a credential that the module hides.
+/// Detects the `credentials` export. Earlier releases would ignore it and forward credentials that should be hidden.
 fn declared_credentials(transpiled: &Transpiled) -> Option<Feature> {
     let exports = |name: &str| {
         let is_property = match &transpiled.default_export {
@@ -114,7 +114,7 @@ fn declared_credentials(transpiled: &Transpiled) -> Option<Feature> {
     })
 }
 
-/// An earlier release would ignore the condition and write anyway.
+/// Detects `if_revision`. Earlier releases would ignore the condition and write anyway.
 fn revision_condition(transpiled: &Transpiled) -> Option<Feature> {
     let mut uses = transpiled.usage.uses.iter();
     let found = uses.find(|found| matches!(found.name, "if_revision" | "ifRevision"))?;
@@ -124,7 +124,7 @@ fn revision_condition(transpiled: &Transpiled) -> Option<Feature> {
     })
 }
 
-/// Earlier releases let only request handlers call a service, so a module that may have one passes.
+/// Detects a service call from a scheduled job. Modules that may export a request handler are exempt, because earlier releases support the call there.
 fn service_call_in_job(module: &Module, transpiled: &Transpiled) -> Option<Feature> {
     let may_export = |hook: Hook| {
         let is_property = match &transpiled.default_export {
@@ -151,7 +151,7 @@ fn chooses_service(usage: &Usage) -> bool {
         && uses("service").any(|found| found.action == Action::Define)
 }
 
-/// On an earlier release, `ctx.endpoints` is undefined unless the module assigns it.
+/// Detects the built-in `ctx.endpoints`, which is undefined in earlier releases.
 fn endpoint_list(usage: &Usage) -> Option<Feature> {
     let uses = || {
         usage
@@ -193,8 +193,8 @@ fn new_imports(transpiled: &Transpiled) -> Vec<Feature> {
 fn new_module(module: &str) -> Option<Feature> {
     let release = match module {
         "http" | "https" => Release::V3_3,
-        _ if module == SOCKETS || MODULES_OF_3_2.contains(&module) => Release::V3_2,
-        _ if MODULES_OF_FORMAT_4.contains(&module) => Release::Format4,
+        _ if module == SOCKETS || MODULES_SINCE_3_2.contains(&module) => Release::V3_2,
+        _ if MODULES_SINCE_FORMAT_4.contains(&module) => Release::Format4,
         _ => return None,
     };
     Some(Feature::import(release, module))
@@ -216,7 +216,7 @@ fn new_export(module: &str, name: &str) -> Option<Feature> {
     Some(Feature::import(release, &format!("{module}.{name}")))
 }
 
-/// A use of `ctx` that an earlier release compiles and then gets wrong, for example by calling the route's own service.
+/// Detects uses of `ctx` that earlier releases accept but mishandle, for example by calling the route's service instead of the requested one.
 fn new_use_of_context(usage: &Usage) -> Option<&'static str> {
     let uses = |name: &'static str| usage.uses.iter().filter(move |found| found.name == name);
     if chooses_service(usage) {

@@ -1,10 +1,10 @@
-//! Decides whether a module may use the request after it was sent. The gateway copies the head only for such modules.
+//! Determines whether a module may read the request after it is sent upstream. The gateway copies the request head only for such modules.
 
-use super::Prepared;
+use super::PreparedModule;
 use crate::engine::code::Hook;
 use dgate_core::hook::HookSet;
 
-/// The properties of `ctx` that do not lead to the request.
+/// The `ctx` properties that provide no access to the request.
 const INDEPENDENT_PROPERTIES: [&str; 13] = [
     "attempt",
     "client",
@@ -21,8 +21,8 @@ const INDEPENDENT_PROPERTIES: [&str; 13] = [
     "state",
 ];
 
-/// Whether the error handler or the response modifier among these hooks may use the request.
-pub(super) fn may_be_used(member: &Prepared, hooks: HookSet) -> bool {
+/// Returns whether the module's error handler or response modifier may read the request.
+pub(super) fn may_be_used(member: &PreparedModule, hooks: HookSet) -> bool {
     if hooks.contains(HookSet::ERROR_HANDLER) || member.is_v1() {
         return true;
     }

@@ -1,8 +1,8 @@
-//! Tells the modules of a group apart while they are loaded, so that each has its own `env` and its own listeners.
+//! Tracks which module's top-level code is running while a group loads, so that each module has its own `env` and event listeners.
 //!
-//! A module gets one more import, after all others. The engine evaluates that marker right before the module's own code.
+//! An import of a generated marker module is appended to each module. As the last import, the marker is evaluated immediately before the module's own code.
 
-use super::Prepared;
+use super::PreparedModule;
 use super::imports::specifiers;
 use crate::engine::code::{TopLevel, sibling};
 use crate::engine::env::Env;
@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The start of the name of a marker. The index of its module follows.
+/// The prefix of a marker's name, which is followed by the module's index.
 const MARKER: &str = "dgate:begin/";
 
-/// What the code at the top level of each module sees.
-pub(super) fn collect(members: &[Arc<Prepared>]) -> Vec<TopLevel> {
-    let top_level = |member: &Arc<Prepared>| {
+/// Returns the environment for each module's top-level code.
+pub(super) fn collect(members: &[Arc<PreparedModule>]) -> Vec<TopLevel> {
+    let top_level = |member: &Arc<PreparedModule>| {
         let key = super::engine_name(&member.module.name);
         let mut imports = members
             .iter()
@@ -32,15 +32,15 @@ pub(super) fn collect(members: &[Arc<Prepared>]) -> Vec<TopLevel> {
             hides_webassembly: member.has_fallback_for_webassembly(),
             old: member
                 .is_v1()
-                .then(|| super::old::describe(member, members)),
+                .then(|| super::legacy::detect_usage(member, members)),
             missing_locales: Mutex::default(),
         }
     };
     members.iter().map(top_level).collect()
 }
 
-/// The values on which the modules do not disagree, for a library that has none of its own.
-fn common_env(namespace: &str, members: &[Arc<Prepared>]) -> Arc<Env> {
+/// Merges the group's `env` values for a library that defines none, omitting names with conflicting values.
+fn common_env(namespace: &str, members: &[Arc<PreparedModule>]) -> Arc<Env> {
     let all = || members.iter().flat_map(|member| &member.env.values);
     let mut values: BTreeMap<_, _> = all()
         .map(|(name, value)| (name.clone(), value.clone()))
@@ -53,9 +53,9 @@ fn common_env(namespace: &str, members: &[Arc<Prepared>]) -> Arc<Env> {
     Env::new(namespace, values)
 }
 
-/// Whether the modules need markers.
-pub(super) fn needs_markers(members: &[Arc<Prepared>]) -> bool {
-    let needs_marker = |member: &Arc<Prepared>| {
+/// Returns whether the group has several modules and uses per-module state at the top level.
+pub(super) fn needs_markers(members: &[Arc<PreparedModule>]) -> bool {
+    let needs_marker = |member: &Arc<PreparedModule>| {
         !member.env.values.is_empty()
             || member.adds_listeners()
             || super::lifetimes::imports_sockets(member)
@@ -63,12 +63,12 @@ pub(super) fn needs_markers(members: &[Arc<Prepared>]) -> bool {
     members.len() > 1 && members.iter().any(needs_marker)
 }
 
-/// The code of the module with this index, with the import of its marker.
-pub(super) fn marked(code: &str, index: usize) -> String {
+/// Appends the marker import for the module at `index`.
+pub(super) fn with_marker(code: &str, index: usize) -> String {
     format!("{code}\n;import \"{MARKER}{index}\";")
 }
 
-/// The source of the marker with this name.
+/// Generates a marker's source, or returns `None` if `name` is not a marker.
 pub(super) fn marker(name: &str) -> Option<String> {
     let index: usize = name.strip_prefix(MARKER)?.parse().ok()?;
     Some(format!(

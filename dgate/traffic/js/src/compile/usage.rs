@@ -1,15 +1,15 @@
-//! Decides from the syntax tree of a module which optional features it needs. Comments and local variables have no effect.
+//! Detects which optional runtime features a module needs from its syntax tree. Comments and local variables have no effect.
 //!
-//! Each feature here would slow down or change the modules that do not use it. `own_names` and `old` read the same data.
+//! These features are enabled selectively because they would slow down other modules or change their behaviour. `own_names` and `legacy` use the same analysis.
 
-use super::{Modules, Prepared};
+use super::{Modules, PreparedModule};
 use crate::builtins;
 use crate::engine::code::{HOOKS, Hook};
 use dgate_model::resource::ModuleApi;
 use dgate_typescript::usage::{Action, Owner, Query, Use};
 use std::sync::Arc;
 
-/// Every name that [`Prepared::uses`] may be asked for.
+/// The names that can be passed to [`PreparedModule::uses`].
 #[rustfmt::skip]
 pub(super) const QUERY: Query = Query {
     names: &[
@@ -21,7 +21,7 @@ pub(super) const QUERY: Query = Query {
         "authenticate", "credentials", "if_revision", "ifRevision", "requestComplete",
         // For `plugin_warnings`.
         "append", "consumer", "Request", "set",
-        // For `old`.
+        // For `legacy`.
         "body", "namespace", "readBody", "readJson", "request", "response", "route", "service", "upstream",
         // `RegExp` and its static properties.
         "RegExp", "$1", "$2", "$3", "$4", "$5", "$6", "$7", "$8", "$9", "$_",
@@ -49,7 +49,7 @@ pub(super) fn is_access(found: &Use) -> bool {
 
 /// The methods of `ctx` that a group may call without their object, as in `({ next }) => next()`. Binding one costs a closure
 /// per use, which direct calls do not need.
-pub(super) fn bound_methods(members: &[Arc<Prepared>]) -> Vec<&'static str> {
+pub(super) fn bound_methods(members: &[Arc<PreparedModule>]) -> Vec<&'static str> {
     let mut methods = vec!["next", "passThroughOnException", "setPersonal", "waitUntil"];
     methods.retain(|&name| {
         let mut uses = members.iter().flat_map(|member| member.uses(name));
@@ -58,7 +58,7 @@ pub(super) fn bound_methods(members: &[Arc<Prepared>]) -> Vec<&'static str> {
     methods
 }
 
-impl Prepared {
+impl PreparedModule {
     /// The uses of a name in the module's code.
     pub(super) fn uses(&self, name: &'static str) -> impl Iterator<Item = &Use> {
         debug_assert!(QUERY.names.contains(&name), "add `{name}` to the query");
@@ -86,7 +86,7 @@ impl Prepared {
     /// Whether the module may define its own `then`. A false positive only makes its promises slower.
     pub(super) fn defines_then(&self) -> bool {
         let is_definition = |found: &Use| {
-            // The name as a string is for `defineProperty`, or for a `Proxy`.
+            // The string "then" may be used with `defineProperty` or in a `Proxy` trap.
             found.owner == Owner::Literal || matches!(found.action, Action::Define | Action::Assign)
         };
         self.uses("then").any(is_definition)
@@ -113,9 +113,9 @@ impl Prepared {
                 .any(|found| found.action == Action::Index)
     }
 
-    /// The members of built-in modules that the module reads through `import * as`, and that do not exist.
+    /// Returns the nonexistent members of built-in modules that the module accesses through `import * as`.
     pub(super) fn missing_members(&self) -> Vec<String> {
-        // Such a module imports other built-in modules under the same names.
+        // For legacy modules, the same specifiers resolve to different built-in modules.
         if self.module.api == ModuleApi::V1 {
             return Vec::new();
         }
@@ -142,21 +142,21 @@ impl Prepared {
 }
 
 impl Modules {
-    /// Whether a module may call `ctx.next` with a service.
+    /// Returns whether any module may call `ctx.next` with the `service` option. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn may_choose_services(&self) -> bool {
         let mut modules = self.0.prepared.values();
-        modules.any(|one| !one.module.private && one.may_pass_options_to_next())
+        modules.any(|member| !member.module.private && member.may_pass_options_to_next())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Prepared, Source, prepare};
+    use super::super::{PreparedModule, Source, prepare};
     use dgate_model::resource::{Language, Module};
 
     /// Checks that a feature is on for `with`, and off for `without` and for comments that quote `with`.
-    fn check(feature: fn(&Prepared) -> bool, with: &[&str], without: &[&str]) {
+    fn check(feature: fn(&PreparedModule) -> bool, with: &[&str], without: &[&str]) {
         let is_on = |code: &str| {
             let module = &Module::new("default", "m", Language::JavaScript, code);
             let source = Source {
@@ -189,7 +189,7 @@ mod tests {
             "load().then(use).then(show);",
             "typeof value.then === 'function' && value?.then",
         ];
-        check(Prepared::defines_then, &with, &without);
+        check(PreparedModule::defines_then, &with, &without);
     }
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
             "const key = 'next'; c[key](a, { service: 'b' })",
         ];
         let without = ["c.next(); c.next(service)", "respond('next')"];
-        check(Prepared::may_pass_options_to_next, &with, &without);
+        check(PreparedModule::may_pass_options_to_next, &with, &without);
     }
 
     #[test]
@@ -219,14 +219,18 @@ mod tests {
             "Symbol.for('opentelemetry.js.api.' + major)",
             "Symbol.for(`opentelemetry.js.api.${major}`)",
         ];
-        check(Prepared::has_tracer, &with, &["Symbol.for('other')"]);
+        check(PreparedModule::has_tracer, &with, &["Symbol.for('other')"]);
     }
 
     #[test]
     fn finds_tests_for_webassembly() {
         let with = ["typeof  WebAssembly", "globalThis.WebAssembly"];
         let without = ["WebAssembly.compile(bytes)"];
-        check(Prepared::has_fallback_for_webassembly, &with, &without);
+        check(
+            PreparedModule::has_fallback_for_webassembly,
+            &with,
+            &without,
+        );
     }
 
     #[test]

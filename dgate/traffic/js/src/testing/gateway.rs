@@ -1,6 +1,6 @@
-//! A gateway in a test. It is created at its first request, with in-memory stores for its collections and secrets.
+//! The gateway behind `gateway()` in `dgate/test`. It is built on first use, with a mocked network and in-memory collections and secrets.
 
-use super::{FileContext, GatewayPlan, KvBinding, Owner, Serve};
+use super::{FileContext, FixtureScope, GatewayPlan, KvBinding, Serve};
 use crate::builtins::state_request::StateRequest;
 use crate::compile::Engine;
 use crate::engine::custom_metrics::{CustomSeries, Measurement};
@@ -26,9 +26,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use url::Url;
 
-/// A gateway in a test, as described at the top of this file.
+/// A lazily built test gateway, with its stores and recorded output.
 pub(super) struct Gateway {
-    pub(super) owner: Owner,
+    pub(super) scope: FixtureScope,
     namespace: String,
     options: Value,
     state: Arc<Collections>,
@@ -37,7 +37,11 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(file_context: &Arc<FileContext>, owner: Owner, mut options: Value) -> Self {
+    pub(super) fn new(
+        file_context: &Arc<FileContext>,
+        scope: FixtureScope,
+        mut options: Value,
+    ) -> Self {
         if let Some(fields) = options.as_object_mut()
             && let Value::Object(secrets) = fields.entry("secrets").or_insert_with(|| json!({}))
         {
@@ -47,7 +51,7 @@ impl Gateway {
         }
         let namespace = options["namespace"].as_str().unwrap_or("default");
         Self {
-            owner,
+            scope,
             namespace: namespace.to_owned(),
             state: Arc::new(Collections::new(&options["collections"])),
             environment: Arc::new(TestEnvironment::new(
@@ -59,7 +63,7 @@ impl Gateway {
         }
     }
 
-    /// Returns the gateway. Compiling its modules takes some milliseconds on this thread.
+    /// Returns the gateway's request handler. The first call compiles the modules, which blocks this thread for a few milliseconds.
     pub(super) fn serve(&self, file_context: &FileContext) -> Result<Serve, String> {
         let make = || {
             let secrets = MemorySecrets::default();
@@ -127,7 +131,7 @@ pub(super) struct TestEnvironment {
     log: Arc<Mutex<Vec<LogRecord>>>,
     running_hooks: AtomicUsize,
     metrics: Mutex<HashMap<CustomSeries, SeriesTotals>>,
-    /// Those of the last request that has changed `ctx.log`.
+    /// The `ctx.log` fields from the most recent request that changed them.
     log_fields: Mutex<Map<String, Value>>,
 }
 
@@ -163,7 +167,7 @@ impl HostEnvironment for TestEnvironment {
         let request = std::mem::take(request);
         Some(Box::pin(async move {
             let file_context = file_context.upgrade().ok_or("the test has ended")?;
-            super::play::serve(&file_context, 0, url, request).await
+            super::mock_servers::serve(&file_context, 0, url, request).await
         }))
     }
 
@@ -216,7 +220,7 @@ impl HostEnvironment for TestEnvironment {
 pub(super) struct Collections {
     /// `None` for the test code itself, which has no gateway.
     known: Option<HashMap<String, CollectionSettings>>,
-    /// Known when the gateway is built.
+    /// Set when the gateway is built.
     bindings: OnceLock<Vec<KvBinding>>,
     documents: MemoryState,
 }
@@ -264,7 +268,7 @@ impl Collections {
         }
     }
 
-    /// The store of the test's own code, which has only the collections in its `env`.
+    /// Creates the store for the test file itself, which contains only the collections bound in its `env`.
     pub(super) fn bound_in(env: &Env) -> Self {
         let bindings = env.values.iter().filter_map(|(name, value)| match value {
             Binding::Collection(collection) => Some(KvBinding {
@@ -283,7 +287,7 @@ impl Collections {
         self.bindings.get().into_iter().flatten()
     }
 
-    /// A test may call a collection by the name of its KV binding.
+    /// Resolves a collection name, which tests may also give as the name of a KV binding.
     fn name_for(&self, name: String) -> String {
         if self.find(&name).is_ok() {
             return name;

@@ -1,13 +1,10 @@
-//! The native half of `dgate/test`. A test file runs in its own slot, and each test is one invocation. Its gateways are
-//! real ones; the command line provides the function that creates them. Functions of the test play the upstreams and
-//! other servers.
+//! The Rust side of the `dgate/test` framework. Each test file runs in its own engine instance, and each test is one invocation. Tests use real gateways, built by a factory that the command line provides. Upstreams and other servers are mocked by functions in the test file.
 //!
-//! While a test waits for its gateway, no thread is in its slot, so the handler of an upstream or mock is simply
-//! another invocation there.
+//! The engine instance is unlocked while a test awaits its gateway, so a mock's handler runs there as another invocation.
 
 mod gateway;
+mod mock_servers;
 mod natives;
-mod play;
 mod runner;
 
 use crate::compile::{self, Engine, Fault};
@@ -34,33 +31,33 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// Memory limit of a test's slot. Only a safeguard against mistakes.
+/// The memory limit for a test file, which only guards against runaway tests.
 const MEMORY_LIMIT: usize = 512 * 1024 * 1024;
 
-/// Time limit for loading a file, and for each handler of an upstream.
+/// The timeout for loading a test file, and for each call to a mock handler.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The description of a gateway from a test.
+/// The inputs for building a test gateway.
 pub struct GatewayPlan {
-    /// The argument of `gateway` as JSON. Upstreams are their URLs.
+    /// The options passed to `gateway()`, with mock upstreams replaced by their URLs.
     pub options: serde_json::Value,
     /// The folder of the test file.
     pub folder: PathBuf,
-    /// The engine for its modules.
+    /// The engine for the gateway's modules.
     pub engine: Engine,
 }
 
-/// Answers a request from a client with this address.
+/// Handles a request from the given client IP address.
 pub type Serve = Arc<dyn Fn(Request, IpAddr) -> BoxFuture<Response> + Send + Sync>;
 
 /// The gateway for a [`GatewayPlan`].
 pub struct BuiltGateway {
     pub serve: Serve,
-    /// The KV bindings from wrangler files. The test has their collections without declaring them.
+    /// The KV bindings from wrangler files. Tests can use their collections without declaring them.
     pub bindings: Vec<KvBinding>,
 }
 
-/// A name in `env` with its collection.
+/// Binds a name in `env` to a collection.
 pub struct KvBinding {
     pub name: String,
     pub collection: String,
@@ -85,7 +82,7 @@ struct TestList {
 /// A test in a file.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Test {
-    /// Includes the names of its groups.
+    /// The test's name, including the names of its enclosing groups.
     pub name: String,
     pub mode: Mode,
     /// In milliseconds.
@@ -104,7 +101,7 @@ pub enum Mode {
 /// Why a test or a whole file failed.
 #[derive(Debug)]
 pub struct TestFailure {
-    /// With the stack, as positions in the sources.
+    /// The error message, with a source-mapped stack trace.
     pub message: String,
     /// The log output of the modules and the test.
     pub log: Vec<LogRecord>,
@@ -115,13 +112,12 @@ pub struct TestFailure {
 pub enum TestLoadError {
     /// The file does not compile.
     Invalid(Vec<Fault>),
-    /// The code outside its tests has failed.
+    /// The file's top-level code failed.
     Failed(TestFailure),
 }
 
 impl TestFile {
-    /// Loads a test, which is the first of `modules`, and runs the code outside its tests. `secrets` are available in
-    /// all its gateways, besides the secrets of each gateway. Sockets reach only the hosts of `permit_net`.
+    /// Loads a test file, which must be first in `modules`, and runs its top-level code. `secrets` are added to every gateway that the file creates. Sockets may connect only to the hosts in `permit_net`.
     pub async fn load(
         path: &Path,
         modules: &[Module],
@@ -149,7 +145,7 @@ impl TestFile {
             |failure: &Failure| TestLoadError::Failed(file_context.failed(failure, TIMEOUT));
         let slot = Slot::new(&Arc::new(code)).map_err(|f| load_error(&f))?;
         let slot = Arc::new(slot);
-        // Only this code sets it.
+        // This cannot fail, because the cell is set only here.
         let _ = file_context.slot.set(Arc::downgrade(&slot));
         let call = file_context.call(TIMEOUT);
         let mut invocation = Invocation::new(slot.clone(), call, tokio::time::Instant::now());
@@ -175,7 +171,7 @@ impl TestFile {
         })
     }
 
-    /// The tests in their order.
+    /// Returns the tests in declaration order.
     pub fn tests(&self) -> &[Test] {
         &self.test_list.tests
     }
@@ -190,12 +186,11 @@ impl TestFile {
         std::mem::take(&mut self.file_context.log.lock())
     }
 
-    /// Runs a test. Everything that it has created ends with it.
+    /// Runs a test, and then drops the gateways and mock servers that it created.
     pub async fn run(&self, index: usize) -> Result<(), TestFailure> {
         let timeout = Duration::from_millis(self.test_list.tests[index].timeout);
-        self.file_context.fixtures.lock().owner = Owner::Test;
-        // JavaScript checks the time of each hook and of the test itself. These limits apply to code that it cannot
-        // stop.
+        self.file_context.fixtures.lock().scope = FixtureScope::Test;
+        // The JavaScript runner enforces the timeout for the test and its setup and teardown hooks. These limits stop code that the runner cannot interrupt.
         let wall = timeout * 3 + Duration::from_secs(1);
         let call = self.file_context.call_with_limits(timeout, wall);
         let mut invocation = Invocation::new(self.slot.clone(), call, tokio::time::Instant::now());
@@ -213,7 +208,7 @@ impl TestFile {
 /// The state that the tests of a file share.
 struct FileContext {
     name: Arc<str>,
-    /// That of the test's own code.
+    /// The `env` of the test file itself.
     env: Arc<Env>,
     folder: PathBuf,
     maps: Arc<SourceMaps>,
@@ -228,33 +223,33 @@ struct FileContext {
     log: Arc<Mutex<Vec<LogRecord>>>,
 }
 
-/// The objects that a file or a test has created.
+/// The gateways and mock servers created by the file or the current test.
 #[derive(Default)]
 struct Fixtures {
     next: u64,
     gateways: HashMap<u64, Arc<Gateway>>,
-    listeners: Vec<(Owner, play::Listening)>,
-    owner: Owner,
+    listeners: Vec<(FixtureScope, mock_servers::MockListener)>,
+    scope: FixtureScope,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Owner {
+enum FixtureScope {
     #[default]
     File,
     Test,
 }
 
 impl Fixtures {
-    /// Takes the objects that the test has created.
+    /// Removes the current test's fixtures, and returns them for the caller to drop.
     fn end(&mut self) -> impl Sized + use<> {
-        self.owner = Owner::File;
+        self.scope = FixtureScope::File;
         let gateways = self
             .gateways
-            .extract_if(|_, gateway| gateway.owner == Owner::Test);
+            .extract_if(|_, gateway| gateway.scope == FixtureScope::Test);
         let gateways: Vec<_> = gateways.collect();
         let listeners = self
             .listeners
-            .extract_if(.., |(owner, _)| *owner == Owner::Test);
+            .extract_if(.., |(scope, _)| *scope == FixtureScope::Test);
         let listeners: Vec<_> = listeners.collect();
         (gateways, listeners)
     }

@@ -2,7 +2,7 @@
 
 use super::gateway::Gateway;
 use super::runner::{self, file_context};
-use super::{FileContext, play};
+use super::{FileContext, mock_servers};
 use crate::bridge::operation::Answer;
 use crate::bridge::request::Request;
 use crate::builtins::state_request::{StateRequest, to_outcome};
@@ -34,7 +34,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("testSettled", Func::from(settled))
 }
 
-/// Converts a duration in the format of resources into milliseconds.
+/// Parses a duration such as `5s` into milliseconds.
 fn duration(ctx: Ctx<'_>, Text(text): Text) -> Result<f64> {
     let parsed: units::Duration = text
         .parse()
@@ -44,24 +44,24 @@ fn duration(ctx: Ctx<'_>, Text(text): Text) -> Result<f64> {
 
 fn upstream(ctx: Ctx<'_>, id: f64) -> Result<String> {
     let file_context = file_context(&ctx)?;
-    let opened = play::listen(&file_context, id as u64);
+    let opened = mock_servers::listen(&file_context, id as u64);
     register_listener(&ctx, &file_context, opened)
 }
 
 fn unreachable_upstream(ctx: Ctx<'_>) -> Result<String> {
-    register_listener(&ctx, &*file_context(&ctx)?, play::down())
+    register_listener(&ctx, &*file_context(&ctx)?, mock_servers::down())
 }
 
 fn register_listener(
     ctx: &Ctx<'_>,
     file_context: &FileContext,
-    opened: std::io::Result<(std::net::SocketAddr, play::Listening)>,
+    opened: std::io::Result<(std::net::SocketAddr, mock_servers::MockListener)>,
 ) -> Result<String> {
-    let (address, listening) =
+    let (address, listener) =
         opened.map_err(|e| Exception::throw_message(ctx, &format!("upstream: {e}")))?;
     let mut fixtures = file_context.fixtures.lock();
-    let owner = fixtures.owner;
-    fixtures.listeners.push((owner, listening));
+    let scope = fixtures.scope;
+    fixtures.listeners.push((scope, listener));
     Ok(format!("http://{address}"))
 }
 
@@ -70,7 +70,7 @@ fn gateway(ctx: Ctx<'_>, JsonText(options): JsonText) -> Result<f64> {
     let options = serde_json::from_str(&options)
         .map_err(|e| Exception::throw_type(&ctx, &format!("gateway: {e}")))?;
     let mut fixtures = file_context.fixtures.lock();
-    let created = Gateway::new(&file_context, fixtures.owner, options);
+    let created = Gateway::new(&file_context, fixtures.scope, options);
     fixtures.next += 1;
     let id = fixtures.next;
     fixtures.gateways.insert(id, Arc::new(created));
@@ -112,7 +112,7 @@ fn fetch<'js>(
     *http_request.uri_mut() = path
         .parse()
         .map_err(|_| Exception::throw_type(&ctx, &format!("invalid request target {path}")))?;
-    // Headers that clients add.
+    // Add the headers that a real client would send.
     let host = &url[url::Position::BeforeHost..url::Position::AfterPort];
     if let Ok(host) = HeaderValue::from_str(host) {
         http_request.headers_mut().insert(header::HOST, host);
@@ -191,7 +191,7 @@ fn settled(ctx: Ctx<'_>, id: f64) -> Result<Promise<'_>> {
     Ok(vm.start(&ctx, &call, work)?.1)
 }
 
-/// The milliseconds that the gateways of the file have taken to load their modules.
+/// Returns the total time that the file's gateways spent loading modules, in milliseconds.
 fn loading_time(ctx: Ctx<'_>) -> Result<f64> {
     let time = *file_context(&ctx)?.loading_time.lock();
     Ok(time.as_millis() as f64)

@@ -1,4 +1,4 @@
-//! The functions of `builtins/test.js` that Rust calls: they list the tests, run one, and serve a request.
+//! Calls the JavaScript test runner in `builtins/test.js` to list tests, run a test, or serve a mocked request.
 
 use super::FileContext;
 use crate::bridge::request::Request;
@@ -9,10 +9,10 @@ use rquickjs::{Class, Ctx, Exception, Function, JsLifetime, Object, Result, Valu
 use std::cell::{OnceCell, RefCell};
 use std::sync::{Arc, Weak};
 
-/// The functions of `builtins/test.js`, and the data for its native functions. Stored in the userdata of the slot.
+/// The runner's callbacks and the state for its native functions, stored in the engine's userdata.
 #[derive(Default, JsLifetime)]
 struct RunnerData<'js> {
-    /// A weak reference, because the slot belongs to the test file.
+    /// A weak reference, because the test file owns the engine instance.
     file_context: OnceCell<Weak<FileContext>>,
     functions: RefCell<Option<RunnerFunctions<'js>>>,
 }
@@ -24,7 +24,7 @@ struct RunnerFunctions<'js> {
     serve: Function<'js>,
 }
 
-/// Connects the native functions of a slot with their test file.
+/// Makes the test file's context available to the native functions.
 pub(super) fn begin(ctx: &Ctx<'_>, file_context: Weak<FileContext>) -> Result<()> {
     let _ = runner_data(ctx)?.file_context.set(file_context);
     Ok(())
@@ -67,7 +67,7 @@ pub(super) fn serve<'js>(
     functions.serve.call((id as f64, request))
 }
 
-/// Prepares a slot, so that `test.js` can pass its functions to `native.testReady`.
+/// Installs `native.testReady`, through which `test.js` registers its callbacks.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     ctx.store_userdata(RunnerData::default())
         .map_err(|_| rquickjs::Error::Unknown)?;

@@ -1,6 +1,6 @@
-//! The list of built-in modules agrees with their sources.
+//! Checks that the table of built-in modules matches their actual exports.
 
-use super::{answer, compiled, module};
+use super::{call_handler, compiled, module};
 use crate::{JsModule, builtins};
 
 #[tokio::test]
@@ -10,7 +10,7 @@ async fn public_modules_export_the_listed_names() {
             "import * as all from '{name}'; export const requestHandler = () => Object.keys(all).sort().join();"
         );
         let listed = Vec::from_iter(builtins::exports(name, false).unwrap().iter().cloned());
-        let found = answer(&compiled(&module(source))).await.unwrap();
+        let found = call_handler(&compiled(&module(source))).await.unwrap();
         assert_eq!(found, listed.join(","), "{name}");
     }
 }

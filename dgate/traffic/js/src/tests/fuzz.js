@@ -1,5 +1,4 @@
-// Calls all built-in functions with random arguments in random order, and uses the results again. `roots` are the start
-// of the search.
+// A fuzzer for the runtime APIs. It calls the functions reachable from `roots` in random order with random arguments, and reuses their results as later arguments.
 const fuzzer = (roots, builtins, seed) => {
   let state = seed >>> 0;
   const next = (n) => {
@@ -32,7 +31,7 @@ const fuzzer = (roots, builtins, seed) => {
   for (const [name, root] of Object.entries(roots)) walk(root, name, 0);
 
   let depth = 0;
-  const again = (value) => () => {
+  const reentrant = (value) => () => {
     step();
     return value;
   };
@@ -44,22 +43,22 @@ const fuzzer = (roots, builtins, seed) => {
     Symbol(), Symbol.iterator, {}, [], [[]], [["a", "b"]], [["a"]], { a: "b" }, { a: 1, b: null }, { status: 204, headers: { "x-a": "y" } }, { method: "PUT", body: "b" }, { body: "b", method: "GET" }, { ttl: 1 }, { highWaterMark: 3 }, { type: "bytes" },
     () => 1, async () => 1, function* () { yield 1; }, class {}, new Date(0), new Date(NaN), /a/g, new Map([[1, 2]]), new Set([1]), new WeakMap(), new Error("e"), Promise.resolve(1), new Promise(() => {}),
     new Uint8Array(), new Uint8Array(5), new Uint8Array(16), new Float64Array(2), new ArrayBuffer(3), new DataView(new ArrayBuffer(8), 3), detached, new BigInt64Array(1),
-    { toString: again("x-b"), valueOf: again(7) }, { [Symbol.toPrimitive]: again("http://127.0.0.1/") }, { then(yes) { step(); yes(1); } }, { toJSON: again({}) },
-    { get body() { step(); return "b"; }, method: "PUT", get headers() { step(); return [["a", "b"]]; } }, { *[Symbol.iterator]() { step(); yield ["a", { toString: again("v") }]; step(); } }, { get status() { return again(201)(); } },
-    { pull(c) { step(); if (next(3)) c.enqueue(new Uint8Array(2)); else c.close(); }, cancel: again(1), start: again(1) }, { write: again(1), close: again(1), abort: again(1) }, { transform: again(1), flush: again(1) },
+    { toString: reentrant("x-b"), valueOf: reentrant(7) }, { [Symbol.toPrimitive]: reentrant("http://127.0.0.1/") }, { then(yes) { step(); yes(1); } }, { toJSON: reentrant({}) },
+    { get body() { step(); return "b"; }, method: "PUT", get headers() { step(); return [["a", "b"]]; } }, { *[Symbol.iterator]() { step(); yield ["a", { toString: reentrant("v") }]; step(); } }, { get status() { return reentrant(201)(); } },
+    { pull(c) { step(); if (next(3)) c.enqueue(new Uint8Array(2)); else c.close(); }, cancel: reentrant(1), start: reentrant(1) }, { write: reentrant(1), close: reentrant(1), abort: reentrant(1) }, { transform: reentrant(1), flush: reentrant(1) },
     { get href() { step(); return "http://127.0.0.1:1"; } }, { buffer: new ArrayBuffer(4), byteOffset: 2, byteLength: 9 }, { name: "HMAC", hash: "SHA-256" }, { kty: "oct", k: "AQ" }, { name: "AES-GCM", iv: new Uint8Array(12) },
-    new Proxy({}, { get: (_, key) => { step(); return key === "length" ? 2 : undefined; }, ownKeys: again(["a"]) }), new Proxy([], {}), new Proxy(() => 1, {}), Object.create(null), Object.freeze(["a"]),
+    new Proxy({}, { get: (_, key) => { step(); return key === "length" ? 2 : undefined; }, ownKeys: reentrant(["a"]) }), new Proxy([], {}), new Proxy(() => 1, {}), Object.create(null), Object.freeze(["a"]),
     ...Object.values(roots),
   ];
   const fixed = values.length;
   const called = new Set();
-  let fine = 0;
+  let successes = 0;
   const value = () => values[next(values.length)];
-  const keep = (made) => {
-    if (Object(made) !== made) return;
-    if (made instanceof Promise) made.then(keep, () => {});
-    if (values.length < fixed + 60) values.push(made);
-    else values[fixed + next(60)] = made;
+  const remember = (result) => {
+    if (Object(result) !== result) return;
+    if (result instanceof Promise) result.then(remember, () => {});
+    if (values.length < fixed + 60) values.push(result);
+    else values[fixed + next(60)] = result;
   };
   function step() {
     if (depth >= 3) return;
@@ -69,15 +68,15 @@ const fuzzer = (roots, builtins, seed) => {
       if (slow.test(path) && next(200)) return;
       const args = Array.from({ length: next(5) }, value);
       called.add(path);
-      keep(next(3) === 0 ? Reflect.construct(f, args) : f.apply(value(), args));
-      fine++;
+      remember(next(3) === 0 ? Reflect.construct(f, args) : f.apply(value(), args));
+      successes++;
     } catch {
     } finally {
       depth--;
     }
   }
-  // Most methods need an object of their own class, so every second call uses one.
-  function own() {
+  // Most methods require an instance of their class as `this`, so every second call picks a member of an existing object.
+  function callMember() {
     const object = Object(value());
     const names = [];
     for (let o = object; o && o !== Object.prototype; o = Object.getPrototypeOf(o)) if (!seenBuiltin.has(o)) names.push(...Reflect.ownKeys(o));
@@ -89,13 +88,13 @@ const fuzzer = (roots, builtins, seed) => {
       const member = object[name];
       called.add(String(name));
       if (next(4) === 0 && name !== "length") object[name] = value(); // join() of a giant array holds the thread
-      else keep(typeof member === "function" ? member.apply(object, Array.from({ length: next(4) }, value)) : member);
-      fine++;
+      else remember(typeof member === "function" ? member.apply(object, Array.from({ length: next(4) }, value)) : member);
+      successes++;
     } catch {
     } finally {
       depth--;
     }
   }
   const seenBuiltin = new Set([Object.prototype, Function.prototype, Array.prototype, ...builtins.map((n) => globalThis[n]?.prototype), globalThis, ...builtins.map((n) => globalThis[n])]);
-  return { next, step, own, value, called, functions, fine: () => fine };
+  return { next, step, callMember, value, called, functions, successes: () => successes };
 };

@@ -1,9 +1,8 @@
-//! Passes random values to the native functions and classes, and returns them from hooks. The process must not panic or
-//! report a bug, and its slots must keep working.
+//! Passes random values to native functions and classes, and returns random values from hooks. The process must not panic or report an internal error, and its engine instances must keep working.
 //!
-//! A failure names its seed. `FUZZ_SEED` sets the first seed, and `FUZZ_SECONDS` the duration.
+//! Failures print their seed. `FUZZ_SEED` sets the first seed, and `FUZZ_SECONDS` sets the duration.
 
-use super::{answer, compiled, exchange, module, text};
+use super::{call_handler, compiled, exchange, module, text};
 use crate::JsModule;
 use crate::bridge::context::Context as JsContext;
 use crate::bridge::incoming::{Incoming, RequestHead};
@@ -24,19 +23,19 @@ const FUZZER: &str = include_str!("fuzz.js");
 /// Number of calls per invocation.
 const STEPS: usize = 1500;
 
-pub(super) fn variable(name: &str, default: u64) -> u64 {
+pub(super) fn env_number(name: &str, default: u64) -> u64 {
     let given = std::env::var(name).ok();
     given.and_then(|v| v.parse().ok()).unwrap_or(default)
 }
 
-/// Runs `least` rounds with one seed each, and more until the time is over.
-async fn rounds(least: u64, mut one: impl AsyncFnMut(u64)) {
-    let end = Instant::now() + Duration::from_secs(variable("FUZZ_SECONDS", 0));
-    let first = variable("FUZZ_SEED", 1);
+/// Runs one round per seed, until at least `min_rounds` rounds have run and `FUZZ_SECONDS` has elapsed.
+async fn rounds(min_rounds: u64, mut run_round: impl AsyncFnMut(u64)) {
+    let end = Instant::now() + Duration::from_secs(env_number("FUZZ_SECONDS", 0));
+    let first = env_number("FUZZ_SEED", 1);
     let mut seed = first;
-    while seed < first + least || Instant::now() < end {
+    while seed < first + min_rounds || Instant::now() < end {
         let before = panics();
-        one(seed).await;
+        run_round(seed).await;
         assert_eq!(
             panics(),
             before,
@@ -95,10 +94,10 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
             for (const name of Object.getOwnPropertyNames(globalThis)) if (!builtins.includes(name)) roots[name] = globalThis[name];
             const fuzz = fuzzer(roots, builtins, seed);
             const {{ setPromiseClass }} = native;
-            for (let i = 0; i < {STEPS}; i++) if (i % 2) fuzz.step(); else fuzz.own();
+            for (let i = 0; i < {STEPS}; i++) if (i % 2) fuzz.step(); else fuzz.callMember();
             // With a random value as the class of promises, the next round could not import anything.
             setPromiseClass(Promise);
-            return `${{fuzz.functions.length}} ${{fuzz.called.size}} ${{fuzz.fine()}}`;
+            return `${{fuzz.functions.length}} ${{fuzz.called.size}} ${{fuzz.successes()}}`;
         }}"#
     ))?;
     run.call((roots, builtins(), seed as f64))
@@ -111,12 +110,12 @@ async fn natives_and_classes_accept_random_calls() {
     let module = compiled(&module);
     let mut done = 0;
     let mut failed = 0;
-    let mut most = (0, 0, 0);
+    let mut max_counts = (0, 0, 0);
     rounds(7, async |seed| {
         let call = Call::new(module.0.meta.clone(), ExchangeRef::Strong(exchange()));
         let slot = module.0.group.first_slot().wait().await.unwrap();
         let mut invocation = Invocation::new(slot, call.clone(), tokio::time::Instant::now());
-        let over = call.clone();
+        let finished_call = call.clone();
         let ended = invocation
             .run(
                 move |ctx, _| begin(ctx, call, seed),
@@ -127,31 +126,35 @@ async fn natives_and_classes_accept_random_calls() {
             Ok(counts) => {
                 let counts: Vec<u32> = counts.split(' ').map(|n| n.parse().unwrap()).collect();
                 done += 1;
-                most = (
-                    most.0.max(counts[0]),
-                    most.1.max(counts[1]),
-                    most.2.max(counts[2]),
+                max_counts = (
+                    max_counts.0.max(counts[0]),
+                    max_counts.1.max(counts[1]),
+                    max_counts.2.max(counts[2]),
                 );
             }
             Err(Failure::Limit(_)) => failed += 1,
             Err(Failure::Thrown(thrown)) => panic!("seed {seed}: {thrown:?}"),
             Err(Failure::Broken(what)) => panic!("seed {seed}: {what}"),
         }
-        // Ends it like a limit does. Otherwise, its work in `waitUntil` would run beside the next invocation.
-        let _ = over.exceeded.set(Limit::Wall);
+        // Simulate an exceeded limit, so that `waitUntil` work does not overlap with the next invocation.
+        let _ = finished_call.exceeded.set(Limit::Wall);
         drop(invocation);
-        assert_eq!(answer(&module).await.unwrap(), "fine", "after seed {seed}");
+        assert_eq!(
+            call_handler(&module).await.unwrap(),
+            "fine",
+            "after seed {seed}"
+        );
     })
     .await;
-    eprintln!("{done} rounds, {failed} ended by limits, functions/called/fine {most:?}");
+    eprintln!("{done} rounds, {failed} ended by limits, functions/called/succeeded {max_counts:?}");
     assert!(
-        done > failed && most.0 > 100 && most.2 > 100,
-        "{done} {failed} {most:?}"
+        done > failed && max_counts.0 > 100 && max_counts.2 > 100,
+        "{done} {failed} {max_counts:?}"
     );
 }
 
 /// A module whose hooks use their context randomly and return random values.
-fn wild() -> JsModule {
+fn random_hooks_module() -> JsModule {
     let known = serde_json::to_string(&builtins()).unwrap();
     let mut module = module(format!(
         r#"import * as cache from "dgate/cache"; import {{ collection }} from "dgate/state"; import * as secrets from "dgate/secrets"; import * as crypto2 from "dgate/crypto";
@@ -167,7 +170,7 @@ fn wild() -> JsModule {
                 const made = [new Response("a"), new Response(new ReadableStream({{ pull(c) {{ fuzz.step(); c.enqueue(new Uint8Array(1)); c.close(); }} }})), new Request("http://h/", {{ method: "POST", body: "x" }}), ctx.request, ctx.response, ctx.request?.clone(), undefined, "http://127.0.0.1:1", fuzz.value(), fuzz.value()];
                 return made[fuzz.next(made.length)];
             }};
-            for (let i = 0; i < 40; i++) if (i % 2) fuzz.step(); else fuzz.own();
+            for (let i = 0; i < 40; i++) if (i % 2) fuzz.step(); else fuzz.callMember();
             try {{ if (fuzz.next(4) === 0) ctx.request = pick(); }} catch {{}}
             try {{ if (fuzz.next(4) === 0) ctx.response = pick(); }} catch {{}}
             if (fuzz.next(3) === 0) ctx.waitUntil(fuzz.value());
@@ -186,11 +189,11 @@ fn wild() -> JsModule {
 
 #[tokio::test]
 async fn hooks_may_do_and_return_anything() {
-    let module = wild();
-    let healthy = |error: &Error, seed| {
+    let module = random_hooks_module();
+    let assert_not_internal = |error: &Error, seed| {
         assert_ne!(error.kind(), ErrorKind::Internal, "seed {seed}: {error:?}");
     };
-    let mut answered = 0;
+    let mut completed = 0;
     let mut failed = 0;
     rounds(50, async |seed| {
         let ctx = exchange();
@@ -203,31 +206,31 @@ async fn hooks_may_do_and_return_anything() {
             request
         };
         let head = request().into_parts().0;
-        let mut note = |ended: Result<String, Error>| match ended {
-            Ok(_) => answered += 1,
+        let mut record = |ended: Result<String, Error>| match ended {
+            Ok(_) => completed += 1,
             Err(error) => {
-                healthy(&error, seed);
+                assert_not_internal(&error, seed);
                 failed += 1;
             }
         };
         match module.request_modifier(&ctx, request()).await {
-            Ok(request) => note(text(Ok(Response::new(request.into_body()))).await),
-            Err(end) => note(text(Err(end)).await),
+            Ok(request) => record(text(Ok(Response::new(request.into_body()))).await),
+            Err(end) => record(text(Err(end)).await),
         }
         match module.fetch_upstream(&ctx, &head).await {
-            Ok(_) => note(Ok(String::new())),
-            Err(end) => note(text(Err(end)).await),
+            Ok(_) => record(Ok(String::new())),
+            Err(end) => record(text(Err(end)).await),
         }
-        note(text(module.request_handler(&ctx, request()).await).await);
+        record(text(module.request_handler(&ctx, request()).await).await);
         let response = Response::new(Body::from("from upstream"));
-        note(text(module.response_modifier(&ctx, response).await).await);
+        record(text(module.response_modifier(&ctx, response).await).await);
         let error = Error::new(ErrorKind::NoEndpoint);
         match module.error_handler(&ctx, error).await {
-            Ok(response) => note(text(Ok(response)).await),
-            Err(error) => note(Err(error)),
+            Ok(response) => record(text(Ok(response)).await),
+            Err(error) => record(Err(error)),
         }
     })
     .await;
-    eprintln!("{answered} answered, {failed} failed");
-    assert!(answered > 20 && failed > 20, "{answered} {failed}");
+    eprintln!("{completed} completed, {failed} failed");
+    assert!(completed > 20 && failed > 20, "{completed} {failed}");
 }

@@ -1,10 +1,10 @@
 //! The native JSON conversion gives the same results as `JSON.stringify` and `JSON.parse`.
 
-use super::{answer, compiled, module};
+use super::{call_handler, compiled, module};
 
 /// For each of `values`, `Response.json` must equal `JSON.stringify`. For each of `texts`, `json()` and the global
 /// `JSON.parse` must equal the engine's parser. Errors must have the same class. The response lists the differences.
-const SAME: &str = r#"
+const COMPARISON_MODULE: &str = r#"
     const keys = [];
     const keyed = { toJSON(key) { keys.push(key); return key; } };
     const circle = { list: [] };
@@ -94,20 +94,20 @@ const SAME: &str = r#"
     };"#;
 
 #[tokio::test]
-async fn json_conversion_equals_the_language() {
-    let module = compiled(&module(SAME));
-    let answer = answer(&module).await.unwrap();
-    assert!(answer.ends_with(" texts"), "{answer}");
+async fn native_json_matches_the_engine() {
+    let module = compiled(&module(COMPARISON_MODULE));
+    let output = call_handler(&module).await.unwrap();
+    assert!(output.ends_with(" texts"), "{output}");
 }
 
-/// The text is not in the engine's memory, but the limit still applies.
+/// Serialized JSON counts towards the limit even though it is stored outside the engine's heap.
 #[tokio::test]
-async fn json_texts_count_towards_the_memory_limit() {
+async fn serialized_json_counts_towards_the_memory_limit() {
     let mut module = module(
         "const long = 'x'.repeat(1 << 20);
          export const requestHandler = () => Response.json(new Array(64).fill(long));",
     );
     module.limits.memory = Some(dgate_core::units::Size::mib(16));
-    let answer = answer(&compiled(&module)).await;
-    assert_eq!(answer.unwrap_err().code(), "module_limit");
+    let output = call_handler(&compiled(&module)).await;
+    assert_eq!(output.unwrap_err().code(), "module_limit");
 }

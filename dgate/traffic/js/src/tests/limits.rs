@@ -1,6 +1,6 @@
 //! Tests what counts towards the limits of a module.
 
-use super::{answer, compiled, exchange, module};
+use super::{call_handler, compiled, exchange, module};
 use crate::engine::call::{Call, ExchangeRef};
 use dgate_core::hook::Hooks;
 use dgate_core::units::{Duration as Time, Size};
@@ -28,7 +28,7 @@ async fn native_buffers_count_as_memory() {
             }};"
         ));
         module.limits.memory = Some(Size::mib(16));
-        let error = answer(&compiled(&module)).await.expect_err(make);
+        let error = call_handler(&compiled(&module)).await.expect_err(make);
         assert!(error.detail().contains("`memory`"), "{make}: {error:?}");
     }
 }
@@ -46,7 +46,7 @@ async fn native_loops_over_module_values_count_as_cpu_time() {
         ));
         module.limits.cpu = Some(Time::from_millis(50));
         module.limits.memory = Some(Size::mib(512));
-        let error = answer(&compiled(&module)).await.expect_err(body);
+        let error = call_handler(&compiled(&module)).await.expect_err(body);
         assert!(error.detail().contains("`cpu`"), "{body}: {error:?}");
     }
 }
@@ -129,7 +129,7 @@ async fn document_errors_have_codes_and_the_last_page_has_no_cursor() {
         };"#,
     ));
     assert_eq!(
-        answer(&module).await.unwrap(),
+        call_handler(&module).await.unwrap(),
         r#"["notes","1 2 conflict invalid invalid invalid too_large invalid invalid invalid",[1,1]]"#
     );
 }
@@ -151,7 +151,7 @@ async fn reads_length_tracking_views() {
         };",
     ));
     assert_eq!(
-        answer(&module).await.unwrap(),
+        call_handler(&module).await.unwrap(),
         "aaaa,aaaa,aa,aa,aaaaaa,aaaaaa,,"
     );
 }

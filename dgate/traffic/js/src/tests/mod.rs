@@ -1,14 +1,13 @@
-//! Tests that need internals of the engine: a slot, its tables or its native functions. `tests/it/js` tests everything
-//! else with real listeners.
+//! Tests that need access to engine internals, such as instances and native functions. `tests/it/js` tests everything else with real listeners.
 
 mod builtins;
+mod conformance;
 mod fuzz;
+mod instances;
 mod json;
-mod life;
+mod lifecycle;
 mod limits;
 mod promises;
-mod slots;
-mod tables;
 mod wall;
 
 use super::JsModule;
@@ -36,14 +35,14 @@ fn exchange() -> Exchange {
     Exchange::new(dgate_core::exchange::Client::default())
 }
 
-/// The response of the module's request handler.
-async fn answer(module: &JsModule) -> Result<String, dgate_core::Error> {
+/// Calls the module's request handler, and returns the response body.
+async fn call_handler(module: &JsModule) -> Result<String, dgate_core::Error> {
     let request = Request::new(Body::empty());
     text(module.request_handler(&exchange(), request).await).await
 }
 
-async fn text(answer: Flow<Response>) -> Result<String, dgate_core::Error> {
-    let response = match answer {
+async fn text(output: Flow<Response>) -> Result<String, dgate_core::Error> {
+    let response = match output {
         Ok(response) => response,
         Err(Interrupt::Reply(response)) => *response,
         Err(Interrupt::Fail(error)) => return Err(dgate_core::Error::classify(error)),

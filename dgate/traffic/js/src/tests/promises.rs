@@ -1,13 +1,13 @@
-//! The promises that the gateway creates and watches behave like those of the language.
+//! Checks that promises created or awaited by native code follow ECMAScript semantics.
 
-use super::{answer, compiled, module};
+use super::{call_handler, compiled, module};
 
 async fn result(body: &str) -> Result<String, dgate_core::Error> {
     let source = format!(
         "import {{ sleep }} from 'dgate';
         export const requestHandler = () => {{ {body} }};"
     );
-    answer(&compiled(&module(source))).await
+    call_handler(&compiled(&module(source))).await
 }
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn a_getter_of_then_can_read_another_body() {
 }
 
 #[tokio::test]
-async fn bodies_keep_their_place_among_the_jobs() {
+async fn body_promises_preserve_microtask_order() {
     let body = r#"
         const order = [];
         Promise.resolve().then(() => order.push(1));

@@ -1,4 +1,4 @@
-//! What the default of `limits.wall` counts. Time is paused, so minutes take no time.
+//! Tests which waits count towards the default `limits.wall`. Time is paused, so long delays complete immediately.
 
 use super::{compiled, module, text};
 use dgate_core::hook::Interrupt;
@@ -7,22 +7,22 @@ use futures_util::{StreamExt, stream};
 use std::time::Duration;
 use tower::ServiceExt;
 
-const PAUSE: Duration = Duration::from_secs(100);
+const SERVICE_DELAY: Duration = Duration::from_secs(100);
 
-const PASSES_ON: &str = "const response = await ctx.next();
+const STREAM_THROUGH: &str = "const response = await ctx.next();
     return new Response(response.body.pipeThrough(new TransformStream()), response);";
 
-/// Pauses before its head, and before each of two chunks.
+/// A service that sleeps before its response head and before each of its two chunks.
 async fn slow_service(_: Exchange) -> Response {
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(SERVICE_DELAY).await;
     let chunks = stream::iter(["a", "b"]).then(|chunk| async move {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(SERVICE_DELAY).await;
         Ok::<_, Error>(chunk)
     });
     Response::new(Body::from_stream(chunks))
 }
 
-/// The body that a client gets from a handler with this code.
+/// Runs `code` as a request handler in front of `slow_service`, and returns the response body.
 async fn outcome(code: &str, wall: Option<u64>) -> Result<String, ErrorKind> {
     let mut module = module(format!(
         "import {{ sleep }} from 'dgate'; export const requestHandler = async (ctx) => {{ {code} }};"
@@ -37,22 +37,22 @@ async fn outcome(code: &str, wall: Option<u64>) -> Result<String, ErrorKind> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_default_does_not_count_the_silence_of_a_service() {
+async fn the_default_excludes_waiting_for_the_service() {
     let reads_first = "const reader = (await ctx.next()).body.getReader();
         await reader.read();
         await reader.read();
         return 'ab';";
     let has_time_left = "await sleep(20000); await ctx.next(); await sleep(9000); return 'ab';";
-    for code in [PASSES_ON, reads_first, has_time_left] {
+    for code in [STREAM_THROUGH, reads_first, has_time_left] {
         assert_eq!(outcome(code, None).await.as_deref(), Ok("ab"), "{code}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wall_that_the_module_sets_counts_it() {
+async fn an_explicit_limit_includes_waiting_for_the_service() {
     let exceeded = Err(ErrorKind::ModuleLimit);
-    assert_eq!(outcome(PASSES_ON, Some(30)).await, exceeded);
-    assert_eq!(outcome(PASSES_ON, Some(150)).await, exceeded);
+    assert_eq!(outcome(STREAM_THROUGH, Some(30)).await, exceeded);
+    assert_eq!(outcome(STREAM_THROUGH, Some(150)).await, exceeded);
 }
 
 #[tokio::test(start_paused = true)]

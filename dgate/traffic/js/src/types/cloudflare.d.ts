@@ -1,4 +1,4 @@
-// Service bindings, `scheduler`, and the modules of Workers
+// Types for service bindings, `scheduler`, and the Cloudflare Workers modules.
 
 /** A service binding to another module in `env`. */
 interface Fetcher {

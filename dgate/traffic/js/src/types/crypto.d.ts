@@ -1,8 +1,8 @@
-// ---- crypto ----
+// Types for the Web Crypto API and `node:crypto`.
 
 type KeyFormat = "raw" | "pkcs8" | "spki" | "jwk";
 type KeyUsage = "encrypt" | "decrypt" | "sign" | "verify" | "deriveKey" | "deriveBits" | "wrapKey" | "unwrapKey";
-// Names are open strings, so that `const algorithm = { name: "HMAC", … }` fits: a wrong one is a NotSupportedError.
+// Any string is accepted, so that `const algorithm = { name: "HMAC", … }` type-checks. Unknown names throw a NotSupportedError.
 type AlgorithmName =
   | "HMAC"
   | "AES-GCM"

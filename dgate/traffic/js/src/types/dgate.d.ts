@@ -1,4 +1,4 @@
-// Types of DGate modules: what `dgate module types` prints.
+// Type declarations for DGate modules, as printed by `dgate module types`.
 //
 // One ambient file: it declares the modules "dgate", "dgate/state", "dgate/cache", "dgate/secrets",
 // "dgate/crypto", "dgate/events", "dgate/metrics" and "dgate/test", and the web globals that exist in a module.
@@ -7,7 +7,7 @@
 //   { "compilerOptions": { "strict": true, "noEmit": true, "target": "ES2022", "lib": ["ES2023"], "types": [],
 //                          "module": "esnext", "moduleResolution": "bundler", "skipLibCheck": true } }
 //
-// The ES library itself declares `Intl`. Modules have a part of it, in `en-US`.
+// The ES library itself declares `Intl`. Modules support a subset of it, for `en-US`.
 // Durations are strings such as "250ms", "5s" or "1m30s". Times without a unit are milliseconds.
 
 /** Hooks and their context. */

@@ -1,4 +1,4 @@
-// Handlers in the shape of Workers, and `env`
+// Types for Cloudflare Workers-style handlers and `env` bindings.
 
 /**
  * The module's `env` variables and bindings. Their types come from a wrangler file, or from your own declaration:
@@ -6,7 +6,7 @@
  *     declare global { interface Env { REGION: string; LINKS: KVNamespace } }
  */
 interface Env {
-  // biome-ignore lint/suspicious/noExplicitAny: an undeclared value is a text or a KVNamespace
+  // biome-ignore lint/suspicious/noExplicitAny: an undeclared value is a string or a KVNamespace
   [name: string]: any;
 }
 

@@ -1,4 +1,4 @@
-// The modules of Node that need no system. Each exists with and without `node:`.
+// Types for the Node.js modules that need no operating system access. The `node:` prefix is optional.
 
 /** The encodings of `Buffer`. */
 type BufferEncoding =

@@ -1,4 +1,4 @@
-// The modules of Node for context, time and diagnostics. Each exists with and without `node:`.
+// Types for the Node.js async context, timer and diagnostics modules. The `node:` prefix is optional.
 
 declare module "node:async_hooks" {
   /** Keeps a value for a callback, and for all asynchronous work that it starts. */

@@ -1,4 +1,4 @@
-// `node:stream`. It exists with and without `node:`.
+// Types for `node:stream`. The `node:` prefix is optional.
 
 declare module "node:stream" {
   import { EventEmitter } from "node:events";

@@ -1,4 +1,4 @@
-// `node:zlib` and `node:os`. Each exists with and without `node:`.
+// Types for `node:zlib` and `node:os`. The `node:` prefix is optional.
 
 declare module "node:zlib" {
   import type { Transform } from "node:stream";

@@ -1,4 +1,4 @@
-// Tables, matchers and spies of `dgate/test`
+// Types for table-driven tests, matchers and spies in `dgate/test`.
 
 declare module "dgate/test" {
   /**

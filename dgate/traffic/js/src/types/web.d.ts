@@ -566,7 +566,7 @@ declare var ReadableStreamBYOBReader: {
   new (stream: ReadableStream<Uint8Array>): ReadableStreamBYOBReader;
 };
 
-// ---- streams that convert ----
+// ---- compression, encoding and identity streams ----
 
 type CompressionFormat = "gzip" | "deflate" | "deflate-raw";
 interface CompressionStream extends TransformStream<BufferSource, Uint8Array> {}

@@ -1,7 +1,7 @@
-//! Malicious code and invocations that end at any moment do not affect other requests.
+//! Tests of the invocation lifecycle: reentrant calls, background work, cancellation and exceeded limits must not affect other requests.
 
-use super::fuzz::{panics, variable};
-use super::{answer, compiled, exchange, module, text};
+use super::fuzz::{env_number, panics};
+use super::{call_handler, compiled, exchange, module, text};
 use crate::JsModule;
 use crate::invocation::slot::Slot;
 use dgate_core::hook::Hooks;
@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-/// The conversion of arguments runs code of the module, which uses the same object that is being called.
-const REENTRY: &[(&str, &str)] = &[
+/// Cases in which converting an argument runs module code that re-enters the object being called.
+const REENTRANCY_CASES: &[(&str, &str)] = &[
     (
         "append",
         "const h = new Headers({ a: 'b' }); h.append('x', { toString() { return new Headers(h).get('a'); } }); return h.get('x');",
@@ -50,20 +50,20 @@ const REENTRY: &[(&str, &str)] = &[
 
 #[tokio::test]
 async fn arguments_may_use_the_called_object() {
-    let mut wrong = Vec::new();
-    for (name, body) in REENTRY {
+    let mut failures = Vec::new();
+    for (name, body) in REENTRANCY_CASES {
         let source = format!("export const requestHandler = async (ctx) => {{ {body} }};");
         let module = compiled(&module(source));
         let before = panics();
-        let found = answer(&module).await.map_err(|e| e.to_string());
+        let found = call_handler(&module).await.map_err(|e| e.to_string());
         if found.as_deref() != Ok("b") || panics() != before {
-            wrong.push(format!("{name}: {found:?}"));
+            failures.push(format!("{name}: {found:?}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Waits until nothing runs in the slot.
+/// Waits until the module's engine instance is idle, and returns it.
 async fn idle(module: &JsModule) -> Arc<Slot> {
     let slot = module.0.group.first_slot().wait().await.unwrap();
     let begun = Instant::now();
@@ -89,7 +89,7 @@ async fn background_work_ends_with_its_promise() {
         let source =
             format!("import {{ sleep }} from 'dgate'; export const requestHandler = {handler};");
         let module = compiled(&module(source));
-        assert_eq!(answer(&module).await.unwrap(), "b", "{handler}");
+        assert_eq!(call_handler(&module).await.unwrap(), "b", "{handler}");
         idle(&module).await;
     }
 }
@@ -107,20 +107,20 @@ async fn unfinished_operations_continue_only_while_another_hook_may_wait() {
     };";
     let module = compiled(&module(source));
     let slot = module.0.group.first_slot().wait().await.unwrap();
-    let ask = async |n: usize| {
+    let send = async |n: usize| {
         let request = Request::new(Body::from("x".repeat(n)));
         text(module.request_handler(&exchange(), request).await).await
     };
     for n in [2, 3, 4] {
-        assert_eq!(ask(n).await.unwrap(), "b");
+        assert_eq!(send(n).await.unwrap(), "b");
         assert_eq!(slot.occupancy.background_count(), 0, "{n}");
     }
     {
-        let mut waiting = std::pin::pin!(ask(1));
+        let mut waiting = std::pin::pin!(send(1));
         let mut now = Context::from_waker(Waker::noop());
         assert!(waiting.as_mut().poll(&mut now).is_pending());
         for (n, left) in [(2, 0), (3, 1), (4, 2), (2, 2)] {
-            assert_eq!(ask(n).await.unwrap(), "b");
+            assert_eq!(send(n).await.unwrap(), "b");
             assert_eq!(slot.occupancy.background_count(), left, "{n}");
         }
     }
@@ -134,7 +134,7 @@ async fn equal_timers_run_in_order() {
         await Promise.all(Array.from({ length: 200 }, (_, n) => new Promise((resolve) => setTimeout(() => resolve(order.push(n)), 0))));
         return order.every((n, at) => n === at) ? 'b' : order;
     };";
-    assert_eq!(answer(&compiled(&module(source))).await.unwrap(), "b");
+    assert_eq!(call_handler(&compiled(&module(source))).await.unwrap(), "b");
 }
 
 #[tokio::test]
@@ -152,11 +152,11 @@ async fn timers_can_be_cleared_before_and_inside_their_callback() {
         });
         return ran.join();
     };";
-    let answer = answer(&compiled(&module(source))).await.unwrap();
-    assert_eq!(answer, "interval,interval,interval");
+    let output = call_handler(&compiled(&module(source))).await.unwrap();
+    assert_eq!(output, "interval,interval,interval");
 }
 
-/// Requests that wait in all possible ways, and respond with their own number.
+/// A handler that exercises each kind of asynchronous wait, and responds with the request's number.
 const WAITING: &str = r#"
 import { sleep } from "dgate";
 import * as cache from "dgate/cache";
@@ -182,20 +182,20 @@ export const requestHandler = async (ctx) => {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn aborted_invocations_do_not_disturb_others() {
     let module = compiled(&module(WAITING));
-    let seed = variable("FUZZ_SEED", 1);
+    let seed = env_number("FUZZ_SEED", 1);
     eprintln!("seed {seed}");
     let random = Arc::new(parking_lot::Mutex::new(fastrand::Rng::with_seed(seed)));
     let end = Instant::now() + Duration::from_secs(3);
-    let answered = Arc::new(AtomicU32::new(0));
+    let completed = Arc::new(AtomicU32::new(0));
     let cancelled = Arc::new(AtomicU32::new(0));
-    let one = || {
+    let client = || {
         let module = module.clone();
         let random = random.clone();
-        let answered = answered.clone();
+        let completed = completed.clone();
         let cancelled = cancelled.clone();
         async move {
-            // A slow machine goes on until it has enough of both.
-            let has_enough = || answered.load(Relaxed) > 100 && cancelled.load(Relaxed) > 100;
+            // On a slow machine, continue until there are enough completed and cancelled requests.
+            let has_enough = || completed.load(Relaxed) > 100 && cancelled.load(Relaxed) > 100;
             while Instant::now() < end || !has_enough() {
                 let (n, after, read) = {
                     let mut random = random.lock();
@@ -215,39 +215,39 @@ async fn aborted_invocations_do_not_disturb_others() {
                 };
                 if after < 10_000 {
                     match tokio::time::timeout(Duration::from_micros(after), round_trip).await {
-                        Ok(()) => answered.fetch_add(1, Relaxed),
+                        Ok(()) => completed.fetch_add(1, Relaxed),
                         Err(_) => cancelled.fetch_add(1, Relaxed),
                     }
                 } else {
                     round_trip.await;
-                    answered.fetch_add(1, Relaxed)
+                    completed.fetch_add(1, Relaxed)
                 };
             }
         }
     };
-    let tasks: Vec<_> = (0..48).map(|_| tokio::spawn(one())).collect();
+    let tasks: Vec<_> = (0..48).map(|_| tokio::spawn(client())).collect();
     for task in tasks {
         let ended = tokio::time::timeout(Duration::from_secs(60), task).await;
         ended.expect("a request hangs").unwrap();
     }
-    let answered = answered.load(Relaxed);
+    let completed = completed.load(Relaxed);
     let cancelled = cancelled.load(Relaxed);
-    eprintln!("{answered} answered, {cancelled} cancelled");
+    eprintln!("{completed} completed, {cancelled} cancelled");
     let slot = idle(&module).await;
     assert!(slot.memory() < 8 << 20, "{} bytes", slot.memory());
 }
 
-/// The memory that the engine has allocated, without the pages around it.
+/// Measures only the engine's allocations, excluding unused space in their pages.
 #[tokio::test]
-async fn limits_the_memory_of_an_idle_slot() {
+async fn an_idle_instance_uses_little_memory() {
     let module = compiled(&module("export const requestHandler = () => 'fine';"));
-    assert_eq!(answer(&module).await.unwrap(), "fine");
+    assert_eq!(call_handler(&module).await.unwrap(), "fine");
     let memory = idle(&module).await.memory();
     assert!(memory < 600 << 10, "{memory} bytes");
 }
 
-/// Ends by this limit however often it is called, and a new slot then responds.
-async fn ends_by(limit: &str, body: &str) {
+/// Asserts that `body` exceeds `limit` on every call, and that a new engine instance then serves requests.
+async fn assert_exceeds_limit(limit: &str, body: &str) {
     let source = format!(
         "import {{ sleep }} from 'dgate'; export const requestHandler = async (ctx) => {{ if (await ctx.request.text()) return 'fine'; {body} }};"
     );
@@ -256,16 +256,17 @@ async fn ends_by(limit: &str, body: &str) {
     module.limits.wall = Some(dgate_core::units::Duration::from_secs(20));
     let module = compiled(&module);
     for _ in 0..dgate_core::fuzz::sample_size(3) {
-        let error = match answer(&module).await {
+        let error = match call_handler(&module).await {
             Err(error) => error,
             Ok(text) => panic!("{body}: {text}"),
         };
         let wanted = format!("`{limit}`");
-        let told = error.kind() == ErrorKind::ModuleLimit && error.detail().contains(&wanted);
-        assert!(told, "{body}: {error:?}");
+        let names_limit =
+            error.kind() == ErrorKind::ModuleLimit && error.detail().contains(&wanted);
+        assert!(names_limit, "{body}: {error:?}");
         let request = Request::new(Body::from("well?"));
-        let answer = text(module.request_handler(&exchange(), request).await).await;
-        assert_eq!(answer.unwrap(), "fine", "after {body}");
+        let output = text(module.request_handler(&exchange(), request).await).await;
+        assert_eq!(output.unwrap(), "fine", "after {body}");
     }
 }
 
@@ -285,18 +286,18 @@ async fn enforces_the_memory_limit_everywhere() {
     ];
     for body in grow {
         for before in ["", "await null;", "await sleep(0);"] {
-            ends_by("memory", &format!("{before} {body}")).await;
+            assert_exceeds_limit("memory", &format!("{before} {body}")).await;
         }
     }
-    ends_by("memory", "const s = new ReadableStream({ pull(c) { const a = []; for (;;) a.push({}); } }); await s.getReader().read();").await;
-    ends_by(
+    assert_exceeds_limit("memory", "const s = new ReadableStream({ pull(c) { const a = []; for (;;) a.push({}); } }); await s.getReader().read();").await;
+    assert_exceeds_limit(
         "memory",
         "setTimeout(() => { const a = []; for (;;) a.push({}); }, 1); await new Promise(() => {});",
     )
     .await;
-    ends_by("memory", "const a = []; const f = async () => { for (;;) { a.push({}); await null; } }; await Promise.all([f(), f()]);").await;
-    ends_by("memory", "const a = []; const f = (x) => { a.push(x); return Promise.resolve().then(f).then(f); }; await f();").await;
-    ends_by("memory", "const a = []; async function* g() { for (;;) yield a.push({}); } for await (const _ of g());").await;
+    assert_exceeds_limit("memory", "const a = []; const f = async () => { for (;;) { a.push({}); await null; } }; await Promise.all([f(), f()]);").await;
+    assert_exceeds_limit("memory", "const a = []; const f = (x) => { a.push(x); return Promise.resolve().then(f).then(f); }; await f();").await;
+    assert_exceeds_limit("memory", "const a = []; async function* g() { for (;;) yield a.push({}); } for await (const _ of g());").await;
 }
 
 #[tokio::test]
@@ -328,19 +329,19 @@ async fn enforces_the_stack_limit_everywhere() {
             module.limits.wall = Some(dgate_core::units::Duration::from_secs(1));
             let module = compiled(&module);
             // Some functions catch the exception. In any case, the process must survive without reporting a bug.
-            if let Err(error) = answer(&module).await {
+            if let Err(error) = call_handler(&module).await {
                 assert_ne!(error.kind(), ErrorKind::Internal, "{body}: {error:?}");
             }
             let response = dgate_core::Response::new(Body::from("x"));
-            let answer = text(module.response_modifier(&exchange(), response).await).await;
-            assert_eq!(answer.unwrap(), "x", "after {body}");
+            let output = text(module.response_modifier(&exchange(), response).await).await;
+            assert_eq!(output.unwrap(), "x", "after {body}");
         }
     }
 }
 
-/// The moment of the interrupt decides whether it meets the end of an async function, so the test tries many.
+/// Tries many CPU limits, because the interrupt must coincide with the end of an async function.
 #[tokio::test]
-async fn survives_the_end_of_its_time_while_the_memory_is_full() {
+async fn survives_a_cpu_timeout_at_the_memory_limit() {
     for millis in 100..130 {
         let mut module = module(
             "const f = async () => { try { return await f(); } finally { f(); throw 1; } };
@@ -348,7 +349,7 @@ async fn survives_the_end_of_its_time_while_the_memory_is_full() {
         );
         module.limits.memory = Some(dgate_core::units::Size::mib(4));
         module.limits.cpu = Some(dgate_core::units::Duration::from_millis(millis));
-        let error = answer(&compiled(&module)).await.unwrap_err();
+        let error = call_handler(&compiled(&module)).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ModuleLimit, "{error:?}");
     }
 }

@@ -1,5 +1,4 @@
-//! Servers whose responses come from functions of the test: upstreams with real loopback listeners, and mocks of
-//! `fetch`.
+//! Mock servers for `dgate/test`: upstreams on real loopback listeners, and `fetch` mocks. Both call a handler in the test file to produce responses.
 
 use super::{FileContext, TIMEOUT};
 use crate::bridge::body::BodyCell;
@@ -18,15 +17,15 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use tokio::task::JoinSet;
 
-/// The address of an upstream. It is released on drop.
-pub(super) enum Listening {
-    /// The connections end with the task.
+/// A mock upstream's port, which is released on drop.
+pub(super) enum MockListener {
+    /// The accept loop. Aborting it also closes its connections.
     Serving(tokio::task::JoinHandle<()>),
     /// The port is reserved but does not accept connections.
     Down { _socket: socket2::Socket },
 }
 
-impl Drop for Listening {
+impl Drop for MockListener {
     fn drop(&mut self) {
         if let Self::Serving(task) = self {
             task.abort();
@@ -38,7 +37,7 @@ impl Drop for Listening {
 pub(super) fn listen(
     file_context: &Arc<FileContext>,
     id: u64,
-) -> std::io::Result<(SocketAddr, Listening)> {
+) -> std::io::Result<(SocketAddr, MockListener)> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
@@ -58,16 +57,16 @@ pub(super) fn listen(
             }
         }
     });
-    Ok((address, Listening::Serving(task)))
+    Ok((address, MockListener::Serving(task)))
 }
 
 /// Reserves an address that refuses connections.
-pub(super) fn down() -> std::io::Result<(SocketAddr, Listening)> {
+pub(super) fn down() -> std::io::Result<(SocketAddr, MockListener)> {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
     let address = socket.local_addr()?.as_socket();
     let address = address.ok_or_else(|| std::io::Error::other("no address"))?;
-    Ok((address, Listening::Down { _socket: socket }))
+    Ok((address, MockListener::Down { _socket: socket }))
 }
 
 async fn serve_connection(
@@ -91,7 +90,7 @@ async fn serve_connection(
         .await;
 }
 
-/// Lets the test respond: as upstream `id`, or as a mock of `fetch` if `id` is 0. Exceptions become errors.
+/// Calls the test's handler for upstream `id`, or its `fetch` mocks if `id` is 0. Exceptions are returned as errors.
 pub(super) async fn serve(
     file_context: &FileContext,
     id: u64,

@@ -1,9 +1,8 @@
-//! Modules that were written for DGate 1 or 2: prepares those with `api: v1` for the adapter in `builtins/v1`, and warns
-//! about the others.
+//! Support for legacy modules written for DGate 1 or 2. Modules with `api: v1` are rewritten for the adapter in `builtins/v1`. Modules that use the legacy API without that setting get warnings.
 
 use super::imports::{PreparedModules, V1_HINT, find_module, specifiers};
 use super::usage::is_access;
-use super::{Fault, Modules, Prepared};
+use super::{Fault, Modules, PreparedModule};
 use crate::builtins::v1::{DECLARED, lowercase_sibling};
 use crate::engine::code::{HOOKS, Hook, OldCode};
 use dgate_model::resource::ModuleApi;
@@ -12,7 +11,7 @@ use dgate_typescript::{DefaultExport, Transpiled};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The functions of `ctx` in version 1. The first three give a warning in modules without the field.
+/// The methods of `ctx` in DGate 1. Calling one of the first three without `api: v1` causes a warning.
 const V1_CONTEXT_METHODS: [&str; 6] = [
     "request",
     "response",
@@ -26,13 +25,13 @@ fn hook_names() -> impl Iterator<Item = &'static str> {
     HOOKS.into_iter().flatten().copied()
 }
 
-impl Prepared {
+impl PreparedModule {
     pub(super) fn is_v1(&self) -> bool {
         self.module.api == ModuleApi::V1
     }
 }
 
-/// Exports the hooks that a module only declares, and imports modules by their names in lower case. All positions stay.
+/// Exports hooks that are declared without `export`, and lowercases relative imports. Source positions are preserved.
 pub(super) fn rewrite(transpiled: &mut Transpiled) {
     for import in &mut transpiled.imports {
         if let Some(lower) = lowercase_sibling(&import.specifier) {
@@ -47,8 +46,8 @@ pub(super) fn rewrite(transpiled: &mut Transpiled) {
     transpiled.code += &format!("\n;export const {DECLARED} = {{ {} }};", hooks.join(", "));
 }
 
-/// A hook can pass `ctx` to any module of its group, so the code of all counts.
-pub(super) fn describe(prepared: &Prepared, members: &[Arc<Prepared>]) -> OldCode {
+/// Detects which legacy features a module uses. The whole group is inspected, because a hook can pass `ctx` to any member.
+pub(super) fn detect_usage(prepared: &PreparedModule, members: &[Arc<PreparedModule>]) -> OldCode {
     let group_accesses = |name: &'static str| members.iter().any(|member| member.accesses(name));
     let group_uses = |name: &'static str, is_match: fn(&Use) -> bool| {
         members.iter().any(|member| member.uses(name).any(is_match))
@@ -75,8 +74,8 @@ pub(super) fn describe(prepared: &Prepared, members: &[Arc<Prepared>]) -> OldCod
     }
 }
 
-/// Warns about hooks that are not exported, and about the first old call in each hook.
-pub(super) fn suggest(prepared: &Prepared, warnings: &mut Vec<Fault>) {
+/// Warns about unexported hooks, and about the first legacy API call in each hook.
+pub(super) fn warn_about_legacy_api(prepared: &PreparedModule, warnings: &mut Vec<Fault>) {
     if prepared.is_v1() {
         return;
     }
@@ -104,30 +103,29 @@ pub(super) fn suggest(prepared: &Prepared, warnings: &mut Vec<Fault>) {
 }
 
 /// Whether a module imports another one, directly or through others.
-fn imports_transitively(from: &Prepared, to: &str, all: &PreparedModules) -> bool {
-    let mut waiting = vec![from];
+fn imports_transitively(from: &PreparedModule, to: &str, all: &PreparedModules) -> bool {
+    let mut pending = vec![from];
     let mut seen = BTreeSet::new();
-    while let Some(prepared) = waiting.pop() {
+    while let Some(prepared) = pending.pop() {
         let imported =
             specifiers(&prepared.transpiled).filter_map(|specifier| find_module(specifier, all));
         let new = imported.filter(|next| seen.insert(next.module.name.as_str()));
-        waiting.extend(new.map(Arc::as_ref));
+        pending.extend(new.map(Arc::as_ref));
     }
     seen.contains(to)
 }
 
 impl Modules {
-    /// Whether an old module runs only through the import of another old one in this list. Modules that import each other
-    /// all run.
+    /// Returns whether a legacy module should run only through another legacy module in `listed` that imports it. Modules in an import cycle all run directly. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn runs_through_import(&self, name: &str, listed: &[String]) -> bool {
         let all = &self.0.prepared;
-        let old = |name: &str| all.get(name).filter(|prepared| prepared.is_v1());
-        old(name).is_some_and(|own| {
-            let mut others = listed.iter().filter_map(|other| old(other));
+        let find_legacy = |name: &str| all.get(name).filter(|prepared| prepared.is_v1());
+        find_legacy(name).is_some_and(|module| {
+            let mut others = listed.iter().filter_map(|other| find_legacy(other));
             others.any(|other| {
                 imports_transitively(other, name, all)
-                    && !imports_transitively(own, &other.module.name, all)
+                    && !imports_transitively(module, &other.module.name, all)
             })
         })
     }

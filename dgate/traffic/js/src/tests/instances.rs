@@ -1,6 +1,6 @@
 //! Tests when JavaScript engines are created, shared and freed.
 
-use super::{answer, compiled, exchange, module};
+use super::{call_handler, compiled, exchange, module};
 use crate::{Engine, JsModule, Source};
 use dgate_core::units::Size;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 const HELLO: &str = "export const requestHandler = () => 'fine';";
 
 #[tokio::test]
-async fn threads_share_idle_slots_and_spare_ones_are_freed() {
+async fn idle_instances_are_shared_and_surplus_ones_are_freed() {
     let module = compiled(&module(HELLO));
     let group = &module.0.group;
     let slot = async |thread| group.slot_of_thread(thread).wait().await.unwrap();
@@ -18,7 +18,7 @@ async fn threads_share_idle_slots_and_spare_ones_are_freed() {
     assert!(!Arc::ptr_eq(&one, &two));
     group.sweep(Duration::from_secs(10));
     assert_eq!(group.slots(), 2);
-    // The thread that creates a slot holds it for a moment.
+    // The thread that creates an instance briefly holds a reference to it.
     while Arc::strong_count(&one) + Arc::strong_count(&two) > 4 {
         tokio::task::yield_now().await;
     }
@@ -32,7 +32,7 @@ async fn threads_share_idle_slots_and_spare_ones_are_freed() {
 }
 
 #[tokio::test]
-async fn a_slot_stays_with_its_worker_between_the_hooks_of_a_request() {
+async fn a_request_keeps_its_instance_between_hooks() {
     let module = compiled(&module(format!(
         "{HELLO} export const responseModifier = () => {{}};"
     )));
@@ -46,7 +46,7 @@ async fn a_slot_stays_with_its_worker_between_the_hooks_of_a_request() {
 }
 
 #[tokio::test]
-async fn among_many_modules_only_used_ones_have_a_slot() {
+async fn with_many_modules_only_used_ones_have_an_instance() {
     let _many: Vec<_> = (0..32)
         .map(|_| compiled(&module(HELLO)).0.group.new_slot())
         .collect();
@@ -56,13 +56,13 @@ async fn among_many_modules_only_used_ones_have_a_slot() {
     let old = engine.compile("default", &source(1), None).unwrap();
     let used = old.get("test").unwrap();
     assert_eq!(used.0.group.slots(), 0);
-    assert_eq!(answer(&used).await.unwrap(), "fine");
+    assert_eq!(call_handler(&used).await.unwrap(), "fine");
     let new = engine.compile("default", &source(2), Some(&old)).unwrap();
     let changed = new.get("test").unwrap();
     assert_eq!(changed.0.group.slots(), 1);
     changed.0.group.sweep(Duration::from_secs(60));
     assert_eq!(changed.0.group.slots(), 0);
-    assert_eq!(answer(&changed).await.unwrap(), "fine");
+    assert_eq!(call_handler(&changed).await.unwrap(), "fine");
 }
 
 #[test]

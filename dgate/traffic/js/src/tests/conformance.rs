@@ -1,7 +1,6 @@
-//! Runs the tables of `builtins/web` and `builtins/crypto` in a slot as in production: with all other built-in modules, real
-//! timers and compiled bytecode.
+//! Runs the conformance tests from `builtins/web` and `builtins/crypto` in a production engine instance, with all built-in modules, real timers and compiled bytecode.
 
-use super::{answer, compiled, module};
+use super::{call_handler, compiled, module};
 use crate::builtins::crypto::cases::{CASES, PRELUDE, vectors};
 use serde_json::Value;
 
@@ -23,20 +22,20 @@ export const requestHandler = async () => {
 "#;
 
 async fn run(source: String) {
-    let answer = answer(&compiled(&module(source))).await.unwrap();
-    let answer: Value = serde_json::from_str(&answer).unwrap();
-    assert!(answer["cases"].as_u64() > Some(30), "{answer}");
-    let wrong: Vec<_> = answer["wrong"].as_array().unwrap().iter().collect();
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let output = call_handler(&compiled(&module(source))).await.unwrap();
+    let output: Value = serde_json::from_str(&output).unwrap();
+    assert!(output["cases"].as_u64() > Some(30), "{output}");
+    let failures: Vec<_> = output["wrong"].as_array().unwrap().iter().collect();
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[tokio::test]
-async fn web_globals_conform_to_their_standards_in_a_slot() {
+async fn web_globals_conform_to_their_standards() {
     run(include_str!("../builtins/web/tests/web.js").to_owned() + RUN).await;
 }
 
 #[tokio::test]
-async fn cryptography_conforms_to_its_standards_in_a_slot() {
+async fn cryptography_conforms_to_its_standards() {
     let mut source = format!(
         "import * as c from 'dgate/crypto';\n{PRELUDE}{}const cases = {{\n",
         vectors()
